@@ -225,3 +225,12 @@ fn an_unreadable_file_is_not_taken_for_absent() {
         assert!(!status.success() && said.lines().any(has_cause), "{said}");
     }
 }
+
+#[test]
+fn a_syslog_socket_that_takes_nothing_is_reported() {
+    let mut group = Group::new(1, &[]);
+    let file = group.home().join("plain");
+    fs::write(&file, "").unwrap();
+    group.start_with(&json!({"enable_syslog": true, "syslog_socket": file}));
+    group[0].wait_for_log("plain: Connection refused");
+}

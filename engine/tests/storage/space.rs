@@ -174,3 +174,24 @@ fn a_throttled_transfer_resumes_after_a_restart_of_the_follower() {
     let size = group[leader].metric("curia.snapshot.bytes");
     assert!(sent < size + f64::from(1 << 20), "{sent} of {size} bytes");
 }
+
+#[test]
+fn a_save_on_a_full_disk_fails_with_the_cause() {
+    let mut group = Group::new(1, &[]);
+    let Some(disk) = SmallDisk::tmpfs(group.home().join("disk"), 20) else {
+        return;
+    };
+    let flags = &mut group[0].flags;
+    flags.retain(|flag| !flag.starts_with("-data-dir="));
+    flags.push(format!("-data-dir={}", disk.data().display()));
+    group.start_all();
+    succeeds("a save", || group[0].http().get("/v1/snapshot"));
+    fs::write(disk.data().join("filler"), vec![1; 20 << 20]).unwrap_err();
+    let answer = group[0].http().get("/v1/snapshot?stale").unwrap();
+    assert_eq!(answer.status, 500);
+    assert!(
+        answer.text().contains("failed to write snapshot file"),
+        "{}",
+        answer.text()
+    );
+}

@@ -284,7 +284,7 @@ impl<G: Gateway> Call<'_, G> {
 
     /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, and returns whether that is all. A filter that matches nothing
     /// scans every row here, so this stops when the client disconnects.
-    async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
+    pub(crate) async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
         if text.is_whole() {
             return Ok(true);
         }

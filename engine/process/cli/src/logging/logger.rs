@@ -6,7 +6,7 @@
 use std::{
     io,
     io::Write,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use curia_config::{
@@ -20,6 +20,8 @@ use super::{file::LogFile, writer::LogThread};
 
 /// How long the end of a server waits for lines that are not written yet, in each place.
 const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+/// Between two warnings about a destination that fails.
+const FAILURE_PAUSE: Duration = Duration::from_secs(600);
 
 /// Opens the file where there is to be one.
 ///
@@ -72,13 +74,18 @@ fn start_all(
     });
     let output = output.map_err(cannot)?;
     let write = |mut file: LogFile| {
-        LogThread::start("log-file", form, move |line| {
-            // Standard output has the lines that cannot be written here.
-            let _ = file.write(line, SystemTime::now());
-        })
+        let write = move |line: &str| file.write(line, SystemTime::now());
+        LogThread::start("log-file", form, reporting("log_file".to_owned(), write))
     };
     let file = file.map(write).transpose().map_err(cannot)?;
-    let send = |options| LogThread::start("log-syslog", form, super::syslog::sender(options)?);
+    let send = |options: SyslogOptions| {
+        let name = format!("syslog_socket {}", options.socket.display());
+        LogThread::start(
+            "log-syslog",
+            form,
+            reporting(name, super::syslog::sender(options)?),
+        )
+    };
     let syslog = syslog.map(send).transpose().map_err(cannot)?;
     let places = [Some(output), file, syslog].into_iter().flatten().collect();
     let logger = Logger { form, places };
@@ -86,6 +93,22 @@ fn start_all(
     let _ = log::set_logger(Box::leak(Box::new(logger)));
     monitor::set_level(level);
     Ok(())
+}
+
+/// Has the failures of `write` logged, which the other destinations show.
+fn reporting(
+    name: String,
+    mut write: impl FnMut(&str) -> io::Result<()> + Send,
+) -> impl FnMut(&str) + Send {
+    let mut reported: Option<Instant> = None;
+    move |line| {
+        if let Err(error) = write(line)
+            && reported.is_none_or(|at| at.elapsed() > FAILURE_PAUSE)
+        {
+            reported = Some(Instant::now());
+            log::warn!(target: "agent", "cannot write to {name}: {error}; standard output has the lines");
+        }
+    }
 }
 
 struct Logger {

@@ -1,18 +1,35 @@
 //! Sends log lines to the local syslog socket (`enable_syslog`).
 
-use std::{io, os::unix::net::UnixDatagram};
+use std::{
+    io::{self, Write},
+    os::unix::net::{UnixDatagram, UnixStream},
+};
 
 use curia_config::options::SyslogOptions;
 
 /// Longest message, bytes; the rest of a line is cut off.
 const MESSAGE_BYTES_MAX: usize = 8192;
 
-/// A function that sends each line. The socket is named anew each time, so the daemon may restart.
-pub(super) fn sender(options: SyslogOptions) -> io::Result<impl FnMut(&str) + Send> {
-    let socket = UnixDatagram::unbound()?;
+/// A function that sends each line to a datagram or stream socket. The daemon may restart.
+pub(super) fn sender(
+    options: SyslogOptions,
+) -> io::Result<impl FnMut(&str) -> io::Result<()> + Send> {
+    let (socket, mut stream) = (UnixDatagram::unbound()?, None::<UnixStream>);
     Ok(move |line: &str| {
-        // Standard output has the lines that cannot be sent.
-        let _ = socket.send_to(message(options.facility, line).as_bytes(), &options.socket);
+        let message = message(options.facility, line);
+        // A line feed ends a message on a stream.
+        let write =
+            |to: &mut UnixStream| to.write_all((message.replace('\n', " ") + "\n").as_bytes());
+        stream.take_if(|open| write(open).is_err());
+        if stream.is_some() {
+            return Ok(());
+        }
+        match socket.send_to(message.as_bytes(), &options.socket) {
+            Err(error) if error.raw_os_error() == Some(libc::EPROTOTYPE) => {
+                write(stream.insert(UnixStream::connect(&options.socket)?))
+            }
+            sent => sent.map(drop),
+        }
     })
 }
 
@@ -56,5 +73,24 @@ mod tests {
             message(0, &"x".repeat(MESSAGE_BYTES_MAX)).len(),
             MESSAGE_BYTES_MAX
         );
+    }
+
+    #[test]
+    fn a_stream_socket_gets_lines_also_after_it_has_closed() {
+        let home = tempfile::tempdir().unwrap();
+        let socket = home.path().join("log");
+        let mut send = sender(SyslogOptions {
+            facility: 0,
+            socket: socket.clone(),
+        })
+        .unwrap();
+        assert!(send("lost\n").is_err());
+        let daemon = std::os::unix::net::UnixListener::bind(socket).unwrap();
+        for line in ["first\n", "second\n"] {
+            send(line).unwrap();
+            let (stream, _) = daemon.accept().unwrap();
+            stream.shutdown(std::net::Shutdown::Both).unwrap();
+            assert_eq!(io::read_to_string(stream).unwrap(), message(0, line) + "\n");
+        }
     }
 }

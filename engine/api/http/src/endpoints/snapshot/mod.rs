@@ -80,7 +80,9 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         about: about(&call.context.gateway.status(), meta.index, made_ns),
         made_s: made_ns / 1_000_000_000,
     };
-    let archive = JsonStream::made(stream::unfold(making, ArchiveJob::next));
+    let mut archive = JsonStream::made(stream::unfold(making, ArchiveJob::next));
+    // The archive is complete before its first byte is read, so a failure can still be the response.
+    call.gather(&mut archive).await?;
     let content = Content::Text(JsonBody::new(archive, Style::Compact));
     let gzip = HeaderValue::from_static("application/x-gzip");
     Ok(Reply::new(StatusCode::OK, content)

@@ -2,12 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, OpenOptions},
-    io::Write,
+    fs::{self, File},
+    io::{self, Write},
     os::unix::fs::OpenOptionsExt,
+    path::Path,
 };
 
 use clap::Args;
+use curia_io::{private::FILE_MODE, random::random_u64};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -85,31 +87,40 @@ pub(crate) fn login(flags: &LoginFlags) -> Result<(), CliError> {
     let body = json!({"AuthMethod": method, "BearerToken": jwt.trim(), "Meta": meta}).to_string();
     let client = Client::new(&flags.client)?;
 
-    // Created before the login, so that a bad path leaves no token behind; renamed, so that no reader sees a part.
-    let temporary = format!("{sink}.{}.tmp", std::process::id());
     let unwritable = |error| CliError(format!("Error writing token to file sink {sink}: {error}"));
-    let created = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary);
-    let mut out = created.map_err(unwritable)?;
-    let done = (client.post("/v1/acl/login", &[], body.as_bytes()))
+    // Tried first, so that a bad path leaves no token behind; removed, so that an interruption leaves no file.
+    let tried = create_beside(sink).and_then(|(temporary, _)| fs::remove_file(temporary));
+    tried.map_err(unwritable)?;
+    let Token { secret } = (client.post("/v1/acl/login", &[], body.as_bytes()))
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error logging in: {why}")))
-        .and_then(|Token { secret }| {
-            let written = out
-                .write_all(secret.as_bytes())
-                .and_then(|()| out.sync_all());
-            written
-                .and_then(|()| fs::rename(&temporary, sink))
-                .map_err(unwritable)
-        });
-    if done.is_err() {
+        .map_err(|CliError(why)| CliError(format!("Error logging in: {why}")))?;
+    let (temporary, mut out) = create_beside(sink).map_err(unwritable)?;
+    let written = (out.write_all(secret.as_bytes()))
+        .and_then(|()| out.sync_all())
+        .and_then(|()| fs::rename(&temporary, sink));
+    if written.is_err() {
         // The first error is the one to report.
         let _ = fs::remove_file(&temporary);
     }
-    done
+    written.map_err(unwritable)
+}
+
+/// Creates a temporary file that can be renamed to `sink`, and as Consul does its directories. The name is random,
+/// because a container has the same process id at each start.
+fn create_beside(sink: &str) -> io::Result<(String, File)> {
+    if sink.ends_with('/') || Path::new(sink).is_dir() {
+        return Err(io::ErrorKind::IsADirectory.into());
+    }
+    Path::new(sink)
+        .parent()
+        .map_or(Ok(()), fs::create_dir_all)?;
+    let temporary = format!("{sink}.{:016x}.tmp", random_u64());
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(FILE_MODE)
+        .open(&temporary)?;
+    Ok((temporary, file))
 }
 
 pub(crate) fn logout(flags: &LogoutFlags) -> Result<(), CliError> {
@@ -117,4 +128,18 @@ pub(crate) fn logout(flags: &LogoutFlags) -> Result<(), CliError> {
     let reply = Client::new(&flags.client)?.post("/v1/acl/logout", &[], b"");
     (reply.and_then(|reply| reply.success()).map(drop))
         .map_err(|CliError(why)| CliError(format!("Error destroying token: {why}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sink_gets_its_directories_and_no_leftover_is_in_its_way() {
+        let home = tempfile::tempdir().unwrap();
+        let create = |name| create_beside(&format!("{}/{name}", home.path().display()));
+        create("a/b/token").unwrap();
+        create("a/b/token").unwrap();
+        assert_eq!(create("a").unwrap_err().kind(), io::ErrorKind::IsADirectory);
+    }
 }

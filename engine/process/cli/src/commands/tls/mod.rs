@@ -134,17 +134,22 @@ fn save(stem: &str, certificate: &Certificate, key: &KeyPair) -> Result<(), CliE
         (certificate.pem(), 0o644),
         (sec1_pem(key), private::FILE_MODE),
     ];
+    let mut created = Vec::new();
     for (name, (text, mode)) in file_names(stem).into_iter().zip(contents) {
         let mut options = OpenOptions::new();
         let file = options.write(true).create_new(true).mode(mode).open(&name);
-        file.and_then(|mut file| {
-            file.write_all(text.as_bytes())
-                .and_then(|()| file.sync_all())
-        })
-        .map_err(|error| CliError(format!("Error: cannot write {name}: {error}")))?;
-        output::say(format!("==> Saved {name}"))?;
+        let written = file.and_then(|mut file| {
+            created.push(name.clone());
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        });
+        if let Err(error) = written {
+            // Half a pair would be in the way of the next attempt.
+            created.iter().for_each(|it| drop(std::fs::remove_file(it)));
+            return Err(CliError(format!("Error: cannot write {name}: {error}")));
+        }
     }
-    Ok(())
+    (created.iter()).try_for_each(|name| output::say(format!("==> Saved {name}")))
 }
 
 #[cfg(test)]
@@ -163,5 +168,21 @@ mod tests {
         for name in ["", "../a", "a/b", "a..b", "a b"] {
             assert!(dns_name("-dc", name).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn a_failure_leaves_no_half_of_a_pair() {
+        let home = tempfile::tempdir().unwrap();
+        let (stem, key) = (
+            format!("{}/a", home.path().display()),
+            KeyPair::generate().unwrap(),
+        );
+        std::fs::write(&file_names(&stem)[1], "").unwrap();
+        let certificate = params("a", 1).unwrap().self_signed(&key).unwrap();
+        assert!(save(&stem, &certificate, &key).is_err());
+        assert_eq!(
+            file_names(&stem).map(|it| std::fs::exists(it).unwrap()),
+            [false, true]
+        );
     }
 }
