@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::{MetadataExt, chown},
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
@@ -171,4 +172,51 @@ fn an_agent_takes_over_the_registrations_and_tokens_in_consuls_directory() {
         rows[0]["Service"]["Meta"] == json!({"empty": ""})
             && rows[0]["Checks"].as_array().unwrap().len() == 3
     });
+}
+
+#[test]
+fn checks_of_configuration_files_keep_their_status_with_a_stored_or_configured_node_id() {
+    let group = Group::formed(1, &[]);
+    let address = format!("-http-addr={}", group[0].http_address());
+    // No run ends, so a status can only be the imported one.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", silent.local_addr().unwrap());
+    for (slot, name) in [(4, "stored"), (5, "configured")] {
+        let id = format!("0b7f4a52-6c1d-4e0a-9a55-3f1d2c7b8e9{slot}");
+        let (from, to) = (group.home().join(&id), group.home().join(name));
+        let rows =
+            ["http", "ttl"].map(|id| json!({"CheckID": id, "Name": id, "Status": "passing"}));
+        let node = json!({"ID": id, "Node": name, "Address": group.ip(slot), "Checks": rows});
+        group[0].put_through_elections("/v1/catalog/register", node.to_string().as_bytes());
+        fs::create_dir_all(from.join("serf")).unwrap();
+        let mut import = curia(&["import-agent", &address]);
+        if name == "stored" {
+            fs::write(from.join("node-id"), &id).unwrap();
+        } else {
+            import.arg("-node=configured");
+        }
+        import.args([&from, &to]);
+        // As an interrupted import leaves it.
+        fs::create_dir_all(to.join("services")).unwrap();
+        fs::write(to.join("import-unfinished"), "").unwrap();
+        // Only root can give it away.
+        let _ = chown(&to, Some(1234), None);
+        let done = finish(import, "");
+        assert_eq!((done.code, &*done.err), (Some(0), ""));
+        let state = fs::read_dir(to.join("checks/state")).unwrap();
+        for path in state
+            .map(|it| it.unwrap().path())
+            .chain([to.join("checks")])
+        {
+            assert_eq!(path.metadata().unwrap().uid(), to.metadata().unwrap().uid());
+        }
+
+        let mut agent = group.client(slot, name, name, &[]);
+        let http = json!({"name": "http", "http": url, "interval": "1h", "timeout": "1h"});
+        agent.configure(&json!({"node_id": id, "checks": [http, {"name": "ttl", "ttl": "1h"}]}));
+        agent.start();
+        wait_until(&agent, "/v1/agent/checks", |all| {
+            all["http"]["Status"] == "passing" && all["ttl"]["Status"] == "passing"
+        });
+    }
 }

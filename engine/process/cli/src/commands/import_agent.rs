@@ -1,29 +1,36 @@
 //! `curia import-agent`: copies an agent's node id, services, checks and tokens out of Consul's data directory.
 //!
-//! Everything is read and converted before the first file is written.
+//! Everything is read and converted before the first file is written. An interrupted import can be repeated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use curia_config::acl::Secret;
-use curia_io::{Dir, private, replace_file};
+use curia_io::{Dir, Disk, private};
 use curia_registry::{
     local::{
         CheckDefinition, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE, ServiceDefinition, Status,
     },
     tokens::{self, TokenKind},
 };
+use curia_state::records::catalog::SERF_HEALTH;
 use serde_json::{Map, Value, json};
 
+use super::owned_dir::replace_file;
 use crate::{
-    client::{Client, flags::ClientFlags, path_of},
+    client::{Client, flags::ClientFlags, pair, path_of},
     error::CliError,
     format::output::say,
 };
+
+const NODE_ID: &str = "node-id";
+/// The file that marks an import in progress. No agent starts on a directory that has it.
+const UNFINISHED: &str = "import-unfinished";
 
 /// The fields of Consul's `NodeService` and `CheckType` that a registration has under the same name.
 const SERVICE_FIELDS: &str = "Kind ID Tags Address Port SocketPath TaggedAddresses Meta Weights \
@@ -39,6 +46,8 @@ const CHECK_FIELDS: &str = "HTTP Header Method Body DisableRedirects TCP TCPUseT
 /// Stop Consul's agent first; its directory is only read. Consul stores the status of TTL checks alone.
 /// The others take theirs from the catalog at -http-addr, a curia server that has restored Consul's
 /// snapshot. Without that, they start as they did in Consul, by default critical.
+///
+/// Run it as root: the new files are given to the owner of DATA_DIR.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ImportAgent {
@@ -48,6 +57,9 @@ pub(crate) struct ImportAgent {
     /// curia's data directory, which must be new or empty
     #[arg(value_name = "DATA_DIR")]
     to: PathBuf,
+    /// The agent's node name, if node_id is in Consul's configuration; by default the host name
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     /// Leaves out what curia cannot register, instead of writing nothing
     #[arg(long)]
     skip_invalid: bool,
@@ -101,19 +113,33 @@ fn import(flags: &ImportAgent) -> Result<(), String> {
     for why in &imported.invalid {
         eprintln!("Warning: left out {why}");
     }
-    if let Err(CliError(why)) = imported.take_statuses(&flags.client) {
+    if let Err(CliError(why)) = imported.take_statuses(flags) {
         eprintln!(
             "Warning: checks other than TTL checks keep their initial status until their first run: {why}; to avoid \
-             that, name a curia server with -http-addr and a token that may read this node"
+             that, name a curia server with -http-addr, this node with -node, and a token that may read it"
         );
     }
-    (imported.write(to))
-        .map_err(|error| format!("{}: {error}; empty it and try again", to.display()))?;
+    (imported.write(to)).map_err(|error| {
+        format!(
+            "{}: {error}; correct that and repeat the command",
+            to.display()
+        )
+    })?;
     let (services, checks) = (imported.services, imported.checks.len());
+    let (what, advice) = match imported.files.contains_key(NODE_ID) {
+        true => ("the node ID", ""),
+        false => (
+            "the agent",
+            "\nConsul has stored no node ID; keep node_id in the configuration",
+        ),
+    };
     let mut done = format!(
-        "Imported the node ID into {}, with services={services} checks={checks}",
+        "Imported {what} into {}, with services={services} checks={checks}{advice}",
         to.display()
     );
+    if fs::metadata(to).is_ok_and(|it| it.uid() == 0) {
+        done += "\nThe directory is root's; if the agent runs as another user, change that with chown -R";
+    }
     if imported.files.contains_key(tokens::FILE) {
         done += "\nImported the agent's tokens; curia uses them with acl.enable_token_persistence = true";
     }
@@ -121,7 +147,23 @@ fn import(flags: &ImportAgent) -> Result<(), String> {
 }
 
 fn at(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
+    move |error| match error.kind() {
+        io::ErrorKind::PermissionDenied => format!("{}: {error}; run this as root", path.display()),
+        _ => format!("{}: {error}", path.display()),
+    }
+}
+
+fn exists(path: &Path) -> Result<bool, String> {
+    path.try_exists().map_err(at(path))
+}
+
+/// The entries of a directory; none if it does not exist.
+fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
+    let found = fs::read_dir(dir).and_then(|all| all.map(|it| Ok(it?.path())).collect());
+    match found {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        found => found.map_err(at(dir)),
+    }
 }
 
 fn check_target(from: &Path, to: &Path) -> Result<(), String> {
@@ -136,8 +178,9 @@ fn check_target(from: &Path, to: &Path) -> Result<(), String> {
             to.display()
         ));
     }
-    let mut entries = fs::read_dir(to).into_iter().flatten().flatten();
-    match entries.any(|entry| entry.file_name() != "lost+found") {
+    let is_other =
+        |it: &PathBuf| !it.ends_with("lost+found") && !it.ends_with(format!("{UNFINISHED}.tmp"));
+    match entries(to)?.iter().any(is_other) && !exists(&to.join(UNFINISHED))? {
         true => Err(format!(
             "{} is not empty; choose a new directory",
             to.display()
@@ -173,34 +216,35 @@ fn text<'v>(value: &'v Value, name: &str) -> &'v str {
 impl Imported {
     fn read(from: &Path) -> Result<Self, String> {
         let mut imported = Self::default();
-        let file = from.join("node-id");
-        let id = fs::read_to_string(&file).map_err(at(&file));
-        let id =
-            id.map_err(|why| format!("{why}; give the data_dir of a Consul agent that has run"))?;
-        wire::Uuid::parse(id.trim())
-            .ok_or_else(|| format!("{}: it holds no node ID", file.display()))?;
-        imported
-            .files
-            .insert("node-id".to_owned(), id.trim().into());
+        let file = from.join(NODE_ID);
+        // Consul does not store an ID that is configured.
+        if exists(&file)? {
+            let id = fs::read_to_string(&file).map_err(at(&file))?;
+            wire::Uuid::parse(id.trim())
+                .ok_or_else(|| format!("{}: it holds no node ID", file.display()))?;
+            imported.files.insert(NODE_ID.to_owned(), id.trim().into());
+        } else if !exists(&from.join("serf"))? && !exists(&from.join("services"))? {
+            return Err(format!(
+                "{} has no node-id, serf or services; give the data_dir of a Consul agent that has run",
+                from.display()
+            ));
+        }
         for (folder, convert) in Place::FOLDERS
             .iter()
             .map(|it| from.join(it))
             .zip(CONVERSIONS)
         {
-            let entries = match fs::read_dir(&folder) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                entries => entries.map_err(at(&folder))?,
-            };
-            for entry in entries {
-                let path = entry.map_err(at(&folder))?.path();
+            for path in entries(&folder)? {
                 // Consul skips the files that it did not finish, too.
-                if path.is_file() && !path.to_string_lossy().ends_with("tmp") {
+                if !path.to_string_lossy().ends_with("tmp")
+                    && path.metadata().map_err(at(&path))?.is_file()
+                {
                     imported.take(&path, convert)?;
                 }
             }
         }
         let file = from.join(tokens::FILE);
-        if file.exists() {
+        if exists(&file)? {
             imported.take(&file, Self::tokens)?;
         }
         imported.invalid.sort();
@@ -285,41 +329,65 @@ impl Imported {
         Ok(())
     }
 
-    /// Takes the status of the checks that the agent runs from the catalog.
-    fn take_statuses(&mut self, flags: &ClientFlags) -> Result<(), CliError> {
-        if self.polled.is_empty() {
-            return Ok(());
-        }
-        let reply = Client::new(flags)?.get(
-            &path_of("/v1/health/node", &self.node),
-            &["stale".to_owned()],
-        )?;
-        let rows: Vec<Value> = reply.json()?;
-        let mut missing = Vec::new();
-        for id in self.polled.clone() {
-            match rows.iter().find(|row| row["CheckID"] == *id) {
-                Some(row) => {
-                    let status = json!({"CheckID": id, "Status": row["Status"], "Output": text(row, "Output")});
-                    self.put(&Place::Status(id), status);
-                }
-                None => missing.push(id),
+    /// The name of the agent's node: by its ID in the catalog, from a stored check, or Consul's default.
+    fn node_name(&self, client: &Client) -> Result<String, CliError> {
+        if let Some(id) = self.files.get(NODE_ID) {
+            let filter = format!("ID == {:?}", String::from_utf8_lossy(id).to_lowercase());
+            let query = ["stale".to_owned(), pair("filter", &filter)];
+            let nodes: Value = client.get("/v1/catalog/nodes", &query)?.json()?;
+            if let Some(name) = nodes[0]["Node"].as_str() {
+                return Ok(name.to_owned());
             }
         }
-        match missing.is_empty() {
-            true => Ok(()),
-            false => Err(CliError(format!("the catalog does not show {missing:?}"))),
+        if !self.node.is_empty() {
+            return Ok(self.node.clone());
+        }
+        let host = fs::read_to_string("/proc/sys/kernel/hostname");
+        let host = host.map_err(|error| CliError(format!("cannot read the host name: {error}")))?;
+        Ok(host.trim().to_owned())
+    }
+
+    /// Takes each status that Consul has not stored from the catalog, which also has the checks of configuration files.
+    fn take_statuses(&mut self, flags: &ImportAgent) -> Result<(), CliError> {
+        let client = Client::new(&flags.client)?;
+        let node = flags
+            .node
+            .clone()
+            .map_or_else(|| self.node_name(&client), Ok)?;
+        let reply = client.get(&path_of("/v1/health/node", &node), &["stale".to_owned()])?;
+        let rows: Vec<Value> = reply.json()?;
+        for row in &rows {
+            let id = text(row, "CheckID");
+            self.polled.retain(|polled| polled != id);
+            let place = Place::Status(id.to_owned());
+            if id != SERF_HEALTH && !self.files.contains_key(&place.path()) {
+                // A TTL check that was never updated starts with its whole TTL.
+                let status = json!({"CheckID": id, "Status": row["Status"], "Output": text(row, "Output"), "Expires": i64::MAX});
+                self.put(&place, status);
+            }
+        }
+        match (&rows[..], &self.polled[..]) {
+            ([], _) => Err(CliError(format!("the catalog shows no node {node:?}"))),
+            (_, []) => Ok(()),
+            (_, missing) => Err(CliError(format!("the catalog does not show {missing:?}"))),
         }
     }
 
     fn write(&self, to: &Path) -> io::Result<()> {
         private::create_dir(to)?;
-        for folder in Place::FOLDERS {
-            private::create_dir(&to.join(folder))?;
+        replace_file(to, UNFINISHED, b"")?;
+        // What an interrupted import has left.
+        let folders = ["services", "checks"].map(|it| fs::remove_dir_all(to.join(it)));
+        let files = [NODE_ID, tokens::FILE].map(|it| fs::remove_file(to.join(it)));
+        for removed in folders.into_iter().chain(files) {
+            match removed {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
         }
         for (path, bytes) in &self.files {
-            let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-            replace_file(&Dir::open(&to.join(folder))?, name, bytes)?;
+            replace_file(to, path, bytes)?;
         }
-        Ok(())
+        Dir::open(to)?.remove(UNFINISHED)
     }
 }

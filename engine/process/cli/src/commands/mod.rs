@@ -17,6 +17,7 @@ pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod monitor;
 pub(crate) mod operator;
+mod owned_dir;
 mod recover;
 pub(crate) mod reload;
 pub(crate) mod replication;

@@ -6,27 +6,19 @@
 mod left_out;
 
 use std::{
-    fs,
-    fs::File,
-    io,
-    io::Write,
-    os::unix::fs::{MetadataExt, fchown},
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use curia_cluster::identity::Identity;
-use curia_io::{Dir, private};
+use curia_io::Dir;
 use curia_membership::{
     peers_file::{Listed, PEERS_FILE, complete, parse},
     recovery::{newest_peer_set, recovered},
 };
 use curia_runtime::resolve::resolve_ips;
 use curia_wal::{Log, Recovered};
-use rustix::{
-    fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, unlinkat},
-    io::Errno,
-};
 use wire::{Member, PeerSet, ServerId};
 
 use self::left_out::Running;
@@ -321,7 +313,7 @@ fn store(data_dir: &Path, listed: &[Listed], dry_run: bool) -> Result<String, Cl
     if !dry_run {
         let mut json = serde_json::to_vec_pretty(listed).expect("a list is plain data");
         json.push(b'\n');
-        write_peers_file(data_dir, &json).map_err(failed)?;
+        super::owned_dir::replace_file(data_dir, PEERS_FILE, &json).map_err(failed)?;
     }
     let path = path.display();
     let next = "Start the server to apply it, or delete it to cancel the recovery.";
@@ -331,40 +323,6 @@ fn store(data_dir: &Path, listed: &[Listed], dry_run: bool) -> Result<String, Cl
         (false, false) => format!("Wrote {path}. {next}"),
         (false, true) => format!("Replaced {path}, which had another list. {next}"),
     })
-}
-
-/// Replaces the file atomically and durably. It follows no links, because root may be writing in a directory that
-/// the server's user controls.
-fn write_peers_file(data_dir: &Path, json: &[u8]) -> io::Result<()> {
-    let (folder, name) = PEERS_FILE.split_once('/').expect("it is in a folder");
-    let data_dir = File::open(data_dir)?;
-    let owner = data_dir.metadata()?;
-    let open = |dir: &File, name: &str, flags: OFlags| -> io::Result<File> {
-        let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let opened = openat(dir, name, flags, Mode::from_raw_mode(private::FILE_MODE))?;
-        // The server must be able to read the file, and to delete it.
-        if rustix::process::geteuid().is_root() {
-            fchown(&opened, Some(owner.uid()), Some(owner.gid()))?;
-        }
-        Ok(opened.into())
-    };
-    match mkdirat(&data_dir, folder, Mode::from_raw_mode(private::DIR_MODE)) {
-        Err(Errno::EXIST) => {}
-        made => made?,
-    }
-    let folder = open(&data_dir, folder, OFlags::DIRECTORY)?;
-    let temporary = &*format!("{name}.tmp");
-    match unlinkat(&folder, temporary, AtFlags::empty()) {
-        Err(Errno::NOENT) => {}
-        removed => removed?,
-    }
-    let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-    let mut file = open(&folder, temporary, create)?;
-    file.write_all(json)?;
-    file.sync_all()?;
-    renameat(&folder, temporary, &folder, name)?;
-    folder.sync_all()?;
-    data_dir.sync_all()
 }
 
 #[cfg(test)]

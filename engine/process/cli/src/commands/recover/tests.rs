@@ -1,6 +1,6 @@
 //! Tests of `curia operator raft recover` on data directories without a server.
 
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 
 use curia_cluster::identity::DataDir;
 use curia_wal::{EntryRef, LogConfig, LogIdentity};
