@@ -220,3 +220,40 @@ fn checks_of_configuration_files_keep_their_status_with_a_stored_or_configured_n
         });
     }
 }
+
+#[test]
+fn a_grace_period_offers_no_former_server_and_force_leave_frees_a_name() {
+    let old = Group::formed(1, &["-node=former"]);
+    let agents = [(4, "wiped"), (5, "moved")].map(|(slot, name)| client(&old, slot, name, 0, &[]));
+    let session = lock(&agents[1], "lock");
+    for name in ["former", "wiped"] {
+        wait_for_serf_health(&old[0], name, "passing");
+    }
+    let archive = old[0].http().get("/v1/snapshot").unwrap().body;
+    let id = format!("-node-id={}", agents[1].node_id());
+    drop((agents, old));
+
+    let new = Group::formed(1, &[]);
+    let put = |path, body: &[u8]| assert_eq!(new[0].http().put(path, body).unwrap().status, 200);
+    put("/v1/snapshot?grace=30m", &archive);
+    wait_until(&new[0], "/v1/catalog/service/consul", |rows| {
+        rows[0]["Node"] == "s1" && rows[1].is_null()
+    });
+    wait_for_serf_health(&new[0], "former", "passing");
+
+    let mut wiped = new.client(
+        4,
+        "wiped",
+        "wiped",
+        &[&format!("-retry-join={}", new.ip(0))],
+    );
+    wiped.start();
+    wiped.wait_for_log("run `curia force-leave wiped`");
+    put("/v1/agent/force-leave/wiped", b"");
+    wiped.wait_for_log("Synced node info");
+
+    let moved = client(&new, 5, "moved", 0, &[&id]);
+    moved.wait_for_log("Synced node info");
+    put("/v1/agent/force-leave/moved", b"");
+    assert_eq!(holder(&new[0], "lock"), session);
+}

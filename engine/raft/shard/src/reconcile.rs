@@ -18,9 +18,11 @@ use std::collections::BTreeMap;
 use curia_fsm::{
     catalog::{
         DeregisterRequest, RegisterRequest,
-        agents::{SERVER_SERVICE as SERVICE, serf_health},
+        agents::{SERVER_SERVICE as SERVICE, agent_health, serf_health},
     },
+    cluster_facts::restore_grace_until_s,
     records::RecordOp,
+    restore::completed_index,
 };
 use curia_state::{
     Tables,
@@ -29,7 +31,7 @@ use curia_state::{
         Check, Node, Service,
         catalog::{CONSUL_VERSION, SERF_HEALTH, SILENCE_NS_MAX},
     },
-    schema::NODES_UUID,
+    schema::{NODES_UUID, SERVICES_SERVICE},
 };
 use wire::{Member, ServerId, Uuid};
 
@@ -126,8 +128,9 @@ impl Reconciler {
             }
             _ => 0,
         };
-        let mut ops = Vec::new();
+        let (mut ops, mut former) = (Vec::new(), restored_servers(tables));
         for contact in contacts {
+            former.retain(|node| Uuid::parse(&node.id) != Some(contact.member.node_id));
             let heard = self.heard.entry(contact.member.raft_id).or_default();
             if contact.own || heard.echoed_ns != contact.echoed_ns {
                 *heard = Heard {
@@ -149,6 +152,13 @@ impl Reconciler {
                 ops.extend(self.registration(contact, alive, tables));
             }
         }
+        ops.extend(former.into_iter().map(|node| {
+            RecordOp::Deregister(DeregisterRequest {
+                node: node.node.clone(),
+                service_id: SERVICE.to_owned(),
+                ..DeregisterRequest::default()
+            })
+        }));
         ops
     }
 
@@ -213,6 +223,22 @@ pub(crate) fn deregistrations<'m>(
         })
     };
     nodes.map(deregister).collect()
+}
+
+/// The agents that have the service `consul` from a restore with a grace period, which keeps them passing.
+fn restored_servers(tables: &Tables) -> Vec<&Node> {
+    let mut nodes = Vec::new();
+    if restore_grace_until_s(tables) > 0 {
+        let found = (tables.services).find(&SERVICES_SERVICE, &[Arg::Text(SERVICE)], |service| {
+            let is_restored =
+                service.id == SERVICE && service.create_index <= completed_index(tables).0;
+            nodes.extend(node_named(tables, &service.node).filter(|_| is_restored));
+            true
+        });
+        found.expect("the query fits the index");
+        nodes.retain(|node| agent_health(node, &tables.checks.view()).is_some());
+    }
+    nodes
 }
 
 /// Finds a server's node by id, because it may have been renamed.

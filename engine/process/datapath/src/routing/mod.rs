@@ -4,6 +4,7 @@ pub mod agent_rpc;
 pub mod any_router;
 pub mod client_router;
 mod first_executor;
+mod force_leave;
 pub mod http;
 pub(crate) mod operations;
 mod placement;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use curia_fsm::Feature;
 use curia_gateway::{AgentProcess, ClusterView};
 use curia_membership::operator::Operation;
+use curia_runtime::clock::unix_time;
 use curia_shard::Request;
 use wire::{Failure, FailureKind, FrameKind, ShardId};
 
@@ -67,6 +68,13 @@ impl Router {
         shard: ShardId,
         operation: &Operation,
     ) -> Result<Bytes, Failure> {
+        let clients = self.client_agents().catalog();
+        if let Operation::ForceLeave { name, .. } = operation
+            && (clients.named(name))
+                .is_some_and(|(_, it)| clients.has_grace(it, unix_time().as_secs()))
+        {
+            return self.force_leave_client(name).await;
+        }
         let is_repeatable = !matches!(operation, Operation::Remove(_) | Operation::Transfer(_));
         self.hold(shard, || async {
             match self.try_operation(shard, operation).await {

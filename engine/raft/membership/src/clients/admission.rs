@@ -9,7 +9,7 @@ use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
 use curia_state::records::{Check, Node, catalog::SERF_HEALTH};
 use wire::{Member, NodeId};
 
-use super::{ClientNodes, serf_health};
+use super::{AddressClaim, ClientNode, ClientNodes, serf_health};
 
 /// What the catalog needs before a client's heartbeats count.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,8 @@ pub fn need(
 
 fn name_refusal(name: &str, holder: NodeId, address: &str) -> String {
     format!(
-        "Node name {name} is reserved by node {holder} ({address}), which is alive; choose another -node"
+        "Node name {name} is reserved by node {holder} ({address}), which is alive; choose another -node, or if \
+         that agent is gone, run `curia force-leave {name}`"
     )
 }
 
@@ -89,6 +90,17 @@ pub fn clone_refusal(node: &Node, holder: &str) -> String {
          it its own -node, -node-id and -data-dir; if the node has moved, it is admitted once {holder} is silent",
         node.node, node.id, node.address
     )
+}
+
+/// The claim of a `force-leave` to a node that appears alive. Like a move, it is granted only if the agent is silent.
+/// `nonce` keeps an earlier grant from counting for it.
+pub fn removal_claim(id: NodeId, client: &ClientNode, nonce: u64) -> AddressClaim {
+    AddressClaim {
+        id: id.0,
+        address: format!("force-leave {nonce:x}"),
+        listed_at: Some(client.address.clone()),
+        was_admitted: false,
+    }
 }
 
 /// The command that registers a client's node as alive.

@@ -188,8 +188,7 @@ impl Liveness {
             }
             client.silence += passed;
             let silence = client.silence.min(self.age);
-            let has_grace =
-                node.is_restored && !client.has_attached && unix_s < catalog.grace_until_s;
+            let has_grace = catalog.has_grace(node, unix_s) && !client.has_attached;
             match node.is_alive {
                 _ if has_grace => {}
                 true if silence >= timeouts.failed_after => {

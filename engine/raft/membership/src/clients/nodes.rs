@@ -58,6 +58,11 @@ impl ClientNodes {
         Some((id, self.get(id)?))
     }
 
+    /// Whether the grace period of a restore covers this client at `unix_s`.
+    pub fn has_grace(&self, client: &ClientNode, unix_s: u64) -> bool {
+        client.is_restored && unix_s < self.grace_until_s
+    }
+
     /// All clients, in the order of their ids.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (NodeId, &ClientNode)> {
         self.by_id.iter().map(|(id, node)| (*id, node))

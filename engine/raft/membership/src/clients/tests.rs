@@ -458,3 +458,19 @@ fn a_report_after_the_greatest_sequence_number_is_answered() {
         assert_eq!(liveness.report(ServerId(1), &report), answer);
     }
 }
+
+#[test]
+fn a_removal_is_granted_only_while_the_agent_is_silent() {
+    let (mut world, id) = (World::new(), Uuid([2; 16]));
+    let is_granted = |world: &mut World, nonce| {
+        let claim = admission::removal_claim(id, world.catalog().get(id).unwrap(), nonce);
+        world.liveness.claim(&claim).is_ok()
+    };
+    assert!(!is_granted(&mut world, 1));
+    world.attached.remove(&2);
+    world.run(ABSENT_AFTER);
+    assert!(is_granted(&mut world, 2));
+    world.attach(2, 1);
+    world.run(ABSENT_AFTER);
+    assert!(!is_granted(&mut world, 3));
+}

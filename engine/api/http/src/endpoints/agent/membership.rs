@@ -8,6 +8,7 @@ use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Gateway, JoinError, ServerInfo};
 use curia_membership::operator::Operation;
 use curia_membership::wan::WanName;
+use curia_runtime::clock::unix_time;
 use http::StatusCode;
 use wire::{ClusterStatus, Failure, FailureKind};
 
@@ -87,13 +88,20 @@ pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
-    if let Some((_, client)) = context.gateway.client_nodes().named(node) {
+    let clients = context.gateway.client_nodes();
+    if let Some((_, client)) = clients.named(node) {
         if !client.is_alive {
             let op = RecordOp::Deregister(DeregisterRequest {
                 node: client.name.clone(),
                 ..DeregisterRequest::default()
             });
             context.gateway.record(op.encode()).await?;
+        } else if clients.has_grace(client, unix_time().as_secs()) {
+            let (name, prune) = (client.name.clone(), false);
+            let removal = context
+                .gateway
+                .operate(Operation::ForceLeave { name, prune });
+            removal.await.map_err(operation_error)?;
         }
         return Ok(Reply::new(StatusCode::OK, Content::Empty));
     }

@@ -1,0 +1,35 @@
+//! Removes a client agent that only the grace period of a restore keeps alive.
+//!
+//! The catalog does not show whether the agent has attached since, so the leader is asked.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use curia_gateway::ClusterRequests;
+use curia_io::random::random_u64;
+use curia_membership::clients::{FAILED_AFTER, TICK, Verdict, admission::removal_claim};
+use glommio::timer::sleep;
+use wire::{Failure, FailureKind};
+
+use super::router::Router;
+
+impl Router {
+    /// On the first executor. An agent that runs stays, as it does after the grace period.
+    pub(super) async fn force_leave_client(&self, name: &str) -> Result<Bytes, Failure> {
+        let (clients, began, nonce) = (self.client_agents(), Instant::now(), random_u64());
+        while let Some((id, client)) = clients.catalog().named(name) {
+            match clients.claim(removal_claim(id, client, nonce)).await {
+                Some(Ok(())) => {
+                    self.record_with_answer(Verdict::Reap(client.clone()).command().encode())
+                        .await?;
+                    break;
+                }
+                // After a restore or an election, the leader counts silence from zero.
+                _ if began.elapsed() < FAILED_AFTER => sleep(TICK).await,
+                Some(Err(_)) => break,
+                None => return Err(Failure::new(FailureKind::NoLeader, "No cluster leader")),
+            }
+        }
+        Ok(Bytes::new())
+    }
+}
