@@ -27,6 +27,7 @@ use crate::{
         checker::History,
         nemesis::{
             client::{Clients, Stage},
+            crowd,
             disk::{DISK_BYTES, Disk},
             faults::{Fault, Need},
             final_checks,
@@ -158,7 +159,7 @@ pub fn run(options: &Options) -> Result<()> {
     report.setting("production", options.production.to_string());
     if let Some(previous) = &options.previous {
         report.setting("previous", Product::Curia(previous.clone()).version());
-        report.note("NOT TESTED with the previous release: wipe and grow-shrink, during which the feature level may rise.");
+        report.note("NOT TESTED with the previous release: wipe and grow-shrink, during which the feature level may rise, and crowd.");
     }
     let mut rows = Vec::new();
     let mut broken = None;
@@ -170,7 +171,7 @@ pub fn run(options: &Options) -> Result<()> {
         }
         let (mut faults, missing) = allowed(&options.faults, options.production, &place);
         if options.previous.is_some() {
-            faults.retain(|fault| !matches!(fault, Fault::Wipe | Fault::GrowShrink));
+            faults.retain(|fault| !matches!(fault, Fault::Wipe | Fault::GrowShrink | Fault::Crowd));
         }
         if size == VOTERS_MAX && faults.contains(&Fault::GrowShrink) {
             faults.retain(|fault| *fault != Fault::GrowShrink);
@@ -488,6 +489,11 @@ impl Run {
             production.fleet.heal()?;
         }
         schedule.heal(servers)?;
+        if self.faults.contains(&Fault::Crowd) {
+            stage.next_generation();
+            schedule.done.count(Fault::Crowd);
+            schedule.done.crowd_served += crowd::visit(servers, self.production)?;
+        }
         servers.wait_agreed(final_checks::EQUAL_MAX)?;
         wait_for_service(|| stage.decided(), SERVED, final_checks::EQUAL_MAX, servers)
     }
@@ -534,6 +540,8 @@ fn table(rows: &[Row]) -> Table {
             "packets lost",
             "out of space",
             "repairs",
+            "throttled periods",
+            "served to crowds",
             "operations",
             "acknowledged",
             "refused",
@@ -564,6 +572,8 @@ fn table(rows: &[Row]) -> Table {
             row.done.packets_lost.to_string(),
             row.done.out_of_space.to_string(),
             row.done.repairs.to_string(),
+            row.done.throttled_periods.to_string(),
+            row.done.crowd_served.to_string(),
             row.counts.operations.to_string(),
             row.counts.acknowledged.to_string(),
             row.counts.refused.to_string(),

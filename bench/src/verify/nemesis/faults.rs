@@ -42,6 +42,10 @@ pub enum Fault {
     /// A server's machine loses power: what was written and not flushed is lost, kept or torn, at
     /// random.
     Power,
+    /// Servers get 1 to 10 % of a core each.
+    Quota,
+    /// A thousand clients ask the leader at once, after a round's other faults. An election is a violation.
+    Crowd,
     /// With `--production`: `kill -9` of client agents.
     ClientKill,
     /// With `--production`: SIGSTOP of client agents.
@@ -77,6 +81,8 @@ pub enum Need {
     Time,
     /// That of `Disk`, and FUSE.
     Recorder,
+    /// The CPU controller of cgroup v1.
+    Quota,
 }
 
 impl Fault {
@@ -115,7 +121,8 @@ impl Fault {
     /// What it needs.
     pub fn need(self) -> Need {
         match self {
-            Self::Kill | Self::Stop | Self::Pause | Self::Rot => Need::Nothing,
+            Self::Kill | Self::Stop | Self::Pause | Self::Rot | Self::Crowd => Need::Nothing,
+            Self::Quota => Need::Quota,
             Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move => Need::Nothing,
             Self::Cut | Self::OneWay | Self::Flapping => Need::Network,
             Self::ClientKill | Self::ClientPause | Self::Restore => Need::Nothing,
@@ -141,7 +148,7 @@ mod tests {
         assert_eq!(
             names.join(","),
             "kill,stop,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power,\
-             client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
+             quota,crowd,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
         );
     }
 }

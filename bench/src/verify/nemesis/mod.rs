@@ -12,6 +12,7 @@
 //! | [`network`] | network and mount namespaces; network faults |
 //! | [`recorder`] | a file that tracks which writes a power cut would lose |
 //! | [`disk`] | small disks that can be filled, throttled and powered off |
+//! | [`quota`], [`crowd`] | a server's CPU quota; many clients at once, who must cause no election |
 //! | [`servers`], [`endpoints`] | the server processes, and the addresses that clients use |
 //! | [`membership`] | leadership transfer, removal of servers, and the wait for a settled peer set |
 //! | [`link`], [`http`], [`native`] | one call, and the classification of its response |
@@ -25,6 +26,7 @@
 //! support is reported, and never counted as injected.
 
 pub mod client;
+pub mod crowd;
 pub mod disk;
 pub mod endpoints;
 pub mod faults;
@@ -35,6 +37,7 @@ pub mod membership;
 pub mod native;
 pub mod network;
 pub mod production;
+pub mod quota;
 pub mod random;
 pub mod recorder;
 pub mod schedule;

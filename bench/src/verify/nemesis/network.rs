@@ -93,6 +93,7 @@ impl Place {
             Need::Throttle => {
                 self.meets(Need::Disk) && Path::new(super::disk::THROTTLE_GROUPS).is_dir()
             }
+            Need::Quota => self.mounts && super::quota::Quota::is_possible(),
             Need::Time => said_once(tool("unshare", &["--time", "--boottime", "86400", "true"])),
             Need::Recorder => self.meets(Need::Disk) && Path::new("/dev/fuse").exists(),
         }

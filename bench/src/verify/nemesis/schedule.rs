@@ -29,6 +29,7 @@ use super::{
     membership,
     membership::Removal,
     network::Place,
+    quota::Quota,
     random::Dice,
     recorder::Loss,
     servers::Servers,
@@ -55,6 +56,10 @@ pub struct Done {
     pub packets_lost: u64,
     /// Full disks whose server said that it had no space.
     pub out_of_space: u64,
+    /// Periods in which a CPU quota stopped a server.
+    pub throttled_periods: u64,
+    /// Requests of crowds that were served.
+    pub crowd_served: u64,
     /// Bits flipped.
     pub bits: u64,
     /// Of these, in snapshots.
@@ -80,6 +85,8 @@ impl Done {
             (Fault::Full, self.out_of_space),
             (Fault::Rot, self.repairs),
             (Fault::Transfer, self.transfers),
+            (Fault::Quota, self.throttled_periods),
+            (Fault::Crowd, self.crowd_served),
         ];
         for (fault, effects) in effects {
             let name = fault.name();
@@ -111,6 +118,7 @@ pub struct Schedule {
     pending: Vec<Fault>,
     /// Whether a membership change may be in progress.
     unsettled: bool,
+    quotas: Vec<Quota>,
     /// What was done so far.
     pub done: Done,
 }
@@ -118,7 +126,7 @@ pub struct Schedule {
 impl Schedule {
     /// With these faults, all of which the host allows.
     pub fn new(place: Place, mut faults: Vec<Fault>, servers: usize, seed: u64) -> Self {
-        faults.retain(|fault| !fault.is_production());
+        faults.retain(|fault| !fault.is_production() && *fault != Fault::Crowd);
         let mut dice = Dice::new(seed, 1);
         Self {
             rotten: dice.below(servers),
@@ -127,6 +135,7 @@ impl Schedule {
             faults,
             pending: Vec::new(),
             unsettled: false,
+            quotas: Vec::new(),
             done: Done::default(),
         }
     }
@@ -251,6 +260,14 @@ impl Schedule {
                     self.rest(100, 1200);
                 }
             }
+            Fault::Quota => {
+                let limited = self.dice.some_servers(count).into_iter();
+                for pid in limited.filter_map(|at| servers.pid(at)) {
+                    self.quotas
+                        .push(Quota::impose(pid, *self.dice.one_of(&[1, 3, 10]))?);
+                }
+                self.rest(500, 2500);
+            }
             Fault::Full => self.fill_disk(servers, one)?,
             Fault::Clock => {
                 self.kill_these(servers, &[one])?;
@@ -264,7 +281,7 @@ impl Schedule {
             Fault::Move => self.change_addresses(servers)?,
             Fault::Rot => self.rot(servers)?,
             Fault::Power => self.cut_power(servers)?,
-            _ => unreachable!("{fault:?} belongs to the production set-up"),
+            _ => unreachable!("{fault:?} is not part of a cycle"),
         }
         self.done.count(fault);
         Ok(())
@@ -505,6 +522,9 @@ impl Schedule {
     fn end(&mut self, servers: &mut Servers) -> Result<()> {
         self.done.packets_lost += self.place.lost()?;
         self.place.heal()?;
+        for quota in self.quotas.drain(..) {
+            self.done.throttled_periods += quota.throttled_periods();
+        }
         for at in 0..servers.count() {
             servers.at(at).agent.resume();
             let pid = servers.pid(at);
@@ -591,7 +611,7 @@ mod tests {
             .filter_map(|faults| faults.get(1).copied())
             .collect();
         assert!(others.contains(&Fault::Cut) && others.contains(&Fault::Power));
-        for excluded in [Fault::Rot, Fault::Wipe, Fault::GrowShrink] {
+        for excluded in [Fault::Rot, Fault::Wipe, Fault::GrowShrink, Fault::Crowd] {
             assert!(!others.contains(&excluded), "{excluded:?}");
         }
         assert_eq!(schedule.combine(Fault::Rot), [Fault::Rot]);

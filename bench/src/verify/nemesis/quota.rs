@@ -1,0 +1,93 @@
+//! A CPU quota for one server, as a container's limit imposes it.
+//!
+//! All threads stop when the quota of a period is used, at any point of a turn. The control group (cgroup v1) is made
+//! below this process's own, so the host's limits stay in force.
+
+use std::{fs, path::PathBuf};
+
+use super::network::tell_kernel;
+use crate::{Context, Result};
+
+const PERIOD_US: usize = 100_000;
+
+/// A control group, which is emptied and removed on drop.
+#[derive(Debug)]
+pub struct Quota(PathBuf);
+
+impl Quota {
+    /// Whether the host lets this process make one.
+    pub fn is_possible() -> bool {
+        Self::create(0, 1).is_ok()
+    }
+
+    /// Limits a process to this share of one core.
+    pub fn impose(pid: i32, percent: usize) -> Result<Self> {
+        let quota = Self::create(pid, percent)?;
+        quota.set("cgroup.procs", pid)?;
+        Ok(quota)
+    }
+
+    fn create(pid: i32, percent: usize) -> Result<Self> {
+        let groups =
+            fs::read_to_string("/proc/self/cgroup").context(|| "read /proc/self/cgroup".into())?;
+        let own = cpu_group(&groups).unwrap_or_default();
+        let group = format!(
+            "/sys/fs/cgroup/cpu{own}/curia-nemesis-{}-{pid}",
+            std::process::id()
+        );
+        fs::create_dir(&group).context(|| format!("create {group}"))?;
+        let quota = Self(group.into());
+        quota.set("cpu.cfs_period_us", PERIOD_US)?;
+        quota.set("cpu.cfs_quota_us", PERIOD_US * percent / 100)?;
+        Ok(quota)
+    }
+
+    fn set(&self, file: &str, value: impl ToString) -> Result<()> {
+        tell_kernel(&self.0.join(file), &value.to_string())
+    }
+
+    /// The number of periods in which the process was stopped.
+    pub fn throttled_periods(&self) -> u64 {
+        let stat = fs::read_to_string(self.0.join("cpu.stat")).unwrap_or_default();
+        let count = stat
+            .lines()
+            .find_map(|line| line.strip_prefix("nr_throttled ")?.parse().ok());
+        count.unwrap_or(0)
+    }
+}
+
+impl Drop for Quota {
+    fn drop(&mut self) {
+        // The process may have been killed, and the kernel may not have forgotten it yet.
+        let _ = self.set("cpu.cfs_quota_us", -1);
+        let members = fs::read_to_string(self.0.join("cgroup.procs")).unwrap_or_default();
+        for pid in members.lines() {
+            let _ = self.set("../cgroup.procs", pid);
+        }
+        if let Err(error) = fs::remove_dir(&self.0) {
+            eprintln!("not cleaned up: {}: {error}", self.0.display());
+        }
+    }
+}
+
+/// The group of the CPU controller in the text of `/proc/PID/cgroup`.
+fn cpu_group(groups: &str) -> Option<&str> {
+    groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        controllers.split(',').any(|it| it == "cpu").then_some(path)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_group_is_that_of_the_cpu_controller() {
+        assert_eq!(
+            cpu_group("3:cpuset:/a\n2:cpu,cpuacct:/b\n0::/c"),
+            Some("/b")
+        );
+        assert_eq!(cpu_group("0::/c"), None);
+    }
+}
