@@ -62,12 +62,6 @@ if [ "$(id -u)" = 0 ]; then
   scripts/need e2fsprogs mkfs.ext4 -V
 fi
 
-# One mutant for each part of the harness.
-mutants=AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd
-mutants+=,VoteNotWritten,FollowerAcksBeforeFlush,CommitOfOlderTerm,LeaseFromReceipt,ReadWithoutRound
-mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,CasIgnoresIndex,LockTakenTwice
-mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,RestoreFreesLocks,ChangesOverlap,LeaseKeptInTransfer
-
 stage format cargo fmt --all -- --check
 stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,lint-rustc,quick,campaign} \
   scripts/{package,test-package,track,build-release,record-data} \
@@ -83,7 +77,6 @@ finish install-ui
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
 when_idle simulator "$bench" simulate --seeds 30 --operations 1000 --jobs 1
-when_idle mutants "$bench" mutants --known --jobs 1 --only "$mutants"
 stage tests noting_skips scripts/tests
 # Most process tests run one executor, on which nothing crosses threads.
 stage tests-8-executors env CURIA_TEST_EXECUTORS=8 cargo test --locked --workspace --test servers --quiet -- \
@@ -107,7 +100,6 @@ finish benches
 finish install-clients
 stage clients scripts/clients
 stage clients-sharded env CURIA_TEST_SHARDS=4 scripts/clients
-finish mutants
 finish simulator
 finish track || {
   [ $? = 3 ] || exit 1

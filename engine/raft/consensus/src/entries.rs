@@ -512,6 +512,7 @@ mod tests {
                 .is_err()
         );
     }
+    curia_fault::pins!(unapplied_entries_never_leave_memory: UnappliedForgotten, CacheUnbounded);
 
     #[test]
     fn what_is_only_on_disk_is_asked_for_once_and_served_when_fetched() {

@@ -136,6 +136,13 @@ impl Rig {
 
     /// Elected by server 2, which then acknowledges the first entry of the term.
     fn lead(&mut self) {
+        self.win_election();
+        let first = self.replica.last_index().0;
+        self.hear(MessageType::MsgAppendResponse, 2, first);
+        self.drain();
+    }
+
+    fn win_election(&mut self) {
         while !self
             .drain()
             .send
@@ -153,9 +160,6 @@ impl Rig {
         self.vote_for(SEED);
         self.drain();
         assert!(self.replica.is_leader());
-        let first = self.replica.last_index().0;
-        self.hear(MessageType::MsgAppendResponse, 2, first);
-        self.drain();
     }
 }
 
@@ -346,6 +350,7 @@ fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
     let granted = [MessageType::MsgRequestPreVoteResponse];
     assert_eq!(rig.told_by(3, asked), granted);
 }
+curia_fault::pins!(a_promise_not_to_vote_outlives_the_word_of_a_later_term: PromiseForgotten);
 
 /// The commit index is written after the entries that it covers. If they need several batches, a power
 /// failure between two would otherwise leave a log that takes older entries for committed and applies them.
@@ -463,6 +468,54 @@ fn nobody_stands_for_election_before_an_image_is_durable() {
     assert!(!stands());
     assert!(stands(), "it is durable now");
 }
+
+#[test]
+fn a_snapshot_is_acknowledged_only_when_its_checkpoint_is_durable() {
+    let mut rig = Rig::new(3);
+    // In the present term: a new one would hold the answer back too.
+    let mut offer = of_kind(MessageType::MsgSnapshot, 1, 0, 0);
+    let image = offer.mut_snapshot().mut_metadata();
+    (image.index, image.term) = (9, 1);
+    rig.take(2, offer);
+    let mut out = Output::default();
+    rig.replica.drain(rig.now, &mut rig.log, &mut out);
+    assert!(out.install && out.send.is_empty());
+    rig.replica.applied(Index(9));
+    assert_eq!(rig.drain().send[0].envelope.message.index, 9);
+}
+curia_fault::pins!(a_snapshot_is_acknowledged_only_when_its_checkpoint_is_durable: InstallAckedEarly);
+
+/// Raft paper §5.4.2.
+#[test]
+fn an_entry_of_an_earlier_term_is_committed_only_with_one_of_the_leaders() {
+    let mut rig = Rig::new(3);
+    let mut append = of_kind(MessageType::MsgAppend, 1, 1, 1);
+    append.mut_entries().push(entry(2, 1, 1));
+    rig.take(3, append);
+    rig.win_election();
+    for (acknowledged, commit) in [(2, 1), (3, 3)] {
+        rig.hear(MessageType::MsgAppendResponse, 2, acknowledged);
+        assert_eq!(rig.replica.commit(), Index(commit));
+    }
+}
+curia_fault::pins!(an_entry_of_an_earlier_term_is_committed_only_with_one_of_the_leaders: CommitOfOlderTerm);
+
+#[test]
+fn entries_that_join_a_queued_empty_append_follow_its_index() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    rig.replica
+        .propose(&mut vec![Bytes::from_static(b"lost")])
+        .unwrap();
+    rig.drain();
+    rig.replica.tell_commit();
+    let mut rejection = of_kind(MessageType::MsgAppendResponse, 2, 3, 2);
+    (rejection.reject, rejection.reject_hint) = (true, 2);
+    rig.take(2, rejection);
+    let append = rig.drain().send.remove(0).envelope.message;
+    assert_eq!((append.index, append.entries[0].index), (2, 3));
+}
+curia_fault::pins!(entries_that_join_a_queued_empty_append_follow_its_index: AppendToWrongPlace);
 
 #[test]
 fn appends_gather_during_a_write_until_it_ends_a_tick_passes_or_the_commit_is_told() {

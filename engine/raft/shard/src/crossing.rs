@@ -275,6 +275,15 @@ mod tests {
     }
 
     #[test]
+    fn a_write_that_fills_a_batch_is_sent_once() {
+        let mut caller = Caller::new(1);
+        let (_, batch) = caller.ask(0, SHARD, write(1), ());
+        assert_eq!(batch.unwrap().len(), 1);
+        assert!(caller.batches.pop().is_none());
+    }
+    curia_fault::pins!(a_write_that_fills_a_batch_is_sent_once: SentWriteRepeated);
+
+    #[test]
     fn a_cancellation_follows_its_call_and_leaves_nothing_behind() {
         let (mut caller, mut callee) = (Caller::new(8), Callee::<()>::default());
         let (id, _) = caller.ask(0, SHARD, blocking(), "query");
@@ -292,6 +301,7 @@ mod tests {
         assert_eq!(caller.pending() + callee.pending(), 0);
         assert!(callee.cancellable.is_empty());
     }
+    curia_fault::pins!(a_cancellation_follows_its_call_and_leaves_nothing_behind: CancelOvertakesCall);
 
     #[test]
     fn a_cancellation_after_the_answer_does_nothing() {

@@ -573,6 +573,7 @@ mod tests {
         assert!(tally.get("written again") > 20, "{tally:?}");
         assert_eq!(tally.get("loaded again"), 2, "after ENOSPC: {tally:?}");
     }
+    curia_fault::pins!(the_nth_operation_of_an_image_fails_for_every_n_and_one_image_is_always_there: ImageNotFlushed);
 
     #[test]
     fn every_flipped_bit_of_an_image_is_placed() {

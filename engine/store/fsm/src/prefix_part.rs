@@ -122,6 +122,17 @@ mod tests {
     }
 
     #[test]
+    fn a_part_does_not_fall_at_a_reap() {
+        let mut fsm = Fsm::new();
+        apply(&mut fsm, level::raise(crate::FEATURE_LEVEL));
+        apply(&mut fsm, kv(KvVerb::Set, "a/x", 0));
+        let deleted = apply(&mut fsm, kv(KvVerb::Delete, "a/x", 0));
+        apply(&mut fsm, reap(deleted.0));
+        assert_eq!(read(&fsm, "a").0, deleted);
+    }
+    curia_fault::pins!(a_part_does_not_fall_at_a_reap: ReapLowersPart, TombstoneNotWritten);
+
+    #[test]
     fn a_part_covers_a_deletion_from_before_the_raise() {
         for (level, part) in [
             (Feature::SpanningPrefixes.level(), 1),

@@ -1,8 +1,8 @@
 //! The file of seeds that are known to detect each mutant.
 //!
 //! A line has a mutant's name and either the arguments of the run that detects it, or `open` if no such run is
-//! known. A change of the core or the simulator changes what a seed does, so the seeds are found anew by
-//! `curia-bench mutants --update`. Only a person marks a mutant as open.
+//! known. A change of the core or the simulator changes what a seed does, so the repository has no such file:
+//! `curia-bench mutants --update` writes one. Only a person marks a mutant as open.
 
 use std::{collections::BTreeMap, fmt, fs, path::Path};
 
@@ -148,14 +148,5 @@ mod tests {
             let error = KnownSeeds::parse(&format!("\n{line}")).unwrap_err();
             assert!(error.starts_with("line 2: "), "{error}");
         }
-    }
-
-    #[test]
-    fn the_repository_lists_every_mutant() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let known = KnownSeeds::read(&path.join(super::super::SEEDS_FILE)).unwrap();
-        let mut missing = Mutant::ALL.to_vec();
-        missing.retain(|it| known.trial(*it).is_none() && !known.is_open(*it));
-        assert_eq!(missing, [], "run `curia-bench mutants --update`");
     }
 }

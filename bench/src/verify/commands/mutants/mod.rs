@@ -33,7 +33,7 @@ pub struct Options {
     /// Seed for `--sample`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Run each mutant only at the seed that is known to detect it, with no control run and no report.
+    /// Run each mutant only at the seed that `--update` has stored, or search if there is none. No control run, no report.
     #[arg(long, conflicts_with = "update")]
     known: bool,
     /// Store the seeds that are found. A known seed is tried first.
@@ -74,8 +74,8 @@ pub struct Options {
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let uses_seeds = options.known || options.update;
-    // A search from the first seed needs the file only for its open mutants, and runs without it.
-    let mut known = match uses_seeds || options.seeds_file.exists() {
+    let needs_file = options.known && options.seeds_file.as_os_str() != SEEDS_FILE;
+    let mut known = match needs_file || options.seeds_file.exists() {
         true => KnownSeeds::read(&options.seeds_file)?,
         false => KnownSeeds::default(),
     };

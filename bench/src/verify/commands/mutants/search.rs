@@ -156,7 +156,11 @@ fn hunt(
         hunt.seeds += 1;
         hunt.attempt(worker, trial)?;
     }
-    let seeds = if options.known { 0 } else { options.seeds };
+    let seeds = if options.known && known.is_some() {
+        0
+    } else {
+        options.seeds
+    };
     for seed in options.first..options.first + seeds {
         if hunt.found.is_some() || began.elapsed() > Duration::from_secs(options.seconds) {
             break;

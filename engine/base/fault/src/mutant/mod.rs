@@ -2,21 +2,22 @@
 //!
 //! A simulator that cannot fail proves nothing. Each *mutant* is a plausible programming mistake, planted
 //! at the place where the code does the correct thing. The simulator must detect every one of them
-//! (`curia-bench mutants`).
+//! (`curia-bench mutants`). Each is also *pinned* by a script or a unit test that fails with it.
 //!
 //! Mutants exist only with the cargo feature `simulation`, which no release has: without it `mutant!` is
 //! the constant `false`, and the faulty code is not in the binary. With it, each thread selects its
 //! active mutant; by default none is active.
 
 #[cfg(feature = "simulation")]
+mod pins;
+#[cfg(feature = "simulation")]
 mod planted;
 
 #[cfg(feature = "simulation")]
-pub use planted::Mutant;
-#[cfg(feature = "simulation")]
-pub use planted::active;
-#[cfg(feature = "simulation")]
-pub use planted::choose;
+pub use self::{
+    pins::assert_detects,
+    planted::{Mutant, active, choose},
+};
 
 /// Whether a mutant is active on this thread.
 #[cfg(feature = "simulation")]

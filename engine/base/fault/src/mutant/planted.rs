@@ -139,6 +139,7 @@ mutants! {
     RestoreKeepsKeys: "a restore is complete", "A restore leaves the keys behind the archive's last one.";
     RestoreFreesLocks: "lock-delay", "A restore takes a lock from a session that continues, without its lock-delay.";
     ReapLowersPart: "indexes never fall", "A part of a sum falls at a reap.";
+    WatermarkIgnoresLag: "no lost wake-up", "A listing across shards reports its greatest part, although a shard's index is lower.";
     OutboxAppliedTwice: "no lock is left behind", "A shard applies a message of the session outbox that it has applied before.";
     OutboxOutOfOrder: "no lock is left behind", "A shard applies a batch of the session outbox in reverse order.";
     EndLostAtElection: "no lock is left behind", "A new leader of shard 0 forgets the messages that not all shards have applied.";

@@ -210,6 +210,7 @@ fn the_clients_of_a_lost_server_are_sent_on_and_have_the_full_time_to_move() {
     assert!(!world.presences[1].reaches_leader() && world.presences[2].reaches_leader());
     assert!(world.time_until(2, Some(false)) >= FAILED_AFTER - TICK);
 }
+curia_fault::pins!(the_clients_of_a_lost_server_are_sent_on_and_have_the_full_time_to_move: LostServerTrusted);
 
 #[test]
 fn a_new_leader_gives_every_client_the_full_time() {
@@ -246,6 +247,7 @@ fn a_lost_report_is_made_up_for() {
     world.run(30 * SECOND);
     assert_eq!(world.writes, 3);
 }
+curia_fault::pins!(a_lost_report_is_made_up_for: ReportGapIgnored);
 
 #[test]
 fn a_node_that_appears_or_is_restored_as_alive_has_the_full_time() {

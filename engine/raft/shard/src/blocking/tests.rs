@@ -346,6 +346,7 @@ fn a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folders() {
     park(&mut blocking_queries, of_all);
     assert_eq!(apply(&mut blocking_queries, KvVerb::Set, b"a/c/1"), vec![4]);
 }
+curia_fault::pins!(a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folders: ForgottenWatch, ComingWakesNobody, PrefixWakesNobody);
 
 /// While nobody waits nothing is looked up, and what cannot be watched is given back.
 #[test]

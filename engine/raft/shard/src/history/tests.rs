@@ -304,6 +304,16 @@ fn locks_and_releases_are_told_as_such() {
 }
 
 #[test]
+fn the_history_stays_within_its_size() {
+    let mut history = History::new(CLUSTER, ShardId(0), Index(0), 4096);
+    for index in 1..=1000 {
+        history.record(Index(index), &[put(None, row(b"k", b"", index))]);
+        assert!((1..=4096).contains(&history.bytes()));
+    }
+}
+curia_fault::pins!(the_history_stays_within_its_size: HistoryUnbounded);
+
+#[test]
 fn changes_looked_at_max_bounds_one_question() {
     let mut history = History::new(CLUSTER, ShardId(0), Index(0), 64 << 20);
     let others = 2 * CHANGES_LOOKED_AT_MAX as u64 + 10;

@@ -85,7 +85,11 @@ fn an_image_is_written_when_its_own_name_is_durable() {
             Some(FileOp::Publish { token, .. }) => break token,
             Some(FileOp::Write { token, .. }) => {
                 let result = Ok(Bytes::new());
-                snapshots.file_done(0, FileDone { token, result }, &mut effects);
+                let event = snapshots.file_done(0, FileDone { token, result }, &mut effects);
+                assert!(
+                    matches!(event, SnapshotEvent::Nothing),
+                    "it has no name yet"
+                );
             }
             other => panic!("an image is written, then named: {other:?}"),
         }
@@ -102,6 +106,7 @@ fn an_image_is_written_when_its_own_name_is_durable() {
         ..snapshots.kept[0].0
     }));
 }
+curia_fault::pins!(an_image_is_written_when_its_own_name_is_durable: ImageNamedEarly);
 
 /// No piece is requested while many wait for the disk, so a slow disk must not be taken for a silent leader.
 #[test]

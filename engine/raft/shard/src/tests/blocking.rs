@@ -229,6 +229,7 @@ fn a_waiter_returns_with_the_change_in_every_mode_and_not_before() {
         assert_eq!(failure.kind, FailureKind::NotLeader);
     }
 }
+curia_fault::pins!(a_waiter_returns_with_the_change_in_every_mode_and_not_before: WokenForNothing);
 
 /// A woken `consistent` query is not answered by a leader that a quorum has not confirmed since.
 #[test]

@@ -14,6 +14,7 @@ mod operations;
 mod progress;
 mod reads;
 mod repairing;
+mod script;
 mod storage;
 mod watching;
 
@@ -41,8 +42,8 @@ const TICK_NS: u64 = 10 * MS;
 const ELECTION_TICKS: usize = 10;
 
 enum Parcel {
-    Raft(RaftEnvelope),
-    Transfer(Transfer),
+    Raft(ShardId, RaftEnvelope),
+    Transfer(ShardId, Transfer),
 }
 
 /// A log write that was issued; a crash tears it.
@@ -53,11 +54,23 @@ struct Node {
     log_disk: MemDisk,
     image_disk: MemDisk,
     core: Option<Core>,
+    /// In a script: the start, until the log is repaired and the core runs.
+    startup: Option<crate::startup::Startup>,
     events: Vec<Event>,
     writing: Vec<(u64, Begun)>,
     later: Vec<(u64, Event)>,
     down_until: u64,
     installs: u64,
+}
+
+impl Node {
+    fn run(&mut self, log: Log, members: crate::OpenedShard, now: u64) {
+        let config = CoreConfig {
+            tick_ns: TICK_NS,
+            election_ticks: ELECTION_TICKS as u64,
+        };
+        self.core = Some(Core::new(config, log, members, now));
+    }
 }
 
 struct World {
@@ -78,6 +91,8 @@ struct World {
     refused: BTreeSet<String>,
     leaders: BTreeMap<u64, usize>,
     loss_percent: u64,
+    /// Whether messages and disk operations take a random time.
+    has_delays: bool,
     image_threshold: u64,
     history_bytes: usize,
     log_bytes_max: u64,
@@ -100,6 +115,16 @@ fn log_config() -> LogConfig {
 
 impl World {
     fn new(seed: u64, servers: usize, loss_percent: u64, image_threshold: u64) -> Self {
+        Self::with_shards(seed, servers, 1, loss_percent, image_threshold)
+    }
+
+    fn with_shards(
+        seed: u64,
+        servers: usize,
+        shards: u16,
+        loss_percent: u64,
+        image_threshold: u64,
+    ) -> Self {
         let member = |node: usize| Server {
             raft_id: ServerId(node as u64 + 1),
             node_id: Uuid([node as u8; 16]),
@@ -109,7 +134,7 @@ impl World {
             leader: false,
         };
         let members = (0..servers).map(member).collect();
-        let configuration = Configuration::new(CLUSTER, 1, members);
+        let configuration = Configuration::new(CLUSTER, shards, members);
         let mut world = Self {
             seed,
             draw: Rng(seed),
@@ -126,6 +151,7 @@ impl World {
             refused: BTreeSet::new(),
             leaders: BTreeMap::new(),
             loss_percent,
+            has_delays: true,
             image_threshold,
             history_bytes: 64 << 10,
             log_bytes_max: log_config().log_bytes_max,
@@ -133,7 +159,9 @@ impl World {
         for node in 0..servers {
             let disk = &world.nodes[node].log_disk;
             let mut log = Log::create(disk, log_config(), identity(node)).unwrap();
-            bootstrap_log(&mut log, SHARD, &world.configuration.initial_peer_set());
+            for shard in world.shards() {
+                bootstrap_log(&mut log, shard, &world.configuration.initial_peer_set());
+            }
             log.flush_blocking(disk, 0).unwrap();
             drop(log);
             world.start(node, false);
@@ -142,7 +170,7 @@ impl World {
     }
 
     fn start(&mut self, at: usize, restarted: bool) {
-        let now = self.now;
+        let (now, settings, shards) = (self.now, self.settings(at, restarted), self.shards());
         let node = &mut self.nodes[at];
         let config = LogConfig {
             log_bytes_max: self.log_bytes_max,
@@ -162,7 +190,21 @@ impl World {
             "SEED={}",
             self.seed
         );
-        let settings = ShardSettings {
+        let members = open_shards(
+            &settings,
+            &shards,
+            &log,
+            &recovered,
+            &node.log_disk,
+            &node.image_disk,
+            now,
+        )
+        .unwrap_or_else(|error| panic!("SEED={}: server {at} does not open: {error}", self.seed));
+        node.run(log, members, now);
+    }
+
+    fn settings(&self, at: usize, restarted: bool) -> ShardSettings {
+        ShardSettings {
             id: ServerId(at as u64 + 1),
             cluster_id: CLUSTER,
             tick_ns: TICK_NS,
@@ -192,28 +234,22 @@ impl World {
                 reconnect_timeout_ns: u64::MAX,
                 ..Default::default()
             },
-        };
-        let members = open_shards(
-            &settings,
-            &[SHARD],
-            &log,
-            &recovered,
-            &node.log_disk,
-            &node.image_disk,
-            now,
-        )
-        .unwrap_or_else(|error| panic!("SEED={}: server {at} does not open: {error}", self.seed));
-        let config = CoreConfig {
-            tick_ns: TICK_NS,
-            election_ticks: ELECTION_TICKS as u64,
-        };
-        node.core = Some(Core::new(config, log, members, now));
+        }
+    }
+
+    fn shards(&self) -> Vec<ShardId> {
+        (0..self.configuration.shards).map(ShardId).collect()
+    }
+
+    /// A time below `ms`, ns.
+    fn delay(&mut self, ms: u64) -> u64 {
+        self.draw.below(if self.has_delays { ms } else { 1 }) * MS
     }
 
     fn crash(&mut self, at: usize, for_ms: u64) {
         let draw = &mut self.draw;
         let node = &mut self.nodes[at];
-        node.core = None;
+        (node.core, node.startup) = (None, None);
         node.events.clear();
         node.writing.clear();
         node.later.clear();
@@ -249,17 +285,17 @@ impl World {
             .partition(|p| p.0 <= now);
         self.wire = later;
         for (_, from, to, parcel) in due {
-            if self.nodes[to].core.is_none() {
+            if self.nodes[to].core.is_none() && self.nodes[to].startup.is_none() {
                 continue;
             }
             let from = ServerId(from as u64 + 1);
             let event = match parcel {
-                Parcel::Raft(envelope) => Event::Peer {
+                Parcel::Raft(shard, envelope) => Event::Peer {
                     from,
-                    shard: SHARD,
+                    shard,
                     messages: vec![envelope],
                 },
-                Parcel::Transfer(transfer) => transfer.into_event(from, SHARD),
+                Parcel::Transfer(shard, transfer) => transfer.into_event(from, shard),
             };
             self.nodes[to].events.push(event);
         }
@@ -298,7 +334,10 @@ impl World {
     fn perform(&mut self, at: usize, effects: Effects) {
         for notice in effects.notices {
             match notice {
-                Notice::Leader { leads: true, .. } => {
+                Notice::Leader {
+                    shard: SHARD,
+                    leads: true,
+                } => {
                     let term = self.member_term(at);
                     let first = *self.leaders.entry(term).or_insert(at);
                     assert_eq!(first, at, "SEED={}: two leaders in term {term}", self.seed);
@@ -307,15 +346,15 @@ impl World {
                 _ => {}
             }
         }
-        for (to, _, envelope) in effects.raft {
+        for (to, shard, envelope) in effects.raft {
             self.check_append(at, &envelope);
-            self.send(at, to, Parcel::Raft(envelope));
+            self.send(at, to, Parcel::Raft(shard, envelope));
         }
-        for (to, _, transfer) in effects.transfers {
-            self.send(at, to, Parcel::Transfer(transfer));
+        for (to, shard, transfer) in effects.transfers {
+            self.send(at, to, Parcel::Transfer(shard, transfer));
         }
         for op in effects.log {
-            let delay = self.draw.below(3) * MS;
+            let delay = self.delay(3);
             let when = self.now + delay;
             let node = &mut self.nodes[at];
             match op {
@@ -326,7 +365,7 @@ impl World {
             }
         }
         for op in effects.files {
-            let delay = self.draw.below(4) * MS;
+            let delay = self.delay(4);
             let done = self.nodes[at].image_disk.execute_file(op);
             // Background work is in order: later answers do not overtake earlier ones.
             let after = self.nodes[at]
@@ -365,7 +404,7 @@ impl World {
 
     fn send(&mut self, from: usize, to: ServerId, parcel: Parcel) {
         if self.draw.below(100) >= self.loss_percent {
-            let when = self.now + self.draw.below(4) * MS;
+            let when = self.now + self.delay(4);
             self.wire.push((when, from, to.0 as usize - 1, parcel));
         }
     }
@@ -662,7 +701,7 @@ fn a_leaders_appends_leave_while_its_own_disk_is_still_writing() {
         let before = world.wire.len();
         world.turn(leader);
         let appends = world.wire[before..].iter().filter(|(.., parcel)| {
-            matches!(parcel, Parcel::Raft(envelope) if !envelope.message.entries.is_empty())
+            matches!(parcel, Parcel::Raft(_, envelope) if !envelope.message.entries.is_empty())
         });
         assert!(
             appends.count() >= 2 || round > 0,

@@ -12,7 +12,7 @@ impl World {
         for _ in 0..ms {
             self.step();
             self.wire.retain(|(_, _, to, parcel)| match parcel {
-                Parcel::Raft(it) if is_stuck(*to) => {
+                Parcel::Raft(_, it) if is_stuck(*to) => {
                     it.message.get_msg_type() != MessageType::MsgAppend
                 }
                 _ => true,

@@ -122,6 +122,7 @@ fn an_image_gives_the_state_back() {
     assert_eq!(&meta, &expected);
     assert_eq!(writer(&fsm).meta(), &expected);
 }
+curia_fault::pins!(an_image_gives_the_state_back: AppliedIndexBehindState);
 
 #[test]
 fn a_loaded_state_goes_on_like_the_one_it_was_taken_from() {
@@ -560,6 +561,7 @@ fn a_snapshot_holds_the_staged_state_of_a_restore() {
     assert_eq!((restarted.store().kv_len(), offset), (2, expected));
     assert_eq!(expected, 97);
 }
+curia_fault::pins!(a_snapshot_holds_the_staged_state_of_a_restore: ImageMissesRow);
 
 #[test]
 fn a_snapshot_keeps_a_raised_client_index() {

@@ -231,47 +231,11 @@ impl Life {
         let bytes = self.rng.below(bytes) as usize;
         let mut data = data(index, term, bytes);
         data.extend_from_slice(&self.rng.next().to_le_bytes());
-        self.forge(&mut data);
+        forge(&self.rig.log, &mut data);
         let lsn = self.rig.append(shard, index, term, &data);
         let data = Bytes::from(data);
         self.recorder
             .note(lsn, shard, Op::Append { index, term, data });
-    }
-
-    /// A value that reaches over the edge of a block has there what passes for the head of a later
-    /// batch, but for its stamp: what a client would write who knew all but the log's secret.
-    fn forge(&self, value: &mut [u8]) {
-        let Some(batch) = &self.rig.log.open else {
-            return;
-        };
-        let begins = (batch.next_record(0).end - batch.place.offset) as usize;
-        let edge = begins.next_multiple_of(BLOCK_BYTES);
-        let before = payload(edge) - payload(begins);
-        let Some(place) = value.get_mut(before..before + HEADER_BYTES) else {
-            return;
-        };
-        let open = self.rig.log.open_lsn().0;
-        let header = BatchHeader {
-            flags: 0,
-            records: 0,
-            log_id: IDENTITY.log_id,
-            place: Place {
-                segment: batch.place.segment,
-                offset: batch.place.offset + edge as u64,
-            },
-            stamp: Stamp {
-                lsn: open + 1,
-                ..batch.stamp
-            },
-            record_bytes: 0,
-            previous_digest: 0,
-            durable: open,
-            oldest: batch.place.segment,
-            entry_shards: u64::MAX,
-            state_shards: u64::MAX,
-            cut_shards: u64::MAX,
-        };
-        header.encode(place);
     }
 
     /// Does one thing.
@@ -479,4 +443,40 @@ pub fn equals(
         );
     }
     Ok(())
+}
+
+/// A value that reaches over the edge of a block has there what passes for the head of a later
+/// batch, but for its stamp: what a client would write who knew all but the log's secret.
+pub(crate) fn forge(log: &crate::Log, value: &mut [u8]) {
+    let Some(batch) = &log.open else {
+        return;
+    };
+    let begins = (batch.next_record(0).end - batch.place.offset) as usize;
+    let edge = begins.next_multiple_of(BLOCK_BYTES);
+    let before = payload(edge) - payload(begins);
+    let Some(place) = value.get_mut(before..before + HEADER_BYTES) else {
+        return;
+    };
+    let open = log.open_lsn().0;
+    let header = BatchHeader {
+        flags: 0,
+        records: 0,
+        log_id: IDENTITY.log_id,
+        place: Place {
+            segment: batch.place.segment,
+            offset: batch.place.offset + edge as u64,
+        },
+        stamp: Stamp {
+            lsn: open + 1,
+            ..batch.stamp
+        },
+        record_bytes: 0,
+        previous_digest: 0,
+        durable: open,
+        oldest: batch.place.segment,
+        entry_shards: u64::MAX,
+        state_shards: u64::MAX,
+        cut_shards: u64::MAX,
+    };
+    header.encode(place);
 }

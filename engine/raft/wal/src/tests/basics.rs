@@ -144,6 +144,7 @@ fn a_second_long_write_may_overtake_and_durability_advances_in_order() {
     let first = rig.disk.execute(writes.pop().unwrap());
     assert_eq!(rig.log.done(0, first).unwrap(), Progress::Durable(Lsn(2)));
 }
+curia_fault::pins!(a_second_long_write_may_overtake_and_durability_advances_in_order: DurableOutOfOrder);
 
 #[test]
 fn an_idle_mark_is_written_once() {
@@ -226,6 +227,7 @@ fn segments_roll_are_freed_by_checkpoints_and_recycled() {
             .all(|(index, term, bytes)| *bytes == data(*index, *term, 500))
     );
 }
+curia_fault::pins!(segments_roll_are_freed_by_checkpoints_and_recycled: VoteFreedWithSegment);
 
 #[test]
 fn an_installed_image_replaces_the_log() {

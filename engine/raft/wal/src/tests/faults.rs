@@ -327,6 +327,7 @@ fn a_failed_write_is_final_and_names_its_place() {
         (None, Lsn(1))
     );
 }
+curia_fault::pins!(a_failed_write_is_final_and_names_its_place: FailedFlushIgnored);
 
 #[test]
 fn entries_are_refused_before_the_preparation_that_they_would_wait_for_has_failed() {

@@ -4,6 +4,7 @@ mod basics;
 mod corruption;
 mod crash;
 mod device;
+mod durability;
 mod faults;
 mod golden;
 mod losses;

@@ -75,6 +75,7 @@ fn inspect_locates_damage() {
         Err(LogError::Foreign { .. })
     ));
 }
+curia_fault::pins!(inspect_locates_damage: CutOnCorruption, CheckIgnored);
 
 #[test]
 fn repair_changes_nothing_that_is_whole() {

@@ -367,6 +367,7 @@ fn row_9_a_whole_batch_lost() {
     put_sectors(&rig.disk, 2 * BLOCK, &blank(2 * BLOCK, 8));
     corrupt_in_the_middle(&rig.disk, Cause::LostWrite);
 }
+curia_fault::pins!(row_9_a_whole_batch_lost: LostWriteIsTheEnd);
 
 /// A device loses the write of a vote, and a bit flips in the header of the only batch that names it
 /// durable. If both were dropped as torn, the server would start with nothing in doubt and could vote

@@ -177,6 +177,7 @@ fn a_source_is_set_only_on_the_objects_that_were_inspected() {
     assert_eq!(replicate(&mut fsm, &[]), DONE);
     assert_eq!(objects(&fsm), []);
 }
+curia_fault::pins!(a_source_is_set_only_on_the_objects_that_were_inspected: FollowUnchecked);
 
 #[test]
 fn a_secondary_refuses_other_writes_of_replicated_objects() {
@@ -213,6 +214,7 @@ fn an_entry_whose_name_ends_in_a_capital_sigma_is_deleted() {
     assert_eq!(replicate(&mut fsm, &[]), DONE);
     assert_eq!(objects(&fsm), []);
 }
+curia_fault::pins!(an_entry_whose_name_ends_in_a_capital_sigma_is_deleted: DeletionNotReplicated);
 
 #[test]
 fn a_local_token_is_never_displaced() {

@@ -501,6 +501,7 @@ fn digests_do_not_depend_on_where_runs_end() {
     digests.dedup();
     assert_eq!(digests.len(), 1, "{digests:?}");
 }
+curia_fault::pins!(digests_do_not_depend_on_where_runs_end: DigestBeforeSettled);
 
 #[test]
 fn a_view_keeps_the_state_of_its_index() {
@@ -650,6 +651,7 @@ mod transactions {
         );
         assert_eq!(fsm.applied().0, Index(2), "it took its place in the log");
     }
+    curia_fault::pins!(one_failure_undoes_all_and_every_failure_is_named: TxnNotUndone);
 
     #[test]
     fn rows_beyond_txn_rows_bytes_max_are_an_error_and_not_half_an_answer() {

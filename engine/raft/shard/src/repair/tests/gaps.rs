@@ -27,6 +27,7 @@ fn a_second_answer_for_a_gap_cuts_nothing_off() {
         assert_eq!(held(&log), (1, terms.to_vec()));
     }
 }
+curia_fault::pins!(a_second_answer_for_a_gap_cuts_nothing_off: LateAnswerTaken);
 
 #[test]
 fn a_gap_is_filled_by_any_server_that_holds_the_entry_behind_it() {

@@ -76,3 +76,14 @@ fn a_non_voter_is_not_awaited() {
     let new = status(peers, false);
     assert!(rounds(&mut in_doubt(), &[(A, &new), (C, &new)]));
 }
+
+#[test]
+fn a_doubtful_vote_needs_the_peers_although_no_entry_is_lost() {
+    let (server, mut log) = Server::with(&[1], 2);
+    log.doubt_hard_state(SHARD);
+    server.flush(&mut log);
+    let found = Log::peek(&server.log_disk, IDENTITY).unwrap();
+    assert_eq!(found.shards[&SHARD].gaps, []);
+    assert_eq!(shards_to_repair(&found, &[SHARD]), [SHARD]);
+}
+curia_fault::pins!(a_doubtful_vote_needs_the_peers_although_no_entry_is_lost: DoubtForgotten);

@@ -65,6 +65,7 @@ fn a_damaged_server_gives_what_it_has_left() {
     let (_, held) = helped(Server::damaged(&terms, 9, 4), &helper);
     assert_eq!(held, [2, 2, 0, 2, 2, 2, 2, 2], "nobody has it");
 }
+curia_fault::pins!(a_damaged_server_gives_what_it_has_left: DamagedGiveNothing);
 
 #[test]
 fn entries_of_another_history_are_not_given() {

@@ -96,6 +96,7 @@ fn a_restore_in_a_secondary_keeps_its_source_and_its_global_tokens_from_level_fo
         }
     }
 }
+curia_fault::pins!(a_restore_in_a_secondary_keeps_its_source_and_its_global_tokens_from_level_four: RestoreRevivesToken);
 
 #[test]
 fn a_datacenter_that_has_held_a_token_stays_bootstrapped_from_level_four() {

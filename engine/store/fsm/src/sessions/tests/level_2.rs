@@ -40,6 +40,7 @@ fn a_ttl_starts_at_the_second_tick_after_the_creation_or_the_last_renewal() {
         lasts_from_the_second_tick(&mut fsm);
     }
 }
+curia_fault::pins!(a_ttl_starts_at_the_second_tick_after_the_creation_or_the_last_renewal: SessionEndsEarly);
 
 #[test]
 fn raising_the_level_restarts_ttls_once() {

@@ -1,0 +1,166 @@
+//! The statements of a script.
+
+use curia_fsm::sessions;
+use wire::{ServerId, ShardId};
+
+use super::{cluster::Cluster, network::Filter, requests};
+use crate::{CompactionBounds, Event, tests::SHARD};
+
+/// Servers are called `a`, `b` and so on.
+pub fn position(name: &str) -> usize {
+    match name.as_bytes() {
+        [letter @ b'a'..=b'i'] => usize::from(letter - b'a'),
+        _ => panic!("there is no server {name:?}"),
+    }
+}
+
+fn names(ids: impl IntoIterator<Item = ServerId>) -> String {
+    let name = |id: ServerId| Some(char::from(b'a' + id.0.checked_sub(1)? as u8).to_string());
+    match &Vec::from_iter(ids.into_iter().filter_map(name))[..] {
+        [] => "none".to_owned(),
+        names => names.join(" "),
+    }
+}
+
+/// `k@1` is a key of shard 1.
+pub fn shard_of(key: &str) -> ShardId {
+    key.split_once('@')
+        .map_or(SHARD, |(_, shard)| ShardId(shard.parse().unwrap()))
+}
+
+pub fn millis(time: &str) -> u64 {
+    time.strip_suffix("ms")
+        .and_then(|it| it.parse().ok())
+        .expect("a time such as 20ms")
+}
+
+impl Cluster {
+    /// Executes a statement, and returns its result.
+    pub fn execute(&mut self, words: &[&str]) -> String {
+        match *words {
+            ["wait", time] => self.run(millis(time)),
+            ["elect", name] => {
+                return if self.elect(position(name)) {
+                    "ok"
+                } else {
+                    "fails"
+                }
+                .to_owned();
+            }
+            ["drop", link, ref kind @ ..] => self.network.drops.push(Filter::parse(link, kind)),
+            ["hold", link, ref kind @ ..] => self.network.holds.push(Filter::parse(link, kind)),
+            ["heal"] => self.network.drops.clear(),
+            ["release"] => {
+                assert!(self.network.release() > 0, "no message was held");
+                self.run(1);
+            }
+            ["outbox", "pause"] => self.delivery.is_paused = true,
+            ["outbox", "resume"] => self.delivery.is_paused = false,
+            ["outbox", "copy"] => self.delivery.copy = self.delivery.last.clone(),
+            ["outbox", "repeat"] => {
+                let (shard, command) = self.delivery.copy.clone().expect("a copy");
+                return self.write(shard, command);
+            }
+            ["save"] => self.save(),
+            ["restore"] => self.restore(),
+            ["load"] => self.load(),
+            ["switch", shard] => return self.switch(shard_of(shard)),
+            ["abort"] => return self.abort(),
+            [verb, ref servers @ ..]
+                if !servers.is_empty() && servers.iter().all(|name| self.affect(verb, name)) => {}
+            _ => {
+                return match words[0].strip_suffix(':') {
+                    Some(name) => self.ask(position(name), &words[1..]),
+                    None => self.ask(self.leader(SHARD).expect("a leader"), words),
+                };
+            }
+        }
+        "ok".to_owned()
+    }
+
+    /// Does something to a server. Returns false for any other verb.
+    fn affect(&mut self, verb: &str, name: &str) -> bool {
+        let at = || position(name);
+        match verb {
+            "isolate" => {
+                let links = [format!("{name}>*"), format!("*>{name}")];
+                self.network
+                    .drops
+                    .extend(links.map(|link| Filter::parse(&link, &[])));
+            }
+            "pause" => assert!(self.paused.insert(at())),
+            "stall" => assert!(self.stalled.insert(at())),
+            "resume" => assert!(self.paused.remove(&at()) | self.stalled.remove(&at())),
+            "crash" => self.crash(at()),
+            "start" => self.start(at()),
+            "damage-vote" => self.damage_vote(at()),
+            "recover" => self.recover(at()),
+            "snapshot" => {
+                let bounds = CompactionBounds {
+                    threshold_entries: 1,
+                    interval_ns: u64::MAX / 2,
+                    trailing_entries_max: 0,
+                };
+                self.world.nodes[at()]
+                    .events
+                    .push(Event::Compaction(bounds));
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Inspects a server, or sends it a request.
+    fn ask(&mut self, at: usize, words: &[&str]) -> String {
+        if self.world.nodes[at].startup.is_some() {
+            return "under repair".to_owned();
+        }
+        let replica = self.world.member(at).replica();
+        let voters = || replica.peer_set().voters().map(|it| it.raft_id);
+        match *words {
+            ["leader"] => names(replica.leader()),
+            ["term"] => replica.term().0.to_string(),
+            ["vote"] => names([ServerId(replica.hard_state().vote)]),
+            ["voters"] => names(voters()),
+            ["echoes"] => names(voters().filter(|id| replica.echoed_ns(*id).is_some())),
+            ["lease"] => replica
+                .lease_until_ns(self.world.now)
+                .map_or("none", |_| "valid")
+                .to_owned(),
+            ["uncommitted"] => (replica.last_index().0 - replica.commit().0).to_string(),
+            ["value", key] | ["holder", key] => self.describe(at, key, words[0] == "holder"),
+            ["answer"] => {
+                let ticket = self.pending.entry(at).or_default().pop_first();
+                self.answer(at, ticket.expect("a request that waits"))
+            }
+            _ => {
+                let (shard, request) = requests::parse(words);
+                let ticket = self.send(at, shard, request);
+                self.answer(at, ticket)
+            }
+        }
+    }
+
+    /// The value of a key in a server's state, or its holder and lock-delay.
+    fn describe(&self, at: usize, key: &str, wants_holder: bool) -> String {
+        let tables = self
+            .shard(at, shard_of(key))
+            .expect("that shard")
+            .fsm()
+            .store()
+            .tables();
+        let row = tables.kvs.get(key.as_bytes());
+        let bytes = row.map(|row| {
+            if wants_holder {
+                row.session()
+            } else {
+                row.value()
+            }
+        });
+        let text = String::from_utf8_lossy(bytes.filter(|it| !it.is_empty()).unwrap_or(b"none"));
+        match wants_holder && sessions::is_delayed(tables, key.as_bytes()) {
+            true => format!("{text}, delayed"),
+            false => text.into_owned(),
+        }
+    }
+}
