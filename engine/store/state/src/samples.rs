@@ -194,7 +194,13 @@ impl Sample for Checks {
             status: "critical".into(),
             ..Check::default()
         };
-        vec![row(check), row(of_node)]
+        let of_session = Check {
+            check_id: "leader".into(),
+            kind: "session".into(),
+            definition: json(r#"{"SessionName":"Job"}"#),
+            ..of_node.clone()
+        };
+        vec![row(check), row(of_node), row(of_session)]
     }
     fn changed(check: &Self::Row) -> Self::Row {
         row(Check {

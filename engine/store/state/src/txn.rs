@@ -55,6 +55,8 @@ pub struct Txn<'s> {
     touched: Touched,
     /// In call order; the last entry for a name wins.
     named: Vec<Named>,
+    /// See [`Self::begin_group`]: each group, its index, and where its rows start in `named`.
+    groups: Vec<(String, Index, usize)>,
 }
 
 impl<'s> Txn<'s> {
@@ -64,6 +66,7 @@ impl<'s> Txn<'s> {
             store,
             touched: Touched::new(),
             named: Vec::new(),
+            groups: Vec::new(),
         }
     }
 
@@ -157,6 +160,18 @@ impl<'s> Txn<'s> {
         self.named.push((name.into(), Some(index)));
     }
 
+    /// Announces that the caller will now raise a group of rows with [`Self::touch_named`]. False if this group
+    /// is already raised to `index`, so that a command need not raise a large one repeatedly.
+    #[doc(hidden)]
+    pub fn begin_group(&mut self, group: String, index: Index) -> bool {
+        let mut of_command = self.groups.iter().rev().take_while(|it| it.1 == index);
+        let is_new = !of_command.any(|it| it.0 == group);
+        if is_new {
+            self.groups.push((group, index, self.named.len()));
+        }
+        is_new
+    }
+
     /// Deletes the index table's row `name`, because its object was removed.
     pub fn forget_named(&mut self, name: impl Into<Box<str>>) {
         self.named.push((name.into(), None));
@@ -164,6 +179,7 @@ impl<'s> Txn<'s> {
 
     /// Writes what was touched into the index table. Done by `commit`, and before a digest is taken.
     pub fn settle(&mut self) {
+        self.groups.clear();
         let mut named = std::mem::take(&mut self.named);
         // The sort is stable, so the latest entry for a name is the last of its group.
         named.sort_by(|a, b| a.0.cmp(&b.0));
@@ -204,6 +220,8 @@ impl<'s> Txn<'s> {
         self.undo(savepoint.changes);
         self.touched = savepoint.touched;
         self.named.truncate(savepoint.named);
+        let kept = self.groups.partition_point(|it| it.2 < savepoint.named);
+        self.groups.truncate(kept);
     }
 
     fn undo(&mut self, length: usize) {

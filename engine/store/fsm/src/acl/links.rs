@@ -1,11 +1,15 @@
 //! Resolves the links from tokens and roles to policies and roles.
 
+use std::collections::BTreeSet;
+
 use curia_state::{
     Tables,
     records::{PolicyLink, RoleLink},
 };
+use serde::Serialize;
 
 use super::{policy, policy_by_name, role, role_by_name};
+use crate::records::packed;
 
 /// Resolves policy links to ids, without duplicates. A link to an unknown policy is an error.
 pub(super) fn policy_links(
@@ -22,11 +26,11 @@ pub(super) fn policy_links(
                 .map(|policy| policy.id.clone())
                 .ok_or_else(|| format!("No such ACL policy with ID {:?}", link.id)),
         }?;
-        if !found.iter().any(|link| link.id == id) {
-            let name = String::new();
-            found.push(PolicyLink { id, name });
-        }
+
+        let name = String::new();
+        found.push(PolicyLink { id, name });
     }
+    dedup(&mut found);
     Ok(found)
 }
 
@@ -42,21 +46,19 @@ pub(super) fn role_links(tables: &Tables, links: &[RoleLink]) -> Result<Vec<Role
                 .map(|role| role.id.clone())
                 .ok_or_else(|| format!("No such ACL role with ID {:?}", link.id)),
         }?;
-        if !found.iter().any(|link| link.id == id) {
-            let name = String::new();
-            found.push(RoleLink { id, name });
-        }
+
+        let name = String::new();
+        found.push(RoleLink { id, name });
     }
+    dedup(&mut found);
     Ok(found)
 }
 
 /// Removes duplicates, keeping the first occurrence of each item.
-pub(super) fn dedup<T: PartialEq>(items: &mut Vec<T>) {
-    let mut kept = Vec::with_capacity(items.len());
-    for item in items.drain(..) {
-        if !kept.contains(&item) {
-            kept.push(item);
-        }
+pub(super) fn dedup<T: Serialize>(items: &mut Vec<T>) {
+    if items.len() > 1 {
+        // Parts of records are equal if their encodings are.
+        let mut seen = BTreeSet::new();
+        items.retain(|item| seen.insert(packed(item)));
     }
-    *items = kept;
 }

@@ -3,6 +3,8 @@
 //! A service check carries the name and tags that its service had when the check was registered. A
 //! check that is deregistered or becomes critical invalidates the sessions that are bound to it.
 
+use std::collections::BTreeMap;
+
 use curia_state::{
     RecordRow, Tables, Txn, index::Key, records::Check, schema::Checks, tree::Keyed,
 };
@@ -10,6 +12,9 @@ use wire::Index;
 
 use super::{CatalogVerb, cas_holds, delete_cas_holds, nodes, rows, same_name, services, validate};
 use crate::sessions;
+
+/// Tags of a service from which their size is computed once for all its checks.
+const MANY_TAGS: usize = 32;
 
 /// A check by node and id.
 pub fn get<'t>(tables: &'t Tables, node: &str, id: &str) -> Option<&'t RecordRow<Check>> {
@@ -61,8 +66,16 @@ pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
     let services = checks.iter().filter(|check| !check.service_id.is_empty());
     let services =
         services.filter_map(|check| services::get(tables, &check.node, &check.service_id));
-    let tags = services.flat_map(|service| &service.tags);
-    tags.map(|tag| tag.len() + size_of::<String>()).sum()
+    let bytes =
+        |tags: &[String]| -> usize { tags.iter().map(|tag| tag.len() + size_of::<String>()).sum() };
+    let mut counted = BTreeMap::new();
+    let each = services.map(|service| match service.tags.len() {
+        0..MANY_TAGS => bytes(&service.tags),
+        _ => *counted
+            .entry(service.key())
+            .or_insert_with(|| bytes(&service.tags)),
+    });
+    each.sum()
 }
 
 /// Inserts or updates a check. Its node must exist, and so must its service if it names one.

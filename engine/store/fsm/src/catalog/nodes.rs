@@ -115,7 +115,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, name: &str) {
     let Some(node) = get(txn.tables(), name).cloned() else {
         return;
     };
-    for service in rows::services_on(txn.tables(), name) {
+    for service in rows::services_on(txn.tables(), name, usize::MAX) {
         services::delete(txn, index, name, &service.id);
     }
     let mut of_node = Vec::new();

@@ -27,6 +27,9 @@ pub const SERVICE_LAST_EXTINCTION: &str = "service_last_extinction";
 /// Row with the latest index at which a node was removed.
 pub const NODE_LAST_EXTINCTION: &str = "node_last_extinction";
 
+/// Services on a node from which one command raises their rows only once, however many node checks it changes.
+const MANY_SERVICES: usize = 32;
+
 /// Converts to lower case as index keys do.
 pub fn lower(text: &str) -> String {
     text.chars().flat_map(char::to_lowercase).collect()
@@ -50,14 +53,14 @@ pub fn kind_row(kind: &str) -> String {
     }
 }
 
-/// Services on a node.
-pub(super) fn services_on(tables: &Tables, node: &str) -> Vec<RecordRow<Service>> {
+/// The first `most` services on a node.
+pub(super) fn services_on(tables: &Tables, node: &str, most: usize) -> Vec<RecordRow<Service>> {
     let mut found = Vec::new();
     tables
         .services
         .find(&SERVICES_NODE, &[Arg::Text(node)], |service| {
             found.push(service.clone());
-            true
+            found.len() < most
         })
         .expect("the query fits the index");
     found
@@ -71,7 +74,15 @@ pub(super) fn service(txn: &mut Txn<'_>, index: Index, service: &Service) {
 
 /// Raises the rows of all services on a node.
 pub(super) fn services_of(txn: &mut Txn<'_>, index: Index, node: &str) {
-    for on_node in services_on(txn.tables(), node) {
+    let mut services = services_on(txn.tables(), node, MANY_SERVICES);
+    if services.len() == MANY_SERVICES {
+        // A service that the command has written since then has raised its own rows.
+        if !txn.begin_group(lower(node), index) {
+            return;
+        }
+        services = services_on(txn.tables(), node, usize::MAX);
+    }
+    for on_node in services {
         service(txn, index, &on_node);
     }
 }

@@ -10,8 +10,8 @@ use curia_state::{
     index::{Arg, Key},
     records::{AclAuthMethod, AclBindingRule, AclToken},
     schema::{
-        ACL_BINDING_RULES_AUTHMETHOD, ACL_TOKENS_AUTHMETHOD, AclAuthMethods, AclBindingRules,
-        AclTokens,
+        ACL_BINDING_RULES_AUTHMETHOD, ACL_TOKENS_AUTHMETHOD, ACL_TOKENS_LOCAL_AUTHMETHOD,
+        AclAuthMethods, AclBindingRules, AclTokens,
     },
     table::TableDef,
     tree::Keyed,
@@ -147,13 +147,15 @@ fn delete_method(txn: &mut Txn<'_>, index: Index, name: &str) -> Result<bool, St
         delete_rule(txn, index, &rule.id);
     }
     // Replicated tokens belong to the primary's method of this name.
-    let keeps_global = primary_of_tokens(txn.tables()).is_some();
+    let own = match primary_of_tokens(txn.tables()) {
+        Some(_) => &ACL_TOKENS_LOCAL_AUTHMETHOD,
+        None => &ACL_TOKENS_AUTHMETHOD,
+    };
     let (mut tokens, query): (_, &[Arg<'_>]) = (Vec::new(), &[Arg::Text(name)]);
     let table = &txn.tables().acl_tokens;
-    let found = table.find(&ACL_TOKENS_AUTHMETHOD, query, |token| {
-        if token.local || !keeps_global {
-            tokens.push(token.clone());
-        }
+    let found = table.find(own, query, |token| {
+        tokens.push(token.clone());
+
         tokens.len() <= DELETED_TOKENS_MAX
     });
     found.expect("the query fits its index");

@@ -156,9 +156,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
             row.deadline_ms().is_some_and(|at| at <= now_ms) && each(row)
         }));
     });
-    for session in over {
-        end(txn, index, &session);
-    }
+    end(txn, index, over.iter().map(|session| &session.id));
     let over = first(EXPIRED_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;
         search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &0, |row| {

@@ -3,11 +3,13 @@
 //! As in Consul 1.21, such a check follows the sessions on its node whose name is its `SessionName`. Only those
 //! two events change it: a registration or a restore stores the status that it was given.
 
+use std::collections::BTreeMap;
+
 use curia_state::{
     Tables, Txn,
-    index::Arg,
+    index::Key,
     records::{Check, RecordRow, Session},
-    schema::CHECKS_NODE,
+    schema::CHECKS_SESSION,
 };
 use wire::Index;
 
@@ -28,22 +30,50 @@ pub(super) fn pass(txn: &mut Txn<'_>, index: Index, session: &Session) {
     }
 }
 
-/// Makes the checks that follow an invalidated session critical, and returns them.
-pub(super) fn fail(txn: &mut Txn<'_>, index: Index, session: &Session) -> Vec<RecordRow<Check>> {
-    let failed = rules::following_checks(txn, session);
-    for check in &failed {
-        let output = format!("Session '{}' is invalid", session.id);
-        checks::set_status(txn, index, check, "critical", output);
+/// The checks that follow sessions which end together. Each is written once, however many of them it follows.
+#[derive(Default)]
+pub(super) struct FailedChecks {
+    /// By node and session name: the last session that ended, and the checks.
+    by_name: BTreeMap<Key, (RecordRow<Session>, Vec<RecordRow<Check>>)>,
+}
+
+impl FailedChecks {
+    /// Adds the checks that follow an invalidated session, and returns those that are new.
+    pub(super) fn add(
+        &mut self,
+        txn: &Txn<'_>,
+        session: RecordRow<Session>,
+    ) -> Vec<RecordRow<Check>> {
+        let name = || {
+            let mut key = Key::default();
+            key.lower(&session.node).text(&session.name);
+            key
+        };
+        if !self.by_name.is_empty()
+            && let Some((last, _)) = self.by_name.get_mut(&name())
+        {
+            *last = session;
+            return Vec::new();
+        }
+        let checks = rules::following_checks(txn, &session);
+        if !checks.is_empty() {
+            self.by_name.insert(name(), (session, checks.clone()));
+        }
+        checks
     }
-    failed
+
+    /// Makes the checks critical.
+    pub(super) fn write(self, txn: &mut Txn<'_>, index: Index) {
+        for (session, checks) in self.by_name.values() {
+            for check in checks {
+                let output = format!("Session '{}' is invalid", session.id);
+                checks::set_status(txn, index, check, "critical", output);
+            }
+        }
+    }
 }
 
 /// The checks that follow a session.
 pub(crate) fn following_checks(tables: &Tables, session: &Session) -> Vec<RecordRow<Check>> {
-    found(|each| {
-        let query: &[Arg<'_>] = &[Arg::Text(&session.node)];
-        search(tables.checks.find(&CHECKS_NODE, query, |check| {
-            !check.follows_session(&session.name) || each(check)
-        }));
-    })
+    found(|each| search(tables.checks.find(&CHECKS_SESSION, session, each)))
 }

@@ -26,13 +26,14 @@ use curia_fault::mutant;
 use curia_state::{
     KvRow, Tables, Txn,
     index::{Arg, IndexError, Key},
-    records::{Check, LockDelay, NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
+    records::{LockDelay, NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
     schema::{
         CHECKS_ID, KVS_SESSION, Kvs, LockDelays, PREPARED_QUERIES_SESSION, PreparedQueries,
         SESSION_CHECKS_NODE_CHECK, SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
     },
     tree::Keyed,
 };
+use health::FailedChecks;
 use serde::{Deserialize, Serialize};
 use wire::{Index, KvRowRef, limits};
 
@@ -73,9 +74,7 @@ pub(crate) fn apply(
     match request.op {
         SessionVerb::Create => create(txn, index, request.session.clone()).map(|()| true),
         SessionVerb::Destroy => {
-            if let Some(session) = get(txn.tables(), id).cloned() {
-                end(txn, index, &session);
-            }
+            end(txn, index, [id]);
             Ok(true)
         }
         SessionVerb::Renew => Ok(renew(txn, id)),
@@ -190,23 +189,30 @@ pub(crate) fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
     Ok(())
 }
 
-/// Invalidates a session, if it still exists, and the sessions that are bound to the checks that follow it.
-pub(crate) fn end(txn: &mut Txn<'_>, index: Index, session: &Session) {
-    // A queue instead of recursion: clients decide how long a chain of sessions and checks is.
-    let mut failed = VecDeque::from(remove(txn, index, &session.id));
-    while let Some(check) = failed.pop_front() {
-        for bound in bound_to(txn.tables(), &check.node, &check.check_id) {
-            failed.extend(remove(txn, index, &bound.session));
+/// Invalidates those of these sessions that exist, and the sessions that are bound to the checks that follow them.
+pub(crate) fn end<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<Item = &'a String>) {
+    let mut failed = FailedChecks::default();
+    let mut end_one = |txn: &mut Txn<'_>, id: &str| {
+        let Some(session) = get(txn.tables(), id).cloned() else {
+            return Vec::new();
+        };
+        remove(txn, index, &session);
+        failed.add(txn, session)
+    };
+    for id in ids {
+        // A queue instead of recursion: clients decide how long a chain of sessions and checks is.
+        let mut checks = VecDeque::from(end_one(txn, id));
+        while let Some(check) = checks.pop_front() {
+            for bound in bound_to(txn.tables(), &check.node, &check.check_id) {
+                checks.extend(end_one(txn, &bound.session));
+            }
         }
     }
+    failed.write(txn, index);
 }
 
-/// Removes a session, releases or deletes its keys, and gives them its lock-delay. Returns the checks that
-/// failed with it.
-fn remove(txn: &mut Txn<'_>, index: Index, id: &str) -> Vec<RecordRow<Check>> {
-    let Some(session) = &get(txn.tables(), id).cloned() else {
-        return Vec::new();
-    };
+/// Removes a session, releases or deletes its keys, and gives them its lock-delay.
+fn remove(txn: &mut Txn<'_>, index: Index, session: &RecordRow<Session>) {
     txn.remove::<Sessions>(session.key());
     shards::outbox::ended(txn, index, session);
     txn.touch::<Sessions>(index);
@@ -230,7 +236,6 @@ fn remove(txn: &mut Txn<'_>, index: Index, id: &str) -> Vec<RecordRow<Check>> {
         txn.remove::<PreparedQueries>(query.key());
         txn.touch::<PreparedQueries>(index);
     }
-    health::fail(txn, index, session)
 }
 
 /// The keys that a session holds.
@@ -304,10 +309,9 @@ pub fn is_delayed(tables: &Tables, key: &[u8]) -> bool {
 
 /// Invalidates the sessions that are bound to a check that was removed or became critical.
 pub(crate) fn invalidate_for_check(txn: &mut Txn<'_>, index: Index, node: &str, check: &str) {
-    for bound in bound_to(txn.tables(), node, check) {
-        if let Some(session) = get(txn.tables(), &bound.session).cloned() {
-            end(txn, index, &session);
-        }
+    let bound = bound_to(txn.tables(), node, check);
+    if !bound.is_empty() {
+        end(txn, index, bound.iter().map(|it| &it.session));
     }
 }
 
@@ -326,9 +330,7 @@ pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
         let query: &[Arg<'_>] = &[Arg::Text(node)];
         search(txn.tables().sessions.find(&SESSIONS_NODE, query, each));
     });
-    for session in sessions {
-        end(txn, index, &session);
-    }
+    end(txn, index, sessions.iter().map(|session| &session.id));
 }
 
 /// All rows that a search finds.

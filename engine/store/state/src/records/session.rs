@@ -127,13 +127,19 @@ impl Check {
     /// Whether this is a session check for sessions with this name. As in Consul, a definition without a
     /// `SessionName` matches sessions without a name.
     pub fn follows_session(&self, name: &str) -> bool {
+        self.session_name().is_some_and(|own| own == name)
+    }
+
+    /// The name of the sessions that a session check follows.
+    pub(crate) fn session_name(&self) -> Option<String> {
         #[derive(Default, Deserialize)]
         struct Definition {
             #[serde(rename = "SessionName", default)]
             session_name: String,
         }
         let definition = || serde_json::from_str::<Definition>(self.definition.as_str());
-        self.is_session_check() && definition().unwrap_or_default().session_name == name
+        self.is_session_check()
+            .then(|| definition().unwrap_or_default().session_name)
     }
 }
 

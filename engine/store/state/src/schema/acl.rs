@@ -11,7 +11,7 @@ record_table! {
     AclTokens: AclToken = 14 "acl-tokens", by ACL_TOKENS_ACCESSOR, and [
         ACL_TOKENS_ID, ACL_TOKENS_POLICIES, ACL_TOKENS_ROLES, ACL_TOKENS_AUTHMETHOD,
         ACL_TOKENS_LOCALITY, ACL_TOKENS_EXPIRES_GLOBAL, ACL_TOKENS_EXPIRES_LOCAL,
-        ACL_TOKENS_SERVICE_NAME
+        ACL_TOKENS_SERVICE_NAME, ACL_TOKENS_LOCAL_AUTHMETHOD
     ]
 }
 
@@ -52,6 +52,16 @@ pub const ACL_TOKENS_AUTHMETHOD: DeclaredIndex<RecordRow<AclToken>> = DeclaredIn
     name: "authmethod",
     attributes: SOME,
     fields: &[Field::Lower(|token| &token.auth_method)],
+};
+
+/// `acl-tokens.local-authmethod`: the same, for local tokens only.
+pub const ACL_TOKENS_LOCAL_AUTHMETHOD: DeclaredIndex<RecordRow<AclToken>> = DeclaredIndex {
+    name: "local-authmethod",
+    attributes: SOME,
+    fields: &[Field::Lower(|token| match token.local {
+        true => &token.auth_method,
+        false => "",
+    })],
 };
 
 /// `acl-tokens.locality`: whether the token is local to this datacenter.

@@ -3,7 +3,7 @@
 use super::{SOME, SOME_MULTI, UNIQUE, UNIQUE_PREFIX};
 use crate::{
     index::{Attributes, DeclaredIndex, Field, FunctionalIndex, Write},
-    records::{Check, Coordinate, Node, RecordRow, Service},
+    records::{Check, Coordinate, Node, RecordRow, Service, Session},
 };
 
 record_table! {
@@ -97,7 +97,7 @@ pub const SERVICES_KIND: DeclaredIndex<RecordRow<Service>> = DeclaredIndex {
 
 record_table! {
     /// Checks of nodes and services. Consul: `checks`.
-    Checks: Check = 6 "checks", by CHECKS_ID, and [CHECKS_STATUS, CHECKS_SERVICE, CHECKS_NODE, CHECKS_NODE_SERVICE]
+    Checks: Check = 6 "checks", by CHECKS_ID, and [CHECKS_STATUS, CHECKS_SERVICE, CHECKS_NODE, CHECKS_NODE_SERVICE, CHECKS_SESSION]
 }
 
 /// `checks.id`: node and check id.
@@ -139,6 +139,20 @@ pub const CHECKS_NODE_SERVICE: DeclaredIndex<RecordRow<Check>> = DeclaredIndex {
         Field::Lower(|check| &check.node),
         Field::LowerOrEmpty(|check| &check.service_id),
     ],
+};
+
+/// `checks.session`: the node and the session name of a session check. The query is a session that it follows.
+pub const CHECKS_SESSION: FunctionalIndex<RecordRow<Check>, Session> = FunctionalIndex {
+    name: "session",
+    attributes: SOME,
+    read: |session, key| {
+        key.lower(&session.node).text(&session.name);
+    },
+    write: Write::One(|check, key| {
+        let name = check.session_name();
+        name.map(|name| key.lower(&check.node).text(name)).is_some()
+    }),
+    prefix: None,
 };
 
 record_table! {

@@ -282,3 +282,20 @@ fn keys_of_a_removed_prefix_are_gone_at_once_and_swept_later() {
     });
     assert_eq!((held, found), (Ok(()), 0));
 }
+
+#[test]
+fn a_group_is_raised_once_for_an_index_and_again_after_a_rollback() {
+    let mut store = Store::new();
+    let mut txn = store.begin();
+    let raise = |txn: &mut crate::Txn<'_>, group: &str, index| {
+        let is_new = txn.begin_group(group.to_owned(), Index(index));
+        txn.touch_named(group, Index(index));
+        is_new
+    };
+    assert!(raise(&mut txn, "a", 1));
+    let before = txn.savepoint();
+    assert!(raise(&mut txn, "b", 1) && !raise(&mut txn, "a", 1));
+    txn.rollback_to(before);
+    assert!(raise(&mut txn, "b", 1) && !raise(&mut txn, "a", 1));
+    assert!(raise(&mut txn, "a", 2));
+}

@@ -130,9 +130,7 @@ fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
         }
         true
     }) {}
-    for session in ended {
-        sessions::end(txn, index, &session);
-    }
+    sessions::end(txn, index, ended.iter().map(|session| &session.id));
 }
 
 /// Keeps the ids and addresses of this cluster's servers where the archive has other nodes with their names,
@@ -188,9 +186,7 @@ pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
         }
         true
     }) {}
-    for session in endless {
-        sessions::end(txn, index, &session);
-    }
+    sessions::end(txn, index, endless.iter().map(|session| &session.id));
 }
 
 /// Raises the index table's rows for nodes and services, and deletes the rows of those that were removed.

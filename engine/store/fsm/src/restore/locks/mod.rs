@@ -16,6 +16,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::rc::Rc;
+
 use curia_state::{
     KvRow, RecordRow, Store, Tables, Txn, records::Session, schema::Kvs, tree::View,
 };
@@ -38,7 +40,7 @@ pub(crate) struct Lock {
     key: Vec<u8>,
     /// 0 if the key does not exist.
     pub(crate) lock_index: u64,
-    holder: Option<Session>,
+    holder: Option<Rc<Session>>,
 }
 
 impl Locks {
@@ -47,18 +49,19 @@ impl Locks {
         let (sessions, mut locks) = (tables.sessions.view(), Vec::new());
         let mut holders = sessions.cursor();
         while holders.scan(|session| {
+            let holder = Rc::new(Session::clone(session));
             let held = sessions::keys_of(tables, session);
             locks.extend(held.iter().map(|row| Lock {
                 key: row.key().to_vec(),
                 lock_index: row.lock_index(),
-                holder: Some(Session::clone(session)),
+                holder: Some(Rc::clone(&holder)),
             }));
             true
         }) {}
         locks.extend(inbox::locks(tables).into_iter().map(|(row, holder)| Lock {
             key: row.key().to_vec(),
             lock_index: row.lock_index(),
-            holder: Some(holder),
+            holder: Some(Rc::new(holder)),
         }));
         let mut delays = tables.lock_delays.view().cursor();
         while delays.scan(|delay| {

@@ -123,9 +123,8 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
             && earlier.get(session.key()).is_none()
             && !is_watched(tables, &session.node, servers)
     };
-    for session in rows(&tables.sessions.view(), is_endless) {
-        sessions::end(txn, to, &session);
-    }
+    let endless = rows(&tables.sessions.view(), is_endless);
+    sessions::end(txn, to, endless.iter().map(|session| &session.id));
     sessions::shards::after_switch(txn, to, &progress.id);
     if progress.keeps_indexes {
         txn.set_system(ReplacedIndex, &(from.0 - 1), to);
