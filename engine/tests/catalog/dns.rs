@@ -1,6 +1,7 @@
 //! Tests the DNS interface of real servers with `dig`.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{Read, Write},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
@@ -453,6 +454,60 @@ fn a_taken_port_is_logged_and_the_server_runs_without_dns() {
         group[0].start();
         wait_for_dns(&group[0], "0a000001.addr.consul", "NOERROR", &["10.0.0.1"]);
     }
+}
+
+/// The results are long enough to be shared rows, of which a client agent keeps a version.
+#[test]
+fn cached_instances_are_drawn_anew_and_follow_their_health_and_the_rules() {
+    let group = guarded(1, json!({"tokens": {"initial_management": ROOT}}));
+    let server = &group[0];
+    (1..=12).for_each(|number| register(server, web(number, "passing")));
+    create_query(
+        server,
+        json!({"Name": "q", "Service": {"Service": "web", "Near": "n5"}}),
+    );
+    let flags = [
+        "-server=false".to_owned(),
+        "-node=client".to_owned(),
+        format!("-retry-join={}", server.ip),
+        format!(r#"-hcl=acl {{ enabled = true tokens {{ agent = "{ROOT}" }} }}"#),
+    ];
+    let mut clients = Group::empty();
+    clients.add_plain(&flags).start();
+    let allow = |name: &str, more: &str| {
+        let rules = format!(
+            r#"service "web" {{ policy = "read" }} node_prefix "n" {{ policy = "read" }} {more}"#
+        );
+        let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
+        for (path, body) in [
+            ("/v1/acl/policy", json!({"Name": name, "Rules": rules})),
+            (anonymous, json!({"Policies": [{"Name": name}]})),
+        ] {
+            assert_eq!(put(server, path, ROOT, body.to_string()).status, 200);
+        }
+    };
+    let shows = |first: u8| {
+        let all: BTreeSet<_> = (first..=12).map(|it| format!("10.0.0.{it}")).collect();
+        let all = Vec::from_iter(all.iter().map(String::as_str));
+        for agent in [server, &clients[0]] {
+            for name in ["web.service.consul", "q.query.consul"] {
+                wait_for_dns(agent, &format!("{name} +tcp"), "NOERROR", &all);
+                let mut drawn = BTreeSet::new();
+                for _ in 0..8 {
+                    let three = dig(agent, &format!("{name} +noedns"));
+                    assert!(name.starts_with("web") || three.data().contains(&"10.0.0.5"));
+                    drawn.extend(three.data().into_iter().map(str::to_owned));
+                }
+                assert!(drawn.len() > 3, "{name}: {drawn:?}");
+            }
+        }
+    };
+    allow("all", "");
+    shows(1);
+    register(server, web(1, "critical"));
+    shows(2);
+    allow("fewer", r#"node "n2" { policy = "deny" }"#);
+    shows(3);
 }
 
 #[test]

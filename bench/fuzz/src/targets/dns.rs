@@ -39,11 +39,8 @@ impl Catalog for Recording {
             };
             assert!(segments <= 5 && pairs.iter().all(is_known), "{target}");
             self.0.borrow_mut().push(target);
-            Ok(Document {
-                json: result(read.subject).to_string().into(),
-                acl: None,
-                last_contact: Duration::ZERO,
-            })
+            let json = result(read.subject).to_string().into();
+            Ok(Document::of_text(json, Duration::ZERO))
         })
     }
 }
@@ -68,7 +65,7 @@ fn result(subject: Subject<'_>) -> Value {
         Subject::ServicesAt(_) => json!({}),
         Subject::InstancesAt(..) => json!([]),
         Subject::Query { name, .. } => {
-            json!({"Nodes": instances(name), "Datacenter": "dc1", "DNS": {"TTL": ""}})
+            json!({"Service": name, "Nodes": instances(name), "Datacenter": "dc1", "DNS": {}})
         }
     }
 }

@@ -56,6 +56,13 @@ pub(crate) struct Group {
 }
 
 impl Group {
+    /// Its memory, roughly, bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let records = (self.answers.iter().chain(&self.addresses)).chain(&self.extras);
+        let records = records.map(|record| size_of::<Encoded>() + record.wire.len());
+        size_of::<Self>() + records.sum::<usize>()
+    }
+
     /// A group with one answer.
     pub(crate) fn of(answer: Encoded) -> Self {
         Self {
@@ -69,9 +76,11 @@ impl Group {
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) code: ResponseCode,
-    pub(crate) groups: Vec<Group>,
-    /// Whether each response has the groups in a random order.
-    pub(crate) shuffled: bool,
+    pub(crate) groups: Vec<Rc<Group>>,
+    /// Where each run of groups ends that every response has in a random order. Empty for a fixed order.
+    pub(crate) tiers: Vec<usize>,
+    /// Whether any group has an alias.
+    pub(crate) has_alias: bool,
     /// Most groups in a response. Leaving out the rest does not count as truncation.
     pub(crate) groups_max: usize,
     /// Whether it may depend on the client's address.
@@ -81,10 +90,16 @@ pub(crate) struct Answer {
 impl Answer {
     /// A successful answer with all of these groups, in this order.
     pub(crate) fn of(groups: Vec<Group>) -> Self {
+        Self::shared(groups.into_iter().map(Rc::new).collect())
+    }
+
+    /// The same for groups that other answers have too.
+    pub(crate) fn shared(groups: Vec<Rc<Group>>) -> Self {
         Self {
             code: ResponseCode::NoError,
+            has_alias: groups.iter().any(|group| group.alias.is_some()),
             groups,
-            shuffled: false,
+            tiers: Vec::new(),
             groups_max: usize::MAX,
             per_client: false,
         }
@@ -99,28 +114,29 @@ impl Answer {
     }
 
     /// The groups for one response.
-    pub(crate) fn draw(&self) -> impl Iterator<Item = &Group> {
-        permutation(&self.groups, self.shuffled).take(self.groups_max)
+    pub(crate) fn draw(&self) -> impl Iterator<Item = &Rc<Group>> {
+        permutation(&self.groups, &self.tiers).take(self.groups_max)
     }
 
     /// Its memory, roughly, bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let of_group = |group: &Group| {
-            let records = (group.answers.iter().chain(&group.addresses)).chain(&group.extras);
-            let records = records.map(|record| size_of::<Encoded>() + record.wire.len());
-            size_of::<Group>() + records.sum::<usize>()
-        };
-        self.groups.iter().map(of_group).sum()
+        self.groups.iter().map(|group| group.bytes()).sum()
     }
 }
 
-/// The items in their own order, or shuffled (Fisher-Yates, one step per item taken).
-pub(crate) fn permutation<T>(items: &[T], shuffles: bool) -> impl Iterator<Item = &T> {
-    let mut order: Vec<&T> = items.iter().collect();
+/// The items, shuffled within each run that ends at one of `tiers` (Fisher-Yates, one step per item taken).
+pub(crate) fn permutation<'a, T>(
+    items: &'a [T],
+    mut tiers: &'a [usize],
+) -> impl Iterator<Item = &'a T> {
+    let mut order: Vec<u32> = (0..items.len() as u32).collect();
     (0..items.len()).map(move |at| {
-        if shuffles {
-            order.swap(at, fastrand::usize(at..items.len()));
+        while tiers.first().is_some_and(|end| *end <= at) {
+            tiers = &tiers[1..];
         }
-        order[at]
+        if let Some(end) = tiers.first() {
+            order.swap(at, fastrand::usize(at..items.len().min(*end)));
+        }
+        &items[order[at] as usize]
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an entry is used only with the token that it was read with, and not after the agent has seen that token
 //! deleted or its rules changed. Unless `use_cache` is set, the catalog is
-//! still read for each lookup, and the entry is used only for the same bytes and the same compiled permissions.
+//! still read for each lookup, and the entry is used only if the token sees the same result.
 
 use std::{
     cell::{Cell, RefCell},
@@ -12,13 +12,20 @@ use std::{
 
 use ahash::AHashMap;
 use curia_gateway::auth::Principal;
-use hickory_proto::rr::{Name, RecordType};
+use curia_runtime::latch::Latch;
+use hickory_proto::{
+    op::ResponseCode,
+    rr::{Name, RecordType},
+};
 
-use crate::{answer::Answer, catalog::Document};
+use crate::{
+    answer::Answer,
+    instances::{Member, Members},
+};
 
 /// Most cached answers. Beyond this or [`CACHE_BYTES_MAX`], the cache starts empty again.
 pub(crate) const CACHE_ENTRIES_MAX: usize = 8192;
-/// Memory of the answers and of the results that they were made from, bytes.
+/// Memory of the answers, bytes.
 pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
 
 /// A question's name, which compares without case, and its type.
@@ -27,7 +34,9 @@ pub(crate) type Key = (Name, RecordType);
 /// An answer and what it was made from.
 pub(crate) struct Entry {
     pub(crate) answer: Rc<Answer>,
-    pub(crate) document: Document,
+    /// That of the catalog result.
+    pub(crate) digest: Option<u128>,
+    pub(crate) members: Members,
     pub(crate) token: String,
     /// With `use_cache`: the permissions of `token` before the last read, if they were resolved.
     pub(crate) principal: RefCell<Option<Principal>>,
@@ -42,26 +51,52 @@ impl Entry {
     }
 
     fn bytes(&self) -> usize {
-        self.document.json.len() + self.answer.bytes()
+        self.members
+            .values()
+            .map(Member::bytes)
+            .sum::<usize>()
+            .max(self.answer.bytes())
     }
 }
 
 /// The answers under one configuration.
 #[derive(Default)]
 pub(crate) struct Cache {
-    entries: RefCell<AHashMap<Key, Rc<Entry>>>,
+    entries: RefCell<AHashMap<Key, (Rc<Entry>, usize)>>,
     bytes: Cell<usize>,
+    building: RefCell<AHashMap<Key, Latch>>,
+}
+
+/// The right to build the answer to a question, until it is dropped.
+pub(crate) struct Building<'a>(&'a Cache, &'a Key);
+
+impl Drop for Building<'_> {
+    fn drop(&mut self) {
+        let done = self.0.building.borrow_mut().remove(self.1);
+        done.iter().for_each(Latch::set);
+    }
 }
 
 impl Cache {
     pub(crate) fn get(&self, key: &Key, token: &str) -> Option<Rc<Entry>> {
         let entries = self.entries.borrow();
-        entries.get(key).filter(|it| it.token == token).cloned()
+        let (entry, _) = entries.get(key)?;
+        (entry.token == token).then(|| Rc::clone(entry))
+    }
+
+    /// Waits until no other lookup builds this answer, so that a crowd parses each row once.
+    pub(crate) async fn build<'a>(&'a self, key: &'a Key) -> Building<'a> {
+        let other = || self.building.borrow().get(key).cloned();
+        while let Some(done) = other() {
+            done.wait().await;
+        }
+        (self.building.borrow_mut()).insert(key.clone(), Latch::default());
+        Building(self, key)
     }
 
     pub(crate) fn remove(&self, key: &Key) {
-        if let Some(old) = self.entries.borrow_mut().remove(key) {
-            self.bytes.set(self.bytes.get() - old.bytes());
+        if let Some((_, bytes)) = self.entries.borrow_mut().remove(key) {
+            self.bytes.set(self.bytes.get() - bytes);
         }
     }
 
@@ -74,40 +109,41 @@ impl Cache {
     pub(crate) fn put(&self, key: Key, entry: Entry) {
         self.remove(&key);
         let bytes = entry.bytes();
-        if matches!(entry.document.json.trim_ascii(), b"[]" | b"null") || bytes > CACHE_BYTES_MAX {
+        let is_empty = entry.answer.code == ResponseCode::NXDomain && entry.members.is_empty();
+        if is_empty || bytes > CACHE_BYTES_MAX {
             return;
         }
         let count = self.entries.borrow().len();
         if count >= CACHE_ENTRIES_MAX || self.bytes.get() + bytes > CACHE_BYTES_MAX {
             self.clear();
         }
-        self.entries.borrow_mut().insert(key, Rc::new(entry));
+        self.entries
+            .borrow_mut()
+            .insert(key, (Rc::new(entry), bytes));
         self.bytes.set(self.bytes.get() + bytes);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
+    use crate::answer::{Encoded, Group};
 
     #[test]
     fn cache_entries_max_and_cache_bytes_max_are_reached() {
         let key = |number: usize| (Name::root(), RecordType::Unknown(number as u16));
-        for (json, fitting) in [
-            (Bytes::from_static(b"[{}]"), CACHE_ENTRIES_MAX),
-            (Bytes::from(vec![0; CACHE_BYTES_MAX / 8]), 8),
-        ] {
+        for (bytes, fitting) in [(1, CACHE_ENTRIES_MAX), (CACHE_BYTES_MAX / 8 - 1024, 8)] {
+            let answer = Rc::new(Answer::of(vec![Group::of(Encoded {
+                wire: vec![0; bytes].into(),
+                owner_bytes: 0,
+                kind: RecordType::A,
+            })]));
             let cache = Cache::default();
             let put = |number| {
                 let entry = Entry {
-                    answer: Rc::new(Answer::of(Vec::new())),
-                    document: Document {
-                        json: json.clone(),
-                        acl: None,
-                        last_contact: Default::default(),
-                    },
+                    answer: Rc::clone(&answer),
+                    digest: None,
+                    members: Members::default(),
                     token: "t".into(),
                     principal: RefCell::default(),
                     read_at: Cell::new(Instant::now()),
@@ -119,7 +155,7 @@ mod tests {
             assert!(cache.get(&key(0), "other").is_none());
             put(fitting);
             assert_eq!(cache.entries.borrow().len(), 1);
-            assert_eq!(cache.bytes.get(), json.len());
+            assert_eq!(cache.bytes.get(), answer.bytes());
         }
     }
 }

@@ -8,16 +8,21 @@ use std::{net::IpAddr, pin::Pin, time::Duration};
 use bytes::Bytes;
 use curia_gateway::{
     Gateway,
-    auth::{AclFilter, AclResolver, Principal},
+    auth::{AclResolver, Principal},
+    json_elements::Elements,
+    json_stream::JsonStream,
 };
-use curia_link::LinkBody;
+use curia_link::{LinkBody, X_CURIA_VERSION};
 use curia_membership::wan::NoRoute;
+use curia_query::{
+    catalog::address_filter,
+    shared::{Version, digest},
+};
 use curia_syntax::go_compat::is_print;
+use futures_lite::stream;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use wire::limits::DOCUMENT_BYTES_MAX;
-
-use crate::address::spellings;
+use wire::{Failure, FailureKind, limits::DOCUMENT_BYTES_MAX};
 
 /// Reads the catalog for DNS.
 pub trait Catalog {
@@ -59,6 +64,8 @@ pub struct Read<'a> {
     pub token: &'a str,
     /// Whether any server may answer, and not only the leader.
     pub stale: bool,
+    /// The digest of a result that the caller has. If the new one has the same, its text may be left out.
+    pub known: Option<u128>,
 }
 
 /// What is read.
@@ -87,16 +94,17 @@ pub enum Subject<'a> {
         name: &'a str,
         /// The address of the client, for `Near = "_ip"`.
         client: IpAddr,
+        /// Most instances; 0 for all.
+        limit: u64,
     },
 }
 
-/// The result of a read.
-#[derive(Clone)]
+/// The result of a read, without what its token may not read.
 pub struct Document {
     /// The JSON.
-    pub json: Bytes,
-    /// The filter that is still to be applied to it, and for whom. `None` if it is filtered already.
-    pub acl: Option<(AclFilter, Principal)>,
+    pub text: JsonStream,
+    /// The version of its rows, if it is known. That of a prepared query also tells how they may be shuffled.
+    pub version: Option<Version>,
     /// How long ago the answering server heard from its leader.
     pub last_contact: Duration,
 }
@@ -108,6 +116,8 @@ pub enum ReadError {
     NotFound,
     /// The token is not valid.
     Denied(String),
+    /// The result is beyond a limit of size.
+    TooLarge(String),
     /// Any other cause, such as a cluster without a leader.
     Failed(String),
 }
@@ -116,9 +126,9 @@ impl Subject<'_> {
     /// The filter expression of the read; empty for none.
     pub(crate) fn filter(&self) -> String {
         match self {
-            Self::NodesAt(ip) => format!("Address matches \"{}\"", spellings(*ip)),
+            Self::NodesAt(ip) => address_filter("Address", *ip),
             Self::ServicesAt(ip) | Self::InstancesAt(_, ip) => {
-                format!("ServiceAddress matches \"{}\"", spellings(*ip))
+                address_filter("ServiceAddress", *ip)
             }
             _ => String::new(),
         }
@@ -136,6 +146,7 @@ impl Read<'_> {
             false => Err(ReadError::NotFound),
         };
         let filter = Some(self.subject.filter()).filter(|filter| !filter.is_empty());
+        let most;
         let mut pairs = vec![("dc", self.datacenter), ("filter", filter.as_deref())];
         let path = match self.subject {
             Subject::Instances {
@@ -151,7 +162,11 @@ impl Read<'_> {
             Subject::NodesAt(_) => "catalog/nodes".to_owned(),
             Subject::ServicesAt(_) => "catalog/services".to_owned(),
             Subject::InstancesAt(service, _) => format!("catalog/service/{}", segment(service)?),
-            Subject::Query { name, .. } => format!("query/{}/execute", segment(name)?),
+            Subject::Query { name, limit, .. } => {
+                most = (limit > 0).then(|| limit.to_string());
+                pairs.push(("limit", most.as_deref()));
+                format!("query/{}/execute", segment(name)?)
+            }
         };
         pairs.push(("stale", self.stale.then_some("")));
         let pairs = pairs.into_iter();
@@ -166,11 +181,13 @@ impl Read<'_> {
 impl Document {
     /// The result in the response to [`Read::http_target`], which its server has filtered.
     pub(crate) async fn from_response(mut response: Response<LinkBody>) -> Result<Self, ReadError> {
-        let body = response.body_mut().whole(DOCUMENT_BYTES_MAX).await;
-        let body = body.map_err(|broken| ReadError::Failed(broken.0))?;
+        let buffered = response.body_mut().buffer(DOCUMENT_BYTES_MAX).await;
+        buffered.map_err(|broken| ReadError::Failed(broken.0))?;
+        let body = response.body().complete().unwrap_or_default();
         let text = || String::from_utf8_lossy(&body).trim().to_owned();
         match response.status() {
-            StatusCode::OK => {}
+            StatusCode::OK | StatusCode::NOT_MODIFIED => {}
+            StatusCode::PAYLOAD_TOO_LARGE => return Err(ReadError::TooLarge(text())),
             StatusCode::NOT_FOUND => return Err(ReadError::NotFound),
             StatusCode::FORBIDDEN => return Err(ReadError::Denied(text())),
             // Consul's API has no status or header for an unknown datacenter: this body is its encoding.
@@ -181,39 +198,52 @@ impl Document {
         }
         let last_contact = response.headers().get("x-consul-lastcontact");
         let last_contact_ms = last_contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
+        let version = response.headers().get(X_CURIA_VERSION);
+        let next_piece = |mut body: LinkBody| async move {
+            let piece = body.next().await;
+            let piece = piece.map_err(|broken| Failure::new(FailureKind::Internal, broken.0))?;
+            Ok(piece.map(|piece| (piece, body)))
+        };
         Ok(Self {
-            json: body,
-            acl: None,
+            version: version.and_then(|text| Version::parse(text.to_str().ok()?)),
             last_contact: Duration::from_millis(last_contact_ms.unwrap_or(0)),
+            text: match response.body().is_complete() {
+                true => body.into(),
+                false => JsonStream::made(stream::try_unfold(response.into_body(), next_piece)),
+            },
         })
     }
 
-    /// The JSON without what the token may not read.
-    pub(crate) fn visible(&self) -> Result<Bytes, ReadError> {
-        match &self.acl {
-            Some((filter, principal)) if !filter.hides_nothing(principal) => {
-                Ok(filter.apply_acls(principal, self.json.clone())?.json)
-            }
-            _ => Ok(self.json.clone()),
+    /// A result that has only its text.
+    pub fn of_text(json: Bytes, last_contact: Duration) -> Self {
+        let (text, version) = (json.into(), None);
+        Self {
+            text,
+            version,
+            last_contact,
         }
     }
 
-    /// Whether both have the same bytes and the same compiled permissions.
-    pub(crate) fn is(&self, other: &Self) -> bool {
-        let same_rights = match (&self.acl, &other.acl) {
-            (Some((_, one)), Some((_, other))) => one.is(other),
-            (one, other) => one.is_none() && other.is_none(),
-        };
-        // A server's catalog cache returns the very same buffer while the result is unchanged.
-        let same_buffer = std::ptr::eq::<[u8]>(&*self.json, &*other.json);
-        same_rights && (same_buffer || self.json == other.json)
+    /// Equal for results with the same answer; `None` for one that is still arriving.
+    pub(crate) fn digest(&self) -> Option<u128> {
+        let of_rows = self.version.as_ref().map(|version| version.digest);
+        of_rows.or_else(|| Some(digest(self.text.as_whole()?)))
+    }
+
+    /// The JSON of [`Subject::Node`] without the services, which may be many.
+    pub(crate) async fn node(self) -> Result<Bytes, ReadError> {
+        Ok(match Elements::of_member(self.text, "Services").await? {
+            Ok(services) => [&services.head[..], b"null}"].concat().into(),
+            Err(whole) => whole,
+        })
     }
 }
 
-impl From<wire::Failure> for ReadError {
-    fn from(failure: wire::Failure) -> Self {
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> Self {
         match failure.kind {
-            wire::FailureKind::Forbidden => Self::Denied(failure.message),
+            FailureKind::TooLarge => Self::TooLarge(failure.message),
+            FailureKind::Forbidden => Self::Denied(failure.message),
             _ => Self::Failed(failure.message),
         }
     }

@@ -5,7 +5,7 @@
 use std::{rc::Rc, time::Duration};
 
 use curia_gateway::{Gateway, auth::AclResolver};
-use curia_link::{LinkRequest, Links, exchange};
+use curia_link::{LinkRequest, Links, X_CURIA_VERSION, exchange};
 use http::{HeaderValue, Method};
 
 use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
@@ -33,6 +33,9 @@ impl<G: Gateway> Catalog for ClientCatalog<G> {
                 && let Ok(client) = HeaderValue::try_from(client.to_string())
             {
                 request.headers.insert("x-forwarded-for", client);
+            }
+            if let Ok(known) = format!("{:x}", read.known.unwrap_or(0)).try_into() {
+                request.headers.insert(X_CURIA_VERSION, known);
             }
             let response = exchange(&*self.servers, &request, self.hold).await;
             let response = response.map_err(|error| ReadError::Failed(error.to_string()))?;

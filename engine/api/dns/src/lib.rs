@@ -8,9 +8,9 @@
 //! resolver         a question -> its answer
 //!   route          what a name asks for
 //!   cache          answers, valid while their catalog result is unchanged
+//!   instances      a list of instances -> an answer, reusing the rows of the last one
 //!   records        catalog results -> records
 //!   answer         encoded records, in the groups that are shuffled and dropped together
-//!   address        the spellings of an IP address
 //!   recursor       forwards other names
 //! catalog          the interface to the catalog
 //!   server_catalog on a server: its own state, or another datacenter
@@ -24,7 +24,6 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
-mod address;
 mod answer;
 mod cache;
 mod catalog;
@@ -32,6 +31,7 @@ mod client_catalog;
 mod datagrams;
 #[doc(hidden)]
 pub mod fuzz;
+mod instances;
 mod records;
 mod recursor;
 mod request;

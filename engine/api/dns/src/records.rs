@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use ahash::AHashSet;
 use curia_config::dns::DnsOptions;
 use hickory_proto::{
     op::ResponseCode,
@@ -16,7 +15,6 @@ use hickory_proto::{
 use serde::Deserialize;
 
 use crate::{
-    address::parse_ip,
     answer::{Answer, Encoded, Group},
     catalog::ReadError,
 };
@@ -62,20 +60,30 @@ struct Check {
 /// A row of a health result. The result of a node lookup has only its node.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Instance {
+pub(crate) struct Instance {
     node: Node,
     service: Service,
     checks: Vec<Check>,
 }
 
+/// The result of a prepared query, apart from its instances.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Executed {
+pub(crate) struct Executed {
     service: String,
-    nodes: Option<Vec<Instance>>,
     #[serde(rename = "DNS")]
     dns: BTreeMap<String, String>,
-    datacenter: String,
+    pub(crate) datacenter: String,
+}
+
+impl Executed {
+    pub(crate) fn ttl_s(&self, options: &DnsOptions) -> u32 {
+        let own_ttl = self.dns.get("TTL");
+        match own_ttl.and_then(|ttl| curia_syntax::durations::parse_duration(ttl)) {
+            Some(nanos) => (nanos / 1_000_000_000).clamp(0, i32::MAX.into()) as u32,
+            None => options.service_ttl_s(&self.service),
+        }
+    }
 }
 
 impl Instance {
@@ -106,33 +114,6 @@ pub(crate) struct Records<'a> {
 }
 
 impl Records<'_> {
-    /// The healthy instances of a service.
-    pub(crate) fn service(&self, service: &str, json: &[u8]) -> Result<Answer, ReadError> {
-        let answer = self.instances(&self.healthy(json)?, self.options.service_ttl_s(service));
-        Ok(Answer {
-            shuffled: true,
-            ..answer
-        })
-    }
-
-    /// The instances that a prepared query has selected, in its order.
-    pub(crate) fn executed(&self, json: &[u8]) -> Result<Answer, ReadError> {
-        let executed: Executed = serde_json::from_slice(json)?;
-        let own_ttl = executed.dns.get("TTL");
-        let ttl_s = match own_ttl.and_then(|ttl| curia_syntax::durations::parse_duration(ttl)) {
-            Some(nanos) => (nanos / 1_000_000_000).clamp(0, i32::MAX.into()) as u32,
-            None => self.options.service_ttl_s(&executed.service),
-        };
-        let there = Records {
-            datacenter: &executed.datacenter,
-            ..*self
-        };
-        Ok(Answer {
-            per_client: true,
-            ..there.instances(&executed.nodes.unwrap_or_default(), ttl_s)
-        })
-    }
-
     /// A node's address, and its metadata as TXT records.
     pub(crate) fn node(&self, json: &[u8]) -> Result<Answer, ReadError> {
         let Some(Instance { node, .. }) = serde_json::from_slice(json)? else {
@@ -168,10 +149,12 @@ impl Records<'_> {
                 ..Group::of(record)
             })
         };
+        let mut servers: Vec<Instance> = serde_json::from_slice(json)?;
+        servers.retain(|server| self.is_healthy(server));
         Ok(Answer {
-            shuffled: true,
+            tiers: vec![servers.len()],
             groups_max: NAME_SERVERS_MAX,
-            ..Answer::of(self.healthy(json)?.iter().filter_map(group).collect())
+            ..Answer::of(servers.iter().filter_map(group).collect())
         })
     }
 
@@ -223,45 +206,20 @@ impl Records<'_> {
         Encoded::new(self.name, 0, RData::PTR(PTR(target)))
     }
 
-    fn healthy(&self, json: &[u8]) -> Result<Vec<Instance>, ReadError> {
-        let mut instances: Vec<Instance> = serde_json::from_slice(json)?;
-        instances.retain(|instance| match self.options.only_passing {
-            true => instance
-                .checks
-                .iter()
-                .all(|check| check.status == "passing"),
+    pub(crate) fn is_healthy(&self, instance: &Instance) -> bool {
+        match self.options.only_passing {
+            true => instance.checks.iter().all(|it| it.status == "passing"),
             false => !instance.has("critical"),
-        });
-        Ok(instances)
+        }
     }
 
-    fn instances(&self, instances: &[Instance], ttl_s: u32) -> Answer {
-        if instances.is_empty() {
-            return Answer::empty(ResponseCode::NXDomain);
+    /// The records of an instance.
+    pub(crate) fn instance(&self, instance: &Instance, ttl_s: u32) -> Option<Group> {
+        if self.kind == RecordType::SRV {
+            return self.target(instance, ttl_s);
         }
-        let group = |instance: &Instance| match self.kind {
-            RecordType::SRV => self.target(instance, ttl_s),
-            _ => {
-                let own = self.service_address(&instance.service);
-                self.host(own.unwrap_or(self.node_address(&instance.node)), ttl_s)
-            }
-        };
-        let mut groups: Vec<Group> = instances.iter().filter_map(group).collect();
-        let mut seen = AHashSet::new();
-        groups.retain(|group| seen.insert(group.answers[0].wire.clone()));
-        // A name has either addresses or one CNAME (RFC 1034, section 3.6.2).
-        let groups_max = if self.kind == RecordType::SRV {
-            usize::MAX
-        } else if groups.iter().all(|group| group.alias.is_some()) {
-            1
-        } else {
-            groups.retain(|group| group.alias.is_none());
-            self.options.addresses_max
-        };
-        Answer {
-            groups_max,
-            ..Answer::of(groups)
-        }
+        let own = self.service_address(&instance.service);
+        self.host(own.unwrap_or(self.node_address(&instance.node)), ttl_s)
     }
 
     /// An instance's SRV record, with its target's address and its node's metadata.
@@ -342,6 +300,11 @@ pub(crate) fn host_name(text: &str) -> Option<Name> {
     let labels = text.strip_suffix('.').unwrap_or(text).split('.');
     let name = Name::from_labels(labels.map(str::as_bytes)).ok();
     name.filter(|_| text.bytes().all(allowed))
+}
+
+/// As in Go, an IPv4-mapped IPv6 address is an IPv4 address.
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    Some(text.parse::<IpAddr>().ok()?.to_canonical())
 }
 
 fn hexadecimal(ip: IpAddr) -> String {

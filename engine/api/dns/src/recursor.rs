@@ -46,7 +46,8 @@ impl Recursors {
         }
         let _counted = Rc::clone(&self.0);
         let mut failure = "there are no recursors".to_owned();
-        for recursor in permutation(&options.recursors, options.shuffle_recursors) {
+        let shuffled = options.shuffle_recursors.then_some(options.recursors.len());
+        for recursor in permutation(&options.recursors, shuffled.as_slice()) {
             let late = async {
                 sleep(options.recursor_timeout).await;
                 Err(ErrorKind::TimedOut.into())

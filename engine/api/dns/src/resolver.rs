@@ -29,6 +29,7 @@ use crate::{
     answer::{Answer, Encoded, Group},
     cache::{Cache, Entry},
     catalog::{Catalog, Document, Read, ReadError, Subject},
+    instances::{Members, of_execution, of_service},
     records::{Records, host_name},
     recursor::Recursors,
     request::{Request, Transport},
@@ -42,6 +43,8 @@ pub(crate) const ALIASES_MAX: usize = 8;
 pub(crate) const ALIAS_DEPTH_MAX: usize = 3;
 /// Services with an instance at the address that one PTR lookup searches for a visible instance.
 pub(crate) const POINTER_SERVICES_MAX: usize = 64;
+/// Instances that are drawn from a prepared query whose whole result is too large. No DNS message holds more.
+pub(crate) const DRAWN_INSTANCES_MAX: u64 = 4096;
 /// With `use_cache`: how long an answer is used without a read, and how long a read may then take.
 pub(crate) const CACHE_REFRESH: Duration = Duration::from_secs(1);
 /// A read counts as stale when its server has not heard from the leader for this long, as in Consul.
@@ -138,7 +141,9 @@ impl Resolver {
             Err(ReadError::Denied(why)) => {
                 return self.fail(requests, &format!("{why}; check the dns or default token"));
             }
-            Err(ReadError::Failed(why)) => return self.fail(requests, &why),
+            Err(ReadError::Failed(why) | ReadError::TooLarge(why)) => {
+                return self.fail(requests, &why);
+            }
         };
         let answer = resolution.with_soa(route, answer);
         let timed = match route {
@@ -294,13 +299,27 @@ impl Resolution<'_> {
             Lookup::Query(name) => Subject::Query {
                 name,
                 client: self.client,
+                limit: 0,
             },
             Lookup::Address(ip) => return Ok(Rc::new(self.records(question).literal(*ip))),
             Lookup::Nothing => return Err(ReadError::NotFound),
         };
-        let answer = self.cached(question, subject).await?;
-        let has_alias = answer.groups.iter().any(|group| group.alias.is_some());
-        match has_alias && depth > 0 && question.kind != RecordType::CNAME {
+        let answer = match (self.cached(question, subject).await, subject) {
+            (Err(ReadError::TooLarge(_)), Subject::Query { name, client, .. }) => {
+                let limit = DRAWN_INSTANCES_MAX;
+                Box::pin(self.cached(
+                    question,
+                    Subject::Query {
+                        name,
+                        client,
+                        limit,
+                    },
+                ))
+                .await?
+            }
+            (answer, _) => answer?,
+        };
+        match answer.has_alias && depth > 0 && question.kind != RecordType::CNAME {
             true => Ok(Box::pin(self.follow(&answer, question.kind, depth - 1)).await),
             false => Ok(answer),
         }
@@ -311,10 +330,12 @@ impl Resolution<'_> {
         let Settings { options, cache, .. } = self.settings;
         let (key, started) = ((question.name.clone(), question.kind), Instant::now());
         let entry = cache.get(&key, self.token);
+        // The order of a prepared query may depend on the client, and its rows on its own token.
+        let use_cache = options.use_cache && !matches!(subject, Subject::Query { .. });
         let age = |entry: &Entry| started.saturating_duration_since(entry.read_at.get());
         let reusable = entry.as_deref().filter(|entry| {
             let is_young = options.cache_max_age.is_none_or(|max| age(entry) < max);
-            options.use_cache && is_young && entry.is_permitted()
+            use_cache && is_young && entry.is_permitted()
         });
         if let Some(entry) = reusable.filter(|entry| age(entry) < CACHE_REFRESH) {
             return Ok(Rc::clone(&entry.answer));
@@ -327,11 +348,14 @@ impl Resolution<'_> {
             Err(ReadError::Failed("the read is late".to_owned()))
         };
         let reading = async {
-            let principal = match options.use_cache {
+            let principal = match use_cache {
                 true => self.resolver.sources.catalog.principal(self.token).await,
                 false => None,
             };
-            let document = self.read(subject, question.datacenter.as_deref()).await?;
+            let known = entry.as_ref().and_then(|entry| entry.digest);
+            let document = self
+                .read(subject, question.datacenter.as_deref(), known)
+                .await?;
             Ok((document, principal))
         };
         let (document, principal) = match (reading.or(late).await, reusable) {
@@ -344,28 +368,59 @@ impl Resolution<'_> {
                 return Err(error);
             }
         };
-        if let Some(entry) = entry.as_ref().filter(|entry| entry.document.is(&document)) {
+        let digest = document.digest();
+        let is_same = |entry: &&Rc<Entry>| digest.is_some() && entry.digest == digest;
+        if let Some(entry) = entry.as_ref().filter(is_same) {
             entry.read_at.set(started);
             entry.principal.replace(principal);
             return Ok(Rc::clone(&entry.answer));
         }
-        let (records, json) = (self.records(question), document.visible()?);
-        let answer = Rc::new(match subject {
-            _ if question.kind == RecordType::NS => records.name_servers(&json)?,
-            Subject::Instances { service, .. } => records.service(service, &json)?,
-            // Each execution has its own order, so it is not cached.
-            Subject::Query { .. } => return records.executed(&json).map(Rc::new),
-            _ => records.node(&json)?,
-        });
+        // A result that is still arriving must not hold up other lookups.
+        let _building = match digest {
+            Some(_) => Some(cache.build(&key).await),
+            None => None,
+        };
+        let last = cache.get(&key, self.token);
+        if let Some(entry) = last.as_ref().filter(is_same) {
+            return Ok(Rc::clone(&entry.answer));
+        }
+        let (answer, members) = Box::pin(self.build(question, subject, document, last)).await?;
+        let answer = Rc::new(answer);
         let entry = Entry {
             answer: Rc::clone(&answer),
-            document,
+            digest,
+            members,
             token: self.token.to_owned(),
             principal: RefCell::new(principal),
             read_at: Cell::new(started),
         };
-        cache.put(key, entry);
+        cache.put(key.clone(), entry);
         Ok(answer)
+    }
+
+    /// The answer for a new result. `last` is the previous one, whose rows need not be parsed again.
+    async fn build(
+        &self,
+        question: &Question,
+        subject: Subject<'_>,
+        document: Document,
+        last: Option<Rc<Entry>>,
+    ) -> Result<(Answer, Members), ReadError> {
+        let (records, none) = (self.records(question), Members::default());
+        let known = last.as_ref().map_or(&none, |entry| &entry.members);
+        match subject {
+            _ if question.kind == RecordType::NS => {
+                Ok((records.name_servers(&document.text.whole().await?)?, none))
+            }
+            Subject::Instances { service, .. } => {
+                of_service(records, service, document.text, known).await
+            }
+            Subject::Query { .. } => {
+                let tiers = document.version.map(|it| it.tiers).unwrap_or_default();
+                of_execution(records, document.text, &tiers, known).await
+            }
+            _ => Ok((records.node(&document.node().await?)?, none)),
+        }
     }
 
     /// Reads the catalog, and again at the leader if the result is too stale.
@@ -373,6 +428,7 @@ impl Resolution<'_> {
         &self,
         subject: Subject<'_>,
         datacenter: Option<&str>,
+        known: Option<u128>,
     ) -> Result<Document, ReadError> {
         let (sources, options) = (&self.resolver.sources, &self.settings.options);
         let mut read = Read {
@@ -381,6 +437,7 @@ impl Resolution<'_> {
             token: self.token,
             // As in Consul, `use_cache` implies `allow_stale`.
             stale: options.allow_stale || options.use_cache,
+            known,
         };
         // No cached answer may outlast the revocation of its token, even if the servers are lost next.
         // Another datacenter, or a prepared query with its own token, can also deny a valid one.
@@ -432,7 +489,9 @@ impl Resolution<'_> {
     async fn pointer(&self, query: &Query, ip: IpAddr) -> Result<Option<Encoded>, ReadError> {
         let domain = self.settings.domains.first().ok_or(ReadError::NotFound)?;
         let records = self.own_records(query.name(), RecordType::PTR, domain);
-        let visible = async |subject: Subject<'_>| self.read(subject, None).await?.visible();
+        let visible = async |subject: Subject<'_>| {
+            Ok::<_, ReadError>(self.read(subject, None, None).await?.text.whole().await?)
+        };
         if let Some(record) = records.node_pointer(&visible(Subject::NodesAt(ip)).await?, ip)? {
             return Ok(Some(record));
         }
@@ -454,10 +513,10 @@ impl Resolution<'_> {
     /// Draws the groups of an answer, and adds the addresses of the first host names among them.
     async fn follow(&self, answer: &Answer, kind: RecordType, depth: usize) -> Rc<Answer> {
         let started = Instant::now();
-        let mut groups: Vec<Group> = answer.draw().cloned().collect();
+        let mut groups: Vec<Rc<Group>> = answer.draw().cloned().collect();
         let aliased = groups
             .iter_mut()
-            .filter_map(|group| Some((group.alias.take()?, group)));
+            .filter_map(|group| Some((group.alias.clone()?, Rc::make_mut(group))));
         for (alias, group) in aliased.take(ALIASES_MAX) {
             group.of_alias = self.addresses(alias, kind, depth).await;
             (group.of_alias).retain(|it| it.kind.is_ip_addr() || it.kind == RecordType::CNAME);
@@ -467,7 +526,7 @@ impl Resolution<'_> {
         }
         Rc::new(Answer {
             per_client: answer.per_client,
-            ..Answer::of(groups)
+            ..Answer::shared(groups)
         })
     }
 

@@ -39,7 +39,7 @@ pub(crate) fn encode(request: &Request, answer: &Answer, options: &DnsOptions) -
         _ => usize::MAX,
     };
     let mut writer = Writer::new(request, opt.len(), !options.disable_compression);
-    let (sent, has_aliases) = writer.fill(answer.draw().take(groups_max));
+    let (sent, has_aliases) = writer.fill(answer.draw().map(|group| &**group).take(groups_max));
     let is_complete = has_aliases && sent == answer.groups.len().min(answer.groups_max);
 
     let mut metadata = Metadata::response_from_request(&request.metadata);

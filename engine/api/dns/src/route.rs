@@ -75,9 +75,9 @@ impl Route {
         }))
     }
 
-    /// Whether one answer serves all clients. That of a prepared query has its order, and may depend on the client.
-    pub(crate) fn is_shared(&self) -> bool {
-        matches!(self, Self::Domain(question) if !matches!(question.lookup, Lookup::Query(_)))
+    /// Whether one answer serves two requests. That of a prepared query may depend on the client.
+    pub(crate) fn is_shared(&self, is_same_client: impl Fn() -> bool) -> bool {
+        matches!(self, Self::Domain(it) if !matches!(it.lookup, Lookup::Query(_)) || is_same_client())
     }
 }
 

@@ -5,7 +5,7 @@ use std::{net::IpAddr, rc::Rc, time::Duration};
 use bytes::Bytes;
 use curia_gateway::{
     AnswerBody, Gateway,
-    auth::{AclFilter, AclResolver, Principal, executed, found, sees_none},
+    auth::{AclFilter, AclResolver, Principal, executed, sees_all, sees_none},
 };
 use curia_io::random::random_u64;
 use curia_link::wan::Wan;
@@ -15,7 +15,7 @@ use curia_query::{
     catalog::{About, Instances, Narrow},
     prepared::Execution,
 };
-use wire::{Index, Query, QueryBody, ReadMode, Wait};
+use wire::{Index, Query, QueryBody, ReadMode, Wait, limits::DOCUMENT_BYTES_MAX};
 
 use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
 
@@ -73,8 +73,12 @@ impl<G: Gateway> ServerCatalog<G> {
                 };
                 (About::Service(instances), AclFilter::ServiceRows)
             }
-            Subject::Query { name, client } => {
-                return Box::pin(self.execute(read, name, client, &principal)).await;
+            Subject::Query {
+                name,
+                client,
+                limit,
+            } => {
+                return Box::pin(self.execute(read, name, client, limit, &principal)).await;
             }
         };
         let narrow = Narrow {
@@ -84,9 +88,17 @@ impl<G: Gateway> ServerCatalog<G> {
         let question = RecordQuery::Catalog(CatalogQuery { about, narrow });
         let mut document = self.ask(&question, mode(read)).await?;
         if sees_none(&principal, &question) {
-            document.json = Bytes::from_static(b"[]");
+            document.text = Bytes::from_static(b"[]").into();
         }
-        document.acl = resolver.map(|_| (filter, principal));
+        if !filter.hides_nothing(&principal, sees_all(&principal, &question)) {
+            let filtering = filter.apply_acls_to_stream(&principal, document.text, false);
+            (document.text, _) = Box::pin(filtering).await?;
+        }
+        document.version = document.text.listing().await.map(|it| it.version());
+        if document.version.is_none() {
+            // An unchanged text is recognised only if it is whole.
+            document.text.gather(DOCUMENT_BYTES_MAX).await?;
+        }
         Ok(document)
     }
 
@@ -96,26 +108,36 @@ impl<G: Gateway> ServerCatalog<G> {
         read: Read<'_>,
         name: &str,
         client: IpAddr,
+        limit: u64,
         principal: &Principal,
     ) -> Result<Document, ReadError> {
         let how = Execution {
             asked: name.to_owned(),
             agent: self.node.clone(),
             ip: client.to_string(),
+            // With ACLs, the limit applies to what the token may see.
+            limit: if principal.is_anyone() { limit } else { 0 },
             seed: random_u64(),
             datacenter: self.datacenter.clone(),
             ..Execution::default()
         };
         let question = PreparedQueryRead::Execute(how.clone()).into();
         let document = self.ask(&question, mode(read)).await?;
-        let outcome = found(&document.json)?.ok_or(ReadError::NotFound)?;
         let (resolver, gateway) = (self.acl_resolver.as_deref(), &self.gateway);
-        let local = executed(resolver, gateway, principal, outcome, 0)
-            .await?
-            .json;
-        let json = (self.wan).fail_over(gateway, &how, mode(read), read.token, local);
+        let local = executed(resolver, gateway, principal, document.text, limit).await?;
+        let instances = local.ok_or(ReadError::NotFound)?.instances;
+        if instances.is_empty() {
+            let (how, local) = (Execution { limit, ..how }, instances.into_text());
+            let json = (self.wan).fail_over(gateway, &how, mode(read), read.token, local);
+            return Ok(Document::of_text(
+                Box::pin(json).await?,
+                document.last_contact,
+            ));
+        }
         Ok(Document {
-            json: json.await?,
+            // An order that is drawn already must not be cached.
+            version: instances.is_shuffled().then(|| instances.version()),
+            text: instances.into(),
             ..document
         })
     }
@@ -133,8 +155,8 @@ impl<G: Gateway> ServerCatalog<G> {
             return Err(ReadError::Failed("the result is not a document".to_owned()));
         };
         Ok(Document {
-            json: text.whole().await?,
-            acl: None,
+            text,
+            version: None,
             last_contact: Duration::from_millis(answer.last_contact_ms),
         })
     }

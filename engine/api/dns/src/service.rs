@@ -69,7 +69,7 @@ struct Batch {
 impl Batch {
     fn takes(&self, request: &Request) -> bool {
         let first = &self.requests[0];
-        self.route.is_shared()
+        self.route.is_shared(|| first.client() == request.client())
             && first.has_question_of(&request.message)
             && first.edns_version() == request.edns_version()
     }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use curia_config::dns::DnsOptions;
+use curia_query::shared::Version;
 use curia_registry::tokens::Tokens;
 use futures_lite::future::poll_once;
 use glommio::{LocalExecutorBuilder, Placement, timer::sleep};
@@ -25,10 +26,14 @@ use crate::{
     DnsService, Listener, Sources,
     catalog::{Catalog, Document, Read, ReadError, Reading},
     datagrams::DATAGRAM_BYTES_MAX,
-    records::NAME_SERVERS_MAX,
+    instances::of_service,
+    records::{NAME_SERVERS_MAX, Records},
     recursor::RECURSIONS_MAX,
     request::{Request, Transport},
-    resolver::{ALIAS_DEPTH_MAX, ALIASES_MAX, CACHE_REFRESH, POINTER_SERVICES_MAX, Resolver},
+    resolver::{
+        ALIAS_DEPTH_MAX, ALIASES_MAX, CACHE_REFRESH, DRAWN_INSTANCES_MAX, POINTER_SERVICES_MAX,
+        Resolver,
+    },
     service::{CONNECTIONS_MAX, REQUESTS_MAX},
 };
 
@@ -56,10 +61,20 @@ impl Catalog for Fake {
             if target.contains("/slow") {
                 sleep(TIMEOUT).await;
             }
+            let mut result = (self.result)(&target);
+            if result == "too large" {
+                return Err(ReadError::TooLarge(String::new()));
+            }
+            let version = result["Version"].as_str().and_then(Version::parse);
+            if version
+                .as_ref()
+                .is_some_and(|it| Some(it.digest) == read.known)
+            {
+                result = Value::Null;
+            }
             let document = Document {
-                json: (self.result)(&target).to_string().into(),
-                acl: None,
-                last_contact: self.last_contact.get(),
+                version,
+                ..Document::of_text(result.to_string().into(), self.last_contact.get())
             };
             self.error.borrow().clone().map_or(Ok(document), Err)
         })
@@ -179,6 +194,83 @@ fn a_cached_answer_comes_in_every_order_and_each_lookup_reads() {
             orders.insert(Vec::from_iter(answers.iter().map(|it| it.data.to_string())));
         }
         assert_eq!((orders.len(), fake.reads.borrow().len()), (6, 300));
+    });
+}
+
+fn execution(instances: u32, ttl: &str, version: &str) -> Value {
+    let nodes: Value = (0..instances)
+        .map(|it| instance(it, &format!("10.0.0.{it}")))
+        .collect();
+    json!({"Service": "web", "Nodes": nodes, "DNS": {"TTL": ttl}, "Datacenter": "dc1", "Version": version})
+}
+
+#[test]
+fn a_cached_execution_is_drawn_for_each_response_within_its_tiers() {
+    on_executor(async || {
+        let result = Rc::new(RefCell::new(Value::Null));
+        let shown = Rc::clone(&result);
+        let resolver =
+            Fake::new(move |_| shown.borrow().clone()).resolver(|it| it.use_cache = true);
+        let message = question("q.query.consul.", RecordType::A, None);
+        for (ttl_s, version, expected) in [
+            (1, "a,1,6", [1, 5, 5]),
+            (2, "b,2,6", [2, 2, 4]),
+            (2, "", [1; 3]),
+        ] {
+            result.replace(execution(6, &format!("{ttl_s}s"), version));
+            let mut places = [(); 3].map(|()| BTreeSet::new());
+            for _ in 0..200 {
+                let response = respond(&resolver, &message, Transport::Udp).await.unwrap();
+                for (place, record) in places.iter_mut().zip(response.answers) {
+                    assert_eq!(record.ttl, ttl_s);
+                    place.insert(record.data.to_string());
+                }
+            }
+            assert!(places[0].contains("10.0.0.0"));
+            assert_eq!(places.map(|place| place.len()), expected);
+        }
+    });
+}
+
+#[test]
+fn an_execution_that_is_too_large_is_asked_for_drawn_instances_max() {
+    on_executor(async || {
+        let fake =
+            Fake::new(
+                |target| match target.contains(&format!("limit={DRAWN_INSTANCES_MAX}")) {
+                    true => execution(2, "", ""),
+                    false => "too large".into(),
+                },
+            );
+        let response = ask(&fake.resolver(|_| {}), "q.query.consul.", RecordType::A).await;
+        assert_eq!(response.answers.len(), 2);
+    });
+}
+
+#[test]
+fn a_new_answer_shares_the_records_of_unchanged_rows() {
+    on_executor(async || {
+        let (name, options) = (Name::from_ascii(WEB).unwrap(), DnsOptions::default());
+        let records = Records {
+            name: &name,
+            kind: RecordType::A,
+            domain: &name,
+            datacenter: "dc1",
+            options: &options,
+        };
+        let text = |address| {
+            let rows = json!([instance(0, "10.0.0.1"), instance(1, address)]);
+            bytes::Bytes::from(format!("{rows:#}")).into()
+        };
+        let none = Default::default();
+        let (old, known) = of_service(records, "web", text("10.0.0.2"), &none)
+            .await
+            .unwrap();
+        let (new, members) = of_service(records, "web", text("10.0.0.3"), &known)
+            .await
+            .unwrap();
+        let is_shared = [0, 1].map(|at| Rc::ptr_eq(&old.groups[at], &new.groups[at]));
+        assert_eq!((is_shared, members.len()), ([true, false], 2));
     });
 }
 

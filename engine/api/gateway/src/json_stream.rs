@@ -4,20 +4,18 @@
 //! or arrives in pieces from elsewhere. The consumer sees no difference and holds at most one piece in
 //! memory, besides what it shares with the catalog cache. Other tasks run between slices.
 //!
-//! A list may be cut at any byte. [`JsonStream::through`] gives complete elements to code that inspects them.
+//! A list may be cut at any byte. Code that inspects elements takes the [shared rows](JsonStream::listing) if there
+//! are any, and otherwise [splits the text](crate::json_elements).
 
 use std::{fmt, mem, pin::Pin};
 
 use bytes::Bytes;
-use curia_query::{Document, Rest, TooLong};
-use curia_runtime::{pacing::slice_turn, reactor::let_others_run};
+use curia_query::{Document, Rest, TooLong, shared::Listing};
+use curia_runtime::pacing::slice_turn;
 use futures_lite::{Stream, StreamExt};
 use wire::{Failure, FailureKind, Reply as WireReply, ReplyBody, limits};
 
-use crate::flow_control::ReplyStream;
-
-/// Bytes that are parsed between two yields.
-const SLICE_BYTES: usize = 64 * 1024;
+use crate::{flow_control::ReplyStream, json_elements::Elements};
 
 /// The unread text of a JSON document.
 pub struct JsonStream {
@@ -30,12 +28,10 @@ pub struct JsonStream {
 enum Source {
     /// Everything is buffered.
     Over,
-    /// This server's state, and whether a piece was taken from it.
-    Here(Box<Rest>, bool),
+    /// This server's state or its shared rows.
+    Here(Box<Rest>),
     /// Another server or executor.
     There(ReplyStream),
-    /// Another stream, whose elements are transformed.
-    Parts(Box<Parts>),
     /// Any stream of bytes.
     Made(Pin<Box<dyn Stream<Item = Result<Bytes, Failure>>>>),
 }
@@ -60,10 +56,14 @@ impl From<Document> for JsonStream {
     fn from(document: Document) -> Self {
         Self {
             ready: document.text,
-            rest: document
-                .rest
-                .map_or(Source::Over, |rest| Source::Here(rest, false)),
+            rest: document.rest.map_or(Source::Over, Source::Here),
         }
+    }
+}
+
+impl From<Listing> for JsonStream {
+    fn from(listing: Listing) -> Self {
+        Document::from(listing).into()
     }
 }
 
@@ -87,6 +87,28 @@ impl JsonStream {
         matches!(self.rest, Source::Over)
     }
 
+    /// All unread text, if it is buffered.
+    pub fn as_whole(&self) -> Option<&Bytes> {
+        self.is_whole().then_some(&self.ready)
+    }
+
+    /// Whether [`Self::listing`] has to wait for rows to be rendered.
+    pub fn is_pending(&self) -> bool {
+        matches!(&self.rest, Source::Here(rest) if rest.is_pending())
+    }
+
+    /// The document as shared rows, if it has them and nothing was read. A change to them changes the text.
+    pub async fn listing(&mut self) -> Option<&mut Listing> {
+        let Source::Here(rest) = &mut self.rest else {
+            return None;
+        };
+        while rest.is_pending() {
+            slice_turn().await;
+            rest.next_piece();
+        }
+        rest.listing()
+    }
+
     /// Number of buffered bytes.
     pub fn buffered(&self) -> usize {
         self.ready.len()
@@ -100,19 +122,17 @@ impl JsonStream {
         loop {
             let (piece, goes_on) = match &mut self.rest {
                 Source::Over => return None,
-                Source::Here(rest, has_begun) => {
-                    // Most readers of a shared rendering need only one piece, and do not queue for it.
-                    match mem::replace(has_begun, true) {
-                        true => slice_turn().await,
-                        false => let_others_run().await,
+                Source::Here(rest) => {
+                    if rest.listing().is_none() {
+                        slice_turn().await;
                     }
                     let (piece, goes_on) = rest.next_piece();
                     (Ok(piece), goes_on)
                 }
                 Source::There(pieces) => from_reply(pieces.next().await),
-                Source::Parts(parts) => parts.next().await,
                 Source::Made(stream) => match stream.next().await {
-                    Some(piece) => (piece, true),
+                    Some(Ok(piece)) => (Ok(piece), true),
+                    Some(failed) => (failed, false),
                     None => (Ok(Bytes::new()), false),
                 },
             };
@@ -161,9 +181,12 @@ impl JsonStream {
         }
     }
 
-    /// The next `bytes_max` bytes or all that are left, and whether more follows.
+    /// At most the next `bytes_max` bytes, and whether more follows. An unread document that fits is one piece.
     pub async fn piece(&mut self, bytes_max: usize) -> Result<(Bytes, bool), Failure> {
-        let is_all = self.gather(bytes_max).await?;
+        self.listing().await;
+        // Filling a piece would copy shared text for each reader.
+        let is_shared = matches!(&self.rest, Source::Here(rest) if rest.is_shared());
+        let is_all = self.gather(if is_shared { 1 } else { bytes_max }).await?;
         let length = self.ready.len().min(bytes_max);
         let piece = self.ready.split_to(length);
         Ok((piece, !is_all || !self.ready.is_empty()))
@@ -178,10 +201,7 @@ impl JsonStream {
         if self.is_whole() {
             return change(self.ready).map(Self::from);
         }
-        Ok(Self {
-            ready: Bytes::new(),
-            rest: Source::Parts(Box::new(Parts::new(self, change))),
-        })
+        Ok(Elements::of(self).through(change))
     }
 }
 
@@ -197,124 +217,12 @@ fn from_reply(reply: Option<WireReply>) -> (Result<Bytes, Failure>, bool) {
     }
 }
 
-/// Transforms a group of elements.
-type Change = Box<dyn FnMut(Bytes) -> Result<Bytes, Failure>>;
-
-/// Splits an array or object between its elements, and joins the transformed parts.
-struct Parts {
-    from: JsonStream,
-    change: Change,
-    /// Input that is not parsed yet.
-    came: Bytes,
-    /// Parsed input that is not passed on yet: a bracket or comma, and what follows it.
-    read: Vec<u8>,
-    /// The opening bracket; 0 before any input.
-    open: u8,
-    /// The nesting depth at the current position.
-    depth: usize,
-    in_string: bool,
-    is_escaped: bool,
-    /// Whether no element has been output.
-    is_empty: bool,
-}
-
-impl Parts {
-    fn new(
-        from: JsonStream,
-        change: impl FnMut(Bytes) -> Result<Bytes, Failure> + 'static,
-    ) -> Self {
-        Self {
-            from,
-            change: Box::new(change),
-            came: Bytes::new(),
-            read: Vec::new(),
-            open: 0,
-            depth: 0,
-            in_string: false,
-            is_escaped: false,
-            is_empty: true,
-        }
-    }
-
-    /// The next piece, which may be empty, and whether more follows.
-    async fn next(&mut self) -> (Result<Bytes, Failure>, bool) {
-        if self.came.is_empty() {
-            // Boxed, because it is recursive.
-            let next: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(self.from.next());
-            match next.await {
-                Some(Ok(piece)) => self.came = piece,
-                Some(Err(why)) => return (Err(why), false),
-                None => return (Ok(Bytes::new()), false),
-            }
-        } else {
-            slice_turn().await;
-        }
-        let slice = self.came.split_to(self.came.len().min(SLICE_BYTES));
-        let changed = self.take(&slice);
-        let goes_on = changed.is_ok();
-        (changed, goes_on)
-    }
-
-    /// Parses a slice, and returns the transformed text of the elements that it completes.
-    fn take(&mut self, slice: &[u8]) -> Result<Bytes, Failure> {
-        let begun = self.read.len();
-        self.read.extend_from_slice(slice);
-        if self.open == 0 {
-            self.open = self.read.first().copied().unwrap_or_default();
-        }
-        // Where the last whole element ends.
-        let (mut end, mut is_over) = (0, false);
-        for (at, byte) in self.read.iter().copied().enumerate().skip(begun) {
-            if self.in_string {
-                self.in_string = self.is_escaped || byte != b'"';
-                self.is_escaped = !self.is_escaped && byte == b'\\';
-                continue;
-            }
-            match byte {
-                b'"' => self.in_string = true,
-                b'[' | b'{' => self.depth += 1,
-                b']' | b'}' => {
-                    self.depth = self.depth.saturating_sub(1);
-                    if self.depth == 0 {
-                        (end, is_over) = (at, true);
-                    }
-                }
-                b',' if self.depth == 1 => end = at,
-                _ => {}
-            }
-        }
-        let close = if self.open == b'{' { b'}' } else { b']' };
-        let mut out = Vec::new();
-        if end > 1 {
-            let mut some: Vec<u8> = self.read.drain(..end).collect();
-            some[0] = self.open;
-            some.push(close);
-            let changed = (self.change)(some.into())?;
-            let inner = 1..changed.len().saturating_sub(1);
-            if let Some(inner) = changed.get(inner).filter(|inner| !inner.is_empty()) {
-                out.push(if self.is_empty { self.open } else { b',' });
-                out.extend_from_slice(inner);
-                self.is_empty = false;
-            }
-        }
-        if is_over {
-            if self.is_empty {
-                out.push(self.open);
-            }
-            out.push(close);
-        } else if self.read.len() > limits::DOCUMENT_BYTES_MAX {
-            // One element.
-            return Err(Failure::new(FailureKind::TooLarge, TooLong.to_string()));
-        }
-        Ok(out.into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::{cell::Cell, rc::Rc};
 
     use curia_query::{ConfigQuery, RecordQuery};
+    use curia_runtime::reactor::let_others_run;
     use curia_state::{
         Store,
         records::{ConfigEntry, JsonText, RecordRow},
@@ -408,31 +316,5 @@ mod tests {
             .unwrap()
             .join()
             .unwrap();
-    }
-
-    #[test]
-    fn elements_are_found_wherever_a_text_is_cut() {
-        let rows = r#"[{"A":1,"B":"],[\\\""},{"A":2,"B":[1,{}]},{"A":3},{"A":4,"C":"\\"},{"A":5}]"#;
-        let kept = r#"[{"A":2,"B":[1,{}]},{"A":4,"C":"\\"}]"#;
-        let same = |json: Bytes| -> Result<Bytes, Failure> {
-            serde_json::from_slice::<&RawValue>(&json).expect("a document");
-            Ok(json)
-        };
-        let object = r#"{"a}":["x",","],"b":[]}"#;
-        for length in 1..rows.len() + 1 {
-            let through = |text: &str, change: fn(Bytes) -> Result<Bytes, Failure>| {
-                let mut parts = Parts::new(Bytes::new().into(), change);
-                let mut out = Vec::new();
-                for slice in text.as_bytes().chunks(length) {
-                    out.extend_from_slice(&parts.take(slice).unwrap());
-                }
-                String::from_utf8(out).unwrap()
-            };
-            assert_eq!(through(rows, even), kept, "{length}");
-            assert_eq!(through(r#"[{"A":1}]"#, even), "[]");
-            for text in [rows, object, "[]", "{}", "[1]"] {
-                assert_eq!(through(text, same), text, "{length}");
-            }
-        }
     }
 }

@@ -8,6 +8,7 @@
 
 pub mod auth;
 pub mod flow_control;
+pub mod json_elements;
 pub mod json_stream;
 pub mod key_stream;
 pub mod metrics;

@@ -32,7 +32,7 @@ pub use handler::{Handler, RequestBody};
 pub use io::STREAMS_MAX;
 pub use receiver::serve;
 pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange, relay};
-pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON};
+pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VERSION};
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, explain_refusal, open};
 pub use routes::{ROUTES_PREFIX, internal_response};
 pub use sender::{Link, LinkError};

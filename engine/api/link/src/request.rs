@@ -25,6 +25,9 @@ pub const X_CONSUL_TOKEN: HeaderName = HeaderName::from_static("x-consul-token")
 pub const X_CURIA_NODE: HeaderName = HeaderName::from_static("x-curia-node");
 /// In a response: the server is stopping, and the request had no effect.
 pub const X_CURIA_NOT_ACTED_ON: HeaderName = HeaderName::from_static("x-curia-not-acted-on");
+/// In a request for instances: the [version](curia_query::shared::Version) that the caller has, or 0. In its
+/// response: that of the result, if it has one. Older servers ignore it.
+pub const X_CURIA_VERSION: HeaderName = HeaderName::from_static("x-curia-version");
 
 /// Bytes of a response that [`exchange`] reads before it returns. The rest of a longer one is streamed.
 pub const BUFFERED_BYTES_MAX: usize = 4 << 20;

@@ -30,7 +30,7 @@ use curia_fsm::{
     Feature, Fsm, prefix_part, read_only,
     restore::{piecewise::replaced_index, restored_index},
 };
-use curia_query::{CatalogCache, RecordQuery, TooLong, spanning, wan::ShardQuery};
+use curia_query::{CatalogCache, TooLong, spanning, wan::ShardQuery};
 use curia_state::Store;
 #[cfg(test)]
 pub(crate) use follower::GROUP_WAIT_NS_MAX;
@@ -579,15 +579,7 @@ fn evaluate(
         QueryBody::Record(encoded) => {
             let (question, tables) = (*record.expect(DECODED), store.tables());
             let index = record_index(&question, store);
-            let document = match question {
-                ShardQuery::Record(RecordQuery::Catalog(question)) => {
-                    read_context.catalog_cache.begin(encoded, question, tables)
-                }
-                ShardQuery::Record(question) => question.begin(tables),
-                ShardQuery::Wan(question) => question.begin(tables),
-                ShardQuery::Outbox(question) => question.begin(tables),
-                ShardQuery::Login(question) => question.begin(tables),
-            };
+            let document = read_context.catalog_cache.begin(encoded, question, tables);
             (index, ReadBody::Document(document?))
         }
         // Watches for changes were answered earlier: this watch starts with the current rows.

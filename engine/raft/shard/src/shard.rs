@@ -97,7 +97,7 @@ impl Shard {
         Self {
             shard,
             replica,
-            catalog_cache: CatalogCache::new(fsm.store().tables()),
+            catalog_cache: CatalogCache::default(),
             acl_changes: AclChanges::default(),
             fsm,
             proposals: Proposals::default(),
@@ -607,7 +607,6 @@ impl Shard {
         }
         assert_eq!(self.outcomes.len(), run.len(), "each entry has its outcome");
         self.blocking_queries.applied(self.fsm.store().tables());
-        self.catalog_cache.applied(self.fsm.store().tables());
         if let Some(trace) = &mut effects.trace {
             trace.applied.extend(committed.iter().map(|entry| {
                 let (index, term) = (Index(entry.index), Term(entry.term));

@@ -5,17 +5,23 @@
 //! `serfHealth` shows which are alive. Members are identified by id, because the peer set has the names
 //! that they had at bootstrap. Rows are returned as stored.
 
+use std::collections::VecDeque;
+
 use curia_state::{
-    Tables,
+    RecordRow, Tables,
     index::{Arg, Key},
     records::{Check, Node, Service},
-    schema::{CHECKS_NODE, Checks, NODES_UUID, Nodes, SERVICES_NODE, Services},
+    schema::{Checks, NODES_UUID, Nodes, Services},
     table::TableDef,
 };
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use crate::{Subject, json};
+use crate::{
+    Subject, append, json,
+    list::{Enclosed, List, Made, Rows},
+    work,
+};
 
 /// An agent's query on the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,27 +70,30 @@ impl NodeRows {
         serde_json::from_slice(document)
     }
 
-    fn of(tables: &Tables, name: &str) -> Self {
+    /// Its JSON, for the node of this name.
+    fn made(tables: &Tables, name: &str) -> Made {
         let mut key = Key::default();
-        key.lower(name);
-        let node = tables.nodes.get(key.as_bytes());
-        let mut rows = Self {
-            node: node.map(|row| Node::clone(row)),
-            ..Self::default()
+        let key = key.lower(name).as_bytes();
+        let node = json(&tables.nodes.get(key).map(|row| &**row));
+        let services = Enclosed {
+            head: [br#"{"node":"#, &node[..], br#","services":"#]
+                .concat()
+                .into(),
+            list: Box::new(List::new(Rows::<Services>::within(tables, key), stored)),
+            tail: ",".into(),
         };
-        let query: &[Arg<'_>] = &[Arg::Text(name)];
-        let services = tables.services.find(&SERVICES_NODE, query, |service| {
-            rows.services.push(Service::clone(service));
-            true
-        });
-        services.expect("the query fits its index");
-        let checks = tables.checks.find(&CHECKS_NODE, query, |check| {
-            rows.checks.push(Check::clone(check));
-            true
-        });
-        checks.expect("the query fits its index");
-        rows
+        let checks = Enclosed {
+            head: r#""checks":"#.into(),
+            list: Box::new(List::new(Rows::<Checks>::within(tables, key), stored)),
+            tail: "}".into(),
+        };
+        Made::Listed(Box::new(VecDeque::from([services, checks])))
     }
+}
+
+fn stored<T: Serialize>(_: &Tables, row: &RecordRow<T>, out: &mut Vec<u8>) -> usize {
+    append(&**row, out);
+    0
 }
 
 fn health(tables: &Tables, id: &[u8; 16], check: &str) -> Option<NodeHealth> {
@@ -106,12 +115,13 @@ impl AgentQuery {
         tables.max_index(&[Nodes::NAME, Services::NAME, Checks::NAME])
     }
 
-    pub(crate) fn answer(&self, tables: &Tables) -> Vec<u8> {
+    pub(crate) fn made(&self, tables: &Tables) -> Made {
         match self {
-            Self::Node { node } => json(&NodeRows::of(tables, node)),
+            Self::Node { node } => NodeRows::made(tables, node),
             Self::Health { nodes, check } => {
                 let nodes = nodes.iter().map(|id| health(tables, id, check));
-                json(&nodes.collect::<Vec<_>>())
+                work::visited(nodes.len());
+                Made::Whole(json(&nodes.collect::<Vec<_>>()))
             }
         }
     }
@@ -123,6 +133,12 @@ mod tests {
     use curia_state::{Store, records::JsonText};
 
     use super::*;
+
+    impl AgentQuery {
+        fn answer(&self, tables: &Tables) -> Vec<u8> {
+            self.made(tables).begin(tables).unwrap().whole()
+        }
+    }
 
     #[test]
     fn rows_come_as_they_are_stored() {

@@ -7,7 +7,8 @@
 //! changes can change the result. A blocking query waits for its subject, and every applied change
 //! names the subjects it [touches](subjects::touched).
 //!
-//! A list may have any number of rows, and is produced a [slice at a time](list).
+//! A list may have any number of rows, and is produced a [slice at a time](list). The catalog's lists are
+//! cached as [shared rows](shared).
 //!
 //! Invariant: a change that alters a query's result touches the query's subject. (A change that only
 //! raises its index need not.)
@@ -33,24 +34,27 @@ pub mod agent;
 pub mod catalog;
 pub mod config;
 pub mod coordinates;
+mod document;
 mod list;
 pub mod login;
 pub mod outbox;
 pub mod prepared;
 pub mod sessions;
+pub mod shared;
 pub mod spanning;
 pub mod subjects;
 pub mod txn;
 pub mod usage;
 pub mod wan;
+pub mod work;
 
 pub use acl::AclQuery;
 pub use agent::{AgentQuery, NodeHealth, NodeRows};
 pub use catalog::{CatalogCache, CatalogQuery};
 pub use config::ConfigQuery;
 pub use coordinates::CoordinatesQuery;
+pub use document::{Document, Rest};
 use list::Made;
-pub use list::{Document, Rest};
 pub use prepared::PreparedQueryRead;
 pub use sessions::SessionQuery;
 pub use subjects::Subject;
@@ -154,7 +158,7 @@ impl RecordQuery {
     fn made(self, tables: &Tables) -> Made {
         match self {
             Self::Acl(question) => question.made(tables),
-            Self::Agent(question) => Made::Whole(question.answer(tables)),
+            Self::Agent(question) => question.made(tables),
             Self::Archive => Made::Listed(Box::new(curia_archive::Stream::new(tables))),
             Self::Autopilot => Made::Whole(json(&autopilot::get(tables))),
             Self::Catalog(question) => question.made(tables),
@@ -255,7 +259,7 @@ impl From<ConfigQuery> for RecordQuery {
 mod tests {
     use curia_state::{
         KvRow, Store,
-        records::{ConfigEntry, JsonText, RecordRow, Service},
+        records::{ConfigEntry, JsonText, RecordRow},
         schema::ConfigEntries,
     };
 
@@ -285,36 +289,15 @@ mod tests {
 
     #[test]
     fn document_bytes_max_is_reached_and_what_is_longer_in_one_piece_is_refused() {
-        let of_node = RecordQuery::Agent(AgentQuery::Node { node: "n".into() });
-        let mut store = Store::new();
-        let mut put = |number: usize, bytes: usize| {
-            let service = Service {
-                node: "n".into(),
-                id: format!("{number:04}"),
-                service: "web".into(),
-                meta: [("a".to_owned(), "x".repeat(bytes))].into(),
-                ..Service::default()
-            };
-            let mut txn = store.begin();
-            txn.put::<Services>(RecordRow::new(service).unwrap())
-                .unwrap();
-            txn.commit();
-            of_node
-                .answer(store.tables())
-                .map(|document| document.len())
+        let length = |bytes: usize| {
+            let quoted = Made::Whole(json(&"x".repeat(bytes - 2)));
+            Ok(quoted.begin(Store::new().tables())?.text.len())
         };
-        let piece = 512 * 1024;
-        let mut length = 0;
-        let mut number = 0;
-        while limits::DOCUMENT_BYTES_MAX - length > piece + 4096 {
-            number += 1;
-            length = put(number, piece).expect("within the limit");
-        }
-        // The last one fills what is left, to the byte: an empty one shows what it takes itself.
-        let with_empty = put(number + 1, 0).expect("within the limit");
-        let left = limits::DOCUMENT_BYTES_MAX - with_empty;
-        assert_eq!(put(number + 1, left), Ok(limits::DOCUMENT_BYTES_MAX));
-        assert_eq!(put(number + 1, left + 1), Err(TooLong));
+        assert_eq!(
+            length(limits::DOCUMENT_BYTES_MAX),
+            Ok(limits::DOCUMENT_BYTES_MAX)
+        );
+        assert_eq!(length(limits::DOCUMENT_BYTES_MAX + 1), Err(TooLong));
     }
 
     /// A list was made in one go in the shard's turn, and refused beyond 16 MiB, where Consul answers.

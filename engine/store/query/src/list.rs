@@ -8,15 +8,15 @@
 //! Anything that depends on all rows before the first can be written, such as their order, is also
 //! computed in slices.
 //!
-//! Invariant: a slice ends after [`SLICE_ROWS`] rows or [`SLICE_BYTES`], whichever comes first.
+//! Invariant: a slice ends after [`SLICE_ROWS`] rows, [`SLICE_BYTES`] or [`SLICE_WORK`], whichever comes first.
 
-use std::{fmt, rc::Rc, vec};
+use std::{cmp::Ordering, collections::VecDeque, mem, rc::Rc, vec};
 
 use bytes::Bytes;
 use curia_state::{Tables, index::Lookup, schema::InSchema, table::Found, tree::Cursor};
 use wire::limits;
 
-use crate::{TooLong, catalog::Near};
+use crate::{Document, TooLong, document::Source, shared::ARRAY, work};
 
 /// Rows that a slice looks at: well under a millisecond. (Tests use few, so that all lists have several
 /// slices.)
@@ -25,6 +25,8 @@ pub(crate) const SLICE_ROWS: usize = if cfg!(test) { 2 } else { 512 };
 pub(crate) const FILTERED_ROWS: usize = 2;
 /// Text that a slice writes, with the records that a filter looks at, bytes; its last row may go beyond.
 pub(crate) const SLICE_BYTES: usize = 64 * 1024;
+/// The [work] of a slice whose rows have many checks or tags to look at; its last row may go beyond.
+pub(crate) const SLICE_WORK: u64 = 1024;
 
 /// A document in the making.
 pub(crate) trait Slices {
@@ -35,6 +37,7 @@ pub(crate) trait Slices {
 
 impl Slices for curia_archive::Stream {
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
+        work::visited(SLICE_ROWS);
         self.next_slice(tables, SLICE_ROWS, SLICE_BYTES, out)
     }
 }
@@ -47,70 +50,29 @@ pub(crate) enum Made {
     Listed(Box<dyn Slices>),
 }
 
-/// A document as far as it was made.
-#[derive(Debug)]
-pub struct Document {
-    /// Its beginning; all of it if there is no rest.
-    pub text: Bytes,
-    /// What makes the rest.
-    pub rest: Option<Box<Rest>>,
+/// One part of a document after another.
+impl Slices for VecDeque<Enclosed> {
+    fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
+        while self.pop_front_if(|part| !part.next(tables, out)).is_some() {}
+        !self.is_empty()
+    }
 }
 
-/// What makes the rest of a document, with the state that it was begun from.
-pub struct Rest(Box<dyn Pieces>);
-
-/// The source of a [`Rest`].
-pub(crate) trait Pieces {
-    /// As [`Rest::next_piece`].
-    fn next_piece(&mut self) -> (Bytes, bool);
-}
-
-/// An unfinished list, and the state that it reads.
-pub(crate) struct Unfinished {
-    pub tables: Rc<Tables>,
+/// A list with text before and after it.
+pub(crate) struct Enclosed {
+    pub head: Bytes,
     pub list: Box<dyn Slices>,
+    pub tail: Bytes,
 }
 
-impl Pieces for Unfinished {
-    fn next_piece(&mut self) -> (Bytes, bool) {
-        let mut text = Vec::new();
-        let goes_on = self.list.next(&self.tables, &mut text);
-        (text.into(), goes_on)
-    }
-}
-
-impl fmt::Debug for Rest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rest").finish_non_exhaustive()
-    }
-}
-
-impl Rest {
-    pub(crate) fn new(pieces: impl Pieces + 'static) -> Box<Self> {
-        Box::new(Self(Box::new(pieces)))
-    }
-
-    /// The next piece, which may be empty, and whether more follows. Renders at most one slice.
-    pub fn next_piece(&mut self) -> (Bytes, bool) {
-        self.0.next_piece()
-    }
-
-    /// Appends the next slice, which may be empty; false if it was the last.
-    pub fn next_slice(&mut self, out: &mut Vec<u8>) -> bool {
-        let (piece, goes_on) = self.next_piece();
-        out.extend_from_slice(&piece);
-        goes_on
-    }
-}
-
-impl Document {
-    /// The complete result, produced in one call, for callers that can afford to block.
-    pub fn whole(self) -> Vec<u8> {
-        let mut text = self.text.to_vec();
-        if let Some(mut rest) = self.rest {
-            while rest.next_slice(&mut text) {}
+impl Slices for Enclosed {
+    fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
+        out.extend_from_slice(&mem::take(&mut self.head));
+        let goes_on = self.list.next(tables, out);
+        if !goes_on {
+            out.extend_from_slice(&self.tail);
         }
-        text
+        goes_on
     }
 }
 
@@ -130,21 +92,17 @@ impl Made {
     /// The document as far as one slice goes.
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         let mut list = match self {
-            Self::Whole(json) if json.len() > limits::DOCUMENT_BYTES_MAX => return Err(TooLong),
             Self::Whole(json) => {
-                let text = json.into();
-                return Ok(Document { text, rest: None });
+                work::rendered(json.len());
+                let fits = json.len() <= limits::DOCUMENT_BYTES_MAX;
+                return (fits.then(|| Document::new(json.into(), None))).ok_or(TooLong);
             }
             Self::Listed(list) => list,
         };
         let mut text = Vec::new();
         let goes_on = list.next(tables, &mut text);
-        let rest = goes_on.then(|| {
-            let tables = Rc::new(tables.frozen());
-            Rest::new(Unfinished { tables, list })
-        });
-        let text = text.into();
-        Ok(Document { text, rest })
+        let rest = goes_on.then(|| Source::Streamed(Rc::new(tables.frozen()), list));
+        Ok(Document::new(text.into(), rest))
     }
 }
 
@@ -155,7 +113,7 @@ pub(crate) enum Rows<D: InSchema> {
     /// By an index.
     Found(Found),
     /// Ranked.
-    Sorted(vec::IntoIter<(u64, D::Row)>),
+    Sorted(vec::IntoIter<(u128, D::Row)>),
 }
 
 impl<D: InSchema> Rows<D> {
@@ -206,15 +164,19 @@ pub(crate) struct List<D: InSchema, W> {
     rows: Rows<D>,
     write: W,
     cost: usize,
-    order: Option<Order<D>>,
-    is_empty: bool,
+    order: Option<Sorting<D>>,
+    brackets: [u8; 2],
+    written: u64,
+    limit: u64,
 }
 
-/// Rows that are being put in the order of their distance.
-struct Order<D: InSchema> {
-    near: Near,
-    node: fn(&D::Row) -> &str,
-    ranked: Vec<(u64, D::Row)>,
+type Rank<R> = Box<dyn Fn(&Tables, &R) -> u128>;
+
+/// Rows that are being sorted.
+struct Sorting<D: InSchema> {
+    rank: Rank<D::Row>,
+    then: fn(&D::Row, &D::Row) -> Ordering,
+    ranked: Vec<(u128, D::Row)>,
 }
 
 impl<D, W> List<D, W>
@@ -229,7 +191,9 @@ where
             write,
             cost: 1,
             order: None,
-            is_empty: true,
+            brackets: ARRAY,
+            written: 0,
+            limit: u64::MAX,
         }
     }
 
@@ -238,14 +202,25 @@ where
         Self { cost, ..self }
     }
 
-    /// The same with those rows first whose nodes are the nearest, if that is wanted. Equals stay as
-    /// they are.
-    pub fn nearest_first(self, near: Option<Near>, node: fn(&D::Row) -> &str) -> Self {
-        let order = near.map(|near| Order {
-            near,
-            node,
-            ranked: Vec::new(),
-        });
+    /// The same between other brackets.
+    pub fn between(self, brackets: [u8; 2]) -> Self {
+        Self { brackets, ..self }
+    }
+
+    /// The same with at most `limit` rows; all for 0.
+    pub fn limited(self, limit: u64) -> Self {
+        let limit = if limit == 0 { u64::MAX } else { limit };
+        Self { limit, ..self }
+    }
+
+    /// The same in the order of `rank`, and of `then` within a rank. Equals stay as they are.
+    pub fn sorted(
+        self,
+        rank: impl Fn(&Tables, &D::Row) -> u128 + 'static,
+        then: fn(&D::Row, &D::Row) -> Ordering,
+    ) -> Self {
+        let (rank, ranked) = (Box::new(rank), Vec::new());
+        let order = Some(Sorting { rank, then, ranked });
         Self { order, ..self }
     }
 
@@ -261,12 +236,19 @@ where
     W: Fn(&Tables, &D::Row, &mut Vec<u8>) -> usize + 'static,
 {
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
-        let mut left = SLICE_ROWS;
-        if let Some(order) = &mut self.order {
-            let (near, node, ranked) = (&order.near, order.node, &mut order.ranked);
+        let (mut left, end) = (SLICE_ROWS, work::spent() + SLICE_WORK);
+        let less = |left: usize, cost| {
+            if work::spent() < end {
+                left.saturating_sub(cost)
+            } else {
+                0
+            }
+        };
+        if let Some(Sorting { rank, then, ranked }) = &mut self.order {
             while self.rows.scan(tables, |row| {
-                ranked.push((near.rank(tables, node(row)), row.clone()));
-                left -= 1;
+                ranked.push((rank(tables, row), row.clone()));
+                work::visited(1);
+                left = less(left, 1);
                 left > 0
             }) {
                 if left == 0 {
@@ -274,34 +256,34 @@ where
                 }
             }
             // In one go: a few milliseconds for a hundred thousand.
-            ranked.sort_by_key(|(rank, _)| *rank);
-            self.rows = Rows::Sorted(std::mem::take(ranked).into_iter());
+            ranked.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| then(&a.1, &b.1)));
+            self.rows = Rows::Sorted(mem::take(ranked).into_iter());
             self.order = None;
         }
-        let full = out.len() + SLICE_BYTES;
-        let mut looked_at = 0;
-        let (write, cost, is_empty) = (&self.write, self.cost, &mut self.is_empty);
-        while left > 0 && out.len() + looked_at < full {
-            let goes_on = self.rows.scan(tables, |row| {
+        let (start, [open, close]) = (out.len(), self.brackets);
+        let (mut looked_at, mut goes_on, full) = (0, true, start + SLICE_BYTES);
+        while goes_on && left > 0 && out.len() + looked_at < full {
+            goes_on = self.rows.scan(tables, |row| {
                 let before = out.len();
-                out.push(if *is_empty { b'[' } else { b',' });
-                looked_at += write(tables, row, out);
+                out.push(if self.written == 0 { open } else { b',' });
+                looked_at += (self.write)(tables, row, out);
                 match out.len() == before + 1 {
                     true => out.truncate(before),
-                    false => *is_empty = false,
+                    false => self.written += 1,
                 }
-                left = left.saturating_sub(cost);
-                left > 0 && out.len() + looked_at < full
-            });
-            if !goes_on {
-                if *is_empty {
-                    out.push(b'[');
-                }
-                out.push(b']');
-                return false;
-            }
+                work::visited(self.cost);
+                left = less(left, self.cost);
+                left > 0 && out.len() + looked_at < full && self.written < self.limit
+            }) && self.written < self.limit;
         }
-        true
+        work::rendered(out.len() - start + looked_at);
+        if !goes_on {
+            if self.written == 0 {
+                out.push(open);
+            }
+            out.push(close);
+        }
+        goes_on
     }
 }
 
@@ -331,12 +313,15 @@ mod tests {
             txn.put::<Nodes>(RecordRow::new(node).unwrap()).unwrap();
         }
         txn.commit();
-        for (bytes, expected) in [(1, SLICE_ROWS), (SLICE_BYTES, 1)] {
+        for (bytes, others, expected) in
+            [(1, 0, SLICE_ROWS), (SLICE_BYTES, 0, 1), (1, SLICE_WORK, 1)]
+        {
             let seen = Rc::new(Cell::new(0));
             let counted = Rc::clone(&seen);
             let rows = Rows::<Nodes>::all(store.tables());
             let list = List::new(rows, move |_, _, _| {
                 counted.set(counted.get() + 1);
+                work::visited(others as usize);
                 bytes
             });
             let begun = list.made().begin(store.tables()).unwrap();

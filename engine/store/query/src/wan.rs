@@ -102,7 +102,7 @@ impl WanQuery {
         let made = match self {
             Self::State => Made::Whole(json(&state(tables))),
             Self::Objects(kind) => objects(tables, kind),
-            Self::Execute(asked) => Made::Whole(prepared::outcome(tables, &asked.0, &asked.1)),
+            Self::Execute(asked) => prepared::outcome(tables, asked.0, &asked.1).made(tables),
         };
         made.begin(tables)
     }
@@ -148,6 +148,7 @@ fn any<D: InSchema>(tables: &Tables, is_wanted: fn(&D::Row) -> bool) -> bool {
     let (mut rows, mut found) = (D::of(tables).view().cursor(), false);
     while !found
         && rows.scan(|row| {
+            crate::work::visited(1);
             found = is_wanted(row);
             !found
         })
@@ -188,6 +189,16 @@ impl ShardQuery {
             what: "question",
             why: error.to_string(),
         })
+    }
+
+    /// The result, as far as one slice goes.
+    pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
+        match self {
+            Self::Record(query) => query.begin(tables),
+            Self::Wan(query) => query.begin(tables),
+            Self::Outbox(query) => query.begin(tables),
+            Self::Login(query) => query.begin(tables),
+        }
     }
 
     /// Whose changes can change the result.

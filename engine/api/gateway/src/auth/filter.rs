@@ -1,12 +1,15 @@
 //! The ACL filter: removes from a JSON result what a token may not read.
 //!
 //! Results are produced as JSON where the state is, which may be on another server. The server that received
-//! the request filters them. It parses only the few fields that name an element's node and service, and the
-//! elements that remain keep their bytes. A result from which nothing is removed is passed on unchanged.
+//! the request filters them. Shared rows carry the names of their node and service. Of a text, only the fields
+//! with those names are parsed. The elements that remain keep their bytes, and a result from which nothing is removed
+//! is passed on unchanged.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_query::{ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery, catalog::About};
+use curia_query::{
+    ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery, catalog::About, shared::Listing,
+};
 use serde::{Deserialize, Deserializer, de::MapAccess};
 use serde_json::value::RawValue;
 use wire::{Failure, limits};
@@ -15,7 +18,7 @@ use super::{
     config_entries::config_entry,
     resolver::{Principal, forbidden, internal},
 };
-use crate::json_stream::JsonStream;
+use crate::{json_elements::Elements, json_stream::JsonStream};
 
 /// The JSON shape of a result, which determines where its names are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +121,11 @@ impl<'de: 'a, 'a> Deserialize<'de> for Named<'a> {
 /// in the catalog.
 pub fn sees_all(principal: &Principal, question: &RecordQuery) -> bool {
     let all = |resource| principal.may_read_all(resource);
-    let one = |resource, name: &str| principal.may(resource, name.as_bytes(), Access::Read);
+    // Rules fold a final sigma differently from the indexes, so there a row may have another name than was asked.
+    let one = |resource, name: &str| match name.contains(['Σ', 'σ']) {
+        true => all(resource),
+        false => principal.may(resource, name.as_bytes(), Access::Read),
+    };
     match question {
         RecordQuery::Catalog(question) => match &question.about {
             About::Nodes => all(Resource::Node),
@@ -189,43 +196,100 @@ impl AclFilter {
         mut text: JsonStream,
         sees_all: bool,
     ) -> Result<(JsonStream, bool), Failure> {
-        if self.hides_nothing(principal) {
+        if self.hides_nothing(principal, sees_all) {
             return Ok((text, false));
+        }
+        if let Some(listing) = text.listing().await {
+            if let Some(nothing) = self.without_node(principal, &listing.head)? {
+                return Ok((nothing.into(), true));
+            }
+            let filtered = self.apply_acls_to_rows(principal, listing)?;
+            return Ok((text, filtered));
         }
         if self.is_of_one_piece() || text.gather(limits::REPLY_BYTES_MAX).await? {
             let Filtered { json, filtered } = self.apply_acls(principal, text.whole().await?)?;
             return Ok((json.into(), filtered));
         }
-        let principal = principal.clone();
-        let text = text.through(move |some| Ok(self.apply_acls(&principal, some)?.json))?;
+        // Boxed, because it is rare and would enlarge every blocking query's future.
+        let text = Box::pin(self.streamed(principal.clone(), text)).await?;
         Ok((text, !sees_all))
     }
 
-    /// Whether `principal` may read every catalog result of this form, which then need not be parsed.
-    pub fn hides_nothing(self, principal: &Principal) -> bool {
-        let all = |resource| principal.may_read_all(resource);
+    /// Filters a long text as it is read.
+    async fn streamed(self, principal: Principal, text: JsonStream) -> Result<JsonStream, Failure> {
+        if !matches!(self, Self::NodeServices | Self::NodeServiceList) {
+            return text.through(move |some| Ok(self.apply_acls(&principal, some)?.json));
+        }
+        let services = Elements::of_member(text, "Services").await?;
+        let services =
+            services.map_err(|_| internal("internal error: a node lacks its services"))?;
+        if let Some(nothing) = self.without_node(&principal, &services.head)? {
+            return Ok(nothing.into());
+        }
+        Ok(services.through(move |some| {
+            let kept = self.inner(&principal, some);
+            Ok(kept
+                .map_err(|error| internal(format!("internal error: {error}")))?
+                .json)
+        }))
+    }
+
+    /// The result in place of a node's services, if the node is hidden. `head` is the text before them.
+    fn without_node(self, principal: &Principal, head: &[u8]) -> Result<Option<Bytes>, Failure> {
+        if !matches!(self, Self::NodeServices | Self::NodeServiceList) {
+            return Ok(None);
+        }
+        let node = self.apply_acls(principal, [head, b"null}"].concat().into())?;
+        Ok(node.filtered.then_some(node.json))
+    }
+
+    /// Filters shared rows by their names, and returns whether any was removed.
+    pub(super) fn apply_acls_to_rows(
+        self,
+        principal: &Principal,
+        listing: &mut Listing,
+    ) -> Result<bool, Failure> {
+        let names = self.row_names();
+        let (by_node, by_service) =
+            names.ok_or_else(|| internal("internal error: rows of another shape"))?;
+        let mut node = ReadableNames::new(principal, Resource::Node, by_node);
+        let mut service = ReadableNames::new(principal, Resource::Service, by_service);
+        if node.has_all && service.has_all {
+            return Ok(false);
+        }
+        Ok(listing.retain(|row| {
+            let of_node = self == Self::Checks && row.service.is_empty();
+            node.has(row.node) && (of_node || service.has(row.service))
+        }))
+    }
+
+    /// For a catalog result: whether the name of a row's node, and that of its service, decide who may read it.
+    fn row_names(self) -> Option<(bool, bool)> {
         match self {
-            Self::Nodes => all(Resource::Node),
-            Self::ServiceNames => all(Resource::Service),
-            Self::ServiceRows
-            | Self::NodeServices
-            | Self::NodeServiceList
-            | Self::Checks
-            | Self::CheckedServices => all(Resource::Node) && all(Resource::Service),
-            _ => false,
+            Self::Nodes => Some((true, false)),
+            Self::ServiceNames | Self::NodeServices | Self::NodeServiceList => Some((false, true)),
+            Self::ServiceRows | Self::Checks | Self::CheckedServices | Self::Executed => {
+                Some((true, true))
+            }
+            _ => None,
         }
     }
 
-    /// Whether a document of this shape is not a plain list, and so cannot be streamed.
+    /// Whether a catalog result need not be looked at. `sees_all` must be [that](sees_all) of the same principal.
+    pub fn hides_nothing(self, principal: &Principal, sees_all: bool) -> bool {
+        let all = |resource| principal.may_read_all(resource);
+        match self {
+            _ if self.row_names().is_none() => false,
+            _ if sees_all => true,
+            Self::Nodes => all(Resource::Node),
+            Self::ServiceNames => all(Resource::Service),
+            _ => all(Resource::Node) && all(Resource::Service),
+        }
+    }
+
+    /// Whether a document of this shape cannot be streamed.
     fn is_of_one_piece(self) -> bool {
-        matches!(
-            self,
-            Self::NodeServices
-                | Self::NodeServiceList
-                | Self::OwnService
-                | Self::Executed
-                | Self::Results
-        )
+        matches!(self, Self::OwnService | Self::Executed | Self::Results)
     }
 
     /// Filters a document. One of another shape is an error, and is never passed through.
@@ -264,7 +328,11 @@ impl AclFilter {
     }
 
     /// Whether an element may be seen.
-    fn keeps(self, principal: &Principal, element: &RawValue) -> Result<bool, serde_json::Error> {
+    pub(super) fn keeps(
+        self,
+        principal: &Principal,
+        element: &RawValue,
+    ) -> Result<bool, serde_json::Error> {
         if self == Self::Results {
             return result(principal, element);
         }
@@ -316,6 +384,14 @@ impl AclFilter {
         })
     }
 
+    /// Filters the list or map within a [nested](Self::nested) document.
+    fn inner(self, principal: &Principal, json: Bytes) -> Result<Filtered, serde_json::Error> {
+        match self {
+            Self::NodeServices => members(json, |_, value| self.keeps(principal, value)),
+            _ => elements(json, |value| self.keeps(principal, value)),
+        }
+    }
+
     /// An object with a list or map to filter, and a node that must itself be visible.
     fn nested(self, principal: &Principal, json: Bytes) -> Result<Filtered, serde_json::Error> {
         let object = Pairs::parse(&json)?;
@@ -343,12 +419,7 @@ impl AclFilter {
                 }
                 (_, "Services" | "Nodes" | "Results") if value.get() != "null" => {
                     let inner = Bytes::copy_from_slice(value.get().as_bytes());
-                    Some(match self {
-                        Self::NodeServices => {
-                            members(inner, |_, value| self.keeps(principal, value))?
-                        }
-                        _ => elements(inner, |value| self.keeps(principal, value))?,
-                    })
+                    Some(self.inner(principal, inner)?)
                 }
                 _ => None,
             };
@@ -363,6 +434,42 @@ impl AclFilter {
         out.push(b'}');
         let json = if filtered { out.into() } else { json.clone() };
         Ok(Filtered { json, filtered })
+    }
+}
+
+/// The names of one resource that a principal may read. Consecutive rows often have the same one.
+struct ReadableNames<'a> {
+    principal: &'a Principal,
+    resource: Resource,
+    has_all: bool,
+    last_name: String,
+    has_last: Option<bool>,
+}
+
+impl<'a> ReadableNames<'a> {
+    fn new(principal: &'a Principal, resource: Resource, is_checked: bool) -> Self {
+        Self {
+            principal,
+            resource,
+            has_all: !is_checked || principal.may_read_all(resource),
+            last_name: String::new(),
+            has_last: None,
+        }
+    }
+
+    fn has(&mut self, name: &str) -> bool {
+        if self.has_all {
+            return true;
+        }
+        if self.last_name != name {
+            name.clone_into(&mut self.last_name);
+            self.has_last = None;
+        }
+        let may = || {
+            self.principal
+                .may(self.resource, name.as_bytes(), Access::Read)
+        };
+        *self.has_last.get_or_insert_with(may)
     }
 }
 

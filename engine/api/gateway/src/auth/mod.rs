@@ -44,7 +44,9 @@ pub use keys::{
     wrong_keys,
 };
 pub use lookups::TokenLookups;
-pub use prepared_queries::{ExecutedParts, executed, found, hides_secrets, must_explain, must_see};
+pub use prepared_queries::{
+    Executed, ExecutedParts, executed, found, hides_secrets, must_explain, must_see,
+};
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::initial_management;
 pub use resolver::{ACL_NOT_FOUND, AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};

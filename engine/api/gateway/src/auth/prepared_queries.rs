@@ -12,16 +12,16 @@
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_query::prepared::{Explained, Outcome};
+use curia_query::{prepared::Explained, shared::Listing};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use wire::Failure;
 
 use super::{
-    filter::{AclFilter, Filtered},
+    filter::AclFilter,
     resolver::{AclResolver, Principal, internal},
 };
-use crate::Gateway;
+use crate::{Gateway, json_elements::Elements, json_stream::JsonStream};
 
 /// The fields that decide who may see a query.
 #[derive(Default, Deserialize)]
@@ -89,37 +89,88 @@ pub fn must_explain(principal: &Principal, query: &RawValue) -> Result<(), Failu
     }
 }
 
-/// Filters an execution's result by the query's token, or else the caller's. Keeps at most `limit` instances; 0 for
-/// all.
+/// What a caller may see of an execution.
+pub struct Executed {
+    /// Consul's result, whose rows are the instances.
+    pub instances: Listing,
+    /// Whether the response says that instances were left out.
+    pub filtered: bool,
+}
+
+/// Filters the result of an execution by the query's token, or else the caller's. Keeps at most `limit` instances;
+/// 0 for all. `None` if there is no such query.
 pub async fn executed<G: Gateway>(
     acl_resolver: Option<&AclResolver>,
     gateway: &G,
     principal: &Principal,
-    outcome: &RawValue,
+    mut text: JsonStream,
     limit: u64,
-) -> Result<Filtered, Failure> {
-    let outcome: Outcome<'_> = read(outcome.get().as_bytes())?;
-    let executed = Bytes::copy_from_slice(outcome.executed.get().as_bytes());
-    let Some(acl_resolver) = acl_resolver else {
-        let filtered = false;
-        return Ok(Filtered {
-            json: executed,
-            filtered,
-        });
-    };
-    let own;
-    let principal = match &*outcome.token {
-        "" => principal,
-        secret => {
-            own = acl_resolver.bearer_of(gateway, secret).await?;
-            &own
+) -> Result<Option<Executed>, Failure> {
+    let resolve = async |envelope: &Envelope| match acl_resolver {
+        Some(resolver) if !envelope.token.is_empty() => {
+            Box::pin(resolver.bearer_of(gateway, &envelope.token)).await
         }
+        _ => Ok(principal.clone()),
     };
-    let Filtered { json, filtered } = AclFilter::Executed.apply_acls(principal, executed)?;
-    Ok(Filtered {
-        json: cut(&json, limit)?,
-        filtered: filtered && principal.reports_filtering(),
-    })
+    if let Some(listing) = text.listing().await {
+        let envelope = Envelope::of(&listing.head)?;
+        let principal = resolve(&envelope).await?;
+        let filtered = AclFilter::Executed.apply_acls_to_rows(&principal, listing)?;
+        listing.limit(limit);
+        return Ok(Some(envelope.remove(listing.clone(), filtered, &principal)));
+    }
+    let elements = match Elements::of_member(text, "Nodes").await? {
+        Ok(elements) => elements,
+        Err(other) => return found(&other).map(|_| None),
+    };
+    let envelope = Envelope::of(&elements.head)?;
+    let principal = resolve(&envelope).await?;
+    let sees_all = AclFilter::Executed.hides_nothing(&principal, false);
+    let (mut filtered, mut visible) = (false, 0);
+    let collecting = elements.collect(|instance| {
+        let is_visible = sees_all || AclFilter::Executed.keeps(&principal, instance)?;
+        filtered |= !is_visible;
+        visible += u64::from(is_visible);
+        Ok(is_visible && (limit == 0 || visible <= limit))
+    });
+    let listing = Box::pin(collecting).await?;
+    Ok(Some(envelope.remove(listing, filtered, &principal)))
+}
+
+/// The text around Consul's result: an [`Outcome`](curia_query::prepared::Outcome), alone or in an [`Explained`].
+struct Envelope {
+    token: String,
+    head_bytes: usize,
+    tail_bytes: usize,
+}
+
+impl Envelope {
+    /// Parses the text before the instances.
+    fn of(head: &Bytes) -> Result<Self, Failure> {
+        let parse = || {
+            let within = head.strip_prefix(br#"{"Query":"#);
+            let rest = within.unwrap_or(head).strip_prefix(br#"{"Token":"#)?;
+            let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
+            let token = values.next()?.ok()?;
+            let rest = rest[values.byte_offset()..].strip_prefix(br#","Executed":"#)?;
+            Some(Self {
+                token,
+                head_bytes: head.len() - rest.len(),
+                tail_bytes: 1 + usize::from(within.is_some()),
+            })
+        };
+        parse().ok_or_else(|| internal("internal error: an execution's result is not readable"))
+    }
+
+    fn remove(self, mut instances: Listing, filtered: bool, principal: &Principal) -> Executed {
+        instances.head = instances.head.slice(self.head_bytes..);
+        (instances.tail).truncate(instances.tail.len().saturating_sub(self.tail_bytes));
+        let filtered = filtered && principal.reports_filtering();
+        Executed {
+            instances,
+            filtered,
+        }
+    }
 }
 
 /// The fields of an execution's result.
@@ -150,16 +201,4 @@ impl<'a> ExecutedParts<'a> {
     pub fn of(executed: &'a [u8]) -> Result<Self, Failure> {
         read(executed)
     }
-}
-
-/// At most `limit` instances of a result; all for 0.
-fn cut(executed: &Bytes, limit: u64) -> Result<Bytes, Failure> {
-    if limit == 0 {
-        return Ok(executed.clone());
-    }
-    let mut parts = ExecutedParts::of(executed)?;
-    parts
-        .nodes
-        .truncate(usize::try_from(limit).unwrap_or(usize::MAX));
-    Ok(curia_query::json(&parts).into())
 }

@@ -9,14 +9,13 @@ use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_query::{
     AclQuery, CatalogQuery, ConfigQuery, CoordinatesQuery, PreparedQueryRead, RecordQuery,
-    acl::View, catalog::About,
+    acl::View, catalog::About, shared::Listing,
 };
-use serde_json::value::RawValue;
 use wire::{Failure, QueryBody};
 
 use super::{
     config_entries::config_entry,
-    filter::{AclFilter, Filtered, sees_all, sees_none},
+    filter::{AclFilter, sees_all, sees_none},
     keys::{Folders, list_all, must_read},
     prepared_queries::{executed, found, hides_secrets, must_explain, must_see},
     resolver::{AclResolver, Principal, internal},
@@ -275,13 +274,11 @@ impl Shown {
                 Ok((json.into(), false))
             }
             Self::Executed(limit) => {
-                let json = text.whole().await?;
-                let Some(outcome) = found(&json)? else {
-                    return Ok((json.into(), false));
-                };
-                let Filtered { json, filtered } =
-                    executed(Some(acl_resolver), gateway, principal, outcome, limit).await?;
-                Ok((without_token(&json)?.into(), filtered))
+                let executing = executed(Some(acl_resolver), gateway, principal, text, limit);
+                Ok(match Box::pin(executing).await? {
+                    Some(it) => (without_token(it.instances).into(), it.filtered),
+                    None => (Bytes::from_static(b"null").into(), false),
+                })
             }
             Self::Whole => Ok((text, false)),
             Self::Keys(_) | Self::Names(..) => Err(internal("internal error: a document for keys")),
@@ -290,9 +287,9 @@ impl Shown {
 }
 
 /// An execution's result without the query's token.
-fn without_token(executed: &[u8]) -> Result<Bytes, Failure> {
-    let executed: &RawValue = serde_json::from_slice(executed)
-        .map_err(|error| internal(format!("internal error: {error}")))?;
-    let answer = format!("{{\"Query\":{{\"Token\":\"\",\"Executed\":{executed}}}}}");
-    Ok(answer.into())
+fn without_token(mut executed: Listing) -> Listing {
+    let head = br#"{"Query":{"Token":"","Executed":"#;
+    executed.head = [head, &executed.head[..]].concat().into();
+    executed.tail = [&executed.tail[..], b"}}"].concat().into();
+    executed
 }

@@ -34,6 +34,7 @@ use crate::{
         cached,
         cached::Cache,
         call::{Call, Outcome, decode},
+        versions::Versioned,
     },
     request::reads::ReadOptions,
     response::reply::{Content, Reply},
@@ -166,7 +167,8 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
     if is_of_another {
         text = Bytes::from(nothing).into();
     }
-    let reply = Reply::json(call.content(text).await?);
+    let version = (call.listing(&mut text).await?).and_then(|it| Versioned::of(&call, it));
+    let reply = call.versioned(text, version).await?;
     let reply = reply.meta(meta).level(asked.mode()).filtered(is_filtered);
     Ok(cache.add_headers(reply))
 }

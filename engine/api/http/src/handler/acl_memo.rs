@@ -5,18 +5,34 @@
 
 use bytes::Bytes;
 use curia_gateway::auth::{AclFilter, Filtered, Principal};
-use wire::Failure;
+use curia_query::shared::Listing;
+use wire::{Failure, limits::REPLY_BYTES_MAX};
 
 use crate::response::memo::Memo;
 
 /// Shortest result that is remembered, bytes. Shorter ones are cheap to filter, and would evict the others.
 const REMEMBERED_BYTES_MIN: usize = 4096;
 
-/// What remained of each result; `None` if nothing was removed.
 #[derive(Default)]
-pub(crate) struct AclMemo(Memo<(AclFilter, Principal), Option<Bytes>>);
+pub(crate) struct AclMemo {
+    /// What remained of each text; `None` if nothing was removed.
+    texts: Memo<(AclFilter, Principal), Option<Bytes>>,
+    /// The text of each selection of shared rows, whoever made it.
+    selections: Memo<(), Bytes>,
+}
 
 impl AclMemo {
+    /// The text of a selection that is sent in one piece, so that callers who see the same rows share one copy.
+    pub(crate) fn text_of(&self, listing: &Listing) -> Option<Bytes> {
+        let is_kept = (REMEMBERED_BYTES_MIN..=REPLY_BYTES_MAX).contains(&listing.text_bytes());
+        let identity = is_kept.then(|| listing.identity())??;
+        self.selections.get(&identity, |()| true).or_else(|| {
+            let text = listing.clone().into_text();
+            self.selections.put(&identity, (), text.clone(), text.len());
+            Some(text)
+        })
+    }
+
     /// As [`AclFilter::apply_acls`].
     pub(crate) fn apply(
         &self,
@@ -28,7 +44,7 @@ impl AclMemo {
             return acl_filter.apply_acls(principal, json);
         }
         let is_key = |key: &(AclFilter, Principal)| key.0 == acl_filter && key.1.is(principal);
-        let remains = match self.0.get(&json, is_key) {
+        let remains = match self.texts.get(&json, is_key) {
             Some(remains) => remains,
             None => {
                 let outcome = acl_filter.apply_acls(principal, json.clone())?;
@@ -36,7 +52,7 @@ impl AclMemo {
                 let remains = (outcome.filtered).then(|| Bytes::copy_from_slice(&outcome.json));
                 let bytes = remains.as_ref().map_or(0, Bytes::len);
                 let key = (acl_filter, principal.clone());
-                self.0.put(&json, key, remains.clone(), bytes);
+                self.texts.put(&json, key, remains.clone(), bytes);
                 remains
             }
         };

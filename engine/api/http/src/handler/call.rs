@@ -11,14 +11,14 @@ use curia_fsm::{records::RecordOp, sessions::SessionVerb};
 use curia_gateway::{
     AnswerBody, Gateway, Written, auth::sees_all, json_stream::JsonStream, metrics::Timed,
 };
-use curia_query::RecordQuery;
+use curia_query::{RecordQuery, shared::Listing};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use http::Method;
 use wire::{FailureKind, QueryBody};
 
 pub(crate) use super::request::Outcome;
-use super::request::Request;
+use super::{request::Request, versions::Versioned};
 use crate::{
     auth,
     auth::{Permission, Principal},
@@ -185,8 +185,10 @@ impl<G: Gateway> Call<'_, G> {
             return Ok(Bytes::from_static(b"[]").into());
         }
         let sees_all = question.is_some_and(|question| sees_all(&principal, question));
-        let is_whole = self.gather(&mut text).await?;
-        let (text, filtered) = if is_whole && !acl_filter.hides_nothing(&principal) {
+        let is_whole_text = !acl_filter.hides_nothing(&principal, sees_all)
+            && self.listing(&mut text).await?.is_none()
+            && self.gather(&mut text).await?;
+        let (text, filtered) = if is_whole_text {
             let json = text.whole().await?;
             let outcome = self.context.acl_memo.apply(acl_filter, &principal, json)?;
             (outcome.json.into(), outcome.filtered)
@@ -276,29 +278,57 @@ impl<G: Gateway> Call<'_, G> {
         &self,
         mut text: JsonStream,
     ) -> Result<Content<G::Rows>, HttpError> {
+        let listing = self.listing(&mut text).await?;
+        if let Some(shared) = listing.and_then(|it| self.context.acl_memo.text_of(it)) {
+            text = shared.into();
+        }
         Ok(match self.gather(&mut text).await? {
             true => Content::Whole(self.styled(text.whole().await?)),
             false => Content::Text(JsonBody::new(text, self.context.style(self.params.pretty))),
         })
     }
 
-    /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, and returns whether that is all. A filter that matches nothing
-    /// scans every row here, so this stops when the client disconnects.
-    pub(crate) async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
-        if text.is_whole() {
-            return Ok(true);
-        }
-        let gathered = async {
-            let all = text.gather(WHOLE_BYTES_MAX).await;
-            all.map_err(HttpError::from)
+    /// The response with a result, unless the caller has its version.
+    pub(crate) async fn versioned(
+        &self,
+        text: JsonStream,
+        version: Option<Versioned>,
+    ) -> Outcome<G> {
+        let reply = match version.as_ref().and_then(Versioned::not_modified) {
+            Some(reply) => reply,
+            None => Reply::json(self.content(text).await?),
         };
+        Ok(match version {
+            Some(version) => version.add_header(reply),
+            None => reply,
+        })
+    }
+
+    /// As [`JsonStream::listing`].
+    pub(crate) async fn listing<'t>(
+        &self,
+        text: &'t mut JsonStream,
+    ) -> Result<Option<&'t mut Listing>, HttpError> {
+        match text.is_pending() {
+            true => Box::pin(self.unless_gone(text.listing())).await,
+            false => Ok(text.listing().await),
+        }
+    }
+
+    /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, and returns whether that is all.
+    pub(crate) async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
+        // Boxed, because it would enlarge every blocking query's future.
+        Ok(text.is_whole() || Box::pin(self.unless_gone(text.gather(WHOLE_BYTES_MAX))).await??)
+    }
+
+    /// Stops `work` when the client disconnects: a filter that matches nothing scans every row before the response.
+    async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, HttpError> {
         let gone = async {
             self.connection.ended().await;
             sleep(GONE_GRACE).await;
             Err(HttpError::internal("the client has gone"))
         };
-        // Boxed, because it is rare and would enlarge every blocking query's future.
-        Box::pin(gathered.or(gone)).await
+        async { Ok(work.await) }.or(gone).await
     }
 
     /// A compact document in the requested style.

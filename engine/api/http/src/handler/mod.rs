@@ -12,3 +12,4 @@ mod refused_tokens;
 pub(crate) mod request;
 mod shared_queries;
 pub(crate) mod verifier;
+pub(crate) mod versions;

@@ -35,8 +35,8 @@ pub struct RemoteExecution {
 }
 
 impl Wan {
-    /// Takes `local`, the filtered result of executing `how` here, and returns the result after failover. `token`
-    /// is the caller's, which applies unless the query has its own.
+    /// Takes `local`, the result of `how` here, which has no visible instance, and returns the result after failover.
+    /// `token` is the caller's, which applies unless the query has its own.
     pub async fn fail_over<G: Gateway>(
         &self,
         gateway: &G,
@@ -46,7 +46,7 @@ impl Wan {
         local: Bytes,
     ) -> Result<Bytes, Failure> {
         let others = self.state.pool().datacenters().split_off(1);
-        if others.is_empty() || !ExecutedParts::of(&local)?.nodes.is_empty() {
+        if others.is_empty() {
             return Ok(local);
         }
         let explain = PreparedQueryRead::Explain {

@@ -30,7 +30,7 @@ use wire::{Failure, ShardId};
 use super::event_loop::EventLoop;
 use crate::{
     reply::{
-        forwarded::{ReplySink, over_bounds, relay_answer},
+        forwarded::{ReplySink, over_bounds, relay_answer, while_wanted},
         native::NativeResponder,
         response::{Response, Whole},
         rows::Rows,
@@ -320,7 +320,7 @@ impl EventLoop {
     }
 
     /// Starts the task that sends a long answer to a front, no faster than its client reads.
-    fn stream(&self, front: u16, id: CallId, answer: Answer<Rows>) {
+    fn stream(&self, front: u16, id: CallId, mut answer: Answer<Rows>) {
         let window = self.calls.windows.open((front, id));
         let sink = FrontSink {
             channels: Rc::clone(&self.channels),
@@ -331,7 +331,13 @@ impl EventLoop {
         let send = async move {
             // A turn may have many of these, and its other answers leave first.
             let_others_run().await;
-            relay_answer(answer, &sink).await;
+            match while_wanted(&sink, Whole::of_shared_rows(&mut answer)).await {
+                Some(Some(whole)) => sink
+                    .channels
+                    .send(front, CoreMessage::Answers(vec![(id, whole)])),
+                Some(None) => relay_answer(answer, &sink).await,
+                None => {}
+            }
         };
         glommio::spawn_local(send).detach();
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use curia_gateway::{
     Answer, AnswerBody, Written, flow_control::ReplyStream, txn_answer::TxnAnswer,
 };
-use curia_query::Document;
+use curia_query::{Document, shared::Listing};
 use curia_shard::{Changes, ReadAnswer, ReadBody, Reply, event::Outcome};
 use curia_state::KvRow;
 use wire::{ClusterStatus, Failure, ReplyMeta};
@@ -47,6 +47,8 @@ pub enum WholeBody {
     Txn(TxnAnswer),
     /// JSON about records.
     Document(Bytes),
+    /// The same as shared rows.
+    Listing(Box<Listing>),
     /// The changes for a watch.
     Changes(Box<Changes>),
 }
@@ -83,7 +85,12 @@ impl From<ReadAnswer> for Response {
             ReadBody::Txn(outcome) => WholeBody::Txn(outcome.into()),
             ReadBody::Document(Document { text, rest: None }) => WholeBody::Document(text),
             ReadBody::Changes(changes) => WholeBody::Changes(Box::new(changes)),
-            ReadBody::Document(document) => return cursor(AnswerBody::Document(document.into())),
+            ReadBody::Document(mut document) => {
+                match document.rest.as_mut().and_then(|rest| rest.listing()) {
+                    Some(listing) => WholeBody::Listing(Box::new(listing.clone())),
+                    None => return cursor(AnswerBody::Document(document.into())),
+                }
+            }
             ReadBody::List(list) => return cursor(AnswerBody::Rows(Rows::List(list))),
             ReadBody::Keys(keys) => return cursor(AnswerBody::Keys(keys.into())),
         };
@@ -100,6 +107,24 @@ fn answer(meta: &ReplyMeta, body: AnswerBody<Rows>) -> Answer<Rows> {
     }
 }
 
+impl Whole {
+    /// Waits for the shared rows of an answer; `None` if it has none.
+    pub(crate) async fn of_shared_rows(answer: &mut Answer<Rows>) -> Option<Self> {
+        let AnswerBody::Document(text) = &mut answer.body else {
+            return None;
+        };
+        let listing = Box::new(text.listing().await?.clone());
+        let meta = ReplyMeta {
+            index: answer.index,
+            known_leader: answer.known_leader,
+            last_contact_ms: answer.last_contact_ms,
+            more: false,
+            filtered: false,
+        };
+        Some(Self::Read(meta, WholeBody::Listing(listing)))
+    }
+}
+
 impl WholeBody {
     pub(crate) fn into_answer(self, meta: &ReplyMeta) -> Answer<Rows> {
         let body = match self {
@@ -107,6 +132,7 @@ impl WholeBody {
             Self::Status(status) => AnswerBody::Status(*status),
             Self::Txn(result) => AnswerBody::Txn(result),
             Self::Document(text) => AnswerBody::Document(text.into()),
+            Self::Listing(listing) => AnswerBody::Document((*listing).into()),
             Self::Changes(changes) => AnswerBody::Changes(changes.to_wire()),
         };
         answer(meta, body)

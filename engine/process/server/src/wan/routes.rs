@@ -12,6 +12,7 @@ use curia_fsm::replication::Kind;
 use curia_gateway::{
     ClusterView,
     auth::{AclResolver, Principal, ask, executed},
+    json_stream::JsonStream,
 };
 use curia_io::random::random_u64;
 use curia_link::{
@@ -31,7 +32,7 @@ use curia_query::{
 };
 use futures_lite::{StreamExt, stream};
 use http::Method;
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 use wire::{Failure, FailureKind, Index, ReadMode, Wait, limits};
 
 use super::probes::{PROBE_ROUTE, Prober};
@@ -135,15 +136,17 @@ impl WanRoutes<'_> {
         let mode = [ReadMode::Default, ReadMode::Stale][usize::from(asked.stale)];
         let query = WanQuery::Execute(Box::new((asked.query, how)));
         let (_, outcome) = read(self.router, mode, Wait::default(), &query).await?;
-        let outcome: Box<RawValue> = parse(&outcome.whole().await?)?;
         let filtered = executed(
             self.acl_resolver,
             self.router,
             &principal,
-            &outcome,
+            outcome,
             asked.limit,
         );
-        Ok(filtered.await?.json)
+        let found = filtered
+            .await?
+            .ok_or_else(|| refused("the execution has no result"))?;
+        JsonStream::from(found.instances).whole().await
     }
 
     /// All or nothing: a list that ACLs had filtered would make the secondary delete the rest.

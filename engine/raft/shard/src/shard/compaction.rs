@@ -66,7 +66,7 @@ impl Shard {
             trace.installed.push((self.shard, name.index));
         }
         self.history.replaced(self.fsm.client_index(name.index));
-        self.catalog_cache.replaced(self.fsm.store().tables());
+        self.catalog_cache.replaced();
         self.acl_changes = Default::default();
         self.blocking_queries.wake_all();
         self.leader_tasks.role_changed();

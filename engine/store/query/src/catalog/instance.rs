@@ -13,7 +13,7 @@ use curia_state::{
 };
 use curia_syntax::filter::{Selectable, Selector};
 
-use super::{Checked, ShownCheck, ShownNode, ShownService, lookup::found};
+use super::{ShownCheck, ShownNode, ShownService, lookup::found};
 
 /// A row of `/v1/health/service/<name>`.
 pub(super) struct Instance<'t> {
@@ -48,6 +48,7 @@ impl<'t> Instance<'t> {
             };
             let mut checks = checks_of("");
             checks.extend(checks_of(&self.service.id));
+            crate::work::visited(checks.len());
             checks
         })
     }
@@ -63,12 +64,6 @@ impl<'t> Instance<'t> {
         self.service.bytes().len()
             + node.map_or(0, |node| node.bytes().len())
             + checks.map(|check| check.bytes().len()).sum::<usize>()
-    }
-
-    /// `None` for an instance without its node.
-    pub(super) fn into_checked(self) -> Option<Checked> {
-        let node = self.node()?.clone();
-        Some((node, self.service.clone(), self.checks().to_vec()))
     }
 }
 

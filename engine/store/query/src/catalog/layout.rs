@@ -1,46 +1,42 @@
-//! Records where the rows of each node are in a rendered list.
+//! Records where each row is in a rendered slice, and whose it is.
 
 use std::ops::Range;
 
-use curia_state::index::Key;
+use crate::shared::{Row, RowsBuilder};
 
-/// The primary key of a node, which is also the prefix of the keys of its services and checks.
-pub(super) fn node_key(name: &str) -> Key {
-    let mut key = Key::default();
-    key.lower(name);
-    key
-}
-
-/// The rows of one node in a rendered list, without the brackets or commas around them.
-#[derive(Debug)]
-pub(super) struct Span {
-    pub(super) node: Key,
-    pub(super) text: Range<usize>,
-}
-
-/// The spans of a list, and the work that it took.
+/// The rows of a slice.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
-    /// One for each node that has rows in the list, in the order of the list.
-    pub(super) spans: Vec<Span>,
-    /// Rows that were visited, including those that are not shown.
-    pub(super) rows: usize,
-    /// Records that a filter looked at, bytes.
-    pub(super) looked_at: usize,
+    names: String,
+    /// The text of each row, and the lengths of its two names.
+    rows: Vec<(Range<usize>, usize, usize)>,
+    /// Rows of all slices that were visited, including those that are not shown.
+    pub(super) visited: usize,
 }
 
 impl Layout {
-    /// Adds a visited row; `text` is empty if it is not shown. The rows of a node must be consecutive.
-    pub(super) fn add(&mut self, node: &str, text: Range<usize>, looked_at: usize) {
-        self.rows += 1;
-        self.looked_at += looked_at;
-        if text.is_empty() {
-            return;
+    /// Adds a visited row; `text` is empty if it is not shown.
+    pub(super) fn add(&mut self, node: &str, service: &str, text: Range<usize>) {
+        self.visited += 1;
+        if !text.is_empty() {
+            self.names.extend([node, service]);
+            self.rows.push((text, node.len(), service.len()));
         }
-        let node = node_key(node);
-        match self.spans.last_mut() {
-            Some(last) if last.node == node => last.text.end = text.end,
-            _ => self.spans.push(Span { node, text }),
+    }
+
+    /// Moves the rows of `slice` to `builder`.
+    pub(super) fn drain(&mut self, slice: &[u8], builder: &mut RowsBuilder) {
+        let mut names = self.names.as_str();
+        for (text, node_bytes, service_bytes) in self.rows.drain(..) {
+            let (node, service);
+            (node, names) = names.split_at(node_bytes);
+            (service, names) = names.split_at(service_bytes);
+            builder.push(Row {
+                node,
+                service,
+                text: &slice[text],
+            });
         }
+        self.names.clear();
     }
 }

@@ -19,12 +19,15 @@
 //! Rows are [narrowed](Narrow) by `node-meta`, `filter` and the endpoint's own parameters, and sorted
 //! by distance from a node if `near` is given.
 
+mod address;
 mod cache;
 mod dependents;
 mod instance;
 mod json;
 mod layout;
 mod lookup;
+mod names;
+mod plan;
 mod select;
 mod subjects;
 
@@ -33,26 +36,33 @@ mod tests;
 
 use std::rc::Rc;
 
+pub use address::address_filter;
+pub(crate) use cache::Reader;
 pub use cache::{CacheStats, CatalogCache};
 use curia_fsm::catalog::rows::{
     NODE_LAST_EXTINCTION, SERVICE_LAST_EXTINCTION, node_row, service_row,
 };
 use curia_state::{
     Tables,
+    index::Key,
     schema::{Checks, Nodes, Services},
     table::TableDef,
 };
 use curia_syntax::filter::{FilterError, Shape, shapes};
 pub use dependents::Elsewhere;
-pub(crate) use json::{ShownCheck, ShownHealth, ShownNode, ShownService};
-pub(crate) use lookup::{Checked, checked};
+pub(crate) use json::{ShownCheck, ShownNode, ShownService};
+pub(crate) use plan::{Order, Plan, Planned};
 pub use select::Narrow;
-pub(crate) use select::{Near, nearest_first};
+pub(crate) use select::matches_tags;
 use serde::{Deserialize, Serialize};
 pub(crate) use subjects::{touched_check, touched_index, touched_node, touched_services};
 use wire::Index;
 
-use crate::{Subject, list::Made};
+use crate::{
+    Subject,
+    list::{Made, Slices},
+    shared::{ARRAY, OBJECT},
+};
 
 /// A query on the catalog, and the parameters that narrow its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,12 +206,7 @@ impl CatalogQuery {
     }
 
     pub(crate) fn made(self, tables: &Tables) -> Made {
-        // The HTTP API has validated its filters. For other callers, an invalid filter matches no row.
-        let Ok(filter) = self.narrow.filter(self.shape()) else {
-            return Made::Whole(b"[]".to_vec());
-        };
-        let narrowed = Rc::new(select::Narrowed::new(self.narrow, filter));
-        self.about.made(tables, narrowed, &[])
+        Made::planned(Plan::of(self, tables), tables)
     }
 
     /// All of it.
@@ -213,15 +218,28 @@ impl CatalogQuery {
 }
 
 impl About {
-    /// The result. A `within` that is not empty restricts a list of rows to the node with this primary key.
-    fn made(&self, tables: &Tables, narrowed: Rc<select::Narrowed>, within: &[u8]) -> Made {
+    fn brackets(&self) -> [u8; 2] {
+        match self {
+            Self::Services | Self::Node { .. } => OBJECT,
+            _ => ARRAY,
+        }
+    }
+
+    /// The rows of the result: all, or those of one node. For the list of service names, `owner` is a name.
+    fn list(
+        &self,
+        tables: &Tables,
+        narrowed: Rc<select::Narrowed>,
+        owner: Option<&str>,
+    ) -> Box<dyn Slices> {
+        let mut key = Key::default();
+        let within = owner.map_or(&[][..], |node| key.lower(node).as_bytes());
         match self {
             Self::Nodes => lookup::nodes(tables, narrowed, within),
-            Self::Services => lookup::names(tables, narrowed),
+            Self::Services => names::list(tables, narrowed, owner),
             Self::Service(asked) => lookup::instances(tables, narrowed, asked.clone(), within),
-            Self::Node { node } => Made::Whole(lookup::node(tables, &narrowed, node)),
-            Self::NodeServices { node } => {
-                Made::Whole(lookup::node_services(tables, &narrowed, node))
+            Self::Node { node } | Self::NodeServices { node } => {
+                lookup::services_on(tables, narrowed, node, within, self.brackets())
             }
             Self::Health(asked) => lookup::health(tables, narrowed, asked.clone(), within),
             Self::ChecksOfNode { node } => lookup::checks_of_node(tables, narrowed, node, within),

@@ -1,20 +1,20 @@
 //! Filters and sorts the rows of a catalog result.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, ops::Range};
 
 use curia_fsm::catalog::nodes;
 use curia_state::locality;
 use curia_state::{
     RecordRow, Tables,
     index::Arg,
-    records::{Coord, Coordinate},
+    records::{Coord, Coordinate, Service},
     schema::COORDINATES_NODE,
 };
-use curia_syntax::filter::{Filter, FilterError, Selectable, Shape};
+use curia_syntax::filter::{FILTER_REGEXES_MAX, Filter, FilterError, Selectable, Shape};
 use serde::{Deserialize, Serialize};
 
-use super::layout::Layout;
-use crate::{append, list::FILTERED_ROWS};
+use super::{layout::Layout, plan::Order};
+use crate::{append, list::FILTERED_ROWS, prepared::ServiceQuery, work};
 
 /// What narrows and orders an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,24 +29,31 @@ pub struct Narrow {
 
 impl Narrow {
     pub(super) fn filter(&self, shape: &Shape) -> Result<Filter, FilterError> {
+        let regexes = self.filter.matches("matches").take(FILTER_REGEXES_MAX);
+        work::visited(self.filter.len() / 16);
+        work::compiled(regexes.count());
         Filter::parse(&self.filter, shape)
     }
 }
 
-/// The same with its filter understood.
+/// The compiled selection and the order of a list.
+#[derive(Default)]
 pub(super) struct Narrowed {
-    pub(super) narrow: Narrow,
+    pub(super) node_meta: Vec<(String, String)>,
+    /// The address that the rows have, in a reverse lookup.
+    pub(super) address: Option<String>,
+    pub(super) prepared: Option<ServiceQuery>,
+    pub(super) order: Order,
     pub(super) filter: Filter,
     /// Where the rows were written, if the result is to be cached.
     pub(super) layout: RefCell<Option<Layout>>,
 }
 
 impl Narrowed {
-    pub(super) fn new(narrow: Narrow, filter: Filter) -> Self {
-        Self {
-            narrow,
-            filter,
-            layout: RefCell::default(),
+    /// As [`Layout::add`].
+    pub(super) fn record(&self, (node, service): (&str, &str), text: Range<usize>) {
+        if let Some(layout) = &mut *self.layout.borrow_mut() {
+            layout.add(node, service, text);
         }
     }
 
@@ -87,7 +94,8 @@ impl Narrowed {
 
     /// Whether a row of this node stays.
     pub(super) fn has_node(&self, tables: &Tables, node: &str) -> bool {
-        let pairs = &self.narrow.node_meta;
+        let pairs = &self.node_meta;
+        work::visited(pairs.len() / 8);
         pairs.is_empty()
             || nodes::get(tables, node).is_some_and(|node| {
                 pairs
@@ -97,8 +105,22 @@ impl Narrowed {
     }
 }
 
+/// Whether an instance has, or lacks, each of some tags, in any case.
+pub(crate) fn matches_tags<'a>(
+    service: &Service,
+    mut wanted: impl ExactSizeIterator<Item = (&'a str, bool)>,
+) -> bool {
+    if wanted.len() == 0 {
+        return true;
+    }
+    work::visited((wanted.len() + service.tags.len()) / 8);
+    let mut tags: Vec<String> = service.tags.iter().map(|tag| tag.to_lowercase()).collect();
+    tags.sort_unstable();
+    wanted.all(|(tag, has)| tags.binary_search(&tag.to_lowercase()).is_ok() == has)
+}
+
 /// A node that the distance of others is taken from: Consul's round trip times.
-pub(crate) struct Near {
+pub(super) struct Near {
     node: String,
     /// Where it is, as far as anybody knows.
     places: Vec<RecordRow<Coordinate>>,
@@ -106,7 +128,7 @@ pub(crate) struct Near {
 
 impl Near {
     /// `None` if no node is named.
-    pub(crate) fn new(tables: &Tables, node: &str) -> Option<Self> {
+    pub(super) fn new(tables: &Tables, node: &str) -> Option<Self> {
         (!node.is_empty()).then(|| Self {
             node: node.to_owned(),
             places: coordinates(tables, node),
@@ -115,7 +137,7 @@ impl Near {
 
     /// The greater, the further away: 0 for the node itself, greatest for one of which nobody knows
     /// where it is.
-    pub(crate) fn rank(&self, tables: &Tables, node: &str) -> u64 {
+    pub(super) fn rank(&self, tables: &Tables, node: &str) -> u64 {
         if node.eq_ignore_ascii_case(&self.node) {
             return 0;
         }
@@ -128,20 +150,8 @@ impl Near {
     }
 }
 
-/// Puts rows in order of their nodes' distance from the node `near`, if one is named; equals stay as they
-/// were.
-pub(crate) fn nearest_first<R>(
-    tables: &Tables,
-    near: &str,
-    rows: &mut [R],
-    node: impl Fn(&R) -> &str,
-) {
-    if let Some(near) = Near::new(tables, near) {
-        rows.sort_by_cached_key(|row| near.rank(tables, node(row)));
-    }
-}
-
 fn coordinates(tables: &Tables, node: &str) -> Vec<RecordRow<Coordinate>> {
+    work::visited(1);
     let mut found = Vec::new();
     tables
         .coordinates

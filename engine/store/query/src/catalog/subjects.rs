@@ -99,18 +99,22 @@ pub(super) fn touched_connect(service: &Service, each: &mut dyn FnMut(Subject)) 
     }
 }
 
-/// The subjects of a change of services.
-pub(crate) fn touched_services(
-    change: &RowChange<RecordRow<Service>>,
-    each: &mut dyn FnMut(Subject),
-) {
-    let same_names = match change {
+/// Whether a change keeps an instance with its name and tags.
+pub(super) fn keeps_names(change: &RowChange<RecordRow<Service>>) -> bool {
+    match change {
         RowChange::Put {
             old: Some(old),
             new,
         } => old.service == new.service && old.tags == new.tags,
         _ => false,
-    };
+    }
+}
+
+/// The subjects of a change of services.
+pub(crate) fn touched_services(
+    change: &RowChange<RecordRow<Service>>,
+    each: &mut dyn FnMut(Subject),
+) {
     let mut any = false;
     rows_of(change, |service| {
         any = true;
@@ -118,7 +122,7 @@ pub(crate) fn touched_services(
     });
     if any {
         each(instances());
-        if !same_names {
+        if !keeps_names(change) {
             each(names());
         }
     }

@@ -1,4 +1,4 @@
-//! Executes a prepared query: selects and orders service instances.
+//! Plans the execution of a prepared query, which selects and orders service instances.
 //!
 //! The result has the instances of the query's service that none of their own or their node's checks
 //! excludes, filtered by tags and meta. The order is random, to spread callers over the instances,
@@ -7,15 +7,17 @@
 
 use curia_state::locality;
 use curia_state::{
-    Tables,
+    RecordRow, Tables,
     records::{Check, Service},
-    tree::Keyed,
+    schema::NODES_ADDRESS,
 };
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Definition, Dns, ServiceQuery};
-use crate::catalog::{Checked, Instances, Narrow, ShownHealth, checked, nearest_first};
+use super::{Definition, ServiceQuery};
+use crate::{
+    CatalogQuery, append,
+    catalog::{About, Instances, Narrow, Order, Plan, matches_tags},
+};
 
 /// How a query is executed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,36 +40,22 @@ pub struct Execution {
     pub datacenter: String,
 }
 
-/// Consul: `structs.PreparedQueryExecuteResponse`.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Executed<'s> {
-    service: &'s str,
-    nodes: Vec<ShownHealth<'s>>,
-    #[serde(rename = "DNS")]
-    dns: &'s Dns,
-    datacenter: &'s str,
-    /// Of clusters that share services; empty here.
-    peer_name: &'static str,
-    /// How many other datacenters were asked; the server that asks them sets it.
-    failovers: u64,
-}
-
-impl<'s> Executed<'s> {
-    pub(super) fn new(query: &'s Definition, how: &'s Execution, found: &'s [Checked]) -> Self {
-        Self {
-            service: &query.service.service,
-            nodes: found.iter().map(ShownHealth::of).collect(),
-            dns: &query.dns,
-            datacenter: &how.datacenter,
-            peer_name: "",
-            failovers: 0,
-        }
-    }
-}
-
-/// The instances that a query finds, in order.
-pub(super) fn found(tables: &Tables, query: &ServiceQuery, how: &Execution) -> Vec<Checked> {
+/// Plans the [`Outcome`](super::Outcome) of a rendered query. `Executed` is Consul's `PreparedQueryExecuteResponse`.
+pub(crate) fn outcome(tables: &Tables, definition: Definition, how: &Execution) -> Plan {
+    let mut query = definition.service;
+    query.ignore_check_ids.sort_unstable();
+    let (mut head, mut tail) = (Vec::with_capacity(128), Vec::with_capacity(128));
+    head.extend_from_slice(br#"{"Token":"#);
+    append(&definition.token, &mut head);
+    head.extend_from_slice(br#","Executed":{"Service":"#);
+    append(&query.service, &mut head);
+    head.extend_from_slice(br#","Nodes":"#);
+    tail.extend_from_slice(br#","DNS":"#);
+    append(&definition.dns, &mut tail);
+    tail.extend_from_slice(br#","Datacenter":"#);
+    append(&how.datacenter, &mut tail);
+    // The server that asks other datacenters counts the failovers.
+    tail.extend_from_slice(br#","PeerName":"","Failovers":0}}"#);
     let narrow = Narrow {
         node_meta: query.node_meta.clone().into_iter().collect(),
         ..Narrow::default()
@@ -77,18 +65,27 @@ pub(super) fn found(tables: &Tables, query: &ServiceQuery, how: &Execution) -> V
         connect: query.connect || how.connect,
         ..Instances::default()
     };
-    let mut found = checked(tables, &narrow, &instances);
-    found.retain(|(_, service, checks)| {
-        checks.iter().all(|check| permits(query, check)) && fits(query, service)
-    });
-    found.sort_by_cached_key(|(_, service, _)| xxh3_64_with_seed(service.key(), how.seed));
-    if let Some(near) = near(tables, query, how) {
-        nearest_first(tables, &near, &mut found, |(node, ..)| &node.node);
+    let about = About::Health(instances);
+    Plan {
+        question: CatalogQuery { about, narrow },
+        order: Order {
+            near: near(tables, &query, how).unwrap_or_default(),
+            seed: Some(how.seed),
+            limit: how.limit,
+        },
+        prepared: Some(query),
+        head: head.into(),
+        tail: tail.into(),
     }
-    if how.limit > 0 {
-        found.truncate(usize::try_from(how.limit).unwrap_or(usize::MAX));
-    }
-    found
+}
+
+/// Whether a planned query selects an instance with these checks of its own and of its node.
+pub(crate) fn selects(
+    query: &ServiceQuery,
+    service: &Service,
+    checks: &[RecordRow<Check>],
+) -> bool {
+    checks.iter().all(|check| permits(query, check)) && fits(query, service)
 }
 
 /// Whether a check leaves its instance in.
@@ -97,21 +94,21 @@ fn permits(query: &ServiceQuery, check: &Check) -> bool {
         true => check.status != "passing",
         false => check.status == "critical",
     };
-    !speaks_against || query.ignore_check_ids.contains(&check.check_id)
+    !speaks_against
+        || query
+            .ignore_check_ids
+            .binary_search(&check.check_id)
+            .is_ok()
 }
 
 /// Whether an instance has the tags and the meta.
 fn fits(query: &ServiceQuery, service: &Service) -> bool {
-    let tags: Vec<String> = service.tags.iter().map(|tag| tag.to_lowercase()).collect();
-    let has_tags = query.tags.iter().all(|wanted| {
-        let wanted = wanted.to_lowercase();
-        match wanted.strip_prefix('!') {
-            Some(forbidden) => !tags.iter().any(|tag| tag == forbidden),
-            None => tags.contains(&wanted),
-        }
+    let tags = query.tags.iter().map(|tag| match tag.strip_prefix('!') {
+        Some(forbidden) => (forbidden, false),
+        None => (&**tag, true),
     });
     let mut pairs = query.service_meta.iter();
-    has_tags
+    matches_tags(service, tags)
         && pairs.all(|(key, value)| !locality::is_key(key) && service.meta.get(key) == Some(value))
 }
 
@@ -130,17 +127,6 @@ fn near(tables: &Tables, query: &ServiceQuery, how: &Execution) -> Option<String
 }
 
 fn by_address(tables: &Tables, ip: &str) -> Option<String> {
-    // An IP address has several spellings.
-    let parse = |text: &str| Some(text.parse::<core::net::IpAddr>().ok()?.to_canonical());
-    let (parsed, mut found) = (parse(ip), None);
-    let mut cursor = tables.nodes.view().cursor();
-    while cursor.scan(|node| {
-        let is_same = parsed.is_some() && parse(&node.address) == parsed;
-        if is_same || !ip.is_empty() && node.address == ip {
-            found = Some(node.node.clone());
-        }
-        found.is_none()
-    }) && found.is_none()
-    {}
-    found
+    let found = tables.nodes.first(&NODES_ADDRESS, ip);
+    Some(found.expect("the query fits the index")?.node.clone())
 }

@@ -26,6 +26,7 @@ use curia_state::{
     table::TableDef,
 };
 pub use execute::Execution;
+pub(crate) use execute::{outcome, selects};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use wire::Index;
@@ -33,8 +34,11 @@ use wire::Index;
 use crate::{
     Subject,
     acl::HIDDEN,
-    append, json,
+    append,
+    catalog::Planned,
+    json,
     list::{Made, Rows},
+    work,
 };
 
 /// A read of prepared queries.
@@ -81,14 +85,6 @@ enum Resolved<T> {
     Failed(String),
     /// The answer.
     Query(T),
-}
-
-/// What the API layer needs to know of an execution.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct WithToken<T> {
-    token: String,
-    executed: T,
 }
 
 /// What the API layer parses from the result of [`PreparedQueryRead::Explain`] or
@@ -159,7 +155,7 @@ impl PreparedQueryRead {
                 });
                 json(&explained.map(|explained| explained.unwrap_or_else(Resolved::Failed)))
             }
-            Self::Execute(how) => execute(tables, &how),
+            Self::Execute(how) => return Made::planned(execution(tables, &how), tables),
         })
     }
 
@@ -171,26 +167,14 @@ impl PreparedQueryRead {
     }
 }
 
-fn execute(tables: &Tables, how: &Execution) -> Vec<u8> {
-    let (_, query) = match resolved(tables, &how.asked) {
-        None => return json(&()),
-        Some(Err(why)) => return json(&Resolved::<()>::Failed(why)),
-        Some(Ok(found)) => found,
-    };
-    let found = execute::found(tables, &query.service, how);
-    json(&Resolved::Query(WithToken {
-        token: query.token.clone(),
-        executed: execute::Executed::new(&query, how, &found),
-    }))
-}
-
-/// The [`Outcome`] of a query that another datacenter has rendered.
-pub(crate) fn outcome(tables: &Tables, query: &Definition, how: &Execution) -> Vec<u8> {
-    let found = execute::found(tables, &query.service, how);
-    json(&WithToken {
-        token: query.token.clone(),
-        executed: execute::Executed::new(query, how, &found),
-    })
+/// Plans [`PreparedQueryRead::Execute`].
+pub(crate) fn execution(tables: &Tables, how: &Execution) -> Planned {
+    let found = resolved(tables, &how.asked).ok_or("null")?;
+    let (_, query) = found.map_err(|why| json(&Resolved::<()>::Failed(why)))?;
+    let mut plan = outcome(tables, query, how);
+    plan.head = [br#"{"Query":"#, &plan.head[..]].concat().into();
+    plan.tail = [&plan.tail[..], b"}"].concat().into();
+    Ok(plan)
 }
 
 /// The query that an id or a name stands for, rendered if it is a template.
@@ -199,13 +183,17 @@ fn resolved(
     asked: &str,
 ) -> Option<Result<(RecordRow<PreparedQuery>, Definition), String>> {
     let row = queries::resolve(tables, asked)?;
+    work::rendered(row.bytes().len());
     let rendered = read(&row).and_then(|query| {
         match (row.is_template(), row.id.eq_ignore_ascii_case(asked)) {
             (false, _) => Ok(query),
             (true, true) => Err(
                 "prepared query templates can only be resolved up by name, not by ID".to_owned(),
             ),
-            (true, false) => template::render(&query, asked),
+            (true, false) => {
+                work::compiled(usize::from(!query.template.regexp.is_empty()));
+                template::render(&query, asked)
+            }
         }
     });
     Some(rendered.map(|query| (row, query)))

@@ -1,14 +1,16 @@
 //! Declares the tables of nodes, services, checks and coordinates.
 
+use core::net::IpAddr;
+
 use super::{SOME, SOME_MULTI, UNIQUE, UNIQUE_PREFIX};
 use crate::{
-    index::{Attributes, DeclaredIndex, Field, FunctionalIndex, Write},
+    index::{Attributes, DeclaredIndex, Field, FunctionalIndex, Key, Write},
     records::{Check, Coordinate, Node, RecordRow, Service, Session},
 };
 
 record_table! {
     /// Nodes of the catalog. Consul: `nodes`.
-    Nodes: Node = 4 "nodes", by NODES_ID, and [NODES_UUID, NODES_META]
+    Nodes: Node = 4 "nodes", by NODES_ID, and [NODES_UUID, NODES_META, NODES_ADDRESS]
 }
 
 /// `nodes.id`: the name.
@@ -45,9 +47,30 @@ pub const NODES_META: FunctionalIndex<RecordRow<Node>, (String, String)> = Funct
     prefix: None,
 };
 
+/// `nodes.address`: the address, if it has one, in any spelling.
+pub const NODES_ADDRESS: FunctionalIndex<RecordRow<Node>, str> = FunctionalIndex {
+    name: "address",
+    attributes: SOME,
+    read: |address, key| {
+        address_key(address, key);
+    },
+    write: Write::One(|row, key| address_key(&row.address, key)),
+    prefix: None,
+};
+
+/// Writes an IP address by its value, and a host name as it is. Returns false for the empty address.
+fn address_key(address: &str, key: &mut Key) -> bool {
+    match address.parse().map(|ip: IpAddr| ip.to_canonical()) {
+        Ok(IpAddr::V4(ip)) => key.raw(&[4]).raw(&ip.octets()),
+        Ok(IpAddr::V6(ip)) => key.raw(&[6]).raw(&ip.octets()),
+        Err(_) => key.raw(&[0]).text(address),
+    };
+    !address.is_empty()
+}
+
 record_table! {
     /// Services on nodes. Consul: `services`.
-    Services: Service = 5 "services", by SERVICES_ID, and [SERVICES_NODE, SERVICES_SERVICE, SERVICES_CONNECT, SERVICES_KIND]
+    Services: Service = 5 "services", by SERVICES_ID, and [SERVICES_NODE, SERVICES_SERVICE, SERVICES_CONNECT, SERVICES_KIND, SERVICES_ADDRESS]
 }
 
 /// `services.id`: node and service id.
@@ -93,6 +116,17 @@ pub const SERVICES_KIND: DeclaredIndex<RecordRow<Service>> = DeclaredIndex {
     name: "kind",
     attributes: Attributes::NONE,
     fields: &[Field::LowerOrEmpty(|service| &service.kind)],
+};
+
+/// `services.address`: the address, if it has one, in any spelling.
+pub const SERVICES_ADDRESS: FunctionalIndex<RecordRow<Service>, str> = FunctionalIndex {
+    name: "address",
+    attributes: SOME,
+    read: |address, key| {
+        address_key(address, key);
+    },
+    write: Write::One(|row, key| address_key(&row.address, key)),
+    prefix: None,
 };
 
 record_table! {

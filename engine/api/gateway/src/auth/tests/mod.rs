@@ -45,6 +45,7 @@ mod filters;
 mod first_start;
 mod registrations;
 mod revocations;
+mod shared_rows;
 
 /// A state that is changed by commands.
 #[derive(Default)]

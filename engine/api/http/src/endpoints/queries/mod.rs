@@ -13,7 +13,7 @@ use curia_fsm::{
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
 };
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, json_stream::JsonStream};
 use curia_query::{
     PreparedQueryRead,
     prepared::{Definition, Execution},
@@ -28,13 +28,14 @@ use wire::ReadMode;
 use super::{sessions::random_uuid, txn::Level};
 use crate::{
     auth::{
-        AclFilter, Filtered, Principal, executed, found, hides_secrets, must_explain, must_see,
+        AclFilter, Executed, Principal, executed, found, hides_secrets, must_explain, must_see,
     },
     error::HttpError,
     handler::{
         cached,
         cached::Cache,
         call::{Call, Outcome},
+        versions::Versioned,
     },
     request::{ids, reads::ReadOptions},
     response::reply::{Content, Meta, Reply},
@@ -156,15 +157,17 @@ async fn ask<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
     question: impl Fn(bool) -> PreparedQueryRead,
-) -> Result<(Meta, Bytes, Principal), HttpError> {
+) -> Result<(Meta, JsonStream, Principal), HttpError> {
     let hidden = hides_secrets(&call.principal().await?);
-    let (meta, document) = call.ask(asked, question(hidden).into()).await?;
+    let (meta, document) = call.ask_list(asked, question(hidden).into()).await?;
     let principal = call.principal_now().await?;
     if hidden || !hides_secrets(&principal) {
         return Ok((meta, document, principal));
     }
     // The caller lost the permission to see secrets during the wait.
-    let (meta, document) = call.ask(asked.at_once(), question(true).into()).await?;
+    let (meta, document) = call
+        .ask_list(asked.at_once(), question(true).into())
+        .await?;
     Ok((meta, document, principal))
 }
 
@@ -182,8 +185,14 @@ async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let asked = ReadOptions::parse(&call.params)?;
     let question = |hide_tokens| PreparedQueryRead::List { hide_tokens };
     let (meta, document, principal) = ask(&mut call, asked, question).await?;
-    let (document, is_filtered) = apply_acls(AclFilter::Queries, &principal, document)?;
-    Ok(reply(&call, asked, meta, document)?.filtered(is_filtered))
+    let (text, filtered) = match hides_secrets(&principal) {
+        true => (AclFilter::Queries.apply_acls_to_stream(&principal, document, false)).await?,
+        false => (document, false),
+    };
+    let reply = Reply::json(call.content(text).await?).meta(meta);
+    Ok(reply
+        .level(asked.mode())
+        .filtered(filtered && principal.reports_filtering()))
 }
 
 async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
@@ -210,6 +219,7 @@ async fn one<G: Gateway>(
         hide_tokens,
     };
     let (meta, document, principal) = ask(call, asked, question).await?;
+    let document = document.whole().await?;
     must_see(&principal, &document)?;
     Ok((meta, (document != "null").then_some(document)))
 }
@@ -222,6 +232,7 @@ async fn explain<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         hide_tokens,
     };
     let (meta, document, principal) = ask(&mut call, asked, question).await?;
+    let document = document.whole().await?;
     let Some(query) = found(&document)? else {
         return Ok(Reply::refusal(not_found()).meta(meta));
     };
@@ -255,48 +266,40 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         datacenter: call.context.info.datacenter.clone(),
     };
     let question = PreparedQueryRead::Execute(how.clone()).into();
-    let (meta, document, asked, cache) = match call.params.cached {
-        true => {
-            let asking = Box::pin(cached::ask(&mut call, asked, question));
-            let (meta, text, asked, cache) = asking.await?;
-            (meta, text.whole().await?, asked, cache)
-        }
+    let (meta, text, asked, cache) = match call.params.cached {
+        true => Box::pin(cached::ask(&mut call, asked, question)).await?,
         false => {
-            let (meta, document) = call.ask(asked, question).await?;
-            (meta, document, asked, Cache::Unasked)
+            let (meta, text) = call.ask_list(asked, question).await?;
+            (meta, text, asked, Cache::Unasked)
         }
-    };
-    let Some(outcome) = found(&document)? else {
-        return Ok(Reply::refusal(not_found()).meta(meta));
     };
     let principal = call.principal().await?;
     let (acl_resolver, gateway) = (call.context.acl_resolver.as_deref(), &call.context.gateway);
-    let Filtered { mut json, filtered } =
-        executed(acl_resolver, gateway, &principal, outcome, limit).await?;
-    if let Some(wan) = call.context.wan.get() {
-        let (how, token) = (
-            Execution { limit, ..how },
-            call.context.token(call.parts, &call.params),
-        );
-        json = Box::pin(wan.fail_over(gateway, &how, asked.mode(), &token, json)).await?;
-    }
+    let found = Box::pin(executed(acl_resolver, gateway, &principal, text, limit)).await?;
+    let Some(Executed {
+        mut instances,
+        filtered,
+    }) = found
+    else {
+        return Ok(Reply::refusal(not_found()).meta(meta));
+    };
     let level = Level::new(&meta, asked.mode()).filtered(filtered);
-    let document = level.after(&json);
-    let reply = reply(&call, asked, meta, document)?.filtered(filtered);
-    Ok(cache.add_headers(reply))
-}
-
-/// What the caller may see of a result, and whether the response says that it was filtered.
-fn apply_acls(
-    acl_filter: AclFilter,
-    principal: &Principal,
-    document: Bytes,
-) -> Result<(Bytes, bool), HttpError> {
-    if principal.is_anyone() {
-        return Ok((document, false));
-    }
-    let Filtered { json, filtered } = acl_filter.apply_acls(principal, document)?;
-    Ok((json, filtered && principal.reports_filtering()))
+    let (text, version) = match call.context.wan.get() {
+        Some(wan) if instances.is_empty() => {
+            let (how, local) = (Execution { limit, ..how }, instances.into_text());
+            let token = call.context.token(call.parts, &call.params);
+            let json = Box::pin(wan.fail_over(gateway, &how, asked.mode(), &token, local)).await?;
+            (level.after(&json).into(), None)
+        }
+        _ => {
+            // An order that is drawn already must not be cached.
+            let version = Versioned::of(&call, &instances).filter(|_| instances.is_shuffled());
+            instances.tail = level.after(&instances.tail);
+            (instances.into(), version)
+        }
+    };
+    let reply = call.versioned(text, version).await?.meta(meta);
+    Ok(cache.add_headers(reply.level(asked.mode()).filtered(filtered)))
 }
 
 // -------------------------------------------------------------------------------- parameters

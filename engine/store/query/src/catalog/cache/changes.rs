@@ -1,53 +1,123 @@
-//! Remembers which nodes the latest changes of the catalog belong to.
+//! Remembers the latest changes of the catalog, and tells which rows of a result they may concern.
+//!
+//! A result is ordered by *owner*, and a row depends on the records of its owner only. In the list of service names
+//! the owner is the name; in every other list it is the node.
 
-use std::collections::VecDeque;
+use std::{cmp::Ordering, collections::VecDeque, rc::Rc};
 
-use curia_state::{index::Key, schema::Change};
+use curia_state::{
+    RecordRow,
+    records::Record,
+    schema::{Change, RowChange},
+};
 
-use crate::{catalog::layout::node_key, subjects::rows_of};
+use crate::{CatalogQuery, catalog::About, shared::Row, subjects::rows_of, work};
 
-/// Most changes that are remembered. A result that is older is rendered again.
+/// Most changes of one table that are remembered. A result that is older is rendered again.
 pub(super) const CHANGES_MAX: usize = 1024;
 
-/// The tables that catalog results read.
+/// What the rows of a result belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Table {
-    Nodes,
-    Services,
-    Checks,
-    Coordinates,
+pub(super) enum Owner {
+    Node,
+    Name,
 }
 
-/// The latest changes of the catalog, numbered from 0.
+impl Owner {
+    pub(super) fn of(question: &CatalogQuery) -> Self {
+        match question.about {
+            About::Services => Self::Name,
+            _ => Self::Node,
+        }
+    }
+
+    pub(super) fn of_row(self, row: Row<'_>) -> &str {
+        match self {
+            Self::Node => row.node,
+            Self::Name => row.service,
+        }
+    }
+
+    /// The order of two owners in a result. That of nodes is the order of their primary keys.
+    pub(super) fn compare(self, a: &str, b: &str) -> Ordering {
+        match self {
+            Self::Name => a.cmp(b),
+            Self::Node if a.is_ascii() && b.is_ascii() => {
+                let [a, b] = [a, b].map(|it| it.bytes().map(|byte| byte.to_ascii_lowercase()));
+                a.cmp(b)
+            }
+            Self::Node => {
+                let [a, b] = [a, b].map(|it| it.chars().flat_map(char::to_lowercase));
+                a.cmp(b)
+            }
+        }
+    }
+}
+
+/// The owners of the latest changes of one kind, each with the number of its change.
+#[derive(Debug, Default)]
+struct Log {
+    latest: VecDeque<(u64, Rc<str>)>,
+    /// The number of the newest change that was dropped.
+    forgotten: u64,
+}
+
+impl Log {
+    fn add<T: Record>(
+        &mut self,
+        number: u64,
+        change: &RowChange<RecordRow<T>>,
+        owner: fn(&T) -> &str,
+    ) {
+        rows_of(change, |row| {
+            let is_known = |last: &(u64, Rc<str>)| last.0 == number && *last.1 == *owner(row);
+            if self.latest.back().is_some_and(is_known) {
+                return;
+            }
+            if self.latest.len() == CHANGES_MAX {
+                self.forgotten = self.latest.pop_front().expect("it is full").0;
+            }
+            self.latest.push_back((number, owner(row).into()));
+        });
+    }
+
+    /// The owners after the first `seen` changes; `None` if some are forgotten.
+    fn since(&self, seen: u64) -> Option<impl Iterator<Item = &Rc<str>>> {
+        let unseen = (self.latest.iter().rev()).take_while(move |(number, _)| *number > seen);
+        (self.forgotten <= seen).then(|| unseen.map(|(_, owner)| owner))
+    }
+}
+
+/// The latest changes of the catalog, numbered from 1.
 #[derive(Debug, Default)]
 pub(super) struct ChangeLog {
-    latest: VecDeque<(Table, Key)>,
+    nodes: Log,
+    services: Log,
+    checks: Log,
+    /// As `services`, by name.
+    instances: Log,
+    /// Those of `instances` that may add or remove a name or a tag.
+    names: Log,
     count: u64,
 }
 
 impl ChangeLog {
     /// Adds a change, if it is one of the catalog.
     pub(super) fn add(&mut self, change: &Change) {
-        let before = self.count;
-        let mut push = |table, node: &str| {
-            let entry = (table, node_key(node));
-            // The old and the new row have the same node.
-            if self.count > before && self.latest.back() == Some(&entry) {
-                return;
-            }
-            if self.latest.len() == CHANGES_MAX {
-                self.latest.pop_front();
-            }
-            self.latest.push_back(entry);
-            self.count += 1;
-        };
+        let number = self.count + 1;
         match change {
-            Change::Nodes(rows) => rows_of(rows, |row| push(Table::Nodes, &row.node)),
-            Change::Services(rows) => rows_of(rows, |row| push(Table::Services, &row.node)),
-            Change::Checks(rows) => rows_of(rows, |row| push(Table::Checks, &row.node)),
-            Change::Coordinates(rows) => rows_of(rows, |row| push(Table::Coordinates, &row.node)),
-            _ => {}
+            Change::Nodes(change) => self.nodes.add(number, change, |it| &it.node),
+            Change::Checks(change) => self.checks.add(number, change, |it| &it.node),
+            Change::Services(change) => {
+                self.services.add(number, change, |it| &it.node);
+                self.instances.add(number, change, |it| &it.service);
+                if !crate::catalog::subjects::keeps_names(change) {
+                    self.names.add(number, change, |it| &it.service);
+                }
+            }
+            _ => return,
         }
+        self.count = number;
     }
 
     /// The number of changes so far.
@@ -55,9 +125,52 @@ impl ChangeLog {
         self.count
     }
 
-    /// The changes after the first `seen`; `None` if some of them are forgotten.
-    pub(super) fn since(&self, seen: u64) -> Option<impl Iterator<Item = &(Table, Key)>> {
-        let unseen = usize::try_from(self.count - seen).ok()?;
-        Some(self.latest.range(self.latest.len().checked_sub(unseen)?..))
+    /// Whether any change after the first `seen` is forgotten.
+    pub(super) fn has_passed(&self, seen: u64) -> bool {
+        let logs = [&self.nodes, &self.services, &self.checks];
+        logs.iter().any(|log| log.forgotten > seen)
+    }
+
+    /// The owners whose rows in a result may have changed after the first `seen` changes, in order. `None` if they
+    /// are unknown, or if finding their rows would cost more than `rows_max` rows.
+    pub(super) fn owners(
+        &self,
+        question: &CatalogQuery,
+        seen: u64,
+        rows_max: usize,
+    ) -> Option<Vec<Rc<str>>> {
+        let CatalogQuery { about, narrow } = question;
+        let (logs, only): (&[&Log], _) = match about {
+            About::Services if narrow.filter.is_empty() && narrow.node_meta.is_empty() => {
+                (&[&self.names], None)
+            }
+            About::Services if self.nodes.since(seen)?.next().is_some() => return None,
+            About::Services => (&[&self.instances], None),
+            About::Nodes => (&[&self.nodes], None),
+            About::Service(_) => (&[&self.nodes, &self.services], None),
+            About::Health(_) => (&[&self.nodes, &self.services, &self.checks], None),
+            About::Node { node } | About::NodeServices { node } => (&[&self.services], Some(node)),
+            About::ChecksOfNode { node } => (&[&self.nodes, &self.checks], Some(node)),
+            About::ChecksOfService { .. } | About::ChecksInState { .. } => {
+                (&[&self.nodes, &self.checks], None)
+            }
+        };
+        let (kind, mut owners) = (Owner::of(question), Vec::<Rc<str>>::new());
+        for log in logs {
+            for (at, owner) in log.since(seen)?.enumerate() {
+                work::visited(usize::from(at % 4 == 0));
+                if only.is_some_and(|only| kind.compare(only, owner).is_ne()) {
+                    continue;
+                }
+                if let Err(place) = owners.binary_search_by(|it| kind.compare(it, owner)) {
+                    // No index has the empty name.
+                    if owners.len() == rows_max || owner.is_empty() {
+                        return None;
+                    }
+                    owners.insert(place, Rc::clone(owner));
+                }
+            }
+        }
+        Some(owners)
     }
 }

@@ -4,19 +4,19 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Weak};
 
 use bytes::Bytes;
 
-use super::{changes::ChangeLog, rendered::Rendered, rendering::Rendering};
+use super::{changes::ChangeLog, job::Rendered, rendering::Rendering};
+use crate::shared::RESULT_BYTES_MAX;
 
 /// Most cached results.
 pub(super) const CACHE_ENTRIES_MAX: usize = 16 * 1024;
 /// Most memory of all cached results with their queries, bytes.
 pub(super) const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Longest result that is cached, bytes.
-pub(super) const RESULT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// What the cache has for a query.
 #[derive(Debug)]
 pub(super) enum Entry {
-    Complete(Rendered),
+    /// The result after so many changes.
+    Complete(Rendered, u64),
     /// Owned by its readers, so that it releases its view of the state when they have all gone.
     InProgress(Weak<RefCell<Rendering>>),
     /// The result was over [`RESULT_BYTES_MAX`] after so many changes. Its readers stream it without buffering.
@@ -56,9 +56,7 @@ impl Entries {
             return;
         };
         let is_outdated = match &self.by_query[&oldest].1 {
-            Entry::Complete(Rendered { seen, .. }) | Entry::TooLong(seen) => {
-                changes.since(*seen).is_none()
-            }
+            Entry::Complete(_, seen) | Entry::TooLong(seen) => changes.has_passed(*seen),
             Entry::InProgress(rendering) => rendering.strong_count() == 0,
         };
         if is_outdated {
@@ -69,9 +67,10 @@ impl Entries {
     /// Inserts or replaces an entry, as the most recently used.
     pub(super) fn put(&mut self, query: Bytes, entry: Entry) {
         self.take(&query);
-        if matches!(&entry, Entry::Complete(result) if result.text.len() > RESULT_BYTES_MAX) {
-            return;
-        }
+        let entry = match entry {
+            Entry::Complete(it, seen) if it.rows.bytes() > RESULT_BYTES_MAX => Entry::TooLong(seen),
+            entry => entry,
+        };
         self.uses += 1;
         self.bytes += bytes_of(&query, &entry);
         self.by_use.insert(self.uses, query.clone());
@@ -85,7 +84,7 @@ impl Entries {
 
 fn bytes_of(query: &[u8], entry: &Entry) -> usize {
     match entry {
-        Entry::Complete(result) => query.len() + result.bytes(),
+        Entry::Complete(result, _) => query.len() + result.rows.bytes(),
         Entry::InProgress(_) | Entry::TooLong(_) => query.len(),
     }
 }

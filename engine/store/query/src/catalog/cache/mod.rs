@@ -1,18 +1,18 @@
-//! Caches the rendered results of catalog and health queries.
+//! Caches the rendered rows of catalog queries, health queries and prepared queries.
 //!
 //! The cache replaces only the rendering. The shard checks the read mode and computes the index for each
-//! request, and ACLs filter the result afterwards, so an entry does not depend on who asks.
+//! request, and ACLs filter the rows afterwards, so an entry does not depend on who asks.
 //!
-//! A write only appends its node to a [log](changes); it does no work per entry. A read applies the changes since
-//! the entry was last used ([`rendered`]). Consul's index of a result plays no part in this.
+//! A write only appends to a [log](changes); it does no work per entry. A read applies the changes since the entry
+//! was last used ([`job`]). Consul's index of a result plays no part in this.
 //!
-//! Invariant: a result from the cache has the same bytes as one rendered from the current state. For this, every
+//! Invariant: a result from the cache has the same rows as one rendered from the current state. For this, every
 //! applied change must reach [`CatalogCache::changed`], and a replaced state [`CatalogCache::replaced`].
 
 mod changes;
 mod entries;
-mod names;
-mod rendered;
+mod job;
+mod reader;
 mod rendering;
 #[cfg(test)]
 mod tests;
@@ -26,28 +26,31 @@ use bytes::Bytes;
 use changes::ChangeLog;
 use curia_state::{Tables, schema::Change};
 use entries::{Entries, Entry};
-use names::Names;
-use rendered::{Rendered, recording};
-use rendering::{Progress, Reader, Rendering};
-use wire::limits::REPLY_BYTES_MAX;
+use job::{Job, Rendered};
+use reader::Found;
+pub(crate) use reader::Reader;
+use rendering::{ROWS_BYTES_MAX, Rendering, Slot};
 
-use super::{About, CatalogQuery};
-use crate::{Document, TooLong, list::Made};
+use super::plan::Plan;
+use crate::{
+    Document, PreparedQueryRead, RecordQuery, TooLong,
+    list::Made,
+    prepared,
+    shared::Memory,
+    wan::{ShardQuery, WanQuery},
+};
 
-/// Most long lists that are rendered for the cache at once. Each has a buffer of up to [`entries::RESULT_BYTES_MAX`].
-const RENDERINGS_MAX: usize = 8;
+/// Most changed owners for which a short list is updated; rendering it again costs less. For a longer list the
+/// limit is its number of rows.
+const UPDATE_OWNERS_MAX: usize = 64;
 
 /// The cached results of one shard.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CatalogCache {
     entries: Rc<RefCell<Entries>>,
     changes: ChangeLog,
-    /// Whether a restore has replaced the state in the current run.
-    is_replaced: bool,
-    names: RefCell<Names>,
     stats: Cell<CacheStats>,
-    /// Each rendering in progress holds a clone.
-    permits: Rc<()>,
+    memory: Memory,
 }
 
 /// Counters and gauges of a [`CatalogCache`].
@@ -74,46 +77,18 @@ enum Outcome {
 }
 
 impl CatalogCache {
-    /// An empty cache for this state. Visits each service instance once.
-    pub fn new(tables: &Tables) -> Self {
-        Self {
-            entries: Rc::default(),
-            changes: ChangeLog::default(),
-            is_replaced: false,
-            names: RefCell::new(Names::new(tables)),
-            stats: Cell::default(),
-            permits: Rc::default(),
-        }
-    }
-
-    /// Forgets all results, because `tables` has replaced the state.
-    pub fn replaced(&mut self, tables: &Tables) {
-        let stats = self.stats.clone();
-        *self = Self {
-            stats,
-            ..Self::new(tables)
-        };
+    /// Forgets all results, because the state was replaced.
+    pub fn replaced(&mut self) {
+        self.entries = Rc::default();
     }
 
     /// Notes applied changes.
     pub fn changed(&mut self, changes: &[Change]) {
         for change in changes {
             self.changes.add(change);
-            match change {
-                Change::Services(change) if !self.is_replaced => {
-                    self.names.get_mut().changed(change);
-                }
-                change if curia_state::is_switch(change) => self.is_replaced = true,
-                _ => {}
+            if curia_state::is_switch(change) {
+                self.replaced();
             }
-        }
-    }
-
-    /// Ends a run of [`Self::changed`]; `tables` is the state after it.
-    #[inline]
-    pub fn applied(&mut self, tables: &Tables) {
-        if self.is_replaced {
-            self.replaced(tables);
         }
     }
 
@@ -127,120 +102,138 @@ impl CatalogCache {
         }
     }
 
-    /// As [`RecordQuery::begin`](crate::RecordQuery::begin). `encoded` is the query as it was received.
+    /// As [`ShardQuery::begin`], with shared rows where a query has them. `encoded` is the query as it was received.
     pub fn begin(
         &self,
         encoded: &[u8],
-        question: CatalogQuery,
+        question: ShardQuery,
         tables: &Tables,
     ) -> Result<Document, TooLong> {
-        let cached = self.names(&question);
-        let cached = cached.or_else(|| self.cached(encoded, &question, tables));
+        let planned = match question {
+            ShardQuery::Record(RecordQuery::Catalog(question)) => Plan::of(question, tables),
+            ShardQuery::Record(RecordQuery::Queries(PreparedQueryRead::Execute(how))) => {
+                prepared::execution(tables, &how)
+            }
+            ShardQuery::Wan(WanQuery::Execute(asked)) => {
+                Ok(prepared::outcome(tables, asked.0, &asked.1))
+            }
+            other => return other.begin(tables),
+        };
+        let plan = match planned {
+            Ok(plan) => plan,
+            Err(text) => return Made::Whole(text).begin(tables),
+        };
+        let found = match plan.head.is_empty() && plan.order.near.is_empty() {
+            true => self.rows(encoded, &plan, tables),
+            false => self.rows(&plan.key(), &plan, tables),
+        };
         let mut stats = self.stats.get();
-        match cached {
+        match found {
             Some((_, Outcome::Hit)) => stats.hits += 1,
             Some((_, Outcome::Update)) => stats.updates += 1,
             Some((_, Outcome::Miss)) | None => stats.misses += 1,
         }
         self.stats.set(stats);
-        match cached {
-            Some((document, _)) => Ok(document),
-            // A copy, because `encoded` may be part of a much longer frame.
-            None => self.render(Bytes::copy_from_slice(encoded), question, tables),
+        match found {
+            Some((found, _)) => Ok(Reader::begin(plan, found, tables)),
+            None => plan.made(tables).begin(tables),
         }
     }
 
-    /// The result of a query for the names of all services.
-    fn names(&self, question: &CatalogQuery) -> Option<(Document, Outcome)> {
-        let CatalogQuery { about, narrow } = question;
-        if *about != About::Services || !narrow.filter.is_empty() || !narrow.node_meta.is_empty() {
-            return None;
-        }
-        let mut names = self.names.borrow_mut();
-        let outcome = match names.is_rendered() {
-            true => Outcome::Hit,
-            false => Outcome::Update,
+    /// The rows of a plan; `None` if they are to be streamed.
+    fn rows(&self, key: &[u8], plan: &Plan, tables: &Tables) -> Option<(Found, Outcome)> {
+        let Some((key, entry)) = self.entries.borrow_mut().take(key) else {
+            // A copy, because the key may be part of a much longer frame.
+            return self.start(Bytes::copy_from_slice(key), plan, None, tables);
         };
-        Some((Reader::document(names.text()?), outcome))
-    }
-
-    /// The result from an entry. An entry that cannot give it is dropped.
-    fn cached(
-        &self,
-        encoded: &[u8],
-        question: &CatalogQuery,
-        tables: &Tables,
-    ) -> Option<(Document, Outcome)> {
-        let mut entries = self.entries.borrow_mut();
-        let (key, mut entry) = entries.take(encoded)?;
-        let found = match &mut entry {
-            Entry::Complete(result) => {
-                let outcome = result.update(question, tables, &self.changes)?;
-                (Reader::document(result.text.clone()), outcome)
-            }
-            Entry::InProgress(rendering) => {
-                let rendering = rendering.upgrade()?;
-                if rendering.borrow().seen != self.changes.count() {
-                    return None;
+        let owners = |seen, rows_max| self.changes.owners(&plan.question, seen, rows_max);
+        let (entry, found) = match entry {
+            Entry::Complete(old, seen) => match owners(seen, old.visited.max(UPDATE_OWNERS_MAX)) {
+                Some(owners) if owners.is_empty() => {
+                    let found = (Found::Complete(old.rows.clone()), Outcome::Hit);
+                    (Entry::Complete(old, self.changes.count()), Some(found))
                 }
-                (Reader::join(rendering), Outcome::Hit)
+                owners => return self.start(key, plan, owners.map(|it| (old, it)), tables),
+            },
+            Entry::InProgress(ref rendering) => {
+                match rendering
+                    .upgrade()
+                    .and_then(|it| self.join(it, plan, tables))
+                {
+                    None => return self.start(key, plan, None, tables),
+                    joined => (entry, joined),
+                }
             }
-            // It may have become shorter by the time that the log has forgotten its state.
-            Entry::TooLong(seen) if self.changes.since(*seen).is_none() => return None,
-            Entry::TooLong(_) => {
-                let document = question.clone().made(tables).begin(tables).ok()?;
-                (document, Outcome::Miss)
+            // It may have become shorter by now.
+            Entry::TooLong(seen) if self.changes.has_passed(seen) => {
+                return self.start(key, plan, None, tables);
             }
+            Entry::TooLong(_) => (entry, None),
         };
-        entries.put(key, entry);
-        Some(found)
+        self.entries.borrow_mut().put(key, entry);
+        found
     }
 
-    /// Renders the first slice of a result, and makes an entry for it.
-    fn render(
+    /// Takes the first step of a job that renders a result, or updates the rows of some owners in an old version.
+    fn start(
         &self,
         key: Bytes,
-        question: CatalogQuery,
+        plan: &Plan,
+        update: Option<(Rendered, Vec<Rc<str>>)>,
         tables: &Tables,
-    ) -> Result<Document, TooLong> {
-        let has_room = Rc::strong_count(&self.permits) <= RENDERINGS_MAX;
-        let Some(narrowed) = recording(&question, question.narrow.clone()).filter(|_| has_room)
-        else {
-            return question.made(tables).begin(tables);
-        };
-        let seen = self.changes.count();
-        let (text, unfinished) = match question.about.made(tables, Rc::clone(&narrowed), &[]) {
-            // Only a list may be cut into pieces.
-            Made::Whole(text) if text.len() > REPLY_BYTES_MAX => {
-                return Made::Whole(text).begin(tables);
-            }
-            Made::Whole(text) => (text, None),
-            Made::Listed(mut list) => {
-                let mut text = Vec::new();
-                let goes_on = list.next(tables, &mut text);
-                (text, goes_on.then_some(list))
+    ) -> Option<(Found, Outcome)> {
+        let (old, owners) = update.unzip();
+        let mut job = Job::new(plan, owners, tables, &self.memory)?;
+        let (mut entries, seen) = (self.entries.borrow_mut(), self.changes.count());
+        let result = job.step(tables, old.as_ref());
+        let outcome = match (&old, &result) {
+            (Some(old), Some(new)) if old.rows.is(&new.rows) => Outcome::Hit,
+            (Some(_), _) => Outcome::Update,
+            (None, _) => {
+                // Otherwise the results for names that have come and gone would fill the cache.
+                entries.evict_outdated(&self.changes);
+                Outcome::Miss
             }
         };
-        let mut entries = self.entries.borrow_mut();
-        // Otherwise the results for names that have come and gone would fill the cache.
-        entries.evict_outdated(&self.changes);
-        let Some(list) = unfinished else {
-            let result = Rendered::new(text, &narrowed, seen);
-            let document = Reader::document(result.text.clone());
-            entries.put(key, Entry::Complete(result));
-            return Ok(document);
-        };
+        if let Some(result) = result {
+            let found = Found::Complete(result.rows.clone());
+            entries.put(key, Entry::Complete(result, seen));
+            return Some((found, outcome));
+        }
+        job.count_bytes();
+        if self.memory.bytes() > ROWS_BYTES_MAX {
+            return None;
+        }
+        let slot = Slot::default();
         let rendering = Rc::new(RefCell::new(Rendering {
-            question,
             key: key.clone(),
-            narrowed,
-            tables: Rc::new(tables.frozen()),
+            old,
+            jobs: [(job, tables.frozen(), Rc::clone(&slot))].into(),
             seen,
             entries: Rc::downgrade(&self.entries),
-            progress: Progress::Running(list, text),
-            _permit: Rc::clone(&self.permits),
+            memory: self.memory.clone(),
         }));
         entries.put(key, Entry::InProgress(Rc::downgrade(&rendering)));
-        Ok(Reader::join(rendering))
+        Some((Found::InProgress(rendering, slot), outcome))
+    }
+
+    /// Waits for the last job of a rendering, after adding one if the result may have changed since.
+    fn join(
+        &self,
+        shared: Rc<RefCell<Rendering>>,
+        plan: &Plan,
+        tables: &Tables,
+    ) -> Option<(Found, Outcome)> {
+        let mut rendering = shared.borrow_mut();
+        let owners = (self.changes).owners(&plan.question, rendering.seen, usize::MAX)?;
+        let (mut slot, mut outcome) = (Rc::clone(&rendering.jobs.back()?.2), Outcome::Hit);
+        if !owners.is_empty() {
+            let job = Job::new(plan, Some(owners), tables, &self.memory)?;
+            (slot, outcome) = (Slot::default(), Outcome::Update);
+            (rendering.jobs).push_back((job, tables.frozen(), Rc::clone(&slot)));
+        }
+        rendering.seen = self.changes.count();
+        drop(rendering);
+        Some((Found::InProgress(shared, slot), outcome))
     }
 }

@@ -15,18 +15,21 @@ use wire::{Index, Term};
 
 use super::{
     changes::CHANGES_MAX,
-    entries::{CACHE_BYTES_MAX, CACHE_ENTRIES_MAX, RESULT_BYTES_MAX},
-    names::NAMES_BYTES_MAX,
-    rendered::{UPDATE_BYTES_MAX, UPDATE_NODES_MAX, UPDATE_ROWS_MAX},
+    entries::{CACHE_BYTES_MAX, CACHE_ENTRIES_MAX},
+    job::STEP_WORK,
     *,
 };
 use crate::{
-    RecordQuery,
+    CatalogQuery,
     catalog::tests::{
         ask, node,
         properties::{command, questions},
         service, with_check, with_service,
     },
+    catalog::{About, address_filter},
+    prepared::{Definition, Execution},
+    shared::{Listing, RESULT_BYTES_MAX},
+    work,
 };
 
 /// A state and its cache.
@@ -38,7 +41,7 @@ struct Cached {
 impl Cached {
     fn new() -> Self {
         let fsm = Fsm::new();
-        let cache = CatalogCache::new(fsm.store().tables());
+        let cache = CatalogCache::default();
         Self { fsm, cache }
     }
 
@@ -84,7 +87,29 @@ impl Cached {
 
 fn begin(cache: &CatalogCache, question: &CatalogQuery, tables: &Tables) -> Document {
     let encoded = RecordQuery::Catalog(question.clone()).encode();
-    cache.begin(&encoded, question.clone(), tables).unwrap()
+    cache
+        .begin(&encoded, ShardQuery::decode(&encoded).unwrap(), tables)
+        .unwrap()
+}
+
+/// The shared rows of a document; `None` if it is streamed.
+fn listing(document: Document) -> Option<Listing> {
+    let mut rest = document.rest?;
+    while rest.is_pending() {
+        assert_eq!(rest.next_piece(), (Bytes::new(), true));
+    }
+    rest.listing().cloned()
+}
+
+/// Where the first row of a document is in memory.
+fn address_of(document: Document) -> *const u8 {
+    listing(document).unwrap().row(0).text.as_ptr()
+}
+
+fn work_of<T>(task: impl FnOnce() -> T) -> u64 {
+    let before = work::spent();
+    task();
+    work::spent() - before
 }
 
 fn instance(number: usize, name: &str, output_bytes: usize) -> RegisterRequest {
@@ -115,13 +140,17 @@ fn all_questions() -> Vec<CatalogQuery> {
 
 /// Commands on more nodes, in either case, and with tags.
 fn varied_command() -> impl Strategy<Value = RecordOp> {
-    let nodes = prop::sample::select(&["a", "A", "aa", "b", "c"][..]);
+    let nodes = prop::sample::select(&["a", "A", "aa", "b", "C", "É", "é"][..]);
     let tags = prop::collection::vec("[xy<]", 0..3);
     (command(), nodes, tags).prop_map(|(mut op, node, tags)| {
         match &mut op {
             RecordOp::Register(request) => {
                 request.node = node.into();
                 if let Some(service) = &mut request.service {
+                    if tags.len() == 2 {
+                        service.service.make_ascii_uppercase();
+                        service.id.make_ascii_uppercase();
+                    }
                     service.tags = tags;
                 }
             }
@@ -160,10 +189,13 @@ proptest! {
 fn unrelated_changes_keep_the_text_and_related_ones_update_it() {
     let mut cached = Cached::web(5, 0);
     assert_eq!(cached.read(&health()), "miss");
-    let first = cached.begin(&health()).text;
+    let first = listing(cached.begin(&health())).unwrap();
     cached.register(instance(2, "db", 0));
     cached.register(instance(9, "db", 0));
-    assert_eq!(cached.begin(&health()).text.as_ptr(), first.as_ptr());
+    assert_eq!(
+        address_of(cached.begin(&health())),
+        first.row(0).text.as_ptr()
+    );
     for number in [2, 7] {
         cached.register(instance(number, "web", 1));
         assert_eq!(cached.read(&health()), "update");
@@ -174,29 +206,122 @@ fn unrelated_changes_keep_the_text_and_related_ones_update_it() {
 #[test]
 fn concurrent_readers_share_one_rendering() {
     let cached = Cached::web(9, 0);
-    let mut rests = [(); 3].map(|()| cached.begin(&health()).rest.unwrap());
-    let mut texts = Vec::new();
-    for rest in &mut rests {
-        let mut pieces = std::iter::repeat_with(|| rest.next_piece());
-        texts.push(pieces.find(|(_, goes_on)| !goes_on).unwrap().0);
-    }
-    assert_eq!(texts[0], cached.uncached(&health()));
-    assert!(texts.iter().all(|text| text.as_ptr() == texts[0].as_ptr()));
+    let [first, second] = [(); 2].map(|()| cached.begin(&health()));
+    assert_eq!(address_of(second), address_of(first));
     assert_eq!(cached.cache.stats().misses, 1);
 }
 
 #[test]
-fn lists_beyond_the_limit_of_renderings_are_not_cached() {
-    let cached = Cached::web(9, 0);
-    let begin_other = |number| {
-        let mut question = health();
-        question.narrow.filter = format!("Node.Node != \"other{number}\"");
-        cached.begin(&question)
+fn a_result_that_changes_during_its_rendering_is_rendered_once() {
+    let mut cached = Cached::web(100, 0);
+    let whole = work_of(|| cached.uncached(&health()));
+    let mut readers = Vec::new();
+    for number in 0..10 {
+        cached.register(instance(number * 9, "web", 1));
+        readers.push((cached.begin(&health()), cached.uncached(&health())));
+    }
+    let finish = |(document, expected): (Document, Vec<u8>)| assert!(document.whole() == expected);
+    assert!(work_of(|| readers.into_iter().rev().for_each(finish)) < whole * 3 / 2);
+    assert_eq!(cached.read(&health()), "hit");
+}
+
+#[test]
+fn no_step_of_any_query_grows_with_the_catalog() {
+    let mut cached = Cached::web(100, 0);
+    (0..100).for_each(|id| cached.register(with_service(node("a"), &id.to_string(), "web", &[])));
+    let questions = all_questions().into_iter().map(RecordQuery::Catalog);
+    let all: Vec<_> = questions
+        .map(|it| it.encode())
+        .chain([execution(0, 0)])
+        .collect();
+    for output_bytes in 1..3 {
+        (0..50).for_each(|number| cached.register(instance(number, "web", output_bytes)));
+        for encoded in &all {
+            let (tables, mut rest) = (cached.fsm.store().tables(), None);
+            let question = ShardQuery::decode(encoded).unwrap();
+            let begin = || cached.cache.begin(encoded, question.clone(), tables);
+            let mut longest = work_of(|| rest = begin().unwrap().rest);
+            while rest.is_some() {
+                longest = longest.max(work_of(|| rest.take_if(|it| !it.next_piece().1)));
+            }
+            assert!(longest <= 5 * STEP_WORK, "{longest}: {question:?}");
+        }
+    }
+}
+
+fn execution(seed: u64, limit: u64) -> Bytes {
+    let mut query = Definition::default();
+    query.service.service = "web".into();
+    query.service.near = "n00003".into();
+    let how = Execution {
+        seed,
+        limit,
+        ..Execution::default()
     };
-    let mut unfinished: Vec<_> = (0..RENDERINGS_MAX).map(begin_other).collect();
-    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "miss"]);
-    unfinished.pop();
-    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "hit"]);
+    WanQuery::Execute(Box::new((query, how))).encode()
+}
+
+#[test]
+fn executions_share_their_rows_and_draw_their_own() {
+    let mut cached = Cached::web(6, 0);
+    let mut drawn = std::collections::BTreeSet::new();
+    for seed in 0..60 {
+        let encoded = execution(seed, 2);
+        let question = ShardQuery::decode(&encoded).unwrap();
+        let document = (cached.cache).begin(&encoded, question, cached.fsm.store().tables());
+        let two = listing(document.unwrap()).unwrap();
+        assert_eq!((two.len(), two.row(0).node), (2, "n00003"));
+        match seed {
+            0 => cached.register(with_check(node("n00001"), "alive", "", "critical")),
+            _ => drop(drawn.insert(two.row(1).node.to_owned())),
+        }
+    }
+    assert!(drawn.iter().eq(["n00000", "n00002", "n00004", "n00005"]));
+    let stats = cached.cache.stats();
+    assert_eq!((stats.misses, stats.updates), (1, 1));
+}
+
+#[test]
+fn a_reverse_lookup_finds_every_spelling_without_a_scan() {
+    let mut cached = Cached::web(100, 0);
+    let addresses = [
+        "10.1.2.3",
+        "::FFFF:a01:203",
+        "2001:db8::1",
+        "2001:0DB8:0:0::01",
+    ];
+    for (number, address) in addresses.into_iter().enumerate() {
+        for name in ["Web", "db"] {
+            let mut request = instance(number, name, 0);
+            request.address = address.into();
+            request.service.as_mut().unwrap().address = address.into();
+            cached.register(request);
+        }
+    }
+    for (ip, count) in [
+        ("10.1.2.3", 2),
+        ("2001:db8::1", 2),
+        ("192.0.2.1", 0),
+        ("::", 0),
+    ] {
+        for (about, field) in [
+            (About::Nodes, "Address"),
+            (About::Services, "ServiceAddress"),
+            (About::Service(service("web")), "ServiceAddress"),
+        ] {
+            let mut question = ask(about);
+            question.narrow.filter = address_filter(field, ip.parse().unwrap());
+            assert!(work_of(|| cached.begin(&question).whole()) < 20);
+            assert_eq!(
+                listing(cached.begin(&question)).map_or(0, |it| it.len()),
+                count
+            );
+            let indexed = cached.uncached(&question);
+            // The same expression, which is no longer recognised.
+            question.narrow.filter.push(' ');
+            assert_eq!(indexed, cached.uncached(&question));
+        }
+    }
 }
 
 #[test]
@@ -216,16 +341,16 @@ fn nothing_survives_a_replaced_state() {
     let mut other = Cached::new();
     other.register(instance(0, "db", 0));
     cached.fsm = other.fsm;
-    cached.cache.replaced(cached.fsm.store().tables());
+    cached.cache.replaced();
     assert_eq!(unfinished.whole(), expected);
     let outcomes = [names, nodes, health()].map(|question| cached.read(&question));
-    assert_eq!(outcomes, ["update", "miss", "miss"]);
+    assert_eq!(outcomes, ["miss"; 3]);
 }
 
 #[test]
 fn a_moved_node_changes_the_order_by_distance() {
     let mut store = Store::new();
-    let mut cache = CatalogCache::new(store.tables());
+    let mut cache = CatalogCache::default();
     let mut question = ask(About::Nodes);
     question.narrow.near = "a".into();
     let mut texts = Vec::new();
@@ -251,24 +376,27 @@ fn a_moved_node_changes_the_order_by_distance() {
 }
 
 #[test]
-fn names_are_rendered_only_when_a_name_or_tag_appears_or_disappears() {
-    let mut cached = Cached::web(2, 0);
-    let names = ask(About::Services);
-    assert_eq!(cached.read(&names), "update");
-    cached.register(instance(3, "web", 0));
+fn only_the_names_that_may_have_changed_are_rendered() {
+    let mut cached = Cached::web(100, 0);
+    let (names, long) = (ask(About::Services), "x".repeat(300_000));
+    for name in ["a", "z"] {
+        cached.register(with_service(node("long"), name, name, &[&long]));
+    }
+    assert_eq!(cached.read(&names), "miss");
+    for number in 0..=CHANGES_MAX {
+        let mut request = instance(0, "web", number);
+        request.service.as_mut().unwrap().port = number as u64;
+        cached.register(request);
+    }
+    assert_eq!(work_of(|| cached.begin(&names)), 0);
+    cached.register(instance(200, "db", 0));
+    assert!(work_of(|| cached.begin(&names).whole()) < 20);
+    assert_eq!(cached.read(&names), "hit");
     cached.apply(&RecordOp::Deregister(DeregisterRequest {
-        node: "n00000".into(),
+        node: "n00200".into(),
         ..DeregisterRequest::default()
     }));
-    assert_eq!(cached.read(&names), "hit");
-    // `"web":`, `"t",` and the tag's own quotes and comma.
-    let fitting = NAMES_BYTES_MAX - 6 - 4 - 3;
-    for (bytes, outcome) in [(fitting, "update"), (fitting + 1, "miss")] {
-        let tag = "x".repeat(bytes);
-        cached.register(with_service(node("long"), "web", "web", &[&tag]));
-        assert_eq!(cached.read(&names), outcome);
-        assert_eq!(cached.read(&names), "hit");
-    }
+    assert_eq!(cached.read(&names), "update");
 }
 
 #[test]
@@ -282,40 +410,44 @@ fn a_result_is_rendered_again_beyond_the_limits_of_an_update() {
     for (over, outcome) in [(0, "update"), (1, "miss")] {
         let mut changes = (0..CHANGES_MAX + over).map(|n| instance(0, "web", n + 1));
         assert_eq!(after(&mut changes), outcome);
-        let mut nodes = (0..UPDATE_NODES_MAX + over).map(|n| instance(n, "web", 1));
+        let mut nodes = (0..UPDATE_OWNERS_MAX + over).map(|n| instance(n, "web", 1));
         assert_eq!(after(&mut nodes), outcome);
-        let long = instance(0, "web", UPDATE_BYTES_MAX - 2048 + over * 2048);
-        assert_eq!(after(&mut std::iter::once(long)), outcome);
-    }
-    let mut cached = Cached::new();
-    let mut tagged = service("web");
-    tagged.tags.push("rare".into());
-    let tagged = ask(About::Service(tagged));
-    let on_node = |id: usize| with_service(node("n"), &id.to_string(), "web", &[]);
-    (1..UPDATE_ROWS_MAX).for_each(|id| cached.register(on_node(id)));
-    cached.read(&tagged);
-    for (id, outcome) in [(0, "hit"), (UPDATE_ROWS_MAX, "miss")] {
-        cached.register(on_node(id));
-        assert_eq!(cached.read(&tagged), outcome);
     }
 }
 
 const LONG_OUTPUT_BYTES: usize = 256 * 1024 - 2048;
 
 #[test]
-fn a_long_result_comes_in_replies_and_a_longer_one_is_not_kept() {
+fn a_result_beyond_result_bytes_max_is_streamed() {
     let fitting = RESULT_BYTES_MAX / (256 * 1024);
-    let cached = Cached::web(fitting, LONG_OUTPUT_BYTES);
-    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "hit"]);
-    assert_eq!(cached.begin(&health()).text.len(), REPLY_BYTES_MAX);
-    let cached = Cached::web(fitting + 3, LONG_OUTPUT_BYTES);
-    for document in [(); 2].map(|()| cached.begin(&health())) {
-        assert!(document.whole() == cached.uncached(&health()));
-    }
-    assert_eq!(cached.read(&health()), "miss");
-    assert!(cached.cache.stats().bytes < 1024);
+    let mut cached = Cached::web(fitting, LONG_OUTPUT_BYTES);
+    let first = address_of(cached.begin(&health()));
+    assert_eq!(address_of(cached.begin(&health())), first);
+    (fitting..fitting + 3).for_each(|n| cached.register(instance(n, "web", LONG_OUTPUT_BYTES)));
+    cached.cache.replaced();
+    let [first, second] = [(); 2].map(|()| cached.begin(&health()));
+    assert!(listing(first).is_none());
+    assert!(second.whole() == cached.uncached(&health()));
+    assert_eq!(cached.cache.memory.bytes(), 0);
     // Later readers get the first slice at once.
     assert!(!cached.begin(&health()).text.is_empty());
+}
+
+#[test]
+fn long_results_are_streamed_while_readers_hold_rows_bytes_max() {
+    let cached = Cached::web(9, 0);
+    let begun = cached.begin(&health());
+    let mut held = crate::shared::RowsBuilder::counted(*b"[]", &cached.cache.memory);
+    held.push(crate::shared::Row {
+        node: "",
+        service: "",
+        text: &vec![0; ROWS_BYTES_MAX],
+    });
+    held.count_bytes();
+    assert_eq!(begun.whole(), cached.uncached(&health()));
+    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "miss"]);
+    drop(held);
+    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "hit"]);
 }
 
 #[test]

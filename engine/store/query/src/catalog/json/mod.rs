@@ -17,8 +17,6 @@ use curia_state::{
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::Checked;
-
 type Pairs = BTreeMap<String, String>;
 type Addresses = BTreeMap<String, ServiceAddress>;
 type Constant = LazyLock<&'static RawValue>;
@@ -271,17 +269,13 @@ impl<'s> ShownCheck<'s> {
 /// An instance of a service with its health: a row of `/v1/health/service/<name>`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ShownHealth<'s> {
+pub(super) struct ShownHealth<'s> {
     node: ShownNode<'s>,
     service: ShownService<'s>,
     checks: Vec<ShownCheck<'s>>,
 }
 
 impl<'s> ShownHealth<'s> {
-    pub(crate) fn of((node, service, checks): &'s Checked) -> Self {
-        Self::new(node, service, checks)
-    }
-
     pub(super) fn new(
         node: &'s Node,
         service: &'s Service,
@@ -293,20 +287,4 @@ impl<'s> ShownHealth<'s> {
             checks: checks.iter().map(|check| ShownCheck::new(check)).collect(),
         }
     }
-}
-
-/// A node with its services by id: `/v1/catalog/node/<node>`.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ShownNodeServices<'s> {
-    pub(super) node: ShownNode<'s>,
-    pub(super) services: BTreeMap<&'s str, ShownService<'s>>,
-}
-
-/// A node with its services as a list: `/v1/catalog/node-services/<node>`.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ShownNodeServiceList<'s> {
-    pub(super) node: Option<ShownNode<'s>>,
-    pub(super) services: Vec<ShownService<'s>>,
 }

@@ -339,7 +339,11 @@ fn a_filter_tells_how_much_it_looked_at() {
         let filter = narrow.filter(&shapes::NODE).expect("it fits");
         let mut out = Vec::new();
         let row = value!({"Node": "a"});
-        let told = Narrowed::new(narrow, filter).write(&row, 7, &mut out);
+        let narrowed = Narrowed {
+            filter,
+            ..Narrowed::default()
+        };
+        let told = narrowed.write(&row, 7, &mut out);
         assert_eq!((told, &out[..]), (looked_at, kept.as_bytes()));
     }
 }

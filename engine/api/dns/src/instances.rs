@@ -1,0 +1,190 @@
+//! Builds the answer for a list of instances, in slices.
+//!
+//! A row is parsed and encoded only if the previous answer to the question did not have it. An answer has all
+//! instances, and each response draws its own.
+
+use std::rc::Rc;
+
+use ahash::{AHashMap, AHashSet};
+use curia_gateway::{json_elements::Elements, json_stream::JsonStream};
+use curia_query::shared::{Listing, digest};
+use curia_runtime::pacing::slice_turn;
+use hickory_proto::{op::ResponseCode, rr::RecordType};
+use serde_json::value::RawValue;
+
+use crate::{
+    answer::{Answer, Group},
+    catalog::ReadError,
+    records::{Executed, Instance, Records},
+};
+
+/// Text that is parsed between two yields, bytes.
+const SLICE_BYTES: usize = 64 * 1024;
+/// How much text a row counts as that need not be parsed, bytes.
+const KNOWN_ROW_BYTES: usize = 16;
+
+/// What a row contributes to an answer.
+#[derive(Clone)]
+pub(crate) struct Member {
+    is_healthy: bool,
+    /// Its records, with the digest of the first one's data.
+    group: Option<(u128, Rc<Group>)>,
+}
+
+impl Member {
+    /// Its memory, roughly, bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<(u128, Self)>() + self.group.as_ref().map_or(0, |(_, group)| group.bytes())
+    }
+}
+
+/// The rows behind an answer, by digest.
+pub(crate) type Members = AHashMap<u128, Member>;
+
+type Built = Result<(Answer, Members), ReadError>;
+
+/// The healthy instances of a service, in a random order.
+pub(crate) async fn of_service(
+    records: Records<'_>,
+    service: &str,
+    mut text: JsonStream,
+    known: &Members,
+) -> Built {
+    let mut builder = Builder::new(records, records.options.service_ttl_s(service), known);
+    if let Some(listing) = text.listing().await {
+        builder.add_all(listing).await?;
+    } else {
+        let mut elements = Elements::of(text);
+        while let Some(some) = elements.next().await? {
+            for row in serde_json::from_slice::<Vec<&RawValue>>(&some)? {
+                builder.add(digest(row.get().as_bytes()), row.get().as_bytes())?;
+            }
+        }
+    }
+    Ok(builder.finish(&[usize::MAX]))
+}
+
+/// The instances that a prepared query has selected, in their order, which is random within each of `tiers`.
+pub(crate) async fn of_execution(
+    records: Records<'_>,
+    mut text: JsonStream,
+    tiers: &[usize],
+    known: &Members,
+) -> Built {
+    let listing = match text.listing().await {
+        Some(listing) => listing.clone(),
+        None => {
+            let elements = Elements::of_member(text, "Nodes").await?;
+            let elements = elements.map_err(|_| ReadError::NotFound)?;
+            elements.collect(|_| Ok(true)).await?
+        }
+    };
+    let executed = [&listing.head[..], b"[]", &listing.tail].concat();
+    let executed: Executed = serde_json::from_slice(&executed)?;
+    let there = Records {
+        datacenter: &executed.datacenter,
+        ..records
+    };
+    let mut builder = Builder::new(there, executed.ttl_s(records.options), known);
+    builder.is_execution = true;
+    builder.add_all(&listing).await?;
+    Ok(builder.finish(tiers))
+}
+
+struct Builder<'a> {
+    records: Records<'a>,
+    ttl_s: u32,
+    /// A prepared query has its own rules of health.
+    is_execution: bool,
+    /// The digest of what else the records depend on, besides the question and the options.
+    salt: u128,
+    known: &'a Members,
+    members: Members,
+    /// Each with the position of its row.
+    groups: Vec<(usize, Rc<Group>)>,
+    seen: AHashSet<u128>,
+    rows: usize,
+    has_healthy: bool,
+}
+
+impl<'a> Builder<'a> {
+    fn new(records: Records<'a>, ttl_s: u32, known: &'a Members) -> Self {
+        Self {
+            records,
+            ttl_s,
+            is_execution: false,
+            salt: digest(records.datacenter.as_bytes()) ^ u128::from(ttl_s),
+            known,
+            members: Members::with_capacity(known.len()),
+            groups: Vec::new(),
+            seen: AHashSet::with_capacity(known.len()),
+            rows: 0,
+            has_healthy: false,
+        }
+    }
+
+    async fn add_all(&mut self, listing: &Listing) -> Result<(), ReadError> {
+        let mut parsed = 0;
+        for at in 0..listing.len() {
+            if parsed > SLICE_BYTES {
+                parsed = 0;
+                slice_turn().await;
+            }
+            parsed += self.add(listing.row_digest(at), listing.row(at).text)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a row. Returns how much text that counts as, bytes.
+    fn add(&mut self, digest: u128, row: &[u8]) -> Result<usize, ReadError> {
+        let (member, bytes) = match self.known.get(&(digest ^ self.salt)) {
+            Some(known) => (known.clone(), KNOWN_ROW_BYTES),
+            None => (self.member(&serde_json::from_slice(row)?), row.len()),
+        };
+        self.has_healthy |= member.is_healthy;
+        if let Some((data, group)) = &member.group
+            && self.seen.insert(*data)
+        {
+            self.groups.push((self.rows, Rc::clone(group)));
+        }
+        self.rows += 1;
+        self.members.insert(digest ^ self.salt, member);
+        Ok(bytes)
+    }
+
+    fn member(&self, instance: &Instance) -> Member {
+        let is_healthy = self.is_execution || self.records.is_healthy(instance);
+        let group = is_healthy.then(|| self.records.instance(instance, self.ttl_s));
+        let group = group.flatten().map(|group| {
+            // Without the owner, which has the case of whichever question came first.
+            let first = &group.answers[0];
+            (digest(&first.wire[first.owner_bytes..]), Rc::new(group))
+        });
+        Member { is_healthy, group }
+    }
+
+    fn finish(self, tiers: &[usize]) -> (Answer, Members) {
+        let mut groups = self.groups;
+        // A name has either addresses or one CNAME (RFC 1034, section 3.6.2).
+        let groups_max = if self.records.kind == RecordType::SRV {
+            usize::MAX
+        } else if groups.iter().all(|(_, group)| group.alias.is_some()) {
+            1
+        } else {
+            groups.retain(|(_, group)| group.alias.is_none());
+            self.records.options.addresses_max
+        };
+        let in_groups = |end: &usize| groups.partition_point(|(row, _)| row < end);
+        let answer = Answer {
+            code: match self.has_healthy {
+                true => ResponseCode::NoError,
+                false => ResponseCode::NXDomain,
+            },
+            tiers: tiers.iter().map(in_groups).collect(),
+            groups_max,
+            per_client: self.is_execution,
+            ..Answer::shared(groups.into_iter().map(|(_, group)| group).collect())
+        };
+        (answer, self.members)
+    }
+}

@@ -1,0 +1,129 @@
+//! The plan of a catalog result: which rows it has, their order, and the text around them.
+//!
+//! The cache shares the rows between all plans that select the same ones. Without it, a plan is streamed.
+
+use std::{cell::RefCell, rc::Rc};
+
+use bytes::Bytes;
+use curia_fsm::{catalog::nodes, records::packed};
+use curia_state::Tables;
+use curia_syntax::filter::Filter;
+
+use super::{
+    About, CatalogQuery, ShownNode, address::address_in, layout::Layout, select::Narrowed,
+};
+use crate::{
+    RecordQuery, append,
+    list::{Enclosed, Made},
+    prepared::ServiceQuery,
+};
+
+/// The plan of a query, or its complete result if that has no list.
+pub(crate) type Planned = Result<Plan, Vec<u8>>;
+
+pub(crate) struct Plan {
+    /// Selects the rows. Its `near` is empty.
+    pub(crate) question: CatalogQuery,
+    /// Selects among them, for a prepared query.
+    pub(crate) prepared: Option<ServiceQuery>,
+    pub(crate) order: Order,
+    pub(crate) head: Bytes,
+    pub(crate) tail: Bytes,
+}
+
+/// The order of a result's rows; by default that of their keys.
+#[derive(Clone, Default)]
+pub(crate) struct Order {
+    /// The node whose nearest rows come first; empty for none.
+    pub(crate) near: String,
+    /// Shuffles the rows that are equally near.
+    pub(crate) seed: Option<u64>,
+    /// Most rows; 0 for all.
+    pub(crate) limit: u64,
+}
+
+impl Plan {
+    pub(crate) fn of(mut question: CatalogQuery, tables: &Tables) -> Planned {
+        let mut near = std::mem::take(&mut question.narrow.near);
+        let (mut head, mut tail) = (Vec::new(), "");
+        let missing = match question.about {
+            About::Node { .. } => "null",
+            _ => r#"{"Node":null,"Services":[]}"#,
+        };
+        match &mut question.about {
+            About::Node { node } | About::NodeServices { node } => {
+                let found = nodes::get(tables, node).cloned();
+                let found = (found.or_else(|| nodes::by_id(tables, node))).ok_or(missing)?;
+                node.clone_from(&found.node);
+                head.extend_from_slice(br#"{"Node":"#);
+                append(&ShownNode::new(&found), &mut head);
+                head.extend_from_slice(br#","Services":"#);
+                tail = "}";
+                // As in Consul, only the filter applies.
+                question.narrow.node_meta.clear();
+                near.clear();
+            }
+            About::Services => near.clear(),
+            _ => {}
+        }
+        Ok(Self {
+            question,
+            prepared: None,
+            order: Order {
+                near,
+                ..Order::default()
+            },
+            head: head.into(),
+            tail: tail.into(),
+        })
+    }
+
+    /// Identifies its rows. For a plain list, this is the encoded query.
+    pub(super) fn key(&self) -> Bytes {
+        match &self.prepared {
+            Some(query) => packed(&(&self.question, query)).into(),
+            None => RecordQuery::Catalog(self.question.clone()).encode(),
+        }
+    }
+
+    /// Its compiled selection; `None` for an invalid filter.
+    pub(super) fn narrowed(&self, order: Order, layout: Option<Layout>) -> Option<Rc<Narrowed>> {
+        let CatalogQuery { about, narrow } = &self.question;
+        let address = match about {
+            About::Nodes => address_in(&narrow.filter, "Address"),
+            About::Service(asked) if asked.connect => None,
+            About::Services | About::Service(_) => address_in(&narrow.filter, "ServiceAddress"),
+            _ => None,
+        };
+        Some(Rc::new(Narrowed {
+            filter: match address {
+                Some(_) => Filter::default(),
+                None => narrow.filter(self.question.shape()).ok()?,
+            },
+            address,
+            node_meta: narrow.node_meta.clone(),
+            prepared: self.prepared.clone(),
+            order,
+            layout: RefCell::new(layout),
+        }))
+    }
+
+    /// The result, without the cache.
+    pub(crate) fn made(&self, tables: &Tables) -> Made {
+        // The HTTP API has validated its filters. For other callers, an invalid filter matches no row.
+        let Some(narrowed) = self.narrowed(self.order.clone(), None) else {
+            return Made::Whole(b"[]".to_vec());
+        };
+        Made::Listed(Box::new(Enclosed {
+            head: self.head.clone(),
+            list: self.question.about.list(tables, narrowed, None),
+            tail: self.tail.clone(),
+        }))
+    }
+}
+
+impl Made {
+    pub(crate) fn planned(planned: Planned, tables: &Tables) -> Self {
+        planned.map_or_else(Self::Whole, |plan| plan.made(tables))
+    }
+}

@@ -1,0 +1,180 @@
+//! Builds shared rows from new rows and from the chunks of an older version, and counts their memory.
+
+use std::{
+    mem,
+    ops::Range,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use super::{CHUNK_BYTES_MAX, Chunk, Chunks, Ends, Row, SharedRows};
+use crate::work;
+
+/// The memory of all rows that were built with it and still exist.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Memory(Arc<AtomicUsize>);
+
+impl Memory {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    fn charge(&self, bytes: usize) -> Charge {
+        self.0.fetch_add(bytes, Relaxed);
+        let memory = self.clone();
+        Charge { memory, bytes }
+    }
+}
+
+/// A part of a [`Memory`], until it is dropped.
+pub(super) struct Charge {
+    memory: Memory,
+    pub(super) bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.memory.0.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// Builds [`SharedRows`] in order.
+pub struct RowsBuilder {
+    brackets: [u8; 2],
+    chunks: Vec<(usize, Arc<Chunk>)>,
+    /// The open chunk, which lacks its closing bracket.
+    text: Vec<u8>,
+    names: String,
+    ends: Vec<Ends>,
+    /// For the open chunk, as of the last call of [`Self::count_bytes`].
+    charge: Charge,
+}
+
+impl RowsBuilder {
+    /// An empty list with these brackets.
+    pub fn new(brackets: [u8; 2]) -> Self {
+        Self::counted(brackets, &Memory::default())
+    }
+
+    pub(crate) fn counted(brackets: [u8; 2], memory: &Memory) -> Self {
+        Self {
+            brackets,
+            chunks: Vec::new(),
+            text: Vec::new(),
+            names: String::new(),
+            ends: Vec::new(),
+            charge: memory.charge(0),
+        }
+    }
+
+    /// The number of rows so far.
+    pub fn rows(&self) -> usize {
+        self.sealed_rows() + self.ends.len()
+    }
+
+    /// Counts its memory so far, bytes.
+    pub fn count_bytes(&mut self) -> usize {
+        self.charge = self.charge.memory.charge(self.open_bytes());
+        let sealed = self.chunks.iter().map(|(_, chunk)| chunk.charge.bytes);
+        self.charge.bytes + sealed.sum::<usize>()
+    }
+
+    /// Appends a row.
+    pub fn push(&mut self, row: Row<'_>) {
+        if self.text.len() + row.text.len() + 2 > CHUNK_BYTES_MAX {
+            self.seal();
+        }
+        self.text.push(self.separator());
+        self.text.extend_from_slice(row.text);
+        self.names.push_str(row.node);
+        let node = self.names.len();
+        self.names.push_str(row.service);
+        self.ends.push(Ends {
+            text: self.text.len(),
+            node,
+            service: self.names.len(),
+        });
+    }
+
+    /// Appends the rows at the start of `range` that are in one chunk of `from`, and removes them from `range`.
+    pub(crate) fn take(&mut self, from: &SharedRows, range: &mut Range<usize>) {
+        let (chunk, first) = from.locate(range.start);
+        let count = range.len().min(chunk.ends.len() - first);
+        range.start += count;
+        if count == chunk.ends.len() && chunk.text[0] == self.separator() {
+            self.seal();
+            return self.add(Arc::clone(chunk));
+        }
+        self.copy(chunk, first..first + count);
+    }
+
+    /// Takes the rows.
+    pub fn finish(&mut self) -> SharedRows {
+        static IDS: AtomicU64 = AtomicU64::new(0);
+        self.seal();
+        self.charge = self.charge.memory.charge(0);
+        SharedRows(Arc::new(Chunks {
+            id: IDS.fetch_add(1, Relaxed),
+            brackets: self.brackets,
+            len: self.rows(),
+            chunks: mem::take(&mut self.chunks),
+            digest: OnceLock::new(),
+        }))
+    }
+
+    fn copy(&mut self, chunk: &Chunk, rows: Range<usize>) {
+        if self.ends.is_empty() {
+            // The new chunk is usually the old one with a small change.
+            self.text.reserve(chunk.text.len() + chunk.text.len() / 8);
+            self.names.reserve(chunk.names.len());
+            self.ends.reserve(chunk.ends.len());
+        }
+        let bytes = chunk.text.len() * rows.len() / chunk.ends.len();
+        work::copied(rows.len(), bytes);
+        rows.for_each(|at| self.push(chunk.row(at)));
+    }
+
+    fn separator(&self) -> u8 {
+        match self.chunks.is_empty() && self.ends.is_empty() {
+            true => self.brackets[0],
+            false => b',',
+        }
+    }
+
+    fn sealed_rows(&self) -> usize {
+        (self.chunks.last()).map_or(0, |(first, chunk)| first + chunk.ends.len())
+    }
+
+    fn open_bytes(&self) -> usize {
+        let per_row = size_of::<Ends>() + size_of::<u128>();
+        self.text.len() + self.names.len() + self.ends.len() * per_row
+    }
+
+    fn seal(&mut self) {
+        while !self.ends.is_empty() {
+            self.text.push(self.brackets[1]);
+            let chunk = Chunk {
+                charge: self.charge.memory.charge(self.open_bytes()),
+                text: mem::take(&mut self.text).into_boxed_slice().into(),
+                names: mem::take(&mut self.names).into(),
+                ends: mem::take(&mut self.ends).into(),
+                digests: OnceLock::new(),
+            };
+            self.add(Arc::new(chunk));
+        }
+    }
+
+    /// Appends a chunk while none is open. If it fits into the last one, both become the open chunk.
+    fn add(&mut self, chunk: Arc<Chunk>) {
+        let fits = |last: &Chunk| last.text.len() - 1 + chunk.text.len() <= CHUNK_BYTES_MAX;
+        match self.chunks.pop_if(|(_, last)| fits(last)) {
+            Some((_, last)) => {
+                self.copy(&last, 0..last.ends.len());
+                self.copy(&chunk, 0..chunk.ends.len());
+            }
+            None => self.chunks.push((self.sealed_rows(), chunk)),
+        }
+    }
+}

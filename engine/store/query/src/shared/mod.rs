@@ -1,0 +1,162 @@
+//! Results as sequences of rendered rows, which readers on all executors share.
+//!
+//! Each row has its JSON text and the names that decide who may read it. Rows are stored in immutable chunks, so a
+//! new version of a result shares all chunks without a change with the old one.
+//!
+//! Invariant: no two adjacent chunks fit into one. So a list that fits into a reply is a single buffer.
+
+mod builder;
+mod listing;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
+
+use builder::Charge;
+pub(crate) use builder::Memory;
+pub use builder::RowsBuilder;
+use bytes::Bytes;
+pub(crate) use listing::ListingText;
+pub use listing::{Listing, Version};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Most text of a chunk with several rows, bytes. (Tests use little, so that lists have several chunks.)
+const CHUNK_BYTES_MAX: usize = match cfg!(test) {
+    true => 2048,
+    false => wire::limits::REPLY_BYTES_MAX,
+};
+/// Most memory of the rows of one result, bytes. A longer list is streamed.
+pub const RESULT_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The brackets of a JSON array.
+pub const ARRAY: [u8; 2] = *b"[]";
+/// The brackets of a JSON object, whose rows are its members.
+pub const OBJECT: [u8; 2] = *b"{}";
+
+/// A rendered row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Row<'a> {
+    /// The name of its node; empty in a list of service names.
+    pub node: &'a str,
+    /// The name of its service; empty for a node, or a node's check.
+    pub service: &'a str,
+    /// Its JSON.
+    pub text: &'a [u8],
+}
+
+/// A digest by which an unchanged text is recognised. It is not cryptographic, and must not decide access.
+pub fn digest(text: &[u8]) -> u128 {
+    xxh3_128(text)
+}
+
+/// Where the parts of a row end in its chunk.
+#[derive(Clone, Copy, Default)]
+struct Ends {
+    text: usize,
+    node: usize,
+    service: usize,
+}
+
+struct Chunk {
+    /// Each row after a comma, or after the opening bracket if it is the first of the list; then the closing bracket.
+    text: Bytes,
+    names: Box<str>,
+    ends: Box<[Ends]>,
+    digests: OnceLock<Box<[u128]>>,
+    charge: Charge,
+}
+
+impl Chunk {
+    fn row(&self, at: usize) -> Row<'_> {
+        let before = at
+            .checked_sub(1)
+            .map_or(Ends::default(), |it| self.ends[it]);
+        let ends = self.ends[at];
+        Row {
+            node: &self.names[before.service..ends.node],
+            service: &self.names[ends.node..ends.service],
+            text: &self.text[before.text + 1..ends.text],
+        }
+    }
+
+    fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        (0..self.ends.len()).map(|at| self.row(at))
+    }
+
+    fn digests(&self) -> &[u128] {
+        (self.digests).get_or_init(|| self.rows().map(|row| digest(row.text)).collect())
+    }
+}
+
+/// The rows of one version of a result; `Clone` is one reference count.
+#[derive(Clone)]
+pub struct SharedRows(Arc<Chunks>);
+
+struct Chunks {
+    /// Unique in the process.
+    id: u64,
+    brackets: [u8; 2],
+    /// Each with the position of its first row.
+    chunks: Vec<(usize, Arc<Chunk>)>,
+    len: usize,
+    digest: OnceLock<u128>,
+}
+
+impl fmt::Debug for SharedRows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} rows", self.len())
+    }
+}
+
+impl SharedRows {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len
+    }
+
+    /// Its memory, bytes.
+    pub fn bytes(&self) -> usize {
+        self.chunks().map(|chunk| chunk.charge.bytes).sum()
+    }
+
+    /// Whether both are the same version.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        self.0.id == other.0.id
+    }
+
+    pub(crate) fn get(&self, position: usize) -> Row<'_> {
+        let (chunk, at) = self.locate(position);
+        chunk.row(at)
+    }
+
+    /// As [`slice::partition_point`].
+    pub(crate) fn partition_point(&self, is_before: impl Fn(Row<'_>) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match is_before(self.get(middle)) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
+    }
+
+    fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.0.chunks.iter().map(|(_, chunk)| &**chunk)
+    }
+
+    fn locate(&self, position: usize) -> (&Arc<Chunk>, usize) {
+        let chunks = &self.0.chunks;
+        let (first, chunk) = &chunks[chunks.partition_point(|(first, _)| *first <= position) - 1];
+        (chunk, position - first)
+    }
+
+    /// The sum of the digests of its rows.
+    fn digest(&self) -> u128 {
+        let all = self.chunks().flat_map(Chunk::digests).copied();
+        *(self.0.digest).get_or_init(|| all.fold(0, u128::wrapping_add))
+    }
+}
