@@ -25,6 +25,7 @@ use curia_registry::{
 };
 use curia_runtime::{
     notify::{News, Signal},
+    pacing::{self, Work},
     worker_thread::WorkerThread,
 };
 use futures_lite::FutureExt;
@@ -489,7 +490,7 @@ impl Agent {
             if runs && !running.contains_key(id) {
                 running.insert(id.clone(), check.generation);
                 let run = Rc::clone(self).run(id.clone(), check.generation);
-                glommio::spawn_local(run).detach();
+                pacing::spawn(Work::Check, run);
             }
         }
     }

@@ -9,6 +9,7 @@ use curia_config::dns::DnsOptions;
 use curia_io::{Interest, Readiness};
 use curia_runtime::{
     accept::{Acceptor, accept_clients},
+    pacing::{self, Work},
     reactor,
     stream::Stream,
 };
@@ -92,7 +93,10 @@ impl DnsService {
         });
         for Listener { udp, tcp } in listeners {
             let readable = Readiness::new(reactor::ring()?, Interest::Read);
-            glommio::spawn_local(Rc::clone(&service).serve_udp(Rc::new(udp), readable)).detach();
+            pacing::spawn(
+                Work::Dns,
+                Rc::clone(&service).serve_udp(Rc::new(udp), readable),
+            );
             let service = Rc::clone(&service);
             let serve = move |socket| service.accept(socket);
             glommio::spawn_local(accept_clients(Acceptor::new(tcp)?, serve, |_| {})).detach();
@@ -164,7 +168,7 @@ impl DnsService {
             drop(counted);
         };
         // Boxed, because the executor copies a task's future several times.
-        glommio::spawn_local(Box::pin(answering)).detach();
+        pacing::spawn(Work::Dns, Box::pin(answering));
     }
 
     fn accept(self: &Rc<Self>, socket: Socket) {
@@ -177,7 +181,7 @@ impl DnsService {
             let _ = service.serve_tcp(socket).await;
             drop(counted);
         };
-        glommio::spawn_local(serving).detach();
+        pacing::spawn(Work::Dns, serving);
     }
 
     async fn serve_tcp(&self, socket: Socket) -> io::Result<()> {

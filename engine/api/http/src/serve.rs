@@ -22,6 +22,7 @@ use curia_gateway::{
     route_table::{ROUTES, TIMED_ROUTES},
 };
 use curia_link::{Links, LocalFuture, explain_refusal, wan::Wan};
+use curia_runtime::pacing::{self, Work};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
 use wire::{Command, Failure};
 
@@ -43,6 +44,7 @@ use crate::{
     },
     request::{
         body::Upload,
+        class::Class,
         host,
         params::Params,
         path,
@@ -207,7 +209,10 @@ pub(crate) async fn reply_to<G: Gateway>(
     let begun = Instant::now();
     // An unread body would hide from a blocking query that its client has gone.
     let mut keeps_alive = parts.method != Method::GET || drain(body, connection).await;
-    let request = Request::new(context, connection, parts);
+    let route = path::parse(&parts.method, parts.uri.path());
+    let class = Class::of(&parts.method, &route, parts.uri.query());
+    pacing::enter(class.work).await;
+    let request = Request::new(context, connection, parts, class);
     let rules = context.rules.borrow().clone();
     let allowed = host::check(parts).and_then(|()| {
         http_rules::admit(&rules, &parts.method, parts.uri.path(), || {
@@ -225,7 +230,6 @@ pub(crate) async fn reply_to<G: Gateway>(
         })
         .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
     });
-    let route = path::parse(&parts.method, parts.uri.path());
     let served = routes::place_of(&route);
     let answered = match allowed {
         Ok(()) => answer(&request, body, (route, served)).await,
@@ -257,6 +261,9 @@ pub(crate) async fn reply_to<G: Gateway>(
     if compresses || keeps_alive && !body.is_over() {
         let finish = async {
             if compresses {
+                if class.work == Work::KeyRequest && !gzip::is_quick(&reply) {
+                    pacing::enter(Work::Read).await;
+                }
                 context.gzip.compress(&mut reply).await;
             }
             keeps_alive && drain(body, connection).await

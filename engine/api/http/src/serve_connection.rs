@@ -21,7 +21,8 @@ use curia_config::http_limits::{
 };
 use curia_gateway::Gateway;
 use curia_runtime::{
-    reactor::let_others_run,
+    pacing::{self, Work},
+    reactor::yield_round,
     stream::{Detached, Stream},
 };
 use glommio::timer::sleep;
@@ -110,6 +111,7 @@ async fn serve<G: Gateway>(
     }
     let (mut parser, mut in_a_row) = (Parser::default(), 0);
     let error = 'requests: loop {
+        pacing::set(Work::KeyRequest);
         let input = poll_fn(|cx| {
             let polled = poll_input(&context, &connection, &mut parser, cx);
             in_a_row = if polled.is_ready() { in_a_row + 1 } else { 0 };
@@ -161,7 +163,7 @@ async fn serve<G: Gateway>(
         }
         if in_a_row >= REQUESTS_PER_TURN {
             in_a_row = 0;
-            let_others_run().await;
+            yield_round().await;
         }
     };
     Box::pin(end(&connection, error)).await;

@@ -11,7 +11,10 @@ use curia_link::{
     Handler, LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture, ROUTES_PREFIX, RequestBody,
     X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
 };
-use curia_runtime::stream::Stream;
+use curia_runtime::{
+    pacing::{self, Work},
+    stream::Stream,
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 
 use crate::{
@@ -59,7 +62,12 @@ fn start<G: Gateway>(
             body_timeout: context.limits().body_timeout,
         };
         let routes = Rc::clone(routes);
-        return Box::pin(async move { internal_response(routes.answer(call).await) });
+        return Box::pin(async move {
+            if call.name != "heartbeat" {
+                pacing::enter(Work::OtherRequest).await;
+            }
+            internal_response(routes.answer(call).await)
+        });
     }
     if path::parse(&parts.method, parts.uri.path()).is_local() {
         let why = "this endpoint is served only at an agent's own HTTP address";

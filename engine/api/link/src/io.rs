@@ -10,6 +10,7 @@ use std::{
 use curia_config::http_limits::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
 use curia_runtime::{
     latch::{Latch, LatchWait},
+    pacing::{self, Work},
     stream::Stream,
 };
 use futures_lite::{AsyncRead, AsyncWrite, FutureExt};
@@ -37,7 +38,7 @@ pub(super) struct Spawner;
 
 impl<F: Future + 'static> Executor<F> for Spawner {
     fn execute(&self, task: F) {
-        glommio::spawn_local(task).detach();
+        pacing::spawn(Work::Link, task);
     }
 }
 

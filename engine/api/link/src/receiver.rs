@@ -2,7 +2,11 @@
 
 use std::{cell::OnceCell, convert::Infallible, future::ready, rc::Rc};
 
-use curia_runtime::{latch::Latch, stream::Stream};
+use curia_runtime::{
+    latch::Latch,
+    pacing::{Paced, Work},
+    stream::Stream,
+};
 use http::{Request, Response};
 use hyper::{body::Incoming, service::service_fn};
 use wire::{Failure, FailureKind};
@@ -61,6 +65,7 @@ fn answer(
     }
     let response = handler(request.map(RequestBody::Streamed));
     Box::pin(async {
+        let response = Paced::new(Work::Link, response);
         let response = glommio::spawn_local(response).detach().await;
         let why = "the server stopped during the request";
         response.unwrap_or_else(|| failed(FailureKind::OutcomeUnknown, why))

@@ -16,7 +16,7 @@
 //! preemption interval.
 //!
 //! Invariant: the driver sleeps in the ring only after two rounds in which no task of this executor
-//! touched a socket, the log or a shard; and never sleeps anywhere with submissions unsent.
+//! touched a socket, the log or a shard, or waited for its turn; and never sleeps anywhere with submissions unsent.
 
 use std::{
     cell::RefCell,
@@ -35,7 +35,7 @@ use std::{
 use curia_io::{Interest, Readiness, Ring, event::Event};
 use glommio::{io::BufferedFile, timer::sleep};
 
-use crate::notify::Signal;
+use crate::{notify::Signal, pacing};
 
 /// How long a busy executor sleeps in its ring before it sleeps in glommio.
 pub const LINGER: Duration = Duration::from_millis(1);
@@ -80,6 +80,7 @@ pub fn ring() -> io::Result<Rc<Ring>> {
 pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
     let ring = Ring::open()?;
     let executor = glommio::executor().id();
+    pacing::reset();
     CURRENT.set(Some((executor, Rc::clone(&ring))));
     glommio::spawn_local(listen(Rc::clone(&ring), ring.eventfd()?)).detach();
     glommio::spawn_local(hear(Rc::clone(&ring), Arc::clone(&bell))).detach();
@@ -177,10 +178,11 @@ impl Driver {
                 self.ring.submit();
             }
             self.hear_bell();
+            let had_waiting = pacing::begin_round();
             next_round().await;
             // An error shows again, and is said, when the ring is waited for.
             let came = self.ring.poll().unwrap_or(0);
-            let stirred = self.ring.take_stirred();
+            let stirred = self.ring.take_stirred() || had_waiting;
             quiet = if stirred || came > 0 { 0 } else { quiet + 1 };
         }
     }
@@ -209,6 +211,12 @@ async fn rest(ring: &Ring) {
 /// are looked at. (glommio's own `yield_task_queue_now` lets no socket in, and its `sleep(0)` does
 /// not wait at all.)
 pub async fn let_others_run() {
+    pacing::note_long();
+    yield_round().await;
+}
+
+/// The same between two requests, where yielding does not mean to [`pacing`] that a request is long.
+pub async fn yield_round() {
     if let Ok(ring) = ring() {
         // Or the driver would take it that nothing is left to run.
         ring.stir();

@@ -24,7 +24,7 @@ use socket2::Socket;
 
 use crate::{
     raw_stream::NoWait,
-    reactor::let_others_run,
+    reactor::yield_round,
     send_queue::{Position, SendQueue},
     stream::{SharedSession, Stream},
 };
@@ -170,7 +170,7 @@ impl WriteBuffer {
         }
         let write_buffer = Rc::clone(self);
         glommio::spawn_local(async move {
-            let_others_run().await;
+            yield_round().await;
             write_buffer.flush_scheduled.set(false);
             write_buffer.flush();
         })
@@ -285,7 +285,7 @@ mod tests {
                 };
                 glommio::spawn_local(write).detach();
             }
-            let_others_run().await;
+            yield_round().await;
             assert!(
                 write_buffer.pending() <= FRAME_BYTES && write_buffer.backlog() > 39 * FRAME_BYTES
             );

@@ -9,6 +9,7 @@ use std::{
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
 use curia_link::{LocalFuture, wan::Wan};
+use curia_runtime::pacing;
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
@@ -174,6 +175,10 @@ impl<G: Gateway> Context<G> {
                 load.body_bytes.get() as f64,
             ),
             ("curia.http.clients_late", load.late.get() as f64),
+            (
+                "curia.executor.longest_turn_ms",
+                pacing::longest_round().as_micros() as f64 / 1e3,
+            ),
         ]
     }
 }

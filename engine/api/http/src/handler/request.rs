@@ -4,6 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use bytes::Bytes;
 use curia_gateway::{ClusterRequests, Gateway};
+use curia_runtime::pacing::Work;
 use http::request::Parts;
 
 use super::context::Context;
@@ -13,9 +14,12 @@ use crate::{
         socket::{Connection, Phase},
     },
     error::HttpError,
-    request::body::Upload,
+    request::{body::Upload, class::Class},
     response::reply::Reply,
 };
+
+/// Essential requests that are admitted beyond a limit: one for each connection. Only links can bring more.
+const RESERVED_REQUESTS: usize = curia_config::http_limits::CONNECTIONS_MAX;
 
 /// The result of a handler.
 pub(crate) type Outcome<G> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
@@ -25,6 +29,7 @@ pub(crate) struct Request<'r, G: Gateway> {
     pub(crate) context: &'r Context<G>,
     pub(crate) connection: &'r Rc<Connection>,
     pub(crate) parts: &'r Parts,
+    class: Class,
     permit: Cell<Option<Permit>>,
 }
 
@@ -34,11 +39,13 @@ impl<'r, G: Gateway> Request<'r, G> {
         context: &'r Context<G>,
         connection: &'r Rc<Connection>,
         parts: &'r Parts,
+        class: Class,
     ) -> Self {
         Self {
             context,
             connection,
             parts,
+            class,
             permit: Cell::new(None),
         }
     }
@@ -46,7 +53,15 @@ impl<'r, G: Gateway> Request<'r, G> {
     /// Acquires a permit for `demand`, in place of any that the request holds.
     pub(crate) fn admit_as(&self, demand: Demand) -> Result<(), HttpError> {
         self.permit.set(None);
-        let permit = Permit::acquire(&self.context.load, &self.context.limits(), demand)?;
+        let mut limits = self.context.limits();
+        if self.class.is_essential {
+            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
+        }
+        // A blocking query counts as a request while it is authorized.
+        if self.class.is_essential || self.class.work == Work::BlockingQuery {
+            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
+        }
+        let permit = Permit::acquire(&self.context.load, &limits, demand)?;
         self.permit.set(Some(permit));
         Ok(())
     }

@@ -13,7 +13,11 @@ use std::{
 
 use ahash::AHashMap;
 use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, relay};
-use curia_runtime::{latch::Latch, owned_task::OwnedTask};
+use curia_runtime::{
+    latch::Latch,
+    owned_task::OwnedTask,
+    pacing::{Paced, Work},
+};
 use http::Response;
 
 type Outcome = Result<Response<LinkBody>, LinkError>;
@@ -78,19 +82,22 @@ impl SharedQueries {
             is_closed: Rc::clone(&is_closed),
             done: done.clone(),
             outcome: Rc::clone(&outcome),
-            _request: OwnedTask::spawn(async move {
-                let mut answered = relay(&*links, &request, hold).await;
-                is_closed.set(true);
-                let is_broken = match &mut answered {
-                    Ok(response) if is_shared.get() => {
-                        (response.body_mut().buffer(BUFFERED_BYTES_MAX).await).is_err()
-                    }
-                    _ => false,
-                };
-                // Without an outcome, each query asks again.
-                outcome.replace((!is_broken).then_some(answered));
-                done.set();
-            }),
+            _request: OwnedTask::spawn(
+                Paced::new(Work::BlockingQuery, async move {
+                    let mut answered = relay(&*links, &request, hold).await;
+                    is_closed.set(true);
+                    let is_broken = match &mut answered {
+                        Ok(response) if is_shared.get() => {
+                            (response.body_mut().buffer(BUFFERED_BYTES_MAX).await).is_err()
+                        }
+                        _ => false,
+                    };
+                    // Without an outcome, each query asks again.
+                    outcome.replace((!is_broken).then_some(answered));
+                    done.set();
+                })
+                .starting_at_once(),
+            ),
         });
         self.0.borrow_mut().insert(key, Rc::downgrade(&flight));
         flight

@@ -1,6 +1,7 @@
 //! Request parsing: path, route, parameters, body and read options.
 
 pub(crate) mod body;
+pub(crate) mod class;
 pub(crate) mod host;
 pub(crate) mod ids;
 pub(crate) mod json_text;

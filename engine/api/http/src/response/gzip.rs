@@ -58,6 +58,11 @@ pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bo
     is_long && is_accepted(asked)
 }
 
+/// Whether compressing a reply costs no more than a few requests for a key.
+pub(crate) fn is_quick<R: RowStream>(reply: &Reply<R>) -> bool {
+    matches!(&reply.content, Content::Whole(body) if body.len() <= SLICE_BYTES / 4)
+}
+
 /// Whether the client accepts gzip.
 fn is_accepted(asked: &HeaderMap) -> bool {
     let all = asked.get_all(header::ACCEPT_ENCODING).iter();

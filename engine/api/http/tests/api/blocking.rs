@@ -188,7 +188,9 @@ fn waiters_max_is_429_and_leaves_other_requests_alone() {
     let mut clients: Vec<Client> = (0..3)
         .map(|_| asking(&server, "/v1/kv/k?index=11&raw"))
         .collect();
-    let refused = server.get("/v1/kv/k?index=11");
+    // A lock's holder watches one key, and is never refused.
+    clients.push(asking(&server, "/v1/kv/k?index=11&raw"));
+    let refused = server.get("/v1/kv/k?index=11&recurse");
     assert_eq!(refused.status, 429);
     assert_eq!(refused.header("Retry-After"), Some("1"));
     assert_eq!(server.get("/v1/kv/k?raw").outcome(), (200, "1"));

@@ -504,6 +504,10 @@ fn requests_max_is_429_and_others_go_on() {
         "{}",
         refused.text()
     );
+    assert_eq!(server.get("/v1/kv/?recurse").status, 429);
+    assert_eq!(server.get("/v1/kv/none").status, 404);
+    let renewal = "/v1/session/renew/00000000-0000-0000-0000-000000000001";
+    assert_eq!(server.put(renewal, "").status, 404);
     server.state().hold = false;
     for client in &mut clients {
         assert_eq!(client.read().outcome(), (200, "true"));

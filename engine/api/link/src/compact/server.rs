@@ -4,7 +4,10 @@ use std::{cell::RefCell, rc::Rc};
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use curia_runtime::owned_task::OwnedTask;
+use curia_runtime::{
+    owned_task::OwnedTask,
+    pacing::{self, Paced, Work},
+};
 use http::{Response, StatusCode};
 use hyper::body::Body;
 
@@ -40,13 +43,12 @@ impl Server {
     /// Answers the requests in `body` until it ends, and returns the responses.
     pub(crate) fn start(self: Rc<Self>, body: LinkBody, handler: Handler) -> LinkBody {
         let responses = Rc::clone(&self.frame_queue).body();
-        glommio::spawn_local(async move {
+        pacing::spawn(Work::Link, async move {
             let Err(why) = self.receive(Frames::new(body), handler).await;
             log::debug!(target: "agent.http", "compact stream ended: error={why}");
             self.frame_queue.close();
             drop(self.requests.take());
-        })
-        .detach();
+        });
         responses
     }
 
@@ -92,10 +94,10 @@ impl Server {
                 server.finish(id, is_intact.then_some(response));
             };
             if !is_cancellable {
-                glommio::spawn_local(answer).detach();
+                pacing::spawn(Work::KeyRequest, answer);
                 continue;
             }
-            let task = OwnedTask::spawn(answer);
+            let task = OwnedTask::spawn(Paced::new(Work::KeyRequest, answer));
             // The task may have finished already.
             if let Some(Entry::Running(slot)) = self.requests.borrow_mut().get_mut(&id) {
                 *slot = Some(task);

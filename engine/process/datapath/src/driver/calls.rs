@@ -19,7 +19,11 @@ use curia_gateway::{
     flow_control::{Arrivals, Producer, ReplyStream, Window, Windows},
 };
 use curia_runtime::{
-    clock::boottime_ns, notify::Signal, reactor::let_others_run, write_buffer::WriteBuffer,
+    clock::boottime_ns,
+    notify::Signal,
+    pacing::{self, Work},
+    reactor::let_others_run,
+    write_buffer::WriteBuffer,
 };
 use curia_shard::{
     Answered, Event, Request, Ticket,
@@ -108,9 +112,14 @@ impl Calls {
 }
 
 impl EventLoop {
-    /// Refuses a request for `shard` while its executor has [`SHARD_REQUESTS_MAX`].
-    pub fn admit(&self, shard: ShardId) -> Result<(), Failure> {
-        match self.channels.is_overloaded(self.executor_of(shard)) {
+    /// Refuses a request for `shard` while its executor has [`SHARD_REQUESTS_MAX`], unless it is
+    /// [essential](super::essential).
+    pub fn admit(
+        &self,
+        shard: ShardId,
+        is_essential: impl FnOnce() -> bool,
+    ) -> Result<(), Failure> {
+        match self.channels.is_overloaded(self.executor_of(shard)) && !is_essential() {
             true => Err(over_bounds("requests in flight")),
             false => Ok(()),
         }
@@ -339,7 +348,7 @@ impl EventLoop {
                 None => {}
             }
         };
-        glommio::spawn_local(send).detach();
+        pacing::spawn(Work::Read, send);
     }
 }
 

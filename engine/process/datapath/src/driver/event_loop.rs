@@ -17,7 +17,7 @@ use std::{
 
 use curia_io::Ring;
 use curia_link::LocalFuture;
-use curia_runtime::clock::boottime_ns;
+use curia_runtime::{clock::boottime_ns, pacing::ShardTurn};
 use curia_shard::{Core, Effects, Event, Notice, Transfer};
 use futures_channel::oneshot;
 use futures_lite::{FutureExt, future::yield_now};
@@ -282,6 +282,7 @@ async fn turns(
                 event_loop.gathered(&mut events).or(late).await
             }
         };
+        let turn = ShardTurn::begin();
         stopping |= events.iter().any(|event| matches!(event, Event::Shutdown));
         core.turn_with(boottime_ns(), &mut events, &mut effects, |effects| {
             raft_frames.send(&event_loop.peers, effects);
@@ -302,6 +303,7 @@ async fn turns(
         devices.submit(&mut effects.log, &mut effects.files);
         // After `note`, so that a revocation is known on every front before it is acknowledged.
         event_loop.answer(&mut effects.answers);
+        drop(turn);
         if std::mem::take(&mut effects.again) {
             event_loop.post(Event::Wake);
             // This turn's answers leave, and completions arrive, before the next.

@@ -4,6 +4,7 @@ pub mod calls;
 pub mod client_agents;
 pub mod devices;
 pub mod disk_space;
+pub mod essential;
 pub mod event_loop;
 mod leader_changes;
 mod mailbox;

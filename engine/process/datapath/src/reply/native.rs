@@ -9,7 +9,12 @@
 use std::{cell::Cell, rc::Rc};
 
 use curia_gateway::{Answer, AnswerBody, flow_control::Window};
-use curia_runtime::{cancellation::Entered, reactor::let_others_run, write_buffer::WriteBuffer};
+use curia_runtime::{
+    cancellation::Entered,
+    pacing::{self, Work},
+    reactor::let_others_run,
+    write_buffer::WriteBuffer,
+};
 use curia_state::{KvList, KvRow};
 use wire::{
     Failure, Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply,
@@ -41,7 +46,13 @@ impl NativeResponder {
     pub fn answer(self, response: Response, dirty: &mut Vec<Rc<WriteBuffer>>) {
         let write_buffer = &self.sink.write_buffer;
         if let Err(later) = self.sink.push_now(response) {
-            glommio::spawn_local(self.stream(*later)).detach();
+            let work = match *later {
+                Response::Whole(Whole::Write(_) | Whole::Read(_, WholeBody::Row(_))) => {
+                    Work::Native
+                }
+                _ => Work::Read,
+            };
+            pacing::spawn(work, self.stream(*later));
         } else if !dirty.iter().any(|other| Rc::ptr_eq(other, write_buffer)) {
             dirty.push(Rc::clone(write_buffer));
         }

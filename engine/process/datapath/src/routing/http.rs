@@ -1,7 +1,10 @@
 //! Serves HTTP connections through the router.
 
 use curia_http::HttpService;
-use curia_runtime::stream::{Detached, Stream};
+use curia_runtime::{
+    pacing::{self, Work},
+    stream::{Detached, Stream},
+};
 
 use super::any_router::AnyRouter;
 
@@ -12,11 +15,10 @@ pub fn spawn_connection(
     on_shed: Box<dyn FnOnce(Detached)>,
 ) {
     let service = service.clone();
-    glommio::spawn_local(async move {
+    pacing::spawn(Work::KeyRequest, async move {
         // The future is created inside the task, because a captured one would be stored twice.
         if let Some(connection) = service.serve_connection(stream).await {
             on_shed(connection);
         }
-    })
-    .detach();
+    });
 }

@@ -24,6 +24,7 @@ use curia_membership::{
 };
 use curia_query::{acl::Resolved, spanning::prefix_of};
 use curia_registry::events::UserEvent;
+use curia_runtime::pacing::{self, Work};
 use curia_shard::{Event, Request, follower_may_answer};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
@@ -34,7 +35,7 @@ use wire::{
 
 use super::{placement::Placement, process::Process, spanning::deleted_prefix};
 use crate::{
-    driver::{client_agents::ClientAgents, event_loop::EventLoop},
+    driver::{client_agents::ClientAgents, essential::is_essential_read, event_loop::EventLoop},
     reply::{
         forwarded::{
             Attempt, ReplySink, WriteResult, plain, relay_answer, rows_read, unexpected_reply,
@@ -194,7 +195,13 @@ impl Router {
         F: Future<Output = Attempt<T>>,
     {
         let deadline = Cell::new(Instant::now() + self.0.hold);
-        self.hold_until(shard, &deadline, attempt).await
+        self.hold_until(
+            shard,
+            &deadline,
+            || pacing::current() == Some(Work::Renewal),
+            attempt,
+        )
+        .await
     }
 
     /// [`Self::hold`] for a read. A blocking query that loses its leader is retried on the next one with its remaining
@@ -219,13 +226,15 @@ impl Router {
             }
             attempt
         };
-        self.hold_until(shard, &deadline, attempt).await
+        self.hold_until(shard, &deadline, || is_essential_read(query), attempt)
+            .await
     }
 
     async fn hold_until<T, F>(
         &self,
         shard: ShardId,
         deadline: &Cell<Instant>,
+        is_essential: impl Fn() -> bool,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, Failure>
     where
@@ -236,7 +245,7 @@ impl Router {
             if let Some(why) = self.0.event_loop.refusal(shard) {
                 return Err(Failure::new(FailureKind::NotMember, why));
             }
-            self.0.event_loop.admit(shard)?;
+            self.0.event_loop.admit(shard, &is_essential)?;
             let leader_changes = self.0.event_loop.leader_changes.count();
             if let Attempt::Settled(result) = attempt().await {
                 return result;

@@ -23,6 +23,7 @@ use curia_gateway::{
 };
 use curia_query::{RecordQuery, txn};
 use curia_shard::Request;
+use futures_channel::oneshot;
 use wire::{
     Command, Failure, FailureKind, Index, Query, QueryBody, Reply as WireReply, ReplyBody, ShardId,
     TxnError, TxnResult, Wait,
@@ -69,15 +70,23 @@ pub struct NativeAuthorizer {
     acl_resolver: Rc<AclResolver>,
     router: Router,
     secret: String,
+    /// Dropped when the token has been resolved.
+    lookup: Cell<Option<oneshot::Sender<()>>>,
 }
 
 impl NativeAuthorizer {
     /// An authorizer for this token.
-    pub fn new(acl_resolver: &Rc<AclResolver>, router: &Router, secret: String) -> Self {
+    pub fn new(
+        acl_resolver: &Rc<AclResolver>,
+        router: &Router,
+        secret: String,
+        lookup: oneshot::Sender<()>,
+    ) -> Self {
         Self {
             acl_resolver: Rc::clone(acl_resolver),
             router: router.clone(),
             secret,
+            lookup: Cell::new(Some(lookup)),
         }
     }
 
@@ -98,6 +107,7 @@ impl NativeAuthorizer {
 
     /// The caller, with its current permissions.
     async fn principal(&self) -> Result<Principal, Failure> {
+        let _lookup = self.lookup.take();
         self.acl_resolver
             .bearer_of(&self.router, &self.secret)
             .await

@@ -17,9 +17,12 @@ use curia_link::LinkRoutes;
 use curia_query::RecordQuery;
 use curia_runtime::{
     cancellation::{Cancels, Entered},
+    pacing::{Paced, Work},
     write_buffer::WriteBuffer,
 };
 use curia_shard::Request;
+use futures_channel::oneshot;
+use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
     Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
@@ -28,7 +31,7 @@ use wire::{
 
 use super::authorize::{NativeAuthorizer, at_once};
 use crate::{
-    driver::{calls::Responder, event_loop::EventLoop},
+    driver::{calls::Responder, essential::is_essential, event_loop::EventLoop},
     reply::{
         admission::{Admission, AdmissionLimits, Share},
         forwarded::{over_bounds, plain},
@@ -43,6 +46,8 @@ use crate::{
 
 /// Between two checks whether a client's requests in flight have become fewer.
 const SHARE_POLL: Duration = Duration::from_millis(1);
+/// How long the lookup of a request's token holds up the connection's next request. It may be waiting for a leader.
+const LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a connection's requests.
 pub enum Sender {
@@ -61,6 +66,8 @@ pub struct Dispatcher {
     /// Whether a client or a peer sends the requests.
     pub sender: Sender,
     share: Share,
+    /// Ends when the token of the last request has been resolved.
+    lookup: Cell<Option<oneshot::Receiver<()>>>,
 }
 
 impl Dispatcher {
@@ -71,12 +78,18 @@ impl Dispatcher {
             waiting: Cancels::default(),
             sender,
             share: Share::new(AdmissionLimits::default()),
+            lookup: Cell::new(None),
         }
     }
 
     /// Waits while a client has too many requests in flight or too many answers unread. A peer is never paused,
     /// because many clients share its connection.
     pub async fn pause_if_behind(&self) {
+        // Otherwise a request could find its token cached, and overtake earlier ones that still look it up.
+        if let Some(lookup) = self.lookup.take() {
+            let resolved = async { lookup.await.unwrap_or(()) };
+            resolved.or(sleep(LOOKUP_PAUSE_MAX)).await;
+        }
         if self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES {
             while self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES / 2
                 && !self.write_buffer.is_closed()
@@ -234,7 +247,10 @@ impl Dispatcher {
             match at_once(acl_resolver, router, &secret, &request) {
                 Some(decision) => decision?,
                 None => {
-                    let native_authorizer = NativeAuthorizer::new(acl_resolver, router, secret);
+                    let (lookup, resolved) = oneshot::channel();
+                    self.lookup.set(Some(resolved));
+                    let native_authorizer =
+                        NativeAuthorizer::new(acl_resolver, router, secret, lookup);
                     let answer = async move {
                         native_authorizer
                             .answer(shard, detached(request), &sink)
@@ -261,7 +277,7 @@ impl Dispatcher {
         let here = router.leads_here(shard);
         let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
         if (here || stale || frame.flags & FLAG_NO_FORWARD != 0) && !is_for_router(&request) {
-            serving.event_loop.admit(shard)?;
+            serving.event_loop.admit(shard, || is_essential(&request))?;
             let waits = waiting.is_some();
             let responder = NativeResponder {
                 sink,
@@ -284,10 +300,14 @@ impl Dispatcher {
 
 /// Spawns the task that answers a request, until it is done or cancelled.
 fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
+    // At once, so that the request reaches its shard before the connection's next one.
+    fn start(work: Work, task: impl Future<Output = ()> + 'static) {
+        glommio::spawn_local(Paced::new(work, task).starting_at_once()).detach();
+    }
     match waiting {
-        Some(waiting) => glommio::spawn_local(waiting.or_cancelled(answer)).detach(),
-        None => glommio::spawn_local(answer).detach(),
-    };
+        Some(waiting) => start(Work::BlockingQuery, waiting.or_cancelled(answer)),
+        None => start(Work::Native, answer),
+    }
 }
 
 async fn forward(router: Router, request: Request, sink: OutboxSink) {

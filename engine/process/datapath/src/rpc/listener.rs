@@ -21,6 +21,7 @@ use curia_runtime::{
     dial::DialError,
     fd_limit,
     log_throttle::{LogThrottle, left_out},
+    pacing::{self, Work},
     security::Claim,
     stream::Stream,
     write_buffer::WriteBuffer,
@@ -190,7 +191,7 @@ impl RpcListener {
         let address = socket.peer_addr().ok().and_then(|at| at.as_socket());
         let address = address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
         let admit = async move { self.log_end(address, self.admit(socket, address).await) };
-        glommio::spawn_local(admit).detach();
+        pacing::spawn(Work::Greeting, admit);
     }
 
     fn log_end(&self, address: Option<SocketAddr>, result: Result<(), End>) {
@@ -308,6 +309,11 @@ impl RpcListener {
         };
         let (to, connection) = (self.executor_for(hello, &remote), stream.detach()?);
         drop(stream);
+        let work = match &remote {
+            Remote::Peer(hello) if hello.lane != FORWARDING_LANE => None,
+            Remote::Peer(_) | Remote::Client(_) => Some(Work::Native),
+            Remote::Link { .. } => Some(Work::Link),
+        };
         self.channels.tell(to, move |listener: Rc<Self>| {
             let serve = async move {
                 let _slot = slot;
@@ -316,7 +322,11 @@ impl RpcListener {
                 };
                 listener.log_end(address, served.await);
             };
-            glommio::spawn_local(serve).detach();
+            match work {
+                Some(work) => pacing::spawn(work, serve),
+                // Raft's connection waits for no share.
+                None => drop(glommio::spawn_local(serve).detach()),
+            }
         });
         Ok(())
     }

@@ -24,7 +24,10 @@ use std::{
 
 use ahash::AHashMap;
 use curia_link::LocalFuture;
-use curia_runtime::reactor::Bell;
+use curia_runtime::{
+    pacing::{self, Work},
+    reactor::Bell,
+};
 use curia_shard::{
     Event,
     crossing::{Call, CallId},
@@ -247,7 +250,7 @@ impl CoreChannels {
                 let result = async { Some(work.await) }.or(cancelled).await?;
                 answer.send(result).ok()
             };
-            glommio::spawn_local(task).detach();
+            pacing::spawn(Work::OtherRequest, task);
         });
         self.across(answered).await.ok()
     }

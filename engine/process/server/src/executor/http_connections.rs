@@ -12,6 +12,7 @@ use curia_datapath::{
 };
 use curia_runtime::{
     cpu_usage::Sample,
+    pacing::{self, Work},
     stream::{Detached, Stream},
 };
 use glommio::timer::sleep;
@@ -56,12 +57,11 @@ impl Executor {
         let to = self.place.fronts.for_http();
         let seat = self.place.fronts.seat(to);
         self.core_channels.tell(to, |executor: Rc<Self>| {
-            glommio::spawn_local(async move {
+            pacing::spawn(Work::Handshake, async move {
                 if let Some(connection) = executor.greeter.security.accept_https(socket).await {
                     executor.serve_http(connection, ticket, seat);
                 }
-            })
-            .detach();
+            });
         });
     }
 
@@ -88,7 +88,7 @@ impl Executor {
 
     fn turn_away(&self, socket: Socket) {
         if let Ok(stream) = Stream::new(socket) {
-            glommio::spawn_local(self.service.turn_away(stream)).detach();
+            pacing::spawn(Work::OtherRequest, self.service.turn_away(stream));
         }
     }
 

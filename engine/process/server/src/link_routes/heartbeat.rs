@@ -21,6 +21,7 @@ use curia_membership::clients::{
     admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
+use curia_runtime::pacing::{self, Work};
 use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
@@ -82,7 +83,7 @@ pub(super) async fn answer(
         let listening = claim.listen(&attachment, heartbeats);
         listening.or(Box::pin(claim.review(&attachment))).await;
     };
-    glommio::spawn_local(attend).detach();
+    pacing::spawn(Work::Renewal, attend);
     Ok(LinkBody::streamed(queued.map(Ok)))
 }
 

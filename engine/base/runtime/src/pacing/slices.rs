@@ -22,6 +22,7 @@ thread_local! {
 
 /// Waits until the caller may render its next slice. Callers take turns, and other tasks run between them.
 pub async fn slice_turn() {
+    super::note_long();
     let (sender, turn) = oneshot::channel();
     match WAITING.with_borrow(Weak::upgrade) {
         Some(waiting) => waiting.borrow_mut().push_back(sender),

@@ -1,0 +1,77 @@
+//! Classifies a request for pacing and admission, by its method and target alone.
+
+use curia_runtime::pacing::Work;
+use http::Method;
+
+use super::path::{Family, Route};
+
+/// How a request is treated under pressure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Class {
+    pub(crate) work: Work,
+    /// A read of one key or a renewal. Go's client takes its refusal for the loss of a lock.
+    pub(crate) is_essential: bool,
+}
+
+impl Class {
+    pub(crate) fn of(method: &Method, route: &Route<'_>, query: Option<&str>) -> Self {
+        let is_read = method == Method::GET;
+        let (mut blocks, mut lists) = (false, false);
+        for pair in query
+            .filter(|_| is_read)
+            .into_iter()
+            .flat_map(|it| it.split('&'))
+        {
+            match pair.split_once('=').unwrap_or((pair, "")) {
+                ("index" | "hash", "" | "0") => {}
+                ("index" | "hash" | "watch", _) => blocks = true,
+                // An escaped name may be either of the two.
+                (name, _) => lists |= matches!(name, "recurse" | "keys") || name.contains('%'),
+            }
+        }
+        let work = match route {
+            _ if blocks => Work::BlockingQuery,
+            Route::Kv(_) if lists => Work::Read,
+            Route::Kv(_) => Work::KeyRequest,
+            Route::Family(Family::Session, rest) if rest.starts_with("renew/") => Work::Renewal,
+            // Monitoring must not wait behind the crowd that it is to show.
+            Route::Family(Family::Agent | Family::Autopilot, _) => Work::OtherRequest,
+            Route::Family(..) if is_read => Work::Read,
+            _ => Work::OtherRequest,
+        };
+        let is_essential =
+            work == Work::Renewal || is_read && !lists && matches!(route, Route::Kv(_));
+        Self { work, is_essential }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::path;
+
+    #[test]
+    fn requests_have_their_classes() {
+        for (request, work, is_essential) in [
+            ("GET /v1/kv/a", Work::KeyRequest, true),
+            ("GET /v1/kv/a?index=0", Work::KeyRequest, true),
+            (
+                "GET /v1/kv/a?consistent=&index=7",
+                Work::BlockingQuery,
+                true,
+            ),
+            ("GET /v1/kv/a?index=7&keys", Work::BlockingQuery, false),
+            ("GET /v1/kv/a?recurse=", Work::Read, false),
+            ("GET /v1/kv/a?%6beys", Work::Read, false),
+            ("PUT /v1/kv/a?index=7", Work::KeyRequest, false),
+            ("PUT /v1/session/renew/a", Work::Renewal, true),
+            ("GET /v1/query/a/execute", Work::Read, false),
+            ("POST /v1/acl/login", Work::OtherRequest, false),
+        ] {
+            let (method, target) = request.split_once(' ').unwrap();
+            let (method, uri) = (method.parse().unwrap(), http::Uri::from_static(target));
+            let class = Class::of(&method, &path::parse(&method, uri.path()), uri.query());
+            assert_eq!(class, Class { work, is_essential }, "{request}");
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Divides an executor's time between the tasks that clients cause.
+//!
+//! glommio runs ready tasks in the order of their wake-ups, so Raft would wait behind 10,000 woken watchers. A
+//! [`Paced`] task belongs to a kind of [`Work`], and each kind has a share of every *round*: one pass of the
+//! [reactor](crate::reactor) over the ready tasks. A task that finds its share spent waits for a later round. Tasks
+//! that are not paced, such as the event loop and Raft's connections, run in every round. Rounds follow each other
+//! without a pause, so a kind that has the executor to itself gets all of it.
+//!
+//! Invariants: a kind exceeds its share by at most one poll; its tasks run in the order of their wake-ups; no kind
+//! waits for the queue of another.
+
+mod long_rounds;
+mod queue;
+mod slices;
+#[cfg(test)]
+mod tests;
+mod work;
+
+use std::{
+    cell::{Cell, RefCell},
+    mem::ManuallyDrop,
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
+
+pub use long_rounds::{describe_shard_work, longest_round};
+use pin_project_lite::pin_project;
+use queue::{Queue, Ticket};
+pub use slices::slice_turn;
+pub use work::Work;
+
+use crate::{clock::boottime_ns, reactor};
+
+struct Pacer {
+    /// By [`Work`].
+    queues: RefCell<[Queue; Work::ALL.len()]>,
+    /// The kind that is running, and since when.
+    current: Cell<Option<Work>>,
+    since_ns: Cell<u64>,
+    /// A bit for each kind that has run in this round, has a debt or has waiting tasks.
+    active: Cell<u16>,
+}
+
+thread_local! {
+    /// Never dropped: a waker must not be dropped after its executor.
+    static PACER: ManuallyDrop<Pacer> = const {
+        ManuallyDrop::new(Pacer {
+            queues: RefCell::new([const { Queue::new() }; Work::ALL.len()]),
+            current: Cell::new(None),
+            since_ns: Cell::new(0),
+            active: Cell::new(0),
+        })
+    };
+}
+
+fn with_queue<T>(work: Work, act: impl FnOnce(&mut Queue) -> T) -> T {
+    PACER.with(|pacer| {
+        pacer.active.update(|active| active | work.bit());
+        act(&mut pacer.queues.borrow_mut()[work as usize])
+    })
+}
+
+/// Charges the time from now on to `next`. Returns the kind that has run until now.
+fn switch(next: Option<Work>) -> Option<Work> {
+    PACER.with(|pacer| {
+        let before = pacer.current.replace(next);
+        let now_ns = boottime_ns();
+        let took_ns = now_ns - pacer.since_ns.replace(now_ns);
+        if let Some(work) = before {
+            with_queue(work, |queue| queue.charge(took_ns));
+        }
+        before
+    })
+}
+
+/// Ends a round, and wakes waiting tasks for the next. Returns whether any task waits.
+pub(crate) fn begin_round() -> bool {
+    PACER.with(|pacer| {
+        let active = pacer.active.take();
+        if active == 0 {
+            return false;
+        }
+        let (mut total_ns, mut longest, mut has_waiting) = (0, (0, Work::Shard), false);
+        let mut queues = pacer.queues.borrow_mut();
+        for work in Work::ALL.into_iter().filter(|it| active & it.bit() != 0) {
+            let queue = &mut queues[work as usize];
+            let spent_ns = queue.begin_round(work.share_ns());
+            total_ns += spent_ns;
+            longest = longest.max((spent_ns, work));
+            has_waiting |= queue.has_waiting();
+            if !queue.is_idle() {
+                pacer.active.update(|active| active | work.bit());
+            }
+        }
+        drop(queues);
+        long_rounds::record(pacer.since_ns.get(), total_ns, longest.1);
+        has_waiting
+    })
+}
+
+/// Forgets the waiting tasks of an earlier executor on this thread.
+pub(crate) fn reset() {
+    Work::ALL
+        .into_iter()
+        .for_each(|work| with_queue(work, Queue::forget));
+}
+
+/// The kind of the running task; `None` if it is not paced.
+pub fn current() -> Option<Work> {
+    PACER.with(|pacer| pacer.current.get())
+}
+
+/// Changes the kind of the running task, if it is paced. Returns whether that is a change.
+pub fn set(work: Work) -> bool {
+    let changes = current().is_some_and(|current| current != work);
+    if changes {
+        switch(Some(work));
+    }
+    changes
+}
+
+/// As [`set`], and then waits for the task's turn among those of its new kind.
+pub async fn enter(work: Work) {
+    if set(work) && !with_queue(work, |queue| queue.is_turn_of(None, work.share_ns())) {
+        reactor::yield_round().await;
+    }
+}
+
+/// Runs a costly part of a [`Work::KeyRequest`] as `work`, so that other such requests do not wait for it. A task
+/// of any other kind stays what it is.
+pub async fn aside<T>(work: Work, part: impl Future<Output = T>) -> T {
+    let is_short = current() == Some(Work::KeyRequest);
+    if is_short {
+        enter(work).await;
+    }
+    let output = part.await;
+    if is_short {
+        set(Work::KeyRequest);
+    }
+    output
+}
+
+/// Notes that the running task yields with more to do. A [`Work::KeyRequest`] is then no longer short.
+pub(crate) fn note_long() {
+    if current() == Some(Work::KeyRequest) {
+        set(Work::Read);
+    }
+}
+
+/// Counts the time until it is dropped as [`Work::Shard`]. It must not live across an `await`.
+#[must_use]
+pub struct ShardTurn(Option<Work>);
+
+impl ShardTurn {
+    /// Starts counting.
+    pub fn begin() -> Self {
+        Self(switch(Some(Work::Shard)))
+    }
+}
+
+impl Drop for ShardTurn {
+    fn drop(&mut self) {
+        switch(self.0);
+    }
+}
+
+/// Starts a detached, paced task.
+pub fn spawn(work: Work, task: impl Future + 'static) {
+    glommio::spawn_local(Paced::new(work, task)).detach();
+}
+
+pin_project! {
+    /// A task's future that runs within the share of its kind. It must be polled whenever its task is woken.
+    pub struct Paced<F> {
+        place: Place,
+        #[pin]
+        task: F,
+    }
+}
+
+struct Place {
+    work: Work,
+    /// While the task waits for its turn.
+    ticket: Option<Ticket>,
+    skips_queue: bool,
+}
+
+impl<F> Paced<F> {
+    /// Paces `task`, which begins as `work`.
+    pub fn new(work: Work, task: F) -> Self {
+        let place = Place {
+            work,
+            ticket: None,
+            skips_queue: false,
+        };
+        Self { place, task }
+    }
+
+    /// Makes the first poll part of the spawning task's turn, so that what the two do stays in order.
+    pub fn starting_at_once(mut self) -> Self {
+        self.place.skips_queue = true;
+        self
+    }
+}
+
+impl Place {
+    /// Whether the task may run now. If not, a later round wakes it.
+    fn take_turn(&mut self, waker: &Waker) -> bool {
+        let (work, ticket) = (self.work, self.ticket);
+        if std::mem::take(&mut self.skips_queue)
+            || with_queue(work, |queue| queue.is_turn_of(ticket, work.share_ns()))
+        {
+            self.leave();
+            return true;
+        }
+        if ticket.is_none() {
+            // Without a ring there are no rounds.
+            let Ok(ring) = reactor::ring() else {
+                return true;
+            };
+            ring.stir();
+            self.ticket = Some(with_queue(work, |queue| queue.join(waker.clone())));
+        }
+        false
+    }
+
+    fn leave(&mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            drop(with_queue(self.work, |queue| queue.leave(ticket)));
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl<F: Future> Future for Paced<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        if !this.place.take_turn(cx.waker()) {
+            return Poll::Pending;
+        }
+        // glommio polls a new task within the one that spawns it.
+        let spawner = switch(Some(this.place.work));
+        let polled = this.task.poll(cx);
+        this.place.work = switch(spawner).unwrap_or(this.place.work);
+        polled
+    }
+}

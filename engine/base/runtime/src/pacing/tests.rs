@@ -1,0 +1,112 @@
+//! Tests of pacing. They count polls, which a busy machine can only make fewer per round.
+
+use std::rc::Rc;
+
+use glommio::LocalExecutor;
+
+use super::{queue::DEBT_ROUNDS_MAX, *};
+use crate::{
+    clock::thread_cpu_ns, notify::Signal, owned_task::OwnedTask, reactor::let_others_run,
+    watchdog::Watchdog,
+};
+
+type Done = Rc<RefCell<Vec<usize>>>;
+
+fn run(test: impl Future<Output = ()>) {
+    LocalExecutor::default().run(Watchdog::new().unwrap().watch(test));
+}
+
+fn compute(ns: u64) {
+    let end_ns = thread_cpu_ns() + ns;
+    while thread_cpu_ns() < end_ns {}
+}
+
+/// Parks tasks as `work` and wakes them all. Each then takes a quarter of the share.
+async fn woken_crowd(work: Work, count: usize) -> Done {
+    let (done, signals) = (Done::default(), Rc::new(RefCell::new(Vec::new())));
+    for number in 0..count {
+        let (done, signals) = (done.clone(), signals.clone());
+        spawn(work, async move {
+            let signal = Signal::default();
+            signals.borrow_mut().push(signal.clone());
+            signal.rung().await;
+            compute(work.share_ns() / 4);
+            done.borrow_mut().push(number);
+        });
+    }
+    while signals.borrow().len() < count {
+        let_others_run().await;
+    }
+    signals.borrow().iter().for_each(Signal::ring);
+    done
+}
+
+/// Waits for all of a crowd, and asserts that this task runs at least once for every two shares.
+async fn assert_paced(done: &Done, count: usize) {
+    while done.borrow().len() < count {
+        let before = done.borrow().len();
+        let_others_run().await;
+        assert!(done.borrow().len() - before <= 8);
+    }
+}
+
+#[test]
+fn a_woken_crowd_keeps_to_its_share_and_its_order() {
+    run(async {
+        let done = woken_crowd(Work::BlockingQuery, 1000).await;
+        assert_paced(&done, 1000).await;
+        assert!(done.borrow().is_sorted());
+    });
+}
+
+#[test]
+fn no_kind_waits_for_the_queue_of_another() {
+    for (crowd, single) in [(Work::Read, Work::Renewal), (Work::Renewal, Work::Read)] {
+        run(async {
+            let done = woken_crowd(crowd, 500).await;
+            glommio::spawn_local(Paced::new(single, let_others_run())).await;
+            assert!(done.borrow().len() < 100);
+        });
+    }
+}
+
+#[test]
+fn costly_parts_of_short_requests_wait_in_their_own_queue() {
+    run(async {
+        let done = Done::default();
+        for number in 0..200 {
+            let done = done.clone();
+            spawn(Work::KeyRequest, async move {
+                aside(Work::Acl, async { compute(Work::Acl.share_ns() / 4) }).await;
+                assert_eq!(current(), Some(Work::KeyRequest));
+                done.borrow_mut().push(number);
+            });
+        }
+        assert!(done.borrow().len() <= 8);
+        assert_paced(&done, 200).await;
+    });
+}
+
+#[test]
+fn a_cancelled_task_gives_up_its_place() {
+    run(async {
+        spawn(Work::Dns, async { compute(4 * Work::Dns.share_ns()) });
+        let cancelled = OwnedTask::spawn(Paced::new(Work::Dns, async { panic!("it has run") }));
+        let last = glommio::spawn_local(Paced::new(Work::Dns, async {}));
+        drop(cancelled);
+        last.await;
+    });
+}
+
+#[test]
+fn a_long_poll_is_paid_for_in_at_most_debt_rounds_max() {
+    for (took_ns, rounds) in [(9, 0), (10, 1), (45, 4), (10_000, DEBT_ROUNDS_MAX + 1)] {
+        let mut queue = Queue::new();
+        queue.charge(took_ns);
+        for _ in 0..rounds {
+            assert!(!queue.is_turn_of(None, 10));
+            queue.begin_round(10);
+        }
+        assert!(queue.is_turn_of(None, 10));
+    }
+}
