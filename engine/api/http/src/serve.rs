@@ -45,7 +45,7 @@ use crate::{
     request::{
         body::Upload,
         class::Class,
-        host,
+        head,
         params::Params,
         path,
         path::{Endpoint, Route},
@@ -214,7 +214,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     pacing::enter(class.work).await;
     let request = Request::new(context, connection, parts, class);
     let rules = context.rules.borrow().clone();
-    let allowed = host::check(parts).and_then(|()| {
+    let allowed = head::check(parts).and_then(|()| {
         http_rules::admit(&rules, &parts.method, parts.uri.path(), || {
             connection.client_ip()
         })
@@ -270,7 +270,7 @@ pub(crate) async fn reply_to<G: Gateway>(
         };
         keeps_alive = Box::pin(finish).await;
     }
-    if !keeps_alive || context.stopping.has_begun() {
+    if !keeps_alive || connection.is_framing_ambiguous() || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let line = AccessLogLine::new(parts, connection, begun, reply.status);

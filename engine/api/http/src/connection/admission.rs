@@ -82,6 +82,25 @@ impl Load {
         pause
     }
 
+    /// Counts a body of `bytes`, of which `charged` are counted already.
+    fn charge_body(
+        &self,
+        limits: &HttpLimits,
+        charged: usize,
+        bytes: usize,
+    ) -> Result<(), HttpError> {
+        let (total, max) = (
+            self.body_bytes.get() - charged + bytes,
+            limits.body_bytes_in_flight_max,
+        );
+        // Short bodies together add at most the limit once more.
+        if total > max && bytes > max / limits.requests_max.max(1) {
+            return Err(self.refuse("bytes in flight"));
+        }
+        self.body_bytes.set(total);
+        Ok(())
+    }
+
     #[cold]
     fn refuse(&self, what: &str) -> HttpError {
         self.requests_refused.set(self.requests_refused.get() + 1);
@@ -116,16 +135,21 @@ impl Permit {
         if count.get() >= max {
             return Err(load.refuse(what));
         }
-        // Short bodies together add at most the limit once more.
-        if load.body_bytes.get() + body_bytes > limits.body_bytes_in_flight_max
-            && body_bytes > limits.body_bytes_in_flight_max / limits.requests_max.max(1)
-        {
-            return Err(load.refuse("bytes in flight"));
-        }
+        load.charge_body(limits, 0, body_bytes)?;
         count.set(count.get() + 1);
-        load.body_bytes.set(load.body_bytes.get() + body_bytes);
         let load = Rc::clone(load);
         Ok(Self { load, demand })
+    }
+
+    /// Admits a body that has become longer than was announced, or refuses it with status 429.
+    pub(crate) fn grow_to(&mut self, limits: &HttpLimits, bytes: usize) -> Result<(), HttpError> {
+        if let Demand::Request(charged) = &mut self.demand
+            && bytes > *charged
+        {
+            self.load.charge_body(limits, *charged, bytes)?;
+            *charged = bytes;
+        }
+        Ok(())
     }
 }
 

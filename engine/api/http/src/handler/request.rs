@@ -92,8 +92,25 @@ impl<'r, G: Gateway> Request<'r, G> {
         max: usize,
     ) -> Result<Bytes, HttpError> {
         self.admit_as(Demand::Request(body.announced(max)?))?;
+        self.read_admitted_body(body, max).await
+    }
+
+    /// Reads the body of an admitted request. A chunked one is charged as it arrives.
+    pub(crate) async fn read_admitted_body(
+        &self,
+        body: &mut Upload,
+        max: usize,
+    ) -> Result<Bytes, HttpError> {
+        let admit = |bytes| {
+            let mut permit = self.take_permit();
+            let grown = permit
+                .as_mut()
+                .map(|it| it.grow_to(&self.context.limits(), bytes));
+            self.permit.set(permit);
+            grown.unwrap_or(Ok(()))
+        };
         self.connection.enter(Phase::Body);
-        let body = body.read(self.connection, max).await?;
+        let body = body.read(self.connection, max, admit).await?;
         self.connection.enter(Phase::Serving);
         Ok(body)
     }

@@ -61,23 +61,24 @@ impl Upload {
         self.unread = Some(body);
     }
 
-    /// The most bytes that the body can have. One that announces more than `max` is refused before it is read, and
+    /// The length of the body; 0 for a chunked one. One that announces more than `max` is refused before it is read, and
     /// before `100 Continue` is sent.
     pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
         let unread = self.unread.as_ref().map(|body| body.len() as u64);
         match unread.or_else(|| self.source.remaining()) {
             Some(length) if length > max as u64 => Err(HttpError::body_too_large(length, max)),
             Some(length) => Ok(length as usize),
-            // A chunked body counts as the longest that is allowed.
-            None => Ok(max),
+            None => Ok(0),
         }
     }
 
-    /// Reads the whole body. One that arrived with its header is not copied.
+    /// Reads the whole body. One that arrived with its header is not copied. `admit` gets the length so far before
+    /// more is awaited.
     pub(crate) async fn read(
         &mut self,
         connection: &Connection,
         max: usize,
+        admit: impl Fn(usize) -> Result<(), HttpError>,
     ) -> Result<Bytes, HttpError> {
         if let Some(body) = self.unread.take() {
             return match body.len() {
@@ -89,7 +90,9 @@ impl Upload {
         let body = &mut self.source;
         let mut whole = match next(body, connection).await? {
             None => return Ok(Bytes::new()),
-            Some(first) if body.is_over() && first.len() <= max => return Ok(first),
+            Some(first) if body.is_over() && first.len() <= max => {
+                return admit(first.len()).map(|()| first);
+            }
             Some(first) => {
                 let length = body.remaining().unwrap_or(0) as usize;
                 let mut whole = BytesMut::with_capacity(first.len() + length);
@@ -98,6 +101,7 @@ impl Upload {
             }
         };
         while whole.len() <= max {
+            admit(whole.len())?;
             match next(body, connection).await? {
                 Some(more) => whole.extend_from_slice(&more),
                 None => return Ok(whole.freeze()),
@@ -216,11 +220,16 @@ async fn next_of_hyper(
         };
         match frame {
             None => return Ok(None),
-            Some(Ok(frame)) => {
-                if let Ok(data) = frame.into_data() {
-                    return Ok(Some(data));
+            Some(Ok(frame)) => match frame.into_data() {
+                Ok(data) => return Ok(Some(data)),
+                Err(trailers) => {
+                    connection.note_trailers();
+                    let is_empty = trailers.trailers_ref().is_some_and(HeaderMap::is_empty);
+                    if is_empty && connection.is_framing_ambiguous() {
+                        return Err(broken(connection, &"a chunked body must end in CRLF"));
+                    }
                 }
-            }
+            },
             Some(Err(error)) => return Err(broken(connection, &error)),
         }
     }

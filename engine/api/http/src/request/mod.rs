@@ -2,7 +2,7 @@
 
 pub(crate) mod body;
 pub(crate) mod class;
-pub(crate) mod host;
+pub(crate) mod head;
 pub(crate) mod ids;
 pub(crate) mod json_text;
 pub(crate) mod lenient_json;

@@ -4,6 +4,7 @@ mod activity;
 mod agent;
 mod autopilot;
 mod blocking;
+mod framing;
 mod gzip;
 mod hostile;
 mod kv;

@@ -25,7 +25,7 @@ use wire::{
 use crate::{
     auth,
     auth::Principal,
-    connection::{admission::Demand, socket::Phase},
+    connection::admission::Demand,
     error::HttpError,
     handler::{
         context::Context,
@@ -83,9 +83,10 @@ pub(crate) async fn answer<G: Gateway>(
             request.admit_as(Demand::Request(announced))?;
             let principal = context.principal(parts, &params).await?;
             auth::must_change(&principal, KvVerb::Set, &key)?;
-            request.connection.enter(Phase::Body);
-            let value = body.read(request.connection, max).await.map_err(limited)?;
-            request.connection.enter(Phase::Serving);
+            let value = request
+                .read_admitted_body(body, max)
+                .await
+                .map_err(limited)?;
             write_value(context, &key, &params, put, &value).await
         }
         Method::DELETE => {
