@@ -526,6 +526,27 @@ fn a_proxy_is_registered_and_found_only_with_rights_on_its_destination() {
     }
 }
 
+#[test]
+fn pipelined_writes_keep_their_order_while_their_token_is_looked_up() {
+    let group = guarded(1, json!({}));
+    let server = &group.servers[0];
+    let rules = r#"key_prefix "" { policy = "write" } "#.repeat(1000);
+    let mut raw = connect(server, &bearer(server, "long", &rules));
+    let mut out = bytes::BytesMut::new();
+    for request in 1..=1000 {
+        frame(FrameKind::Propose, request, table::set("k"), "").encode(&mut out);
+    }
+    std::io::Write::write_all(&mut raw.stream, &out).unwrap();
+    let replies = BTreeSet::from_iter((0..1000).map(|_| {
+        let frame = raw.next().unwrap().expect("a reply");
+        (
+            frame.request.0,
+            Reply::decode(&frame.payload).unwrap().index,
+        )
+    }));
+    assert!(replies.iter().is_sorted_by(|a, b| a.1 < b.1), "{replies:?}");
+}
+
 /// A single server has no peers, so it must not accept a client that presents the server's own Raft
 /// ID as one.
 #[test]

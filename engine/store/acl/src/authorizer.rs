@@ -7,8 +7,11 @@
 //! The longest prefix of a name is the last prefix that does not sort after the name, or one reached
 //! from it through those positions: everything that sorts between a prefix of the name and the name
 //! starts with that prefix.
+//!
+//! An authorizer consists of layers, which tokens [share](crate::Compiler). It decides as one layer with all their
+//! rules would.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, cmp::Ordering, sync::Arc};
 
 use crate::{Access, Resource, Rule, Rules, Scope};
 
@@ -24,9 +27,32 @@ pub enum Fallback {
 /// A token's policies, compiled.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
-    grants: Vec<Grants>,
+    layers: Box<[Layer]>,
     fallback: Fallback,
 }
+
+/// Compiled rules that several authorizers may share: the grants of each resource.
+#[derive(Clone, Debug)]
+pub struct Layer(Arc<[Grants]>);
+
+impl Layer {
+    pub(crate) fn new<'a>(policies: impl IntoIterator<Item = &'a Rules>) -> Self {
+        let mut grants = vec![Grants::default(); Resource::ALL.len()];
+        for rule in policies.into_iter().flat_map(Rules::iter) {
+            grants[rule.resource as usize].add(rule);
+        }
+        grants.iter_mut().for_each(Grants::settle);
+        Self(grants.into())
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+/// The grants of one resource in all layers.
+#[derive(Clone, Copy)]
+struct Merged<'a>(&'a [Layer], Resource);
 
 /// The grants of one resource.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +62,8 @@ struct Grants {
     exact: Vec<(Box<[u8]>, Access)>,
     /// Ordered by prefix.
     prefixes: Vec<PrefixGrant>,
+    /// Whether any name or prefix is denied.
+    has_denial: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -49,14 +77,26 @@ struct PrefixGrant {
 impl Authorizer {
     /// All of the policies together.
     pub fn new<'a>(policies: impl IntoIterator<Item = &'a Rules>, fallback: Fallback) -> Self {
-        let mut grants = vec![Grants::default(); Resource::ALL.len()];
-        for rule in policies.into_iter().flat_map(Rules::iter) {
-            grants[rule.resource as usize].add(rule);
-        }
-        for grants in &mut grants {
-            grants.settle();
-        }
-        Self { grants, fallback }
+        Self::of_layers(vec![Layer::new(policies)], fallback)
+    }
+
+    /// All of the layers together.
+    #[doc(hidden)]
+    pub fn of_layers(layers: Vec<Layer>, fallback: Fallback) -> Self {
+        let layers = layers.into();
+        Self { layers, fallback }
+    }
+
+    /// Whether both share all their layers and the default policy, and therefore decide alike.
+    #[doc(hidden)]
+    pub fn is(&self, other: &Self) -> bool {
+        let address = |layer: &Layer| Arc::as_ptr(&layer.0).addr();
+        self.fallback == other.fallback
+            && self
+                .layers
+                .iter()
+                .map(address)
+                .eq(other.layers.iter().map(address))
     }
 
     /// Whether `wanted` of `resource` is granted for this name; the name does not count where the
@@ -77,10 +117,7 @@ impl Authorizer {
     /// a rule beneath it grants less.
     pub fn may_write_prefix(&self, prefix: &[u8]) -> bool {
         let keys = self.of(Resource::Key);
-        if keys
-            .least_within(prefix)
-            .is_some_and(|least| least < Access::Write)
-        {
+        if keys.within(prefix).any(|granted| granted < Access::Write) {
             return false;
         }
         match keys.by_prefix(prefix) {
@@ -92,7 +129,7 @@ impl Authorizer {
     /// Whether every key under `prefix` may be seen: the prefix may, and no rule beneath refuses.
     pub fn may_read_prefix(&self, prefix: &[u8]) -> bool {
         let keys = self.of(Resource::Key);
-        if keys.least_within(prefix) == Some(Access::Deny) {
+        if keys.denies_within(prefix) {
             return false;
         }
         match keys.by_prefix(prefix) {
@@ -114,7 +151,7 @@ impl Authorizer {
     /// Whether all of `resource` may be seen: granted for every name, and refused for none.
     pub fn may_read_all(&self, resource: Resource) -> bool {
         let grants = self.of(resource);
-        if grants.least_within(b"") == Some(Access::Deny) {
+        if grants.denies_within(b"") {
             return false;
         }
         grants.by_prefix(b"").is_some() || self.otherwise(resource)
@@ -123,27 +160,23 @@ impl Authorizer {
     /// Whether any of `resource` may be changed.
     pub fn may_write_any(&self, resource: Resource) -> bool {
         let grants = self.of(resource);
-        let mut all = grants.exact.iter().map(|(_, access)| *access);
-        let mut prefixes = grants.prefixes.iter().map(|grant| grant.access);
-        if all.any(|access| access == Access::Write)
-            || prefixes.any(|access| access == Access::Write)
-        {
+        if grants.within(b"").any(|access| access == Access::Write) {
             return true;
         }
         grants.by_prefix(b"").is_none() && self.otherwise(resource)
     }
 
-    fn of(&self, resource: Resource) -> &Grants {
-        &self.grants[resource as usize]
+    fn of(&self, resource: Resource) -> Merged<'_> {
+        Merged(&self.layers, resource)
     }
 
     fn granted(&self, resource: Resource, name: &[u8]) -> Option<Access> {
         if resource.is_named() {
             return self.of(resource).by_name(&folded(resource, name));
         }
-        let own = self.of(resource).whole;
+        let own = self.of(resource).whole();
         match resource {
-            Resource::Mesh | Resource::Peering => own.or(self.of(Resource::Operator).whole),
+            Resource::Mesh | Resource::Peering => own.or(self.of(Resource::Operator).whole()),
             _ => own,
         }
     }
@@ -177,6 +210,7 @@ fn folded(resource: Resource, name: &[u8]) -> Cow<'_, [u8]> {
 
 impl Grants {
     fn add(&mut self, rule: &Rule) {
+        self.has_denial |= rule.access == Access::Deny && rule.scope != Scope::Whole;
         match &rule.scope {
             Scope::Whole => {
                 let before = self.whole.unwrap_or(rule.access);
@@ -212,6 +246,8 @@ impl Grants {
             }
             same
         });
+        self.exact.shrink_to_fit();
+        self.prefixes.shrink_to_fit();
         for at in 1..self.prefixes.len() {
             self.prefixes[at].parent = self.longest(at - 1, &self.prefixes[at].prefix);
         }
@@ -230,40 +266,71 @@ impl Grants {
         None
     }
 
-    fn by_prefix(&self, name: &[u8]) -> Option<Access> {
+    /// The length of the longest prefix of `name`, and what it grants.
+    fn by_prefix(&self, name: &[u8]) -> Option<(usize, Access)> {
         let after = self
             .prefixes
             .partition_point(|grant| *grant.prefix <= *name);
-        let number = self.longest(after.checked_sub(1)?, name)?;
-        Some(self.prefixes[number as usize].access)
+        let grant = &self.prefixes[self.longest(after.checked_sub(1)?, name)? as usize];
+        Some((grant.prefix.len(), grant.access))
     }
 
-    fn by_name(&self, name: &[u8]) -> Option<Access> {
-        match self
+    fn exactly(&self, name: &[u8]) -> Option<Access> {
+        let found = self
             .exact
-            .binary_search_by(|(exact, _)| (**exact).cmp(name))
-        {
-            Ok(at) => Some(self.exact[at].1),
-            Err(_) => self.by_prefix(name),
-        }
+            .binary_search_by(|(exact, _)| (**exact).cmp(name));
+        Some(self.exact[found.ok()?].1)
     }
 
-    /// The least that a rule for a name or prefix beginning with `prefix` grants.
-    fn least_within(&self, prefix: &[u8]) -> Option<Access> {
-        self.within(prefix).min()
-    }
-
-    /// What rules for names and prefixes beginning with `prefix` grant.
-    fn within<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = Access> + 'a {
+    /// The rules for names and prefixes beginning with `prefix`: the name, whether it is exact, and the grant.
+    fn within<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (&'a [u8], bool, Access)> {
+        let is_within = move |rule: &(&[u8], bool, Access)| rule.0.starts_with(prefix);
         let exact = self.exact.partition_point(|(name, _)| **name < *prefix);
-        let exact = self.exact[exact..].iter();
-        let exact = exact.take_while(move |(name, _)| name.starts_with(prefix));
-        let prefixes = self
-            .prefixes
-            .partition_point(|grant| *grant.prefix < *prefix);
+        let exact = self.exact[exact..].iter().map(|it| (&*it.0, true, it.1));
+        let prefixes = self.prefixes.partition_point(|it| *it.prefix < *prefix);
         let prefixes = self.prefixes[prefixes..].iter();
-        let prefixes = prefixes.take_while(move |grant| grant.prefix.starts_with(prefix));
-        let exact = exact.map(|(_, access)| *access);
-        exact.chain(prefixes.map(|grant| grant.access))
+        let prefixes = prefixes.map(|it| (&*it.prefix, false, it.access));
+        (exact.take_while(is_within)).chain(prefixes.take_while(is_within))
+    }
+}
+
+impl<'a> Merged<'a> {
+    fn layers(self) -> impl Iterator<Item = &'a Grants> {
+        self.0.iter().map(move |layer| &layer.0[self.1 as usize])
+    }
+
+    fn whole(self) -> Option<Access> {
+        (self.layers().filter_map(|it| it.whole)).reduce(Access::merged)
+    }
+
+    fn by_prefix(self, name: &[u8]) -> Option<Access> {
+        let found = self.layers().filter_map(|it| it.by_prefix(name));
+        let longest = found.reduce(|a, b| match a.0.cmp(&b.0) {
+            Ordering::Greater => a,
+            Ordering::Equal => (a.0, a.1.merged(b.1)),
+            Ordering::Less => b,
+        });
+        longest.map(|(_, access)| access)
+    }
+
+    fn by_name(self, name: &[u8]) -> Option<Access> {
+        let exact = self.layers().filter_map(|it| it.exactly(name));
+        (exact.reduce(Access::merged)).or_else(|| self.by_prefix(name))
+    }
+
+    /// Whether a name or prefix beginning with `prefix` is denied. No other layer can overrule that.
+    fn denies_within(self, prefix: &'a [u8]) -> bool {
+        let denying = self.layers().filter(|it| it.has_denial);
+        (denying.flat_map(|it| it.within(prefix))).any(|(.., access)| access == Access::Deny)
+    }
+
+    /// What the rules for names and prefixes beginning with `prefix` grant.
+    fn within(self, prefix: &'a [u8]) -> impl Iterator<Item = Access> {
+        let rules = self.layers().flat_map(move |it| it.within(prefix));
+        rules.filter_map(move |(name, is_exact, access)| match is_exact {
+            _ if self.0.len() == 1 => Some(access),
+            true => self.by_name(name),
+            false => self.by_prefix(name),
+        })
     }
 }

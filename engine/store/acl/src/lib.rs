@@ -18,15 +18,20 @@
 
 mod authorizer;
 mod builtin;
+mod compiler;
 mod identity;
 mod rules;
 mod template;
 
+#[doc(hidden)]
+pub use authorizer::Layer;
 pub use authorizer::{Authorizer, Fallback};
 pub use builtin::{
     ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, BuiltinPolicy, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY,
     RESERVED_ID_PREFIX, builtin_policy,
 };
+#[doc(hidden)]
+pub use compiler::{Compiler, Source};
 pub use identity::{node_identity, service_identity, valid_identity_name};
 pub use rules::{RULES_BYTES_MAX, Rule, Rules, RulesError, Scope};
 pub use template::Template;

@@ -2,9 +2,9 @@
 //!
 //! The token is looked up in this server's own state, which may be slightly stale. A token that is not there
 //! is looked up once on the leader, so a token works on every server as soon as its creation is acknowledged.
-//! Permissions are compiled once per executor and cached until this server applies a change of the token or of any
-//! policy or role ([`Gateway::token_stamp`]), or until the cache entry's TTL expires. A token that was found elsewhere
-//! is cached until any ACL change ([`Gateway::acl_index`]). A client agent's server says which tokens a change has
+//! Tokens share their compiled rules ([`Compiler`]). An executor caches a token until this server applies a change of the token or of any
+//! policy or role ([`crate::ClusterView::token_stamp`]), or until the cache entry's TTL expires. A token that was found elsewhere
+//! is cached until any ACL change ([`crate::ClusterView::acl_index`]). A client agent's server says which tokens a change has
 //! concerned ([`AclResolver::note_changes`]).
 //!
 //! While a token cannot be looked up, `acl.down_policy` may extend its cache entry, but only one with the latest
@@ -23,8 +23,8 @@ use std::{
 
 use ahash::{AHashMap, RandomState};
 use curia_acl::{
-    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, Access, Authorizer, Fallback, Resource, Rule, Rules,
-    Scope, node_identity, service_identity,
+    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, Access, Authorizer, Compiler, Fallback, Resource, Rule,
+    Rules, Scope, Source,
 };
 use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy};
 use curia_membership::clients::{TokenChanges, token_tag};
@@ -33,7 +33,16 @@ use curia_query::{
     acl::{Duties, Resolved},
 };
 use curia_registry::tokens::{Tokens, View};
-use curia_runtime::clock::unix_time;
+use curia_runtime::{
+    clock::unix_time,
+    pacing::{self, Work},
+    reactor::yield_round,
+};
+use futures_lite::FutureExt;
+use glommio::{
+    sync::{Permit, Semaphore},
+    timer::sleep,
+};
 use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
@@ -44,8 +53,13 @@ use super::{
 };
 use crate::{AnswerBody, Gateway};
 
-/// Most tokens that an executor keeps compiled. One more empties its cache.
-pub(super) const TOKENS_CACHED_MAX: usize = 16 * 1024;
+/// Most tokens that an executor caches: two for each of its blocking queries. One more evicts a random eighth.
+pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
+/// Most lookups in a server's own state by one executor's blocking queries. Each result is a copy of the token's
+/// policies, and thousands of queries wake at once.
+pub(super) const WATCHER_LOOKUPS_MAX: u64 = 64;
+/// Bytes of rules that are compiled before other tasks run. A single layer is not divided.
+const COMPILED_BYTES_AT_ONCE: usize = 32 * 1024;
 
 /// Consul's message for a token that does not exist.
 pub const ACL_NOT_FOUND: &str = "ACL not found";
@@ -57,9 +71,9 @@ struct Bearer {
     /// ns since 1970; 0 for never.
     expiration_time: u64,
     authorizer: Authorizer,
-    /// [`Gateway::acl_index`] when it was looked up, or last known to be unchanged.
+    /// [`crate::ClusterView::acl_index`] when it was looked up, or last known to be unchanged.
     index: Cell<u64>,
-    /// [`Gateway::token_stamp`] then, if this server's own state had it.
+    /// [`crate::ClusterView::token_stamp`] then, if this server's own state had it.
     stamp: Cell<Option<u64>>,
     made: Instant,
     /// `None` for permissions that come from the configuration.
@@ -97,10 +111,12 @@ impl Principal {
         self.0.is_none()
     }
 
-    /// Whether both have the same compiled permissions. These are immutable: after a change of a token, or of any
-    /// policy or role, the token resolves to another principal.
+    /// Whether both have the same compiled permissions, which are immutable. Their tokens may differ.
     pub fn is(&self, other: &Self) -> bool {
-        self.0.as_ref().map(Rc::as_ptr) == other.0.as_ref().map(Rc::as_ptr)
+        match (&self.0, &other.0) {
+            (Some(one), Some(other)) => one.authorizer.is(&other.authorizer),
+            (one, other) => one.is_none() && other.is_none(),
+        }
     }
 
     /// Whether its token is still valid with these permissions, as far as this agent has seen.
@@ -233,6 +249,8 @@ pub struct AclResolver {
     hasher: RandomState,
     cache: RefCell<AHashMap<u64, Rc<Bearer>>>,
     lookups: Arc<TokenLookups>,
+    compiler: RefCell<Compiler>,
+    watcher_lookups: Semaphore,
 }
 
 impl AclResolver {
@@ -259,6 +277,8 @@ impl AclResolver {
                 hasher: RandomState::new(),
                 cache: RefCell::default(),
                 lookups,
+                compiler: RefCell::default(),
+                watcher_lookups: Semaphore::new(WATCHER_LOOKUPS_MAX),
             })
         })
     }
@@ -285,11 +305,33 @@ impl AclResolver {
         if let Some(known) = self.known(gateway, secret) {
             return known;
         }
+        // Boxed, so that a lookup does not enlarge every request's future.
+        Box::pin(pacing::aside(Work::Acl, self.uncached(gateway, secret))).await
+    }
+
+    async fn uncached<G: Gateway>(&self, gateway: &G, secret: &str) -> Result<Principal, Failure> {
+        let permit = self.permit(gateway).await;
+        // Another request may have looked it up while this one has waited.
+        if let Some(known) = self.known(gateway, secret) {
+            return known;
+        }
         let meter = gateway.meter();
         let _timer = meter.begin(crate::metrics::Timed::AclResolveToken);
-        // Boxed, so that a lookup does not enlarge every request's future.
-        let resolved = Box::pin(self.resolve(gateway, secret)).await;
+        let resolved = Box::pin(self.resolve(gateway, secret, permit)).await;
         resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
+    }
+
+    /// Waits for one of [`WATCHER_LOOKUPS_MAX`] where that applies, for at most the hold time.
+    async fn permit<G: Gateway>(&self, gateway: &G) -> Option<Permit<'_>> {
+        if pacing::current() != Some(Work::BlockingQuery) || gateway.client_state().is_some() {
+            return None;
+        }
+        let permit = async { self.watcher_lookups.acquire_permit(1).await.ok() };
+        let late = async {
+            sleep(gateway.info().hold).await;
+            None
+        };
+        permit.or(late).await
     }
 
     /// Looks a token up, and caches the result. The outer error is why it could not be looked up.
@@ -297,10 +339,11 @@ impl AclResolver {
         &self,
         gateway: &G,
         secret: &str,
+        permit: Option<Permit<'_>>,
     ) -> Result<Result<Principal, Failure>, Failure> {
         let (index, started) = (gateway.acl_index(), self.lookups.start());
         let stamp = gateway.token_stamp(secret);
-        let (resolved, stamp) = match self.look_up(gateway, secret).await {
+        let (resolved, stamp) = match self.look_up(gateway, secret, permit).await {
             Found::Here(resolved) => (resolved, Some(stamp)),
             Found::Elsewhere(Some(resolved)) => (resolved, None),
             // Until a leader has created the anonymous token, it has only the default policy.
@@ -328,15 +371,31 @@ impl AclResolver {
             }
             Found::Unknown(why) => return Err(why),
         };
+        // Before the result is recorded: nothing may wait between that and its entry into the cache.
+        let compiled = self.compile(&resolved).await;
         // A client agent may have moved meanwhile, and asked a server that is behind.
         let index = index.min(gateway.acl_index());
         let stamp = stamp.map(|stamp| stamp.min(gateway.token_stamp(secret)));
         let version = self.lookups.found(secret, &resolved, started);
-        let compiled = self.compile(resolved, version, index, stamp).map(Rc::new);
-        Ok(compiled.and_then(|bearer| {
+        Ok(compiled.and_then(|authorizer| {
+            let bearer = Rc::new(Bearer {
+                accessor: resolved.accessor,
+                secret: resolved.secret,
+                expiration_time: resolved.expiration_time,
+                authorizer,
+                index: Cell::new(index),
+                stamp: Cell::new(stamp),
+                made: Instant::now(),
+                version: Some(version),
+            });
             let mut cache = self.cache.borrow_mut();
             if cache.len() >= TOKENS_CACHED_MAX {
-                cache.clear();
+                // The slots are random, and so is their order.
+                let mut seen = 0;
+                cache.retain(|_, bearer| {
+                    seen += 1;
+                    seen % 8 != 0 && !bearer.has_expired()
+                });
             } else if cache.len() == cache.capacity() {
                 // Logins leave many expired tokens behind. The reserve keeps these sweeps rare.
                 cache.retain(|_, bearer| !bearer.has_expired());
@@ -349,7 +408,7 @@ impl AclResolver {
     }
 
     /// The secrets of the cached tokens that `acl.down_policy` could extend, and that were looked up at another
-    /// [`Gateway::acl_index`] than `index`.
+    /// [`crate::ClusterView::acl_index`] than `index`.
     pub fn outdated(&self, index: u64) -> Vec<String> {
         let cache = self.cache.borrow();
         let valid = cache
@@ -376,7 +435,7 @@ impl AclResolver {
     /// rules. Looks a cached token up again, and drops it if that fails.
     pub async fn note_refused<G: Gateway>(&self, gateway: &G, secret: &str) {
         if self.cached_for(secret).is_some_and(|it| it.is_latest())
-            && self.resolve(gateway, secret).await.is_err()
+            && self.resolve(gateway, secret, None).await.is_err()
         {
             let slot = self.hasher.hash_one(secret);
             self.cache.borrow_mut().remove(&slot);
@@ -388,7 +447,7 @@ impl AclResolver {
     pub async fn note_unknown<G: Gateway>(&self, gateway: &G, secret: &str) {
         if !self.is_unknown(secret) {
             self.lookups.not_found(secret);
-            let _ = self.resolve(gateway, secret).await;
+            let _ = self.resolve(gateway, secret, None).await;
         }
     }
 
@@ -455,7 +514,12 @@ impl AclResolver {
         }
     }
 
-    async fn look_up<G: Gateway>(&self, gateway: &G, secret: &str) -> Found {
+    async fn look_up<G: Gateway>(
+        &self,
+        gateway: &G,
+        secret: &str,
+        permit: Option<Permit<'_>>,
+    ) -> Found {
         let question = RecordQuery::from(AclQuery::Resolve {
             secret: secret.to_owned(),
             datacenter: self.datacenter.clone(),
@@ -477,7 +541,9 @@ impl AclResolver {
         let is_initial = !is_client
             && !secret.is_empty()
             && same(secret, ready::initial_management(&self.options));
-        let found = match ask(gateway, ReadMode::Stale, &question).await {
+        let here = ask(gateway, ReadMode::Stale, &question).await;
+        drop(permit);
+        let found = match here {
             Err(why) => return Found::Unknown(why),
             // Otherwise its creation may have arrived after this server has learned of its deletion.
             Ok(Some(resolved)) if !was_refused => Found::Here(resolved),
@@ -499,29 +565,20 @@ impl AclResolver {
         found
     }
 
-    fn compile(
-        &self,
-        resolved: Resolved,
-        version: Version,
-        index: u64,
-        stamp: Option<u64>,
-    ) -> Result<Bearer, Failure> {
-        let parsed = resolved.rules.iter().map(|text| Rules::parse_stored(text));
-        let mut rules = parsed
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| internal(error.to_string()))?;
-        rules.extend(resolved.services.iter().map(|name| service_identity(name)));
-        rules.extend(resolved.nodes.iter().map(|name| node_identity(name)));
-        Ok(Bearer {
-            accessor: resolved.accessor,
-            secret: resolved.secret,
-            expiration_time: resolved.expiration_time,
-            authorizer: Authorizer::new(&rules, self.fallback()),
-            index: Cell::new(index),
-            stamp: Cell::new(stamp),
-            made: Instant::now(),
-            version: Some(version),
-        })
+    async fn compile(&self, resolved: &Resolved) -> Result<Authorizer, Failure> {
+        let (mut layers, mut compiled_bytes) = (Vec::new(), 0);
+        for source in Source::split(&resolved.rules, &resolved.services, &resolved.nodes) {
+            if compiled_bytes >= COMPILED_BYTES_AT_ONCE {
+                compiled_bytes = 0;
+                yield_round().await;
+            }
+            let bytes = source.bytes();
+            let compiled = self.compiler.borrow_mut().layer(source);
+            let (layer, is_new) = compiled.map_err(|error| internal(error.to_string()))?;
+            compiled_bytes += if is_new { bytes } else { 0 };
+            layers.push(layer);
+        }
+        Ok(Authorizer::of_layers(layers, self.fallback()))
     }
 
     /// How many tokens are kept compiled.

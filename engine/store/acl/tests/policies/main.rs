@@ -11,7 +11,10 @@
 mod drawn;
 mod reference;
 
-use curia_acl::{Access, Authorizer, Fallback, Resource, Rules, node_identity, service_identity};
+use curia_acl::{
+    Access, Authorizer, Compiler, Fallback, Resource, Rules, Source, node_identity,
+    service_identity,
+};
 use drawn::{Draw, Token};
 use reference::{Level, Reference};
 
@@ -132,5 +135,15 @@ fn shipped(token: &Token, seed: u64) -> Authorizer {
         true => Fallback::Allow,
         false => Fallback::Deny,
     };
-    Authorizer::new(&rules, fallback)
+    if seed.is_multiple_of(2) {
+        return Authorizer::new(&rules, fallback);
+    }
+    // Each policy in a layer of its own, as if it were long.
+    let policies = token
+        .policies
+        .iter()
+        .map(|it| Source::Policies(vec![it.text.clone()]));
+    let sources = policies.chain(Source::split(&[], &token.services, &token.nodes));
+    let layers = sources.map(|it| Compiler::default().layer(it).unwrap().0);
+    Authorizer::of_layers(layers.collect(), fallback)
 }

@@ -21,6 +21,11 @@ use curia_query::{
     catalog::{About, Instances, Narrow},
 };
 use curia_registry::request::{AgentReply, AgentRequest};
+use curia_runtime::{
+    latch::Latch,
+    pacing::{Paced, Work},
+    watchdog::Watchdog,
+};
 use curia_state::{
     Store,
     records::{AclPolicy, AclToken, Check, Node, PolicyLink, RecordRow, Service},
@@ -117,6 +122,8 @@ struct Inside {
     next: Vec<State>,
     asked: BTreeMap<&'static str, usize>,
     down: bool,
+    /// Reads wait until it is set.
+    gate: Option<Latch>,
     /// Only stale reads are answered.
     has_no_leader: bool,
     /// `None` for the primary datacenter.
@@ -159,6 +166,10 @@ impl ClusterRequests for Fake {
     }
 
     async fn read(&self, query: Query) -> Result<Answer<NoRows>, Failure> {
+        let gate = self.0.borrow().gate.clone();
+        if let Some(gate) = gate {
+            gate.wait().await;
+        }
         let mut inside = self.0.borrow_mut();
         if inside.down || inside.has_no_leader && query.mode != ReadMode::Stale {
             return Err(Failure {
@@ -522,7 +533,31 @@ fn no_more_than_so_many_tokens_are_kept() {
     assert!(acl_resolver.cached() >= super::resolver::TOKENS_CACHED_MAX);
     fake.0.borrow_mut().here.token(2, None, 0);
     fake.principal(&acl_resolver, &uuid(102)).unwrap();
-    assert_eq!(acl_resolver.cached(), 1);
+    assert_eq!(
+        acl_resolver.cached(),
+        super::resolver::TOKENS_CACHED_MAX / 8 * 7 + 1
+    );
+}
+
+#[test]
+fn woken_queries_make_watcher_lookups_max_at_once_and_share_the_result() {
+    let (fake, resolver, gate) = (Fake::default(), acl_resolver(&options()), Latch::default());
+    fake.0.borrow_mut().here.token(1, None, 0);
+    fake.0.borrow_mut().info.hold = std::time::Duration::from_secs(60);
+    fake.0.borrow_mut().gate = Some(gate.clone());
+    let watcher = |_| {
+        let (fake, resolver) = (fake.clone(), Rc::clone(&resolver));
+        let lookup = async move { resolver.bearer_of(&fake, &uuid(101)).await.is_ok() };
+        glommio::spawn_local(Paced::new(Work::BlockingQuery, lookup).starting_at_once())
+    };
+    glommio::LocalExecutor::default().run(Watchdog::new().unwrap().watch(async {
+        let watchers = Vec::from_iter((0..500).map(watcher));
+        gate.set();
+        for watcher in watchers {
+            assert!(watcher.await);
+        }
+    }));
+    assert_eq!(fake.asked().0 as u64, super::resolver::WATCHER_LOOKUPS_MAX);
 }
 
 #[test]

@@ -228,3 +228,21 @@ fn a_change_of_one_token_leaves_the_others_cached() {
     fake.0.borrow().stamps.as_ref().unwrap().change_all();
     assert!(!reads_a(&fake.principal(&resolver, &kept).unwrap()));
 }
+
+#[test]
+fn tokens_share_their_compiled_rules_but_not_their_revocation() {
+    let (fake, resolver) = (Fake::default(), acl_resolver(&options()));
+    let principal = |number| fake.principal(&resolver, &uuid(number));
+    fake.0.borrow_mut().here = issued();
+    let first = principal(102).unwrap();
+
+    fake.0.borrow_mut().here = revoked();
+    fake.0.borrow_mut().here.token(4, Some(1), 0);
+    assert!(principal(102).is_err() && !first.is_current());
+    let second = principal(104).unwrap();
+    assert!(second.is(&first) && reads_a(&second));
+
+    fake.0.borrow_mut().here.policy(1, "", false);
+    let narrowed = principal(104).unwrap();
+    assert!(!narrowed.is(&second) && !reads_a(&narrowed));
+}
