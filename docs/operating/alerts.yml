@@ -65,6 +65,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes for lack of disk space."
 
+      - alert: CuriaMemoryNearlyFull
+        expr: curia_memory_used_bytes / (curia_memory_capacity_bytes > 0) >= 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The state takes over 80 % of the memory that {{ $labels.instance }} has for it."
+
+      - alert: CuriaMemoryFull
+        expr: increase(curia_memory_writes_refused[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because a voter lacks the memory."
+
       - alert: CuriaDiskDamage
         expr: curia_scrub_damaged > 0
         labels: { severity: warning }

@@ -3,7 +3,11 @@
 //! mimalloc places the state on transparent huge pages, so that a row costs a cache miss but no page walk. The
 //! `mimalloc` crate always calls the aligned functions, which compute a size class before they look for a block.
 
-use std::alloc::{GlobalAlloc, Layout};
+use std::{
+    alloc::{GlobalAlloc, Layout},
+    io, thread,
+    time::Duration,
+};
 
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
@@ -12,6 +16,28 @@ use libmimalloc_sys::{
 
 /// The alignment of every block.
 const BLOCK_ALIGN_BYTES: usize = size_of::<usize>();
+
+/// The time between two returns of freed memory to the system.
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
+
+// SAFETY: this is the signature in `mimalloc.h`, and any thread may call the function at any time.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns freed memory to the system at intervals. mimalloc by itself does so only while the process allocates.
+pub fn start_purging() -> io::Result<()> {
+    let purge = || loop {
+        thread::sleep(PURGE_INTERVAL);
+        // A thread that has never allocated has no heap, and collects nothing.
+        drop(std::hint::black_box(Box::new(0)));
+        mi_collect(true);
+    };
+    thread::Builder::new()
+        .name("curia-purge".into())
+        .spawn(purge)
+        .map(drop)
+}
 
 /// The allocator.
 pub struct Mimalloc;

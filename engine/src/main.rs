@@ -73,6 +73,9 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
         log::warn!(target: "agent", "{warning}");
     }
     abort_on_panic();
+    if !config.is_client() {
+        allocator::start_purging().map_err(|error| format!("cannot start a thread: {error}"))?;
+    }
     let done = run_agent(config, signals, source);
     log::logger().flush();
     done

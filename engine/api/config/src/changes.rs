@@ -117,6 +117,9 @@ impl AgentConfig {
             self.crossing_batch_max != crossing_batch_max,
         );
         changes.restart("shards", self.shards != shards);
+        let (mut log, memory_bytes) = (log, self.log.maintenance.memory_bytes);
+        let wanted = std::mem::replace(&mut log.maintenance.memory_bytes, memory_bytes);
+        changes.restart("limits.memory_mb", wanted != memory_bytes);
         changes.restart("log", self.log != log);
         changes.restart(
             "performance.raft_multiplier",

@@ -96,7 +96,7 @@ impl Default for MembershipOptions {
     }
 }
 
-/// The pace of the background work on the log and the Raft snapshots.
+/// The pace of the background work on the log and the Raft snapshots, and the limit of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaintenanceOptions {
     /// `log.scrub_interval`: the pause before each pass of the scrub; 0 for no scrub.
@@ -105,6 +105,8 @@ pub struct MaintenanceOptions {
     pub scrub_bytes_per_second: u64,
     /// `log.transfer_mb_per_second`, in bytes: the rate at which the server sends snapshots; 0 for no limit.
     pub transfer_bytes_per_second: u64,
+    /// `limits.memory_mb`, in bytes; 0 for no limit, and `None` to detect it.
+    pub memory_bytes: Option<u64>,
 }
 
 impl Default for MaintenanceOptions {
@@ -113,6 +115,7 @@ impl Default for MaintenanceOptions {
             scrub_interval: Duration::from_secs(5 * 60),
             scrub_bytes_per_second: 4 << 20,
             transfer_bytes_per_second: 256 << 20,
+            memory_bytes: None,
         }
     }
 }

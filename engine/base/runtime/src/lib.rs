@@ -12,6 +12,7 @@ pub mod fd_limit;
 pub mod inherited;
 pub mod latch;
 pub mod log_throttle;
+pub mod memory;
 pub mod monitor;
 pub mod notify;
 pub mod owned_task;

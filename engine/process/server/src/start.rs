@@ -121,6 +121,10 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )
         .map_err(|error| format!("-data-dir: {}: {error}", data.path().display()))?,
         buckets: Arc::default(),
+        memory: Arc::new(crate::startup::memory::MemoryLimit::find(
+            &config,
+            data.path(),
+        )?),
         fronts: Arc::new(Fronts::new(
             config.executors,
             logs as u16,

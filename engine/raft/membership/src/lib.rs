@@ -29,7 +29,7 @@ pub mod wan;
 pub use change::{Change, MembershipStep, describe_changes};
 pub use directory::{Admission, Directory, PeerSets};
 pub use messages::{
-    AgentToken, CertificateRequest, Details, Disk, Greeting, LinkDetails, Profile, Report,
+    AgentToken, CertificateRequest, Details, Disk, Greeting, LinkDetails, Memory, Profile, Report,
 };
 pub use roster::{Progress, Roster, Settings};
 pub use view::{Server, View};

@@ -47,6 +47,20 @@ pub struct Disk {
     pub applied: u64,
 }
 
+/// The memory of a server that has a limit, bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// The limit of its process.
+    pub limit: u64,
+    /// What the state of all shards may take of that.
+    pub capacity: u64,
+    /// The state of the shards other than the report's.
+    pub other_shards: u64,
+    /// The former rows that its views still hold.
+    pub held: u64,
+}
+
 /// What each replica of a shard sends to all others at intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,6 +83,9 @@ pub struct Report {
     pub disk: Disk,
     /// Whether the sender is shutting down.
     pub stopping: bool,
+    /// The sender's memory; `None` if it enforces no limit, as before release 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Memory>,
 }
 
 impl Report {

@@ -8,7 +8,7 @@ use curia_fsm::Feature;
 use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId};
 
-use crate::{Disk, Profile, Report, Server, View, change::event_line};
+use crate::{Disk, Memory, Profile, Report, Server, View, change::event_line};
 
 /// The configuration of a server's part in the peer set.
 #[derive(Clone, Debug, Default)]
@@ -77,6 +77,8 @@ pub struct Roster {
     checked_indexes: [u64; 2],
     /// This server's disk.
     pub disk: Disk,
+    /// This server's memory.
+    pub memory: Option<Memory>,
     /// Whether this server is shutting down.
     pub stopping: bool,
 }
@@ -94,6 +96,7 @@ impl Roster {
             elected_ns: 0,
             checked_indexes: [0; 2],
             disk: Disk::default(),
+            memory: None,
             stopping: false,
         }
     }
@@ -126,6 +129,18 @@ impl Roster {
     pub fn reported_disk(&self, id: ServerId) -> Option<Disk> {
         let is_recent = |peer: &&Peer| peer.report_age_ns < 2 * self.patience_ns;
         Some(self.peers.get(&id).filter(is_recent)?.report.as_ref()?.disk)
+    }
+
+    /// A member's memory. Of a silent member only the limit counts: it must be able to return.
+    pub fn memory_of(&self, id: ServerId) -> Option<Memory> {
+        if id == self.own {
+            return self.memory;
+        }
+        let mut memory = self.peers.get(&id)?.report.as_ref()?.memory?;
+        if self.reported_disk(id).is_none() {
+            (memory.other_shards, memory.held) = (0, 0);
+        }
+        Some(memory)
     }
 
     /// Follows a new peer set.
@@ -187,6 +202,7 @@ impl Roster {
             peers: (!has_peers).then(|| peers.encode().to_vec().into()),
             last,
             disk: self.disk,
+            memory: self.memory,
             stopping: self.stopping,
         }
     }

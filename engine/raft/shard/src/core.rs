@@ -83,6 +83,13 @@ impl Core {
         self.scrubber = Some(Scrubber::new(config, self.now_ns));
     }
 
+    /// Admits writes by the memory of this server and of the other voters.
+    pub fn limit_memory(&mut self, memory: &std::sync::Arc<crate::ServerMemory>) {
+        for member in self.members.values_mut() {
+            member.limit_memory(memory.clone());
+        }
+    }
+
     /// Limits the rate at which this server sends snapshots. Each shard of the cluster gets an equal part.
     pub fn throttle_transfers(&mut self, bytes_per_second: u64) {
         for member in self.members.values_mut() {

@@ -20,6 +20,7 @@ pub mod event;
 mod history;
 mod invariants;
 pub mod leader_tasks;
+mod memory;
 mod open;
 pub mod proposals;
 mod reads;
@@ -39,6 +40,7 @@ pub use event::{
     Ticket, Trace, Transfer,
 };
 pub use history::{CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, History};
+pub use memory::server::{Enforcement, ServerMemory};
 pub use open::{
     FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
 };

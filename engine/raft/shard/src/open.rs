@@ -30,6 +30,8 @@ use crate::{
 
 /// Payload read and replayed at a time, bytes.
 const REPLAY_PIECE_BYTES: usize = 4 << 20;
+/// Rounds in which rows are freed after each piece. A round frees one deleted prefix.
+const RELEASE_ROUNDS_MAX: usize = 128;
 /// Where every shard's log begins: the index of an implicit entry that holds the initial configuration.
 pub const FIRST_INDEX: Index = Index(1);
 /// Term of the entry at [`FIRST_INDEX`].
@@ -315,6 +317,8 @@ fn replay(
             outcomes.clear();
             let mut changed = |index, changes: &[Change]| history.record(index, changes);
             fsm.apply_run_watched(&run, &mut outcomes, Some(&mut changed))?;
+            // The entries that follow were admitted after deleted rows had been freed.
+            (0..RELEASE_ROUNDS_MAX).all(|_| fsm.release_some(usize::MAX));
         }
         store.append(&entries);
         store.shrink_cache(fsm.applied().0.0);

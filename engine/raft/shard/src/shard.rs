@@ -3,6 +3,7 @@
 mod admission;
 mod compaction;
 mod membership;
+mod memory;
 mod operations;
 mod progress;
 mod transfer;
@@ -338,6 +339,7 @@ impl Shard {
     /// remaining space is reserved for terms, votes and compaction, and an idle cluster would use it up at
     /// one entry per second.
     pub fn propose(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
+        self.measure_memory_if_due();
         self.end_transfer(now_ns, room, effects);
         // First, so that a new cluster raises its feature level by its first command.
         self.tend_membership(now_ns, room.full.is_some(), effects);

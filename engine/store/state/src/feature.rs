@@ -72,6 +72,7 @@ features! {
     LastHolder = 5, "The record of which session a lock-delay follows";
     CompletePrefixIndex = 5, "An index of listings across shards that covers deletions from below level 4";
     Watermark = 6, "The watermark as the index of listings across shards";
+    MemoryAdmission = 6, "A detected memory limit that always refuses new data";
 }
 
 impl Feature {

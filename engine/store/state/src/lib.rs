@@ -17,6 +17,7 @@ mod feature;
 pub mod index;
 mod kv;
 pub mod locality;
+mod memory;
 pub mod point;
 mod prefetch;
 pub mod records;
@@ -38,6 +39,7 @@ mod tests;
 
 pub use feature::Feature;
 pub use kv::{KvKeys, KvList, name_end};
+pub use memory::StateMemory;
 pub use records::RecordRow;
 pub use row::{IndexRow, KvRow};
 use schema::Change;
@@ -116,6 +118,13 @@ impl Store {
         self.tables.digest()
     }
 
+    /// The estimated memory. Replaced states count as held until they are freed.
+    #[doc(hidden)]
+    pub fn memory(&self) -> StateMemory {
+        let held = self.leftovers.iter().map(|it| it.bytes()).sum();
+        self.tables.memory() + StateMemory { live: 0, held }
+    }
+
     /// Replaces the state with `new`. Views of the old state stay valid; [`Self::release_some`] frees it.
     pub fn replace(&mut self, new: Self) {
         let old = std::mem::replace(&mut self.tables, new.tables);
@@ -129,12 +138,9 @@ impl Store {
     /// remain. The shard calls this when idle: writes free a few rows too, but never a replaced state.
     pub fn release_some(&mut self, rows: usize) -> bool {
         let more = self.tables.release_some(rows);
-        let Some(oldest) = self.leftovers.first_mut() else {
-            return more;
-        };
-        if !oldest.release_some(rows) {
-            self.leftovers.remove(0);
-        }
+        // All of them, since a view may keep one for long.
+        let each = rows.div_ceil(self.leftovers.len().max(1));
+        self.leftovers.retain_mut(|it| it.release_some(each));
         more || !self.leftovers.is_empty()
     }
 }

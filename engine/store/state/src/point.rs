@@ -25,6 +25,11 @@ const PARTS: usize = 1024;
 /// Keys whose cache misses [`PointIndex::probe`] overlaps.
 pub(crate) const PROBED_TOGETHER: usize = 32;
 
+/// Mean memory of the index for each row, bytes.
+pub(crate) const POINT_BYTES_PER_ROW: u64 = 40;
+/// A part with room for fewer rows never shrinks.
+const SHRINKING_ROWS_MIN: usize = 64;
+
 #[derive(Debug)]
 struct Slot<T> {
     hash: u32,
@@ -145,7 +150,17 @@ impl<T: Keyed> PointIndex<T> {
         let (part, hash) = self.locate(key);
         let same = |slot: &Slot<T>| slot.hash == hash && slot.row.key() == key;
         let slot = self.parts[part].find_entry(wide(hash), same).ok()?;
-        Some(slot.remove().0.row)
+        let row = slot.remove().0.row;
+        self.shrink(part);
+        Some(row)
+    }
+
+    /// Frees the room of a part that has lost most of its rows.
+    fn shrink(&mut self, part: usize) {
+        let part = &mut self.parts[part];
+        if part.capacity() > SHRINKING_ROWS_MIN + 8 * part.len() {
+            part.shrink_to(2 * part.len(), |slot| wide(slot.hash));
+        }
     }
 
     /// Removes the row with this key if `unwanted` returns true for it.
@@ -156,6 +171,7 @@ impl<T: Keyed> PointIndex<T> {
             && unwanted(&slot.get().row)
         {
             slot.remove();
+            self.shrink(part);
         }
     }
 

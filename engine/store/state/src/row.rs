@@ -24,6 +24,7 @@ use wire::{Index, KvRowRef, limits};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    memory::block_bytes,
     prefetch::{RC_HEADER_BYTES, prefetch},
     tree::Keyed,
 };
@@ -240,6 +241,10 @@ impl Keyed for KvRow {
     fn digest(&self) -> u64 {
         u64_at(&self.0, 0)
     }
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        block_bytes(RC_HEADER_BYTES + self.0.len())
+    }
 }
 
 impl Row for KvRow {
@@ -312,6 +317,10 @@ impl Keyed for IndexRow {
     }
     fn digest(&self) -> u64 {
         xxh3_64(&self.0)
+    }
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        block_bytes(RC_HEADER_BYTES + self.0.len())
     }
 }
 

@@ -16,6 +16,8 @@ use std::rc::Rc;
 
 use crate::{
     index::{IndexDef, IndexError, Keys},
+    memory::{StateMemory, block_bytes},
+    prefetch::RC_HEADER_BYTES,
     tree::{Cursor, Graveyard, Keyed, Tree},
 };
 
@@ -42,6 +44,10 @@ impl IndexEntry {
 impl Keyed for IndexEntry {
     fn key(&self) -> &[u8] {
         &self.0
+    }
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        block_bytes(RC_HEADER_BYTES + self.0.len())
     }
 }
 
@@ -128,6 +134,10 @@ impl<R> Secondary<R> {
         for key in coming.iter().filter(|key| !going.contains(key)) {
             entries.insert(IndexEntry::new(key, primary));
         }
+    }
+
+    pub(crate) fn memory(&self) -> StateMemory {
+        self.entries.memory()
     }
 
     /// Number of entries.

@@ -18,7 +18,8 @@ use std::collections::VecDeque;
 pub use crate::secondary::Found;
 use crate::{
     index::{IndexDef, IndexError, Key, Keys, Lookup},
-    point::{DiscardedPart, PROBED_TOGETHER, PointIndex},
+    memory::StateMemory,
+    point::{DiscardedPart, POINT_BYTES_PER_ROW, PROBED_TOGETHER, PointIndex},
     row::Row,
     secondary::Secondary,
     tree::{Cursor, Graveyard, Keyed, Tree, TreeBuilder, View},
@@ -129,6 +130,13 @@ impl<D: TableDef> Table<D> {
     /// Sum over the rows' digests, weighted for the table.
     pub fn digest(&self) -> u64 {
         self.rows.digest().wrapping_mul(digest_weight(D::ID))
+    }
+
+    /// The estimated memory of the rows and indexes.
+    pub(crate) fn memory(&self) -> StateMemory {
+        let mut rows = self.rows.memory();
+        rows.live += u64::from(D::POINT_INDEX) * POINT_BYTES_PER_ROW * self.len() as u64;
+        rows + self.secondaries.iter().map(Secondary::memory).sum()
     }
 
     /// The rows as they are now. O(1).
@@ -408,7 +416,9 @@ impl<D: TableDef> Table<D> {
 
     /// Takes the table apart, so that its memory can be freed incrementally.
     pub(crate) fn discard(mut self) -> Discarded<D::Row> {
+        let memory = self.memory();
         Discarded {
+            bytes: memory.live + memory.held,
             parts: self
                 .point
                 .as_mut()
@@ -494,6 +504,7 @@ fn each<R: Row>(mut cursor: Cursor<R>, mut each: impl FnMut(&R)) {
 /// What is left of a table that was replaced.
 #[derive(Debug)]
 pub(crate) struct Discarded<R: Row> {
+    bytes: u64,
     parts: Vec<DiscardedPart<R>>,
     secondaries: Vec<Graveyard<crate::secondary::IndexEntry>>,
     rows: Graveyard<R>,
@@ -503,9 +514,15 @@ pub(crate) struct Discarded<R: Row> {
 pub(crate) trait Release: std::fmt::Debug {
     /// Frees about `rows` rows; true while there is or can be more.
     fn release_some(&mut self, rows: usize) -> bool;
+    /// The memory before anything was freed, bytes.
+    fn bytes(&self) -> u64;
 }
 
 impl<R: Row> Release for Discarded<R> {
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     fn release_some(&mut self, rows: usize) -> bool {
         let mut done = 0;
         while done < rows {

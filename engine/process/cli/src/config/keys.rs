@@ -151,6 +151,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("limits.txn_max_req_len", Number),
     ("limits.txn_max_ops", Number),
     ("limits.snapshot_max_size", Number),
+    ("limits.memory_mb", Number),
     ("limits.watch_history_bytes", Number),
     ("limits.http_max_conns_per_client", Number),
     ("limits.https_handshake_timeout", Duration),

@@ -1,4 +1,4 @@
-//! Validates the keys of the background scrub and of the rate of snapshot transfers.
+//! Validates the keys of the background scrub, of the rate of snapshot transfers and of the memory limit.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use super::{
 
 /// Highest rate that can be configured, MiB/s.
 const MB_PER_SECOND_MAX: i64 = 1 << 20;
+/// Highest memory limit, MiB. A figure in bytes is above it.
+const MEMORY_MB_MAX: i64 = 1 << 24;
 
 pub(super) fn maintenance(layer: &Layer, out: &mut Findings) -> MaintenanceOptions {
     let default = MaintenanceOptions::default();
@@ -27,7 +29,12 @@ pub(super) fn maintenance(layer: &Layer, out: &mut Findings) -> MaintenanceOptio
     );
     let interval = layer.number("log.scrub_interval");
     let interval = duration(interval, default.scrub_interval, Duration::ZERO);
+    let memory_mb = out.or(
+        range(layer.number("limits.memory_mb"), 0, MEMORY_MB_MAX),
+        None,
+    );
     MaintenanceOptions {
+        memory_bytes: memory_mb.map(|mb| (mb as u64) << 20),
         scrub_interval: out.or(interval, default.scrub_interval),
         scrub_bytes_per_second: scrub,
         transfer_bytes_per_second: transfer,

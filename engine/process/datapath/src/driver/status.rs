@@ -325,6 +325,7 @@ impl StatusCache {
         ];
         metrics.extend(counters);
         metrics.extend(storage_gauges(core));
+        metrics.extend(memory_gauges(core));
         metrics.extend(follower_read_gauges(core));
         metrics.extend([
             ("consul.raft.wal.log_appends", log.batches as f64),
@@ -433,6 +434,27 @@ fn storage_gauges(core: &Core) -> [(&'static str, f64); 9] {
         ("curia.disk.writes_refused", sum(Shard::writes_refused)),
         ("curia.log.limit_bytes", core.log_bytes_max() as f64),
     ]
+}
+
+/// The executors' gauges are summed, so only the one with the system shard gives those of the server.
+fn memory_gauges(core: &Core) -> [(&'static str, f64); 5] {
+    let server = core.member(ShardId(0)).and_then(Shard::server_memory);
+    let used = server.map(|it| it.footprint()).unwrap_or_default();
+    let refused = core.members().map(|(_, it)| it.writes_refused_for_memory());
+    [
+        (
+            "curia.memory.limit_bytes",
+            server.map_or(0, |it| it.limit_bytes()),
+        ),
+        (
+            "curia.memory.capacity_bytes",
+            server.map_or(0, |it| it.capacity_bytes()),
+        ),
+        ("curia.memory.used_bytes", used.used_bytes()),
+        ("curia.memory.held_bytes", used.held),
+        ("curia.memory.writes_refused", refused.sum()),
+    ]
+    .map(|(name, value)| (name, value as f64))
 }
 
 fn follower_read_gauges(core: &Core) -> [(&'static str, f64); 2] {

@@ -8,6 +8,7 @@ pub(crate) mod enrolment;
 pub(crate) mod host;
 pub(crate) mod https;
 pub(crate) mod join_program;
+pub(crate) mod memory;
 pub(crate) mod outage;
 pub(crate) mod recover;
 pub mod retry_join;

@@ -40,8 +40,6 @@ const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);
 const HEARTBEAT_TICKS: usize = 2;
 /// Least ticks before an election: half a second with multiplier 1.
 const ELECTION_TICKS: usize = 10;
-/// Entries kept in memory for followers that are a little behind, bytes per shard.
-const ENTRY_CACHE_BYTES: usize = 16 << 20;
 /// Payload proposed and not yet committed, bytes per shard.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
@@ -211,7 +209,7 @@ impl Opened {
             heartbeat_ticks: HEARTBEAT_TICKS,
             election_ticks: ELECTION_TICKS,
             seed: random_u64(),
-            cache_bytes_max: ENTRY_CACHE_BYTES,
+            cache_bytes_max: place.memory.entry_cache_bytes(system.shards) as usize,
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
             restarted,
             trailing_entries_max: config.raft.trailing_logs,
@@ -269,6 +267,7 @@ impl Opened {
         };
         let mut core = Core::new(core_config, log, members, boottime_ns());
         start_maintenance(&mut core, &config.log.maintenance);
+        core.limit_memory(place.memory.shared(system.shards));
         space.watch(reach.event_loop);
         Ok((core, devices))
     }
@@ -353,6 +352,8 @@ pub struct ExecutorSpec {
     pub buckets: Arc<Buckets>,
     /// The latest lookup of each ACL token.
     pub token_lookups: Arc<curia_gateway::auth::TokenLookups>,
+    /// The server's memory limit.
+    pub memory: Arc<super::memory::MemoryLimit>,
     /// The server's peers.
     pub directory: SharedDirectory,
     /// The servers of other datacenters.

@@ -1,4 +1,4 @@
-//! Admits a shard's writes as far as the disks have room, and holds or refuses the others.
+//! Admits a shard's writes as far as disks and [memory](super::memory) have room, and holds or refuses the others.
 //!
 //! Most shortages are brief: a segment is being prepared, or a snapshot is about to free some. So a write that
 //! does not fit first waits, and those behind it wait too, which keeps their order. It is refused once it or the
@@ -11,7 +11,10 @@ use bytes::Bytes;
 use curia_membership::Disk;
 use wire::{Failure, FailureKind, limits::MEMBERS_MAX};
 
-use super::{ENTRY_LOG_OVERHEAD_BYTES, Shard};
+use super::{
+    ENTRY_LOG_OVERHEAD_BYTES, Shard, busy,
+    memory::{MemoryAdmission, Verdict},
+};
 use crate::{
     event::{Effects, Notice, Request, Ticket},
     reads::not_leader,
@@ -51,6 +54,7 @@ pub(super) struct Admission {
     credit: Option<i64>,
     /// Writes that wait, with the time of their arrival.
     pub held: VecDeque<(u64, Ticket, Bytes)>,
+    pub memory: MemoryAdmission,
     applied: AppliedBytes,
     share: Option<Share>,
     /// This server's room as it is reported.
@@ -74,7 +78,7 @@ impl Admission {
     /// Charges a command if there is room for any kind of command.
     #[inline]
     pub fn admits_any(&mut self, bytes: usize, room: &mut LogRoom) -> bool {
-        self.left() > 0 && self.charge(bytes, room)
+        self.left() > 0 && self.memory.admits_any() && self.charge(bytes, room)
     }
 
     #[inline]
@@ -82,6 +86,7 @@ impl Admission {
         let fits = room.take(bytes);
         if fits {
             self.spent += (bytes as u64 + ENTRY_LOG_OVERHEAD_BYTES) as i64;
+            self.memory.pending += bytes as i64;
         }
         fits
     }
@@ -141,6 +146,7 @@ impl Shard {
 
     /// Proposes the held writes that fit, and refuses those that have waited long enough.
     pub(super) fn release_held(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
+        self.measure_memory();
         while let Some((since_ns, ticket, command)) = self.admission.held.pop_front() {
             let request = Request::Write(command.clone());
             if let Some(held) = self.transfer_queue(&request) {
@@ -149,6 +155,20 @@ impl Shard {
             }
             if !self.replica.is_leader() {
                 effects.fail(ticket, not_leader(&self.replica));
+                continue;
+            }
+            let refusal = match self.judge_memory(&command) {
+                Verdict::Fits => None,
+                Verdict::Waits if now_ns < since_ns + self.hold_ns() => {
+                    return self.admission.held.push_front((since_ns, ticket, command));
+                }
+                Verdict::Waits => Some(busy(
+                    "the writes that are not yet committed may take the remaining memory",
+                )),
+                Verdict::Refused(failure) => Some(failure),
+            };
+            if let Some(refusal) = refusal {
+                effects.fail(ticket, refusal);
                 continue;
             }
             let (growth, hold_ns) = (Growth::of(&command), self.hold_ns());
@@ -182,6 +202,7 @@ impl Shard {
     ) {
         self.take_share(share, room);
         self.renew_credit();
+        self.tend_memory(effects);
         let hold_ns = self.hold_ns();
         let admission = &mut self.admission;
         let lasts = |since_ns: &mut Option<u64>, holds: bool| {

@@ -10,6 +10,7 @@ mod apply;
 mod blocking;
 mod follower_reads;
 mod full;
+mod memory;
 mod operations;
 mod progress;
 mod reads;

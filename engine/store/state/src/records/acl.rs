@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::{JsonText, Record};
-use crate::{index::Key, schema::uuid_key};
+use crate::{index::Key, memory::list_bytes, schema::uuid_key};
 
 macro_rules! acl_struct {
     ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }) => {
@@ -122,12 +122,25 @@ acl_struct! {
     }
 }
 
+/// The memory of the links that list datacenters, beside their text.
+fn scoped_bytes(services: &[ServiceIdentity], templates: &[TemplatedPolicy]) -> usize {
+    let lists = services.iter().map(|it| &it.datacenters[..]);
+    let lists = lists.chain(templates.iter().map(|it| &it.datacenters[..]));
+    list_bytes(services) + list_bytes(templates) + lists.map(list_bytes).sum::<usize>()
+}
+
 impl Record for AclToken {
     fn primary_key(&self, key: &mut Key) {
         uuid_key(&self.accessor_id, key);
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        list_bytes(&self.policies)
+            + list_bytes(&self.roles)
+            + list_bytes(&self.node_identities)
+            + scoped_bytes(&self.service_identities, &self.templated_policies)
     }
 }
 
@@ -161,6 +174,9 @@ impl Record for AclPolicy {
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        list_bytes(&self.datacenters)
     }
 }
 
@@ -198,6 +214,11 @@ impl Record for AclRole {
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        list_bytes(&self.policies)
+            + list_bytes(&self.node_identities)
+            + scoped_bytes(&self.service_identities, &self.templated_policies)
     }
 }
 

@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::{JsonText, Record};
-use crate::index::Key;
+use crate::{
+    index::Key,
+    memory::{list_bytes, map_bytes},
+};
 
 /// A node of the catalog, usually a machine. Consul: `structs.Node`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,9 @@ impl Record for Node {
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        map_bytes(&self.tagged_addresses) + map_bytes(&self.meta)
     }
 }
 
@@ -114,6 +120,9 @@ impl Record for Service {
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        list_bytes(&self.tags) + map_bytes(&self.tagged_addresses) + map_bytes(&self.meta)
     }
 }
 
@@ -197,6 +206,9 @@ impl Record for Check {
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        list_bytes(&self.service_tags)
     }
 }
 

@@ -54,6 +54,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     index::Key,
+    memory::block_bytes,
+    prefetch::RC_HEADER_BYTES,
     row::{Row, RowError},
     tree::Keyed,
 };
@@ -77,6 +79,11 @@ pub trait Record: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone 
     /// Its modify index; 0 for records that have none.
     fn modify_index(&self) -> Index {
         Index(0)
+    }
+    /// The memory of its lists and maps beside their text, bytes.
+    #[doc(hidden)]
+    fn collections_bytes(&self) -> usize {
+        0
     }
 }
 
@@ -105,6 +112,7 @@ struct Parts<T> {
     bytes: Vec<u8>,
     /// Digest of `bytes`, cached because a tree leaf sums its rows' digests on each change.
     digest: u64,
+    heap_bytes: usize,
     record: T,
 }
 
@@ -140,7 +148,15 @@ impl<T: Record> RecordRow<T> {
             return Err(RecordError::Size { bytes: bytes.len() });
         }
         let digest = xxh3_64(&bytes);
+        // The record's strings are no longer than its canonical bytes.
+        let blocks = [
+            RC_HEADER_BYTES + size_of::<Parts<T>>(),
+            key.len(),
+            bytes.capacity(),
+            bytes.len(),
+        ];
         Ok(Self(Rc::new(Parts {
+            heap_bytes: blocks.map(block_bytes).iter().sum::<usize>() + record.collections_bytes(),
             key,
             bytes,
             digest,
@@ -163,6 +179,9 @@ impl<T: Record> Keyed for RecordRow<T> {
     }
     fn digest(&self) -> u64 {
         self.0.digest
+    }
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes
     }
 }
 

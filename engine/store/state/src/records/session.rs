@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::{Check, Record};
-use crate::index::Key;
+use crate::{index::Key, memory::list_bytes};
 
 /// A check of a service that a session is bound to. Consul: `structs.ServiceCheck`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +149,9 @@ impl Record for Session {
     }
     fn modify_index(&self) -> Index {
         Index(self.modify_index)
+    }
+    fn collections_bytes(&self) -> usize {
+        list_bytes(&self.node_checks) + list_bytes(&self.service_checks)
     }
 }
 

@@ -218,6 +218,12 @@ macro_rules! tables {
                 TableViews { $($field: self.$field.view(),)* }
             }
 
+            /// The estimated memory of all tables.
+            #[doc(hidden)]
+            pub fn memory(&self) -> crate::StateMemory {
+                [$(self.$field.memory(),)*].into_iter().sum()
+            }
+
             fn all_frozen(&self) -> Self {
                 Self { $($field: self.$field.frozen(),)* }
             }

@@ -108,6 +108,7 @@ impl<T: Keyed> TreeBuilder<T> {
             root: level.nodes.pop().map(|(root, _)| root),
             len: self.len,
             graveyard: Graveyard::new(),
+            versions: super::Versions::new(),
         }
     }
 }

@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use super::{
-    Keyed, Tree, View,
+    Keyed, RELEASED_PER_WRITE, Tree, View,
     node::{Fence, Inner, Link, fences},
     prefix_successor,
     remove::{Edge, mend, merge_if_thin, remove_if_empty, widen},
@@ -18,12 +18,14 @@ impl<T: Keyed> Tree<T> {
     /// Removes every row whose key starts with `prefix`; returns how many, and the tree as it was
     /// before. `None` where there is no such row.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Option<(usize, View<T>)> {
-        self.release_after_write();
+        self.release_some(RELEASED_PER_WRITE);
         let before = self.view();
         let count = before.count_prefix(prefix);
         if count == 0 {
             return None;
         }
+        self.note_version();
+        let bytes = self.live_bytes();
         self.len -= count;
         if self.len == 0 {
             self.root = None;
@@ -38,6 +40,7 @@ impl<T: Keyed> Tree<T> {
             );
             self.trim_root();
         }
+        self.versions.count_write(bytes - self.live_bytes());
         Some((count, before))
     }
 }

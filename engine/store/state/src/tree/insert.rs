@@ -39,7 +39,7 @@ impl<T: Keyed> Tree<T> {
 
     /// [`Self::insert`], which also returns where the row probably is.
     pub(crate) fn put(&mut self, row: T) -> (Option<T>, Position) {
-        self.release_after_write();
+        self.begin_write();
         let Some(root) = &mut self.root else {
             let rows = std::iter::once(row).collect();
             self.root = Some(Link::leaf(Leaf::new(rows, 0)));
@@ -48,6 +48,7 @@ impl<T: Keyed> Tree<T> {
         };
         let came = Summary::of(&row);
         let placed = place(root, row, came, None, None);
+        self.versions.count_write(placed.gone.bytes);
         if let Some(split) = placed.split {
             let left = root.clone();
             let summaries = [left.summary(), split.right.summary()];

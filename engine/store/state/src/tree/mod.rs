@@ -27,6 +27,7 @@ mod node;
 mod position;
 mod remove;
 mod summary;
+mod versions;
 mod view;
 
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use build::TreeBuilder;
 pub use graveyard::Graveyard;
 use node::Link;
 pub(crate) use position::Position;
+use versions::Versions;
 pub use view::{Cursor, View};
 
 /// Rows that a write frees from the graveyard beyond its own work: enough that a steady stream of
@@ -57,6 +59,11 @@ pub trait Keyed: Clone {
     fn digest(&self) -> u64 {
         0
     }
+    /// The memory behind the handle, bytes.
+    #[doc(hidden)]
+    fn heap_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// The persistent ordered map, see the [module](self).
@@ -65,6 +72,7 @@ pub struct Tree<T: Keyed> {
     root: Option<Link<T>>,
     len: usize,
     graveyard: Graveyard<T>,
+    versions: Versions<T>,
 }
 
 impl<T: Keyed> Default for Tree<T> {
@@ -80,6 +88,7 @@ impl<T: Keyed> Tree<T> {
             root: None,
             len: 0,
             graveyard: Graveyard::new(),
+            versions: Versions::new(),
         }
     }
 
@@ -121,6 +130,7 @@ impl<T: Keyed> Tree<T> {
             root: self.root.clone(),
             len: self.len,
             graveyard: self.graveyard.clone(),
+            versions: Versions::new(),
         }
     }
 
@@ -141,6 +151,7 @@ impl<T: Keyed> Tree<T> {
             self.graveyard.bury(old);
         }
         self.len = len;
+        self.forget_current_version();
     }
 
     /// Frees about `rows` rows of what views and removals left behind; true while there is more.
@@ -153,7 +164,9 @@ impl<T: Keyed> Tree<T> {
         &self.graveyard
     }
 
-    fn release_after_write(&self) {
+    #[inline]
+    fn begin_write(&mut self) {
+        self.note_version();
         self.graveyard.release_some(RELEASED_PER_WRITE);
     }
 

@@ -79,9 +79,10 @@ impl<T: Keyed> Tree<T> {
     #[inline]
     pub(crate) fn replace_at(&mut self, position: Position, row: T) {
         debug_assert!(self.at(position).is_some_and(|it| it.key() == row.key()));
-        self.release_after_write();
+        self.begin_write();
         let root = self.root.as_mut().expect("a row is there");
-        replace(root, position, Summary::of(&row), row);
+        let gone = replace(root, position, Summary::of(&row), row);
+        self.versions.count_write(gone.bytes);
     }
 }
 

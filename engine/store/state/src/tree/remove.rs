@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use super::{
-    Keyed, Tree,
+    Keyed, RELEASED_PER_WRITE, Tree,
     node::{Fence, Inner, Link, NODE_FILL_MIN, NODE_MERGED_MAX, fences, shared_length},
     summary::Summary,
 };
@@ -16,10 +16,12 @@ use super::{
 impl<T: Keyed> Tree<T> {
     /// Removes the row with this key.
     pub fn remove(&mut self, key: &[u8]) -> Option<T> {
-        self.release_after_write();
+        self.release_some(RELEASED_PER_WRITE);
         // Looked up first, so that a miss copies no node.
         self.get(key)?;
+        self.note_version();
         let removed = take(self.root.as_mut()?, key, None, None);
+        self.versions.count_write(removed.heap_bytes() as u64);
         self.len -= 1;
         self.trim_root();
         Some(removed)

@@ -1,15 +1,16 @@
 //! The summary of a subtree that an inner node stores.
 //!
-//! A summary holds the number of rows, their greatest stamp and the sum of their digests. The index of
+//! A summary holds the number of rows, their memory, their greatest stamp and the sum of their digests. The index of
 //! a listing, the size of a prefix and the digest after a cut therefore take one walk from the root,
 //! however many rows are involved.
 
 use super::Keyed;
 
-/// Count, greatest stamp and digest sum of a set of rows.
+/// Count, memory, greatest stamp and digest sum of a set of rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) rows: u64,
+    pub(super) bytes: u64,
     pub(super) stamp: u64,
     /// Modulo 2⁶⁴.
     pub(super) digest: u64,
@@ -19,6 +20,7 @@ impl Summary {
     /// The summary of no rows.
     pub(super) const NONE: Self = Self {
         rows: 0,
+        bytes: 0,
         stamp: 0,
         digest: 0,
     };
@@ -27,6 +29,7 @@ impl Summary {
     pub(super) fn of<T: Keyed>(row: &T) -> Self {
         Self {
             rows: 1,
+            bytes: row.heap_bytes() as u64,
             stamp: row.stamp(),
             digest: row.digest(),
         }
@@ -36,6 +39,7 @@ impl Summary {
     pub(super) fn join(self, other: Self) -> Self {
         Self {
             rows: self.rows + other.rows,
+            bytes: self.bytes.wrapping_add(other.bytes),
             stamp: self.stamp.max(other.stamp),
             digest: self.digest.wrapping_add(other.digest),
         }
@@ -45,6 +49,7 @@ impl Summary {
     pub(super) fn without(self, gone: Self, stamp: u64) -> Self {
         Self {
             rows: self.rows - gone.rows,
+            bytes: self.bytes.wrapping_sub(gone.bytes),
             stamp,
             digest: self.digest.wrapping_sub(gone.digest),
         }

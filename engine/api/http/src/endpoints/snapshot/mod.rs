@@ -12,7 +12,6 @@
 //! An archive contains all secrets, so both operations require `acl:write`.
 
 mod grace;
-mod memory;
 mod spool;
 mod steps;
 mod warnings;
@@ -323,7 +322,7 @@ fn unpacked(
     memory_bytes_max: u64,
     target: Target,
 ) -> Result<Staged, HttpError> {
-    let available_bytes = || memory::available_bytes().min(memory_bytes_max);
+    let available_bytes = || curia_runtime::memory::available_bytes().min(memory_bytes_max);
     let at_first = available_bytes();
     let staged = spool.unpack(bytes_max, at_first / MEMORY_PER_BYTE, target);
     let staged = staged.map_err(|error| match error {

@@ -1,9 +1,7 @@
-//! Determines how much memory is available for a restore.
+//! Determines the memory limit of this process, and how much of it is available now.
 //!
-//! A restore that does not fit would terminate every server, and again at each start, because it is in the
-//! log by then. So the check runs before anything is proposed. It covers the machine and every cgroup that
-//! contains this process, where a container or systemd unit sets its limit. The page cache counts as
-//! available, since the kernel reclaims it.
+//! Both cover the machine and every cgroup that contains this process, where a container or systemd unit sets its
+//! limit. The page cache counts as available, since the kernel reclaims it.
 
 use std::{fs, path::Path};
 
@@ -30,31 +28,60 @@ const V2: Groups = Groups {
 };
 
 /// Memory that this process may still allocate, bytes; `u64::MAX` if unknown.
-pub(super) fn available_bytes() -> u64 {
+pub fn available_bytes() -> u64 {
     available(|path| fs::read_to_string(path).ok())
+}
+
+/// The least of the machine's memory, the cgroups' limits and the resource limits, bytes. Blocks.
+pub fn limit_bytes() -> Option<u64> {
+    limit(|path| fs::read_to_string(path).ok())
+}
+
+fn limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
+    let machine = read("/proc/meminfo").and_then(|text| number(&text, "MemTotal:"));
+    let first = |text: &str| text.split_whitespace().next()?.parse::<u64>().ok();
+    let groups = cgroups(&read).into_iter();
+    let groups =
+        groups.filter_map(|(groups, folder)| first(&read(&format!("{folder}/{}", groups.limit))?));
+    let limits = read("/proc/self/limits").unwrap_or_default();
+    let resources = ["Max data size", "Max address space"].into_iter();
+    let resources = resources.filter_map(|name| first(limits.split_once(name)?.1));
+    groups
+        .chain(resources)
+        .chain(machine.map(|kib| kib.saturating_mul(1024)))
+        .min()
 }
 
 fn available(read: impl Fn(&str) -> Option<String>) -> u64 {
     let machine = read("/proc/meminfo").and_then(|text| number(&text, "MemAvailable:"));
-    let mut least = machine.map_or(u64::MAX, |kib| kib.saturating_mul(1024));
+    let machine = machine.map_or(u64::MAX, |kib| kib.saturating_mul(1024));
+    let groups = cgroups(&read).into_iter();
+    groups
+        .filter_map(|(groups, folder)| left(groups, &folder, &read))
+        .fold(machine, u64::min)
+}
+
+/// The folders of all cgroups that contain this process.
+fn cgroups(read: &impl Fn(&str) -> Option<String>) -> Vec<(&'static Groups, String)> {
+    let mut found = Vec::new();
     for line in read("/proc/self/cgroup").unwrap_or_default().lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else {
             continue;
         };
         let groups = match controllers {
-            "" => V2,
-            _ if controllers.split(',').any(|name| name == "memory") => V1,
+            "" => &V2,
+            _ if controllers.split(',').any(|name| name == "memory") => &V1,
             _ => continue,
         };
         // In a container the path may be the host's, while its own cgroup is mounted at the root.
         for group in Path::new(path).ancestors() {
             let group = group.to_string_lossy();
             let folder = format!("{}{}", groups.root, group.trim_end_matches('/'));
-            least = least.min(left(&groups, &folder, &read).unwrap_or(u64::MAX));
+            found.push((groups, folder));
         }
     }
-    least
+    found
 }
 
 /// A cgroup's available memory; `None` if it has no limit.
@@ -87,6 +114,27 @@ mod tests {
             let found = files.iter().find(|(known, _)| *known == path);
             found.map(|(_, text)| (*text).to_owned())
         })
+    }
+
+    #[test]
+    fn the_limit_is_the_least_whatever_is_in_use() {
+        let files = [
+            ("/proc/self/cgroup", "0::/a/b\n"),
+            ("/proc/meminfo", "MemTotal: 9 kB\nMemAvailable: 1 kB\n"),
+            ("/sys/fs/cgroup/a/b/memory.max", "max\n"),
+            ("/sys/fs/cgroup/a/memory.max", "8000\n"),
+            (
+                "/proc/self/limits",
+                "Max data size unlimited unlimited bytes\nMax address space 7000 9000 bytes\n",
+            ),
+        ];
+        let of_first = |count: usize| {
+            limit(|path| Some(files[..count].iter().find(|it| it.0 == path)?.1.into()))
+        };
+        assert_eq!(
+            [1, 3, 4, 5].map(of_first),
+            [None, Some(9216), Some(8000), Some(7000)]
+        );
     }
 
     #[test]

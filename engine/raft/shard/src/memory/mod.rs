@@ -1,0 +1,10 @@
+//! The rules that keep a server within its memory: how much may still be written, and by which commands.
+//!
+//! Every server applies every entry, also at each restart. An entry that exhausts the memory would therefore stop
+//! all of them for good, so the leader refuses it before it is proposed.
+//!
+//! [`server`] sums the shards of one server, [`budget`] divides its limit, and [`need`] classifies commands.
+
+pub mod budget;
+pub mod need;
+pub mod server;

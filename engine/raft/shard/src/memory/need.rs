@@ -1,0 +1,222 @@
+//! Classifies commands by the memory that they need.
+//!
+//! Unlike on disk, a row that is replaced frees its room at once, so the class depends on the state. Only a shard
+//! that is short of memory asks.
+
+use curia_fsm::{
+    catalog::{CatalogVerb, RegisterRequest},
+    command::LogCommand,
+    login::LoginCommand,
+    records::RecordOp,
+    replication::{Object, Replication},
+    txn_catalog::MixedOp,
+};
+use curia_state::{
+    RecordRow, Tables,
+    index::Key,
+    records::Record,
+    table::{Table, TableDef},
+};
+use wire::{KvVerb, TxnVerb};
+
+use crate::space::growth::{COORDINATION_COMMAND_BYTES_MAX, Growth};
+
+/// The flags of the keys of Consul's semaphore, one of which lists the holders.
+const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+/// Bytes by which an update may be longer than each record that it replaces: its own fields, and a new status.
+const UPDATE_SLACK_BYTES: usize = 256;
+/// The same for a growing update. A check's output has up to 4 KiB.
+const GROWING_UPDATE_SLACK_BYTES: usize = UPDATE_SLACK_BYTES + 4096;
+
+/// The memory that a command needs. Later kinds are refused earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// It deletes, renews or releases.
+    Nothing,
+    /// It replaces values by ones that are no longer. Views may keep the old ones.
+    Replacement,
+    /// It replaces records by ones of about their size, such as a check with another status.
+    Update,
+    /// It creates a session or acquires a lock.
+    Coordination,
+    /// It replaces records by somewhat larger ones.
+    GrowingUpdate,
+    /// It loads a piece of a restore.
+    Restore,
+    /// It may add any data.
+    Data,
+}
+
+impl Need {
+    /// Classifies an encoded command.
+    pub fn of(command: &[u8], tables: &Tables) -> Self {
+        let classifier = Classifier {
+            tables,
+            command_bytes: command.len(),
+        };
+        match LogCommand::decode(command) {
+            Ok(LogCommand::Kv(kv)) => {
+                classifier.key(TxnVerb::Kv(kv.verb), kv.key, kv.value, kv.flags)
+            }
+            Ok(LogCommand::KvTxn(ops)) => {
+                let needs = ops
+                    .iter()
+                    .map(|op| classifier.key(op.verb, op.key, op.value, op.flags));
+                needs.fold(Self::Nothing, Self::max)
+            }
+            Ok(record) => match record.growth(command.len()) {
+                Growth::Shrinks | Growth::Keeps => Self::Nothing,
+                Growth::Coordinates => Self::Coordination,
+                Growth::Grows => classifier.record(&record),
+            },
+            Err(_) => Self::Data,
+        }
+    }
+}
+
+struct Classifier<'a> {
+    tables: &'a Tables,
+    command_bytes: usize,
+}
+
+impl Classifier<'_> {
+    fn key(&self, verb: TxnVerb, key: &[u8], value: &[u8], flags: u64) -> Need {
+        use KvVerb::{Cas, Lock, Set, Unlock};
+        let TxnVerb::Kv(verb @ (Set | Cas | Lock | Unlock)) = verb else {
+            return Need::Nothing;
+        };
+        let replaced = self
+            .tables
+            .kvs
+            .get(key)
+            .filter(|old| old.value().len() >= value.len());
+        let is_small = self.command_bytes <= COORDINATION_COMMAND_BYTES_MAX;
+        match (verb, replaced) {
+            (Unlock, Some(_)) if is_small => Need::Nothing,
+            (Lock, Some(old)) if old.session().is_empty() => Need::Coordination,
+            (Lock, Some(_)) if is_small => Need::Update,
+            (_, Some(_)) => Need::Replacement,
+            (Lock | Unlock, None) if is_small => Need::Coordination,
+            (_, None) if is_small && flags == SEMAPHORE_FLAGS => Need::Coordination,
+            (_, None) => Need::Data,
+        }
+    }
+
+    fn record(&self, command: &LogCommand<'_>) -> Need {
+        let tables = self.tables;
+        match command {
+            LogCommand::Record(op) => self.operation(op),
+            LogCommand::StagedRestore(_) => Need::Restore,
+            LogCommand::Login(LoginCommand::SetMethod(method)) => {
+                self.update([stored(&tables.acl_auth_methods, method)])
+            }
+            LogCommand::Login(LoginCommand::SetRule { rule, .. }) => {
+                self.update([stored(&tables.acl_binding_rules, rule)])
+            }
+            LogCommand::Replication(Replication::Copy { put, .. }) => {
+                self.update(put.iter().map(|object| match object {
+                    Object::Policy(policy) => stored(&tables.acl_policies, policy),
+                    Object::Role(role) => stored(&tables.acl_roles, role),
+                    Object::Token(token) => stored(&tables.acl_tokens, token),
+                    Object::ConfigEntry(entry) => stored(&tables.config_entries, entry),
+                }))
+            }
+            // They write a few system rows.
+            LogCommand::Replication(_) | LogCommand::Fact(_) => Need::Update,
+            _ => Need::Data,
+        }
+    }
+
+    fn operation(&self, op: &RecordOp) -> Need {
+        let tables = self.tables;
+        match op {
+            RecordOp::Register(request) => self.registration(request),
+            RecordOp::Coordinates(set) => self.update_of(&tables.coordinates, &set.updates),
+            RecordOp::AclTokenSet(set) => self.update_of(&tables.acl_tokens, &set.tokens),
+            RecordOp::AclPolicySet(set) => self.update_of(&tables.acl_policies, &set.policies),
+            RecordOp::AclRoleSet(set) => self.update_of(&tables.acl_roles, &set.roles),
+            RecordOp::ConfigEntry(set) => self.update([stored(&tables.config_entries, &set.entry)]),
+            RecordOp::PreparedQuery(set) => {
+                self.update([stored(&tables.prepared_queries, &set.query)])
+            }
+            // The operator may need its token to delete anything.
+            RecordOp::AclBootstrap(_) => Need::Update,
+            RecordOp::Txn(txn) => self.transaction(&txn.ops),
+            _ => Need::Data,
+        }
+    }
+
+    fn registration(&self, request: &RegisterRequest) -> Need {
+        let (tables, mut node) = (self.tables, Key::default());
+        node.lower(&request.node);
+        let on_node = |id: &str, name: &str| {
+            let mut key = node.clone();
+            key.lower(if id.is_empty() { name } else { id });
+            key
+        };
+        let service = request
+            .service
+            .iter()
+            .map(|it| length(&tables.services, &on_node(&it.id, &it.service)));
+        let checks = request.check.iter().chain(&request.checks);
+        let checks = checks.map(|it| length(&tables.checks, &on_node(&it.check_id, &it.name)));
+        self.update(service.chain(checks).chain([length(&tables.nodes, &node)]))
+    }
+
+    fn transaction(&self, ops: &[MixedOp]) -> Need {
+        use CatalogVerb::{Cas, Set};
+        let (tables, mut need, mut replaced) = (self.tables, Need::Nothing, Vec::new());
+        for op in ops {
+            match op {
+                MixedOp::Kv(op) => need = need.max(self.key(op.verb, &op.key, &op.value, op.flags)),
+                MixedOp::Node {
+                    verb: Set | Cas,
+                    node,
+                } => replaced.push(stored(&tables.nodes, node)),
+                MixedOp::Service {
+                    verb: Set | Cas,
+                    service,
+                } => replaced.push(stored(&tables.services, service)),
+                MixedOp::Check {
+                    verb: Set | Cas,
+                    check,
+                } => replaced.push(stored(&tables.checks, check)),
+                _ => {}
+            }
+        }
+        need.max(self.update(replaced))
+    }
+
+    fn update_of<T: Record>(
+        &self,
+        table: &Table<impl TableDef<Row = RecordRow<T>>>,
+        records: &[T],
+    ) -> Need {
+        self.update(records.iter().map(|record| stored(table, record)))
+    }
+
+    /// The need of a command that replaces records of these lengths; `None` for each new one.
+    fn update(&self, replaced: impl IntoIterator<Item = Option<usize>>) -> Need {
+        let add = |(rows, bytes), length: Option<usize>| Some((rows + 1, bytes + length?));
+        let Some((rows, bytes)) = replaced.into_iter().try_fold((0, 0), add) else {
+            return Need::Data;
+        };
+        match self.command_bytes.saturating_sub(bytes).checked_div(rows) {
+            None => Need::Nothing,
+            Some(growth) if growth <= UPDATE_SLACK_BYTES => Need::Update,
+            Some(growth) if growth <= GROWING_UPDATE_SLACK_BYTES => Need::GrowingUpdate,
+            Some(_) => Need::Data,
+        }
+    }
+}
+
+/// The length of the record that `new` would replace.
+fn stored<T: Record>(table: &Table<impl TableDef<Row = RecordRow<T>>>, new: &T) -> Option<usize> {
+    let mut key = Key::default();
+    new.primary_key(&mut key);
+    length(table, &key)
+}
+
+fn length<T: Record>(table: &Table<impl TableDef<Row = RecordRow<T>>>, key: &Key) -> Option<usize> {
+    Some(table.get(key.as_bytes())?.bytes().len())
+}

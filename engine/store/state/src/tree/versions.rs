@@ -1,0 +1,144 @@
+//! Bounds the memory that views keep alive after the tree has changed.
+//!
+//! The first write after a view was opened notes the root as a version. Beyond the next version, a version holds
+//! at most the rows that left the tree between the two, a leaf for each write, and never more than its own size.
+//! So a write costs two additions, and opening or dropping a view costs nothing.
+
+use std::rc::{Rc, Weak};
+
+use super::{
+    Keyed, Tree,
+    node::{Inner, Leaf, Link},
+};
+use crate::memory::StateMemory;
+
+/// Memory of the nodes for each row, bytes, with leaves that are a little over half full.
+const NODE_BYTES_PER_ROW: u64 = 48;
+
+/// Totals since the tree was made. They wrap around.
+#[derive(Clone, Copy, Debug, Default)]
+struct Written {
+    writes: u64,
+    removed_bytes: u64,
+}
+
+#[derive(Debug)]
+enum Root<T> {
+    Leaf(Weak<Leaf<T>>),
+    Inner(Weak<Inner<T>>),
+}
+
+#[derive(Debug)]
+struct Version<T> {
+    root: Root<T>,
+    rows: u64,
+    bytes: u64,
+    before: Written,
+}
+
+impl<T> Version<T> {
+    fn is_held(&self) -> bool {
+        match &self.root {
+            Root::Leaf(root) => root.strong_count() > 0,
+            Root::Inner(root) => root.strong_count() > 0,
+        }
+    }
+}
+
+/// The former versions of a tree that views may hold, oldest first.
+#[derive(Debug)]
+pub(super) struct Versions<T> {
+    noted: Vec<Version<T>>,
+    written: Written,
+}
+
+impl<T> Versions<T> {
+    pub(super) fn new() -> Self {
+        Self {
+            noted: Vec::new(),
+            written: Written::default(),
+        }
+    }
+
+    /// Counts a write that replaced or removed rows of this size.
+    #[inline]
+    pub(super) fn count_write(&mut self, removed_bytes: u64) {
+        let written = &mut self.written;
+        written.writes = written.writes.wrapping_add(1);
+        written.removed_bytes = written.removed_bytes.wrapping_add(removed_bytes);
+    }
+
+    fn held_bytes(&self) -> u64 {
+        let (mut held, mut next) = (0, self.written);
+        for version in self.noted.iter().rev().filter(|it| it.is_held()) {
+            let writes = next.writes.wrapping_sub(version.before.writes);
+            let leaves = writes.saturating_mul(size_of::<Leaf<T>>() as u64);
+            let rows = next
+                .removed_bytes
+                .wrapping_sub(version.before.removed_bytes);
+            held += (rows + leaves.min(version.rows * NODE_BYTES_PER_ROW)).min(version.bytes);
+            next = version.before;
+        }
+        held
+    }
+}
+
+impl<T: Keyed> Tree<T> {
+    /// The estimated memory of the tree, and of what only its views hold.
+    pub(crate) fn memory(&self) -> StateMemory {
+        StateMemory {
+            live: self.live_bytes(),
+            held: self.versions.held_bytes(),
+        }
+    }
+
+    pub(super) fn live_bytes(&self) -> u64 {
+        let rows = match &self.root {
+            None => 0,
+            Some(Link::Leaf(leaf)) => leaf.rows.iter().map(|it| it.heap_bytes() as u64).sum(),
+            Some(Link::Inner(inner)) => inner.summaries.iter().map(|it| it.bytes).sum(),
+        };
+        rows + self.len as u64 * NODE_BYTES_PER_ROW
+    }
+
+    /// Before a write: notes the current version if a view holds it.
+    #[inline]
+    pub(super) fn note_version(&mut self) {
+        if self.root.as_ref().is_some_and(|root| !root.is_last()) {
+            self.push_version();
+        }
+    }
+
+    #[cold]
+    fn push_version(&mut self) {
+        let version = Version {
+            root: match &self.root {
+                None => return,
+                Some(Link::Leaf(leaf)) => Root::Leaf(Rc::downgrade(leaf)),
+                Some(Link::Inner(inner)) => Root::Inner(Rc::downgrade(inner)),
+            },
+            rows: self.len as u64,
+            bytes: self.live_bytes(),
+            before: self.versions.written,
+        };
+        let noted = &mut self.versions.noted;
+        if noted.len() == noted.capacity() {
+            noted.retain(Version::is_held);
+            noted.reserve(noted.len());
+        }
+        noted.push(version);
+    }
+
+    /// After a rollback: the current version is no former one, and nothing has left it.
+    pub(super) fn forget_current_version(&mut self) {
+        let is_current = |version: &Version<T>| match (&version.root, &self.root) {
+            (Root::Leaf(old), Some(Link::Leaf(root))) => old.as_ptr() == Rc::as_ptr(root),
+            (Root::Inner(old), Some(Link::Inner(root))) => old.as_ptr() == Rc::as_ptr(root),
+            _ => false,
+        };
+        if let Some(at) = self.versions.noted.iter().rposition(is_current) {
+            self.versions.written = self.versions.noted[at].before;
+            self.versions.noted.truncate(at);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Tests of a server whose memory limit is reached.
+
+use crate::cluster::{check, group::Group, server::Server, wait_for};
+
+static VALUE: [u8; 100_000] = [b'v'; 100_000];
+
+/// Writes until the server refuses, and returns the number of keys.
+fn fill(server: &Server) -> usize {
+    let is_refused = |number: &usize| {
+        let answer = server
+            .http()
+            .put(&format!("/v1/kv/data{number}/key"), &VALUE)
+            .unwrap();
+        let refusal = format!("no memory left for new data on server {:?}", server.name);
+        assert!(
+            answer.status == 200 || answer.text().contains(&refusal),
+            "{}",
+            answer.text()
+        );
+        answer.status == 507
+    };
+    (0..100).find(is_refused).expect("a refusal")
+}
+
+#[test]
+fn a_full_store_restarts_restores_its_archive_and_takes_deletions() {
+    let mut group = Group::formed(
+        1,
+        &["-set=limits.memory_mb=48", "-shards=4", "-executors=2"],
+    );
+    let keys = fill(&group[0]);
+    assert!((54..60).contains(&keys), "{keys}");
+    group[0].wait_for_log("a limit of 48 MiB allows 6 MiB");
+    wait_for("the refusal is counted", || {
+        check(
+            group[0].metric("curia.memory.writes_refused") == 1.0,
+            String::new,
+        )
+    });
+    let archive = group[0].http().get("/v1/snapshot").unwrap().body;
+    let restore = |server: &Server| server.http().put("/v1/snapshot", &archive).unwrap();
+    let answer = restore(&group[0]);
+    assert_eq!(answer.status, 200, "{}", answer.text());
+
+    group[0].kill();
+    group[0].flags.retain(|flag| !flag.contains("memory_mb"));
+    group[0].flags.push("-set=limits.memory_mb=16".into());
+    group[0].start();
+    group.wait_for_leader();
+    group[0].wait_for_log("a limit of 16 MiB allows 2 MiB");
+    assert_eq!(fill(&group[0]), keys);
+    assert!(
+        group[0]
+            .http()
+            .delete("/v1/kv/data?recurse")
+            .unwrap()
+            .is_true()
+    );
+    group[0].wait_for_log("there is enough memory again");
+    let answer = restore(&group[0]);
+    assert!(
+        answer.text().contains("a restore has loaded 2 MiB"),
+        "{}",
+        answer.text()
+    );
+    assert_eq!(group[0].http().get("/v1/kv/data0/key").unwrap().status, 404);
+    group[0].put_through_elections("/v1/kv/after", &VALUE);
+}
