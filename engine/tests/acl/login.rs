@@ -309,9 +309,11 @@ fn keys_rotate_and_a_silent_key_server_delays_nothing_else() {
     login(server, "m");
     let (started, before) = (Instant::now(), keys.requests());
     let rotated = TestSigner::new(2).sign(&claims());
-    for _ in 0..30 {
-        expect(try_login(server, "m", &rotated), 403, "signature");
-    }
+    thread::scope(|scope| {
+        for _ in 0..30 {
+            scope.spawn(|| expect(try_login(server, "m", &rotated), 403, "signature"));
+        }
+    });
     assert!(FETCH_INTERVAL * (keys.requests() - before) <= started.elapsed() + FETCH_INTERVAL);
 
     keys.publish(None);
@@ -322,7 +324,7 @@ fn keys_rotate_and_a_silent_key_server_delays_nothing_else() {
     wait_for("a fetch", || check(keys.requests() > before, String::new));
     login(server, "m");
     assert!(!waiting.is_finished());
-    expect(waiting.join().unwrap(), 403, "signature");
+    expect(waiting.join().unwrap(), 500, "cannot fetch the keys");
     login(server, "m");
 
     keys.publish(Some(TestSigner::new(2).key_set()));
@@ -335,6 +337,38 @@ fn keys_rotate_and_a_silent_key_server_delays_nothing_else() {
         403,
         "signature",
     );
+}
+
+#[test]
+fn an_empty_key_set_is_an_answer_and_stricter_methods_are_named() {
+    let (keys, group) = (KeyServer::start(), primary(1, &["-executors=1"]));
+    let (server, empty) = (&group[0], || Some(r#"{"keys":[]}"#.to_owned()));
+    let signed_by = |seed| try_login(server, "m", &TestSigner::new(seed).sign(&claims())).status;
+    keys.publish(empty());
+    create(server, &keys.method("m"));
+    server.wait_for_log("auth method \"m\" allows no login until");
+    assert_eq!(signed_by(1), 403);
+    keys.publish(Some(TestSigner::new(1).key_set()));
+    assert_eq!(signed_by(1), 200);
+    keys.publish(empty());
+    assert_eq!([2, 1].map(signed_by), [403, 403]);
+
+    let open = with(
+        keys.method("open"),
+        "Config",
+        json!({"OIDCDiscoveryURL": keys.url}),
+    );
+    let created = put(server, "/v1/acl/auth-method", ROOT, open.to_string());
+    let restored = put(
+        server,
+        "/v1/snapshot",
+        ROOT,
+        get(server, "/v1/snapshot", ROOT).body,
+    );
+    for answer in [created, restored] {
+        let warning = answer.header("x-curia-warning");
+        assert!(warning.contains("\"open\" refuses every JWT"), "{warning}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! its tokens and an archive takes it back to Consul.
 
 use curia_state::records::{AclAuthMethod, AclBindingRule, JsonText, TemplateVariables};
+use curia_syntax::durations::parse_duration;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -53,6 +54,46 @@ struct Variables {
     name: String,
 }
 
+/// A method's configuration without the forms that only curia reads.
+fn exported_config(method: &AclAuthMethod) -> Value {
+    let mut config: Value = serde_json::from_str(method.config.as_str()).unwrap_or_default();
+    let Some(fields) = config
+        .as_object_mut()
+        .filter(|_| method.method_type == "jwt")
+    else {
+        return config;
+    };
+    let is_discovered = fields.iter().any(|(name, url)| {
+        name.eq_ignore_ascii_case("OIDCDiscoveryURL")
+            && url.as_str().is_some_and(|url| !url.is_empty())
+    });
+    for (name, value) in fields {
+        match (&*name.to_ascii_lowercase(), &mut *value) {
+            ("expirationleeway" | "notbeforeleeway" | "clockskewleeway", Value::String(text)) => {
+                if let Some(ns) = parse_duration(text) {
+                    *value = ns.into();
+                }
+            }
+            // Consul would read a list with one empty string.
+            (
+                "boundaudiences" | "jwtsupportedalgs" | "jwtvalidationpubkeys",
+                Value::String(text),
+            ) if text.is_empty() => *value = Value::Null,
+            // Consul verifies EdDSA, but refuses it in this list. With discovery, an empty list would allow more.
+            ("jwtsupportedalgs", Value::Array(names))
+                if !is_discovered || names.iter().any(|it| it != "EdDSA") =>
+            {
+                names.retain(|it| it != "EdDSA")
+            }
+            ("jwtsupportedalgs", Value::String(name)) if !is_discovered && name == "EdDSA" => {
+                *value = Value::Null
+            }
+            _ => {}
+        }
+    }
+    config
+}
+
 impl Method {
     pub(super) fn new(held: &AclAuthMethod) -> Self {
         Self {
@@ -62,7 +103,7 @@ impl Method {
             description: held.description.clone(),
             max_token_ttl: held.max_token_ttl,
             token_locality: held.token_locality.clone(),
-            config: serde_json::from_str(held.config.as_str()).unwrap_or_default(),
+            config: exported_config(held),
             create_index: held.create_index,
             modify_index: held.modify_index,
         }
@@ -152,6 +193,21 @@ mod tests {
             let record = recoded::<Rule>(&rule).into_record();
             assert_eq!(recoded::<Value>(&Rule::new(&record)), rule);
         }
+    }
+
+    #[test]
+    fn a_configuration_is_exported_as_consul_reads_it() {
+        let [mut method, _] = fixtures();
+        method["Config"] = json!({
+            "clockSkewLeeway": "30s", "NotBeforeLeeway": "-1", "BoundAudiences": "",
+            "JWTSupportedAlgs": ["EdDSA", "RS256"],
+        });
+        let expected = json!({
+            "clockSkewLeeway": 30_000_000_000_i64, "NotBeforeLeeway": "-1", "BoundAudiences": null,
+            "JWTSupportedAlgs": ["RS256"],
+        });
+        let record = recoded::<Method>(&method).into_record();
+        assert_eq!(recoded::<Value>(&Method::new(&record))["Config"], expected);
     }
 
     #[test]

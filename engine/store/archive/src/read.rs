@@ -30,9 +30,9 @@ use curia_state::{
     locality,
     locality::Locality,
     records::{
-        AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coord, Coordinate, NOT_BEGUN,
-        Node, PreparedQuery, Record, RecordRow, RoleLink, ServiceCheck, Session,
-        catalog::SERF_HEALTH,
+        AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry,
+        Coord, Coordinate, NOT_BEGUN, Node, PreparedQuery, Record, RecordRow, RoleLink,
+        ServiceCheck, Session, catalog::SERF_HEALTH,
     },
     row::SESSION_BYTES_MAX,
     schema::{
@@ -127,6 +127,10 @@ pub struct Converted {
     pub records: Records,
     /// The sessions that the restore may end.
     pub sessions: GossipSessions,
+    /// The auth methods, for the caller to warn of those that will not work.
+    pub auth_methods: Vec<AclAuthMethod>,
+    /// Their binding rules.
+    pub binding_rules: Vec<AclBindingRule>,
     /// The index that each shard must exceed: the greatest in the rows, or a shard's share of the header's if that
     /// is greater. The sum of the shards' indexes then exceeds the header's.
     pub last_index: u64,
@@ -180,10 +184,12 @@ pub fn convert_for(
                 if method.method_type != "jwt" {
                     found.losses.add(Loss::AuthMethodType);
                 }
+                found.auth_methods.push(method.clone());
                 found.record::<AclAuthMethods, _>(method).map_err(wrong)?;
             }
             consul::ACL_BINDING_RULE if Feature::AuthMethods.is_on(target.feature_level) => {
                 let rule = rows.value::<auth_methods::Rule>(name)?.into_record();
+                found.binding_rules.push(rule.clone());
                 found.record::<AclBindingRules, _>(rule).map_err(wrong)?;
             }
             consul::CONFIG_ENTRY => found.entry(&rows.raw(name)?).map_err(wrong)?,
@@ -236,6 +242,8 @@ pub fn convert_for(
     Ok(Converted {
         records,
         sessions: found.gossip_sessions,
+        auth_methods: found.auth_methods,
+        binding_rules: found.binding_rules,
         last_index: found.last_index,
     })
 }
@@ -366,6 +374,8 @@ struct Found {
     /// The [`digest`] of each skipped record that others may depend on.
     skipped: BTreeSet<(u16, u128)>,
     gossip_sessions: GossipSessions,
+    auth_methods: Vec<AclAuthMethod>,
+    binding_rules: Vec<AclBindingRule>,
     last_key: Vec<u8>,
     row: Vec<u8>,
     scratch: Vec<u8>,

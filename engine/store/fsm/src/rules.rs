@@ -51,6 +51,10 @@ pub(crate) fn following_checks(txn: &Txn<'_>, session: &Session) -> Vec<RecordRo
     }
 }
 
+pub(crate) fn tracks_method_changes(txn: &Txn<'_>) -> bool {
+    txn.has(Feature::MethodChanges)
+}
+
 pub(crate) fn finish_token(txn: &Txn<'_>, token: &mut AclToken) {
     match txn.has(Feature::TemplatedPolicies) {
         true => acl::finish_token(token),

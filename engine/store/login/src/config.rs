@@ -1,11 +1,13 @@
 //! Parses and validates the `Config` of an auth method of type `jwt`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use curia_syntax::durations::parse_duration;
-use serde_json::{Map, Value};
+use serde_json::Map;
 
-use crate::keys::{ALGORITHMS, KEYS_MAX, Key};
+use crate::{
+    fields::Fields,
+    keys::{ALGORITHMS, KEYS_MAX, Key},
+};
 
 /// Where a method's public keys come from.
 #[derive(Debug)]
@@ -32,6 +34,7 @@ pub struct KeyServer {
 pub struct Config {
     /// The source of the keys.
     pub keys: KeySource,
+    /// `JWTSupportedAlgs`. As in Consul, it applies only with discovery.
     pub(crate) algorithms: Vec<String>,
     pub(crate) audiences: Vec<String>,
     pub(crate) issuer: String,
@@ -57,6 +60,19 @@ pub fn check_type(method_type: &str) -> Result<(), String> {
 }
 
 impl Config {
+    /// `OIDCDiscoveryURL`, if the keys come from there.
+    pub(crate) fn discovered_issuer(&self) -> Option<&str> {
+        match &self.keys {
+            KeySource::Server(server) if server.is_issuer => Some(&server.url),
+            _ => None,
+        }
+    }
+
+    /// [`check_type`], then [`Self::parse`].
+    pub fn of_type(method_type: &str, json: &str) -> Result<Self, String> {
+        check_type(method_type).and_then(|()| Self::parse(json))
+    }
+
     /// Parses a JSON object. As in Consul, names match in any case, and an unknown one is an error.
     pub fn parse(json: &str) -> Result<Self, String> {
         let mut fields = Fields(match json {
@@ -113,69 +129,15 @@ fn key_source(fields: &mut Fields) -> Result<KeySource, String> {
     })
 }
 
-fn algorithms(mut given: Vec<String>) -> Result<Vec<String>, String> {
-    if given.is_empty() {
-        return Ok(vec!["RS256".to_owned()]);
-    }
+fn algorithms(given: Vec<String>) -> Result<Vec<String>, String> {
     // Consul also knows ES512, which `ring` lacks. A list that merely includes it stays usable.
-    if given.iter().any(|name| name != "ES512") {
-        given.retain(|name| name != "ES512");
-    }
-    match given.iter().find(|name| !ALGORITHMS.contains(&&***name)) {
+    let has_others = given.iter().any(|name| name != "ES512");
+    let is_known = |name: &str| ALGORITHMS.contains(&name) || has_others && name == "ES512";
+    match given.iter().find(|name| !is_known(name)) {
         None => Ok(given),
         Some(name) => Err(format!(
             "JWTSupportedAlgs: {name:?} is not supported; use {}",
             ALGORITHMS.join(", ")
         )),
-    }
-}
-
-/// The fields that have not been read yet.
-struct Fields(Map<String, Value>);
-
-impl Fields {
-    fn take(&mut self, name: &str) -> Option<Value> {
-        let key = self.0.keys().find(|key| key.eq_ignore_ascii_case(name));
-        let key = key?.clone();
-        self.0.remove(&key).filter(|value| !value.is_null())
-    }
-
-    fn text(&mut self, name: &str) -> Result<String, String> {
-        let value = self.take(name).unwrap_or_else(|| "".into());
-        serde_json::from_value(value).map_err(|_| format!("{name} must be a string"))
-    }
-
-    fn texts(&mut self, name: &str) -> Result<Vec<String>, String> {
-        match self.take(name) {
-            None => Ok(Vec::new()),
-            Some(Value::String(one)) => Ok(Vec::from_iter((!one.is_empty()).then_some(one))),
-            Some(value) => serde_json::from_value(value)
-                .map_err(|_| format!("{name} must be a list of strings")),
-        }
-    }
-
-    fn mappings(&mut self, name: &str) -> Result<BTreeMap<String, String>, String> {
-        let value = self.take(name).unwrap_or_else(|| Map::new().into());
-        let mappings: BTreeMap<String, String> = serde_json::from_value(value)
-            .map_err(|_| format!("{name} must be an object of strings"))?;
-        let mut targets = BTreeSet::new();
-        match mappings.values().find(|target| !targets.insert(*target)) {
-            Some(target) => Err(format!("{name} maps several claims to {target:?}")),
-            None => Ok(mappings),
-        }
-    }
-
-    /// 0 selects the default, and a negative duration none.
-    fn leeway_s(&mut self, name: &str, default_s: f64) -> Result<f64, String> {
-        let ns = match self.take(name) {
-            None => Some(0.0),
-            Some(Value::String(text)) => parse_duration(&text).map(|ns| ns as f64),
-            Some(value) => value.as_f64(),
-        };
-        let ns = ns.ok_or_else(|| format!("{name} must be a duration such as \"30s\""))?;
-        Ok(match ns == 0.0 {
-            true => default_s,
-            false => ns.max(0.0) / 1e9,
-        })
     }
 }

@@ -8,13 +8,17 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_tls::{Connector, pem::Certificate};
 use serde_json::Value;
 use ureq::{
     Agent,
-    tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem},
+    tls::{PemItem, parse_pem},
 };
 
-use crate::{config::KeyServer, keys::Key};
+use crate::{
+    config::KeyServer,
+    keys::{ALGORITHMS, Key},
+};
 
 /// Longest time for one request to a key server.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,42 +31,53 @@ pub const RESPONSE_BYTES_MAX: u64 = 512 * 1024;
 
 /// Fetches the keys now. Blocks. The error begins as Consul's, which Nomad looks for.
 pub fn fetch(server: &KeyServer) -> Result<Vec<Key>, String> {
-    let keys = || {
-        let url = match server.is_issuer {
-            true => discover(server)?,
-            false => server.url.clone(),
-        };
-        Key::from_set(&get(server, &url)?)
+    let keys = match server.is_issuer {
+        true => discover(server),
+        false => get(server, &server.url).and_then(|set| Key::from_set(&set)),
     };
-    keys().map_err(|why| match server.is_issuer {
+    keys.map_err(|why| match server.is_issuer {
         true => format!("error checking OIDCDiscoveryURL: {why}"),
         false => format!("error checking JWKSURL: {why}"),
     })
 }
 
-fn discover(server: &KeyServer) -> Result<String, String> {
+fn discover(server: &KeyServer) -> Result<Vec<Key>, String> {
     let base = server.url.trim_end_matches('/');
     let document = get(server, &format!("{base}/.well-known/openid-configuration"))?;
     let document: Value = serde_json::from_slice(&document).unwrap_or_default();
-    match document["jwks_uri"].as_str() {
-        None => Err("the discovery document has no jwks_uri".to_owned()),
-        Some(url) if document["issuer"] == *server.url => Ok(url.to_owned()),
-        Some(_) => Err(format!("use the document's issuer, {}", document["issuer"])),
+    let url = document["jwks_uri"]
+        .as_str()
+        .ok_or("the discovery document has no jwks_uri")?;
+    if document["issuer"] != *server.url {
+        return Err(format!("use the document's issuer, {}", document["issuer"]));
     }
+    let listed = document["id_token_signing_alg_values_supported"].as_array();
+    let is_listed = |name: &&str| listed.is_some_and(|all| all.iter().any(|it| it == name));
+    let mut keys = Key::from_set(&get(server, url)?)?;
+    for key in &mut keys {
+        key.advertised = ALGORITHMS.into_iter().filter(is_listed).collect();
+    }
+    Ok(keys)
 }
 
 fn get(server: &KeyServer, url: &str) -> Result<Vec<u8>, String> {
-    let roots = RootCerts::new_with_certs(&authorities(&server.ca_certificates)?);
     let is_https = server.url.to_ascii_lowercase().starts_with("https:");
     let config = Agent::config_builder()
         .timeout_global(Some(FETCH_TIMEOUT))
         .https_only(is_https)
-        .max_redirects(3)
+        .max_redirects(10)
         .proxy(None)
-        .accept_encoding("identity")
-        .tls_config(TlsConfig::builder().root_certs(roots).build());
-    let response = Agent::from(config.build()).get(url).call();
-    let body = response.map_err(|error| error.to_string())?.into_body();
+        .accept_encoding("identity");
+    let authorities = match &*server.ca_certificates {
+        "" if is_https => curia_https::system_authorities()?,
+        "" => curia_https::system_authorities().unwrap_or_default(),
+        pem => authorities(pem)?,
+    };
+    let agent = curia_https::agent(config, Connector::new(authorities, None), None);
+    let explain = |error: ureq::Error| {
+        curia_https::failure(&error).map_or_else(|| error.to_string(), |it| it.cause())
+    };
+    let body = agent.get(url).call().map_err(explain)?.into_body();
     // The limit applies after any decompression.
     let mut limited = std::io::Read::take(body.into_reader(), RESPONSE_BYTES_MAX + 1);
     let mut bytes = Vec::new();
@@ -73,17 +88,10 @@ fn get(server: &KeyServer, url: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-fn authorities(pem: &str) -> Result<Vec<Certificate<'static>>, String> {
-    if pem.is_empty() {
-        let system = rustls_native_certs::load_native_certs().certs;
-        let owned = system
-            .iter()
-            .map(|der| Certificate::from_der(der).to_owned());
-        return Ok(owned.collect());
-    }
+fn authorities(pem: &str) -> Result<Vec<Certificate>, String> {
     let given = Vec::from_iter(parse_pem(pem.as_bytes()).map_while(Result::ok).filter_map(
         |item| match item {
-            PemItem::Certificate(certificate) => Some(certificate),
+            PemItem::Certificate(certificate) => Some(certificate.der().to_vec().into()),
             _ => None,
         },
     ));
@@ -107,6 +115,7 @@ struct State {
     keys: Option<Arc<[Key]>>,
     /// When the last fetch ended, with or without success.
     fetched: Option<Instant>,
+    has_failed: bool,
 }
 
 impl KeyCache {
@@ -127,18 +136,99 @@ impl KeyCache {
         state.keys.clone().filter(|_| is_fresh)
     }
 
-    /// Fetches the keys if the interval allows it, and returns the latest. Blocks; call it from one thread.
-    pub fn refresh(&self) -> Option<Arc<[Key]>> {
+    /// Whether the last fetch has failed.
+    pub fn has_failed(&self) -> bool {
+        self.state().has_failed
+    }
+
+    /// Fetches the keys if the interval allows it, and returns the latest. It waits for the interval to end if the
+    /// last fetch was before `newer_than`. Blocks; call it from one thread.
+    pub fn refresh(&self, newer_than: Option<Instant>) -> Option<Arc<[Key]>> {
         let last = self.state().fetched;
-        if last.is_none_or(|last| last.elapsed() >= FETCH_INTERVAL) {
+        let pause = last.map_or(Duration::ZERO, |last| {
+            FETCH_INTERVAL.saturating_sub(last.elapsed())
+        });
+        if pause.is_zero() || last < newer_than && !self.has_failed() {
+            std::thread::sleep(pause);
             let fetched = fetch(&self.server);
             let mut state = self.state();
-            state.fetched = Some(Instant::now());
+            (state.fetched, state.has_failed) = (Some(Instant::now()), fetched.is_err());
             match fetched {
                 Ok(keys) => state.keys = Some(keys.into()),
                 Err(why) => log::warn!(target: "agent.acl", "{}: {why}", self.server.url),
             }
         }
         self.state().keys.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead, BufReader, Write},
+        net::TcpListener,
+    };
+
+    use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
+    use serde_json::json;
+
+    use super::*;
+    use crate::signer::TestSigner;
+
+    /// As `openssl req -x509` makes it: marked as a CA.
+    fn self_signed() -> (rcgen::Certificate, rcgen::KeyPair) {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        (params.self_signed(&key).unwrap(), key)
+    }
+
+    #[test]
+    fn a_self_signed_issuer_is_trusted_by_its_own_certificate_only() {
+        let (certificate, key) = self_signed();
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        let config = ServerConfig::builder().with_no_client_auth();
+        let config = Arc::new(
+            config
+                .with_single_cert(vec![certificate.der().clone()], key)
+                .unwrap(),
+        );
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("https://{}", listener.local_addr().unwrap());
+        let mut document: Value = TestSigner::new(1).key_set().parse().unwrap();
+        (document["issuer"], document["jwks_uri"]) = (json!(url), json!(url));
+        document["id_token_signing_alg_values_supported"] = json!(["none", "EdDSA"]);
+        let body = document.to_string();
+        std::thread::spawn(move || {
+            for socket in listener.incoming().flatten() {
+                let mut stream =
+                    StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), socket);
+                if BufReader::new(&mut stream)
+                    .lines()
+                    .map_while(Result::ok)
+                    .any(|line| line.is_empty())
+                {
+                    write!(
+                        stream,
+                        "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+                        body.len()
+                    )
+                    .unwrap();
+                }
+            }
+        });
+        let trusting = |ca_certificates| {
+            fetch(&KeyServer {
+                url: url.clone(),
+                is_issuer: true,
+                ca_certificates,
+            })
+        };
+        assert_eq!(
+            trusting(certificate.pem()).unwrap()[0].advertised,
+            ["EdDSA"]
+        );
+        let refusal = trusting(self_signed().0.pem()).unwrap_err();
+        assert!(refusal.contains("certificate"), "{refusal}");
     }
 }

@@ -22,6 +22,8 @@ pub const KEYS_MAX: usize = 128;
 pub struct Key {
     /// `kid`. A key from the configuration has none, and is tried for every JWT.
     pub(crate) id: Option<String>,
+    /// The algorithms in the discovery document of its issuer.
+    pub(crate) advertised: Vec<&'static str>,
     material: Material,
 }
 
@@ -72,7 +74,8 @@ impl Material {
     }
 }
 
-const SUPPORTED: &str = "RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
+/// The supported types of keys, for messages.
+pub const SUPPORTED: &str = "RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
 
 impl Key {
     /// Reads a public key or a certificate.
@@ -83,16 +86,26 @@ impl Key {
             Err(_) => (pem.parse_x509().ok()).and_then(|it| Material::from_spki(it.public_key())),
         };
         let material = material.ok_or(format!("expected a public key of type {SUPPORTED}"))?;
-        Ok(Self { id: None, material })
+        Ok(Self {
+            id: None,
+            advertised: Vec::new(),
+            material,
+        })
     }
 
     /// Reads the supported signing keys of a JWK set. A set without one withdraws all keys.
     pub fn from_set(json: &[u8]) -> Result<Vec<Self>, String> {
         let set: Value = serde_json::from_slice(json).unwrap_or_default();
-        let listed = set["keys"].as_array().ok_or("the response is no JWK set")?;
+        let listed = match &set["keys"] {
+            Value::Array(listed) => &listed[..],
+            // Go writes an empty list as null, or omits it.
+            Value::Null if set.is_object() => &[],
+            _ => return Err("the response is no JWK set".to_owned()),
+        };
         let keys = Vec::from_iter(listed.iter().filter_map(|jwk| {
             Some(Self {
                 id: jwk["kid"].as_str().map(str::to_owned),
+                advertised: Vec::new(),
                 material: Material::from_jwk(jwk)?,
             })
         }));

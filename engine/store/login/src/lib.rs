@@ -12,9 +12,11 @@
 
 pub mod config;
 pub mod fetch;
+mod fields;
 pub mod jwt;
 pub mod keys;
 pub mod rules;
 pub mod signer;
 #[cfg(test)]
 mod tests;
+pub mod warnings;

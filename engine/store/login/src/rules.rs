@@ -5,7 +5,7 @@ use curia_state::records::{
     AclBindingRule, AclToken, NodeIdentity, PolicyLink, RoleLink, ServiceIdentity,
     TemplateVariables, TemplatedPolicy,
 };
-use curia_syntax::filter::{Field, Filter, Kind, Shape};
+use curia_syntax::filter::{Field, Filter, Kind, Selectable, Selector, Shape};
 use serde_json::{Map, Value, json};
 
 use crate::config::Config;
@@ -39,11 +39,28 @@ pub fn bind(
     let (mapped, mut token) = (map_claims(config, claims)?, AclToken::default());
     for rule in rules {
         let named = |why| format!("binding rule {}: {why}", rule.id);
-        if selector(rule).map_err(named)?.matches(&mapped) {
+        // As in Consul, an invalid selector selects nothing.
+        if selector(rule).is_ok_and(|it| it.matches(&mapped) && it.selects(&AsInConsul(&mapped))) {
             grant(rule, config, &mapped["value"], datacenter, &mut token).map_err(named)?;
         }
     }
     Ok(token)
+}
+
+/// Mapped claims, of which a missing one matches every regular expression, as in Consul. A rule must select a JWT
+/// under both readings: the lack of a claim then satisfies neither `matches` nor its negation with `not (…)`.
+struct AsInConsul<'a>(&'a Value);
+
+impl Selectable for AsInConsul<'_> {
+    fn holds(&self, selector: Selector<'_>) -> bool {
+        match (self.0, selector.field()) {
+            _ if !selector.is_regex() => self.0.holds(selector),
+            (Value::Null, _) => true,
+            (Value::Object(_), ("", _)) => selector.map(false, |name| Some(Self(&self.0[name]))),
+            (Value::Object(_), (name, within)) => Self(&self.0[name]).holds(within),
+            _ => self.0.holds(selector),
+        }
+    }
 }
 
 fn selector(rule: &AclBindingRule) -> Result<Filter, String> {
@@ -61,6 +78,11 @@ fn map_claims(config: &Config, claims: &Value) -> Result<Value, String> {
     };
     let text = |source: &str, value: &Value| match value {
         Value::String(_) => Ok(value.clone()),
+        // Consul drops the fraction.
+        Value::Number(number) if number.is_f64() => Ok((number.as_f64().unwrap_or_default()
+            as i64)
+            .to_string()
+            .into()),
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string().into()),
         _ => Err(format!("claim {source:?} is no string, number or boolean")),
     };
@@ -110,7 +132,10 @@ fn grant(
             datacenter: datacenter.to_owned(),
         }),
         "role" if is_object_name(b"-_") => token.roles.push(RoleLink { id, name }),
-        "policy" if is_object_name(b"-_/") => token.policies.push(PolicyLink { id, name }),
+        // A claim must not name a built-in policy.
+        "policy" if is_object_name(b"-_") || name == rule.bind_name && is_object_name(b"-_/") => {
+            token.policies.push(PolicyLink { id, name })
+        }
         "service" | "node" | "role" | "policy" => {
             return Err(format!(
                 "BindName gives the invalid {bind_type} name {name:?}"
@@ -151,7 +176,7 @@ fn interpolate(template: &str, config: &Config, values: &Value) -> Result<String
         let (variable, literal) = parts.ok_or(format!("{template:?} lacks a closing brace"))?;
         let mapped = variable.trim().strip_prefix("value.");
         let mapped = mapped.filter(|mapped| config.values.values().any(|it| it == mapped));
-        let mapped = mapped.ok_or(format!("{variable:?} is not value.NAME of ClaimMappings"))?;
+        let mapped = mapped.ok_or(format!("{variable:?} is not value.NAME of ClaimMappings; for a conditional, use a rule for each case"))?;
         // Only ASCII: Unicode's mapping turns other characters into letters of valid names.
         name += &values[mapped]
             .as_str()

@@ -1,6 +1,6 @@
 //! Tests of configurations, keys, JWTs and binding rules. `golden/openssl.json` has keys and JWTs made by OpenSSL.
 
-use curia_state::records::{AclBindingRule, TemplateVariables};
+use curia_state::records::{AclAuthMethod, AclBindingRule, JsonText, TemplateVariables};
 use serde_json::{Value, json};
 
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
     keys::{ALGORITHMS, KEYS_MAX, Key},
     rules::{BIND_NAME_BYTES_MAX, bind, check},
     signer::TestSigner,
+    warnings::{WARNINGS_MAX, of_restore},
 };
 
 const NOW_S: f64 = 1000.0;
@@ -34,7 +35,7 @@ fn refusal(more: Value, jwt: &str) -> String {
 #[test]
 fn signatures_by_openssl_verify_with_their_own_key_only() {
     let made: Vec<Value> = serde_json::from_str(include_str!("../golden/openssl.json")).unwrap();
-    let (config, mut verified) = (parse(json!({"JWTSupportedAlgs": ALGORITHMS})).unwrap(), 0);
+    let (config, mut verified) = (parse(json!({"JWTSupportedAlgs": null})).unwrap(), 0);
     for holder in &made {
         let keys = Key::from_set(json!({"keys": [holder["jwk"]]}).to_string().as_bytes()).unwrap();
         for form in ["pem", "certificate"] {
@@ -77,6 +78,9 @@ fn claims_decide_when_and_for_whom_a_jwt_is_valid() {
         (&none, json!({"nbf": 1061, "exp": 9999}), "not valid yet"),
         (&none, json!({"iat": 1061, "exp": 9999}), "not valid yet"),
         (&none, json!({}), "none of iat"),
+        (&none, json!({"iat": 1000, "exp": 0}), ""),
+        (&none, json!({"iat": 0, "exp": 9999}), "not valid yet"),
+        (&none, json!({"iat": 1000, "sub": 7}), "not a string"),
         (&none, json!({"iat": 1000, "exp": "never"}), "not a number"),
         (&none, json!({"iat": 1000, "aud": "a"}), "audience"),
         (
@@ -230,5 +234,154 @@ fn empty_strings_are_no_members_of_a_list_claim() {
 fn a_key_set_may_be_empty() {
     assert_eq!(Key::from_set(br#"{"keys":[]}"#), Ok(vec![]));
     assert_eq!(Key::from_set(br#"{"keys":[{"kty":"oct"}]}"#), Ok(vec![]));
-    assert!(Key::from_set(b"{}").is_err());
+    assert_eq!(Key::from_set(br#"{"keys":null}"#), Ok(vec![]));
+    assert!(Key::from_set(b"<html>").is_err());
+}
+
+/// Consul's results are those of go-bexpr 0.1.2 for a key that is missing from a map.
+#[test]
+fn no_selector_on_a_missing_claim_grants_more_than_in_consul() {
+    let config =
+        parse(json!({"ClaimMappings": {"v": "v"}, "ListClaimMappings": {"l": "l"}})).unwrap();
+    let selects = |selector: &str, claims| {
+        let rule = rule(selector, "role", "r", "");
+        check(&rule, &config).unwrap();
+        !bind(&[rule], &config, &claims, "dc")
+            .unwrap()
+            .roles
+            .is_empty()
+    };
+    for (selector, in_consul) in [
+        ("value.v == ``", false),
+        ("value.v != ``", true),
+        ("x in value.v", false),
+        ("x not in value.v", true),
+        ("v in value", false),
+        ("value.v not matches x", true),
+        ("x in list.l", false),
+        ("x not in list.l", true),
+        ("list.l is empty", true),
+        ("list.l is not empty", false),
+    ] {
+        assert_eq!(selects(selector, json!({})), in_consul, "{selector}");
+        assert_eq!(
+            selects(&format!("not ({selector})"), json!({})),
+            !in_consul,
+            "not {selector}"
+        );
+    }
+    for (selector, selected) in [("value.v matches x", "x"), ("not (value.v matches x)", "y")] {
+        for claim in [json!(null), json!("x"), json!("y")] {
+            assert_eq!(
+                selects(selector, json!({"v": claim})),
+                claim == selected,
+                "{selector}: {claim}"
+            );
+        }
+    }
+    assert!(!selects("value.v != 1", json!({"v": 1.0})));
+}
+
+#[test]
+fn a_claim_names_no_built_in_policy_and_an_invalid_selector_spoils_no_other_rule() {
+    let config = parse(json!({"ClaimMappings": {"v": "v"}})).unwrap();
+    let rules = [
+        rule("((", "policy", "never", ""),
+        rule("", "policy", "${value.v}", ""),
+    ];
+    let policies =
+        |name| bind(&rules, &config, &json!({"v": name}), "dc").map(|it| it.policies.len());
+    assert_eq!(policies("team"), Ok(1));
+    assert!(policies("builtin/global-read-only").is_err());
+}
+
+#[test]
+fn fields_are_converted_as_in_consul() {
+    for (name, weak, plain) in [
+        ("ClockSkewLeeway", json!("-1"), json!(-1)),
+        ("ExpirationLeeway", json!("30000000000"), json!("30s")),
+        ("NotBeforeLeeway", json!(""), json!(null)),
+        ("NotBeforeLeeway", json!("0x1_0"), json!(16.5)),
+        ("BoundIssuer", json!(7.0), json!("7")),
+        ("BoundAudiences", json!(7), json!(["7"])),
+        ("BoundAudiences", json!([true, 2]), json!(["1", "2"])),
+        ("JWTSupportedAlgs", json!({}), json!([])),
+        (
+            "ClaimMappings",
+            json!([{"a": 1}, {"b": "c"}]),
+            json!({"a": "1", "b": "c"}),
+        ),
+        ("ListClaimMappings", json!([]), json!({})),
+    ] {
+        let [weak, plain] =
+            [weak, plain].map(|it| format!("{:?}", parse(json!({name: it})).unwrap()));
+        assert_eq!(weak, plain);
+    }
+}
+
+#[test]
+fn discovery_limits_the_algorithms_and_needs_an_expiry() {
+    let accepts = |listed: &[&str], advertised: &[&'static str], mut claims: Value| {
+        let config = json!({"OIDCDiscoveryURL": "i", "JWTSupportedAlgs": listed});
+        let (config, signer) = (
+            Config::parse(&config.to_string()).unwrap(),
+            TestSigner::new(1),
+        );
+        let mut keys = Key::from_set(signer.key_set().as_bytes()).unwrap();
+        (keys[0].advertised, claims["iss"]) = (advertised.to_vec(), json!("i"));
+        verify(&signer.sign(&claims), &config, &keys, NOW_S).is_ok()
+    };
+    let (own, valid) = (&["EdDSA"], || json!({"exp": 9999}));
+    assert!(accepts(own, &[], valid()) && accepts(&[], own, valid()));
+    assert!(!accepts(&[], &[], valid()) && !accepts(&["RS256"], own, valid()));
+    for claims in [
+        json!({"iat": 1000}),
+        json!({"exp": 999}),
+        json!({"nbf": 1061, "exp": 9999}),
+        json!({"aud": "a", "exp": 9999}),
+    ] {
+        assert!(!accepts(own, own, claims.clone()), "{claims}");
+    }
+}
+
+#[test]
+fn a_restore_names_what_allows_fewer_logins_than_in_consul() {
+    let methods = [
+        ("fine", json!({"JWKSURL": "u", "ClaimMappings": {"v": "v"}})),
+        ("open", json!({"OIDCDiscoveryURL": "u"})),
+        ("p521", json!({"JWKSURL": "u", "JWTSupportedAlgs": "ES512"})),
+    ];
+    let methods = methods.map(|(name, config)| AclAuthMethod {
+        name: name.into(),
+        method_type: "jwt".into(),
+        config: JsonText::parse(&config.to_string()).unwrap(),
+        ..AclAuthMethod::default()
+    });
+    let rules = [
+        ("conditional", "", r#"${value.v == "a" ? "b" : "c"}"#),
+        ("regex", "value.v matches a", "r"),
+        ("guarded", "v in value and value.v matches a", "r"),
+    ];
+    let rules = rules.map(|(id, selector, name)| AclBindingRule {
+        id: id.into(),
+        auth_method: "Fine".into(),
+        ..rule(selector, "role", name, "")
+    });
+    let warnings = of_restore(&methods, &rules);
+    let expected = [
+        "\"open\" refuses",
+        "\"p521\" allows no",
+        "rule conditional",
+        "rule regex",
+    ];
+    assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+    assert!(
+        warnings
+            .iter()
+            .zip(expected)
+            .all(|(it, part)| it.contains(part)),
+        "{warnings:?}"
+    );
+    let many = of_restore(&methods, &vec![rules[0].clone(); WARNINGS_MAX]);
+    assert!(many[WARNINGS_MAX].ends_with("(2)"));
 }

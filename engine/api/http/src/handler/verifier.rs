@@ -13,7 +13,7 @@ use std::{
 
 use curia_gateway::auth::{forbidden, unix_time_ns};
 use curia_login::{
-    config::{Config, KeyServer, KeySource, check_type},
+    config::{Config, KeyServer, KeySource},
     fetch::KeyCache,
     jwt::{self, Refusal},
     keys::Key,
@@ -22,6 +22,7 @@ use curia_login::{
 use curia_query::login::Bindings;
 use curia_runtime::worker_thread::WorkerThread;
 use curia_state::records::AclToken;
+use serde_json::Value;
 
 use crate::error::HttpError;
 
@@ -70,6 +71,10 @@ fn internal(why: impl std::fmt::Display) -> HttpError {
     HttpError::internal(why.to_string())
 }
 
+fn denied(why: impl std::fmt::Display) -> HttpError {
+    forbidden(format!("Permission denied: {why}")).into()
+}
+
 impl Verifier {
     pub(crate) fn new() -> Self {
         Self {
@@ -94,45 +99,62 @@ impl Verifier {
         Ok(permit)
     }
 
-    /// A token with the permissions that `jwt` is bound to, and no other field set.
+    /// The claims of a JWT that the method `name` accepts.
+    pub(crate) async fn claims(
+        &self,
+        permit: &Permit,
+        name: &str,
+        config: &Arc<Config>,
+        jwt: &str,
+    ) -> Result<Value, HttpError> {
+        let verify = async |keys: Arc<[Key]>| {
+            let (permit, config, jwt) = (permit.clone(), config.clone(), jwt.to_owned());
+            let job = move || {
+                let _permit = permit;
+                jwt::verify(&jwt, &config, &keys, unix_time_ns() as f64 / 1e9)
+            };
+            self.thread.run(job).await.map_err(internal)
+        };
+        let fetcher = match &config.keys {
+            KeySource::Given(keys) => return verify(keys[..].into()).await?.map_err(denied),
+            KeySource::Server(server) => self.fetcher(name, server),
+        };
+        let arrived = Instant::now();
+        let newer_than = match verify(fetcher.cache.fresh(arrived).unwrap_or_default()).await? {
+            // The key may have been published since the last fetch.
+            Err(Refusal::UnknownKey) => Some(arrived),
+            Err(Refusal::Signature) => None,
+            verified => return verified.map_err(denied),
+        };
+        match verify(fetcher.refresh(newer_than).await?).await? {
+            // The caller has no token, so only the log names the key server.
+            Err(Refusal::UnknownKey) if fetcher.cache.has_failed() => Err(internal(format!(
+                "cannot fetch the keys of auth method {name:?}; the server's log has the cause"
+            ))),
+            verified => verified.map_err(denied),
+        }
+    }
+
+    /// A token with the permissions that the rules give to these claims, and no other field set.
     pub(crate) async fn permissions(
         &self,
         permit: &Permit,
         bindings: &Arc<Bindings>,
-        jwt: &str,
+        config: Arc<Config>,
+        claims: Value,
         datacenter: &str,
     ) -> Result<AclToken, HttpError> {
-        let (method, name) = (&bindings.method, &bindings.method.name);
-        let config = check_type(&method.method_type)
-            .and_then(|()| Config::parse(method.config.as_str()))
-            .map_err(|why| internal(format!("auth method {name:?}: {why}")))?;
-        let config = Arc::new(config);
-        let evaluate = async |keys: Arc<[Key]>| {
-            let (permit, bindings, config) = (permit.clone(), bindings.clone(), config.clone());
-            let (jwt, datacenter) = (jwt.to_owned(), datacenter.to_owned());
-            let job = move || {
-                let _permit = permit;
-                let claims = jwt::verify(&jwt, &config, &keys, unix_time_ns() as f64 / 1e9)?;
-                rules::bind(&bindings.rules, &config, &claims, &datacenter)
-                    .map_err(Refusal::Invalid)
-            };
-            self.thread.run(job).await.map_err(internal)
+        let (permit, bindings, datacenter) =
+            (permit.clone(), bindings.clone(), datacenter.to_owned());
+        let job = move || {
+            let _permit = permit;
+            rules::bind(&bindings.rules, &config, &claims, &datacenter)
         };
-        let evaluated = match &config.keys {
-            KeySource::Given(keys) => evaluate(keys[..].into()).await?,
-            KeySource::Server(server) => {
-                let fetcher = self.fetcher(name, server);
-                let cached = match fetcher.cache.fresh(Instant::now()) {
-                    Some(keys) => evaluate(keys).await?,
-                    None => Err(Refusal::Signature),
-                };
-                match cached {
-                    Err(Refusal::Signature) => evaluate(fetcher.refresh(name).await?).await?,
-                    evaluated => evaluated,
-                }
-            }
-        };
-        evaluated.map_err(|why| forbidden(format!("Permission denied: {why}")).into())
+        self.thread
+            .run(job)
+            .await
+            .map_err(internal)?
+            .map_err(denied)
     }
 
     fn fetcher(&self, method: &str, server: &KeyServer) -> Rc<Fetcher> {
@@ -154,18 +176,13 @@ impl Verifier {
 }
 
 impl Fetcher {
-    async fn refresh(&self, method: &str) -> Result<Arc<[Key]>, HttpError> {
+    async fn refresh(&self, newer_than: Option<Instant>) -> Result<Arc<[Key]>, HttpError> {
         let (cache, waiter) = (self.cache.clone(), self.waiters.one_of(KEY_WAITERS_MAX)?);
         let keys = self.thread.run(move || {
             let _waiter = waiter;
-            cache.refresh()
+            cache.refresh(newer_than).unwrap_or_default()
         });
-        // The caller has no token, so only the log names the key server.
-        keys.await.map_err(internal)?.ok_or_else(|| {
-            internal(format!(
-                "cannot fetch the keys of auth method {method:?}; the server's log has the cause"
-            ))
-        })
+        keys.await.map_err(internal)
     }
 }
 

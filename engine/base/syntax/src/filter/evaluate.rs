@@ -66,6 +66,12 @@ impl Selector<'_> {
         }
     }
 
+    /// Whether the operator is `matches` or `not matches`.
+    #[doc(hidden)]
+    pub fn is_regex(self) -> bool {
+        matches!(self.test.check, Check::Matches(_))
+    }
+
     fn outcome(self, holds: bool) -> bool {
         holds != self.test.negated
     }

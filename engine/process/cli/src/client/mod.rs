@@ -5,7 +5,6 @@
 
 mod address;
 pub(crate) mod flags;
-pub(crate) mod https;
 pub(crate) mod kv_row;
 mod tls;
 mod unix;
@@ -250,7 +249,7 @@ impl Client {
     ) -> Result<Vec<u8>, CliError> {
         let body = serde_json::to_vec(document)
             .map_err(|error| CliError(format!("cannot encode the request as JSON: {error}")))?;
-        self.put(path, &[], &body)?.success()
+        self.put(path, &[], &body)?.warned().success()
     }
 
     /// As [`Client::put`], given up after `timeout` whatever it hangs at.
@@ -364,6 +363,14 @@ impl Reply {
             200 => Ok(self.body),
             _ => Err(self.refusal()),
         }
+    }
+
+    /// Prints the server's warnings.
+    pub(crate) fn warned(self) -> Self {
+        for warning in &self.warnings {
+            eprintln!("Warning: {warning}");
+        }
+        self
     }
 
     /// The error that an answer other than 200 is.

@@ -13,7 +13,7 @@ use curia_tls::{
 use rustls::pki_types::ServerName;
 use ureq::{Agent, Error, config::ConfigBuilder, typestate::AgentScope};
 
-use super::{flags::TlsFlags, https};
+use super::flags::TlsFlags;
 use crate::error::CliError;
 
 const CA_FILE: &str = "-ca-file (CONSUL_CACERT)";
@@ -46,7 +46,7 @@ pub(super) fn agent(
     let file = said(&flags.ca_file, "CONSUL_CACERT");
     let dir = said(&flags.ca_path, "CONSUL_CAPATH");
     let authorities = verify.then(|| match (&*file, &*dir) {
-        ("", "") => https::system_authorities()
+        ("", "") => curia_https::system_authorities()
             .map_err(|why| CliError(format!("Error: {why}, or with {CA_FILE}"))),
         ("", dir) => pem::authorities_in(Path::new(dir)).map_err(named(CA_PATH)),
         (file, _) => pem::authorities(Path::new(file)).map_err(named(CA_FILE)),
@@ -74,7 +74,7 @@ pub(super) fn agent(
         Some(authorities) => Connector::new(authorities, identity),
         None => Connector::unverified(identity),
     };
-    Ok(https::agent(
+    Ok(curia_https::agent(
         config.https_only(true),
         connector,
         server_name,
@@ -83,7 +83,7 @@ pub(super) fn agent(
 
 /// Why there is no HTTPS with a server, and what to do; `None` if the error is about something else.
 pub(super) fn trouble(error: &Error) -> Option<String> {
-    let error = https::failure(error)?;
+    let error = curia_https::failure(error)?;
     let advice = match error.kind() {
         TlsErrorKind::WrongName => {
             format!(". Specify one of the certificate's names with {SERVER_NAME}")

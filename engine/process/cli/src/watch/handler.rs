@@ -4,12 +4,9 @@ use std::{collections::BTreeMap, io::Read, time::Duration};
 
 use ureq::{Agent, http::Request};
 
-use crate::{
-    client::https,
-    watch::{
-        WatchFlags,
-        plan::{Answer, Mark},
-    },
+use crate::watch::{
+    WatchFlags,
+    plan::{Answer, Mark},
 };
 
 /// What is told of a refusal, bytes.
@@ -55,7 +52,7 @@ impl Post {
         let response = self
             .agent()?
             .run(request)
-            .map_err(|error| https::explain(&error).unwrap_or_else(|| error.to_string()))?;
+            .map_err(|error| curia_https::explain(&error).unwrap_or_else(|| error.to_string()))?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
@@ -85,6 +82,6 @@ impl Post {
             .max_redirects(0)
             .proxy(None)
             .timeout_global(Some(self.timeout));
-        https::system_agent(config, verifies)
+        curia_https::system_agent(config, verifies)
     }
 }

@@ -1,8 +1,8 @@
 //! Applies the commands on auth methods and binding rules, and stores the token of a login.
 //!
 //! A server validates a method's configuration, a rule's selector and a login's JWT before it proposes the
-//! command, so only servers may send these commands. Invariant: a login's token is stored only if no method or
-//! rule has changed since the server evaluated them.
+//! command, so only servers may send these commands. Invariant: a login's token is stored only if neither its method
+//! nor any of the rules that the server evaluated has changed.
 
 use bytes::Bytes;
 use curia_state::{
@@ -30,6 +30,10 @@ pub const DELETED_TOKENS_MAX: usize = 512;
 
 /// Most binding rules of one auth method. Every login evaluates all of them.
 pub const METHOD_RULES_MAX: usize = 1024;
+
+/// The index table's row with the last change of a method or rule that no [`changes_row`] records: one below its
+/// feature level, or a restore. The first command after that writes it.
+const UNTRACKED_CHANGES: &str = "acl-binding-rules-untracked";
 
 /// A command on auth methods, binding rules or logins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,24 +103,63 @@ pub fn rules(tables: &Tables, method: &str) -> Vec<RecordRow<AclBindingRule>> {
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> Outcome {
     // A login must see the earlier commands of this run, since runs differ between servers.
     txn.settle();
-    let before = txn.savepoint();
+    let (before, last_change) = (txn.savepoint(), tables_index(txn.tables()));
     let done = match command {
         LoginCommand::SetMethod(method) => set_method(txn, index, method),
         LoginCommand::DeleteMethod(name) => delete_method(txn, index, &name),
         LoginCommand::SetRule { rule, create } => set_rule(txn, index, rule, create),
         LoginCommand::DeleteRule(id) => Ok(delete_rule(txn, index, &id)),
-        LoginCommand::Login { index: seen, .. } if tables_index(txn.tables()).0 != seen => {
+        LoginCommand::Login { token, index: seen }
+            if is_outdated(txn, &token.auth_method, seen) =>
+        {
             Err(Refusal::LoginOutdated.to_string())
         }
         LoginCommand::Login { token, .. } => login(txn, index, token),
     };
     match done {
-        Ok(ok) => Outcome::Done { ok },
+        Ok(ok) => {
+            if rules::tracks_method_changes(txn)
+                && txn.tables().max_index(&[UNTRACKED_CHANGES]).0 == 0
+            {
+                txn.touch_named(UNTRACKED_CHANGES, last_change.max(Index(1)));
+            }
+            Outcome::Done { ok }
+        }
         Err(why) => {
             txn.rollback_to(before);
             Outcome::Refused(why)
         }
     }
+}
+
+/// The index table's row with the last update or deletion of a method's rule. A new rule takes no permission away.
+fn changes_row(method: &str) -> String {
+    format!("{}.{}", AclBindingRules::NAME, method.to_lowercase())
+}
+
+fn note_rule_change(txn: &mut Txn<'_>, index: Index, id: &str) {
+    if let Some(old) = rule(txn.tables(), id).filter(|_| rules::tracks_method_changes(txn)) {
+        let row = changes_row(&old.auth_method);
+        txn.touch_named(row, index);
+    }
+}
+
+/// Whether what a login has read at the [`tables_index`] `seen` may have changed.
+fn is_outdated(txn: &Txn<'_>, name: &str, seen: u64) -> bool {
+    let tables = txn.tables();
+    let (untracked, latest) = (
+        tables.max_index(&[UNTRACKED_CHANGES]).0,
+        tables_index(tables).0,
+    );
+    let Some(method) = method(tables, name).filter(|_| untracked > 0) else {
+        return seen != latest;
+    };
+    let changed = tables
+        .max_index(&[&changes_row(name)])
+        .0
+        .max(method.modify_index)
+        .max(untracked);
+    !(changed.min(latest)..=latest).contains(&seen)
 }
 
 fn set_method(txn: &mut Txn<'_>, index: Index, mut new: AclAuthMethod) -> Result<bool, String> {
@@ -166,6 +209,7 @@ fn delete_method(txn: &mut Txn<'_>, index: Index, name: &str) -> Result<bool, St
     let is_last = tokens.len() <= DELETED_TOKENS_MAX;
     if is_last {
         txn.remove::<AclAuthMethods>(held.key());
+        txn.forget_named(changes_row(name));
         txn.touch::<AclAuthMethods>(index);
     }
     Ok(is_last)
@@ -206,6 +250,7 @@ fn set_rule(
         (None, true) => index.0,
     };
     new.modify_index = index.0;
+    note_rule_change(txn, index, &new.id);
     let put = txn.put_record::<AclBindingRules, _>(new);
     put.map_err(|error| error.to_string())?;
     txn.touch::<AclBindingRules>(index);
@@ -213,6 +258,7 @@ fn set_rule(
 }
 
 fn delete_rule(txn: &mut Txn<'_>, index: Index, id: &str) -> bool {
+    note_rule_change(txn, index, id);
     let existed = acl::id_key(id).is_some_and(|key| txn.remove::<AclBindingRules>(key.as_bytes()));
     if existed {
         txn.touch::<AclBindingRules>(index);

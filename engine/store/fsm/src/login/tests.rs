@@ -160,3 +160,48 @@ fn the_rules_of_a_method_are_limited() {
     let outcome = run(&mut fsm, set_rule(METHOD_RULES_MAX));
     assert!(matches!(outcome, Outcome::Refused(why) if why.contains("most binding rules")));
 }
+
+#[test]
+fn only_changes_of_what_a_login_has_read_outdate_it() {
+    let survives = |commands: &[&Bytes]| {
+        let mut fsm = with_method();
+        let (token, index) = (token(1), tables_index(fsm.store().tables()).0);
+        for command in commands {
+            assert_eq!(run(&mut fsm, Bytes::clone(command)), DONE);
+        }
+        run(&mut fsm, LoginCommand::Login { token, index }.encode()) == DONE
+    };
+    let set = |method: &str, number, create| {
+        let rule = AclBindingRule {
+            id: uuid(number),
+            auth_method: method.into(),
+            ..AclBindingRule::default()
+        };
+        LoginCommand::SetRule { rule, create }.encode()
+    };
+    let delete = |number| LoginCommand::DeleteRule(uuid(number)).encode();
+    let other = &LoginCommand::SetMethod(AclAuthMethod {
+        name: "other".into(),
+        ..AclAuthMethod::default()
+    })
+    .encode();
+    let raise = &level::raise(Feature::MethodChanges.level());
+    assert!(!survives(&[other]));
+    assert!(survives(&[
+        raise,
+        other,
+        &set("other", 1, true),
+        &delete(1),
+        &set_rule(2)
+    ]));
+    let delete_method = LoginCommand::DeleteMethod("m".into()).encode();
+    for own in [
+        &delete(0),
+        &set("m", 0, false),
+        &set_method(),
+        &delete_method,
+    ] {
+        assert!(!survives(&[raise, other, own]) && !survives(&[own, raise, other]));
+    }
+    assert!(!survives(&[raise, &delete_method, &set_method()]));
+}

@@ -46,14 +46,27 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let request: Login = decode(&body)?;
     let description = description(&request.meta)?;
     for _ in 0..ATTEMPTS_MAX {
-        let Some(bindings) = methods::bindings(&mut call, &request.authmethod).await? else {
+        let Some(stored) = methods::StoredMethod::read(&mut call, &request.authmethod).await?
+        else {
             let name = &request.authmethod;
             return Err(forbidden(format!("ACL not found: auth method {name:?} not found")).into());
         };
-        let (bindings, datacenter) = (Arc::new(bindings), &context.info.datacenter);
-        let (verifier, jwt) = (&context.verifier, &request.bearertoken);
+        let (verifier, name) = (&context.verifier, &stored.name);
+        let unusable = |why| HttpError::internal(format!("auth method {name:?}: {why}"));
+        let config = Arc::new(stored.config().map_err(unusable)?);
+        let claims = verifier
+            .claims(&permit, name, &config, &request.bearertoken)
+            .await?;
+        // Only now, so that a caller without a valid JWT cannot have a thousand rules read.
+        let bindings = methods::bindings(&mut call, name).await?;
+        let Some(bindings) = bindings
+            .filter(|it| stored.is_like(&it.method))
+            .map(Arc::new)
+        else {
+            continue;
+        };
         let permissions = verifier
-            .permissions(&permit, &bindings, jwt, datacenter)
+            .permissions(&permit, &bindings, config, claims, &context.info.datacenter)
             .await?;
         let (method, now_ns, accessor) = (&bindings.method, unix_time_ns(), random_uuid()?);
         let local = method.token_locality != "global";

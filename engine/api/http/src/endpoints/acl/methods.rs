@@ -8,7 +8,8 @@ use curia_gateway::{AnswerBody, Gateway, Written, json_stream::JsonStream, metri
 use curia_login::{
     config::{Config, KeySource, check_type},
     fetch::fetch,
-    rules,
+    keys::SUPPORTED,
+    rules, warnings,
 };
 use curia_query::login::{Bindings, LoginQuery};
 use curia_runtime::worker_thread::WorkerThread;
@@ -21,6 +22,7 @@ use wire::{FailureKind, QueryBody};
 
 use super::{expiry::EXPIRES_NS_MIN, ids, not_found, random_uuid};
 use crate::{
+    endpoints::snapshot::warnings::{append, printable},
     error::HttpError,
     handler::call::{Call, Outcome},
     request::reads::{self, ReadOptions},
@@ -144,15 +146,45 @@ async fn look_up<G: Gateway, T: serde::de::DeserializeOwned>(
         .map_err(|error| HttpError::internal(format!("internal error: {error}")))
 }
 
+/// What a JWT is verified with.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct StoredMethod {
+    pub name: String,
+    r#type: String,
+    #[serde(default)]
+    config: Value,
+}
+
+impl StoredMethod {
+    /// A method without its rules.
+    pub async fn read<G: Gateway>(
+        call: &mut Call<'_, G>,
+        name: &str,
+    ) -> Result<Option<Self>, HttpError> {
+        match name.len() <= NAME_BYTES_MAX {
+            true => look_up(call, LoginQuery::Method(name.to_owned())).await,
+            false => Ok(None),
+        }
+    }
+
+    pub fn config(&self) -> Result<Config, String> {
+        Config::of_type(&self.r#type, &self.config.to_string())
+    }
+
+    /// Whether `later` verifies the same JWTs.
+    pub fn is_like(&self, later: &AclAuthMethod) -> bool {
+        let config = later.config.as_str().parse::<Value>();
+        self.r#type == later.method_type && config.is_ok_and(|it| it == self.config)
+    }
+}
+
 /// A method with its rules.
 pub(super) async fn bindings<G: Gateway>(
     call: &mut Call<'_, G>,
     name: &str,
 ) -> Result<Option<Bindings>, HttpError> {
-    match name.len() <= NAME_BYTES_MAX {
-        true => look_up(call, LoginQuery::Bindings(name.to_owned())).await,
-        false => Ok(None),
-    }
+    look_up(call, LoginQuery::Bindings(name.to_owned())).await
 }
 
 pub(super) async fn write<G: Gateway>(
@@ -208,26 +240,48 @@ async fn set_method<G: Gateway>(call: &mut Call<'_, G>, named: &str) -> Outcome<
         ));
     }
     if body.r#type.is_empty()
-        && let Some(held) = bindings(call, &body.name).await?
+        && let Some(held) = StoredMethod::read(call, &body.name).await?
     {
-        body.r#type = held.method.method_type;
+        body.r#type = held.r#type;
     }
     let invalid = |why| HttpError::internal(format!("Invalid Auth Method: {why}"));
     let wan = call.context.wan.get();
     let method =
         validate(body, wan.is_some_and(|wan| wan.state.is_secondary())).map_err(invalid)?;
     let config = Config::parse(method.config.as_str()).map_err(invalid)?;
+    let mut notes = warnings::of_method(&method.name, &config);
     if let KeySource::Server(server) = config.keys {
         let thread = WorkerThread::new("curia-jwks");
         let fetched = thread.run(move || fetch(&server)).await;
-        (fetched.unwrap_or_else(|error| Err(error.to_string()))).map_err(invalid)?;
+        let keys = fetched.unwrap_or_else(|error| Err(error.to_string()));
+        if keys.map_err(invalid)?.is_empty() {
+            notes.push(format!(
+                "auth method {:?} allows no login until its key server has a key of type {SUPPORTED}",
+                method.name
+            ));
+        }
         // The token may have been revoked during the fetch.
         call.principal = None;
         call.check_path().await?;
     }
     let query = LoginQuery::Method(method.name.clone());
     write(call, &LoginCommand::SetMethod(method)).await?;
-    show(call, ReadOptions::default(), &query).await
+    show_written(call, &query, notes).await
+}
+
+/// Shows an object that was just written, with the warnings about it.
+async fn show_written<G: Gateway>(
+    call: &mut Call<'_, G>,
+    query: &LoginQuery,
+    notes: Vec<String>,
+) -> Outcome<G> {
+    let warnings = Vec::from_iter(notes.iter().map(|note| printable(note)));
+    for warning in &warnings {
+        log::warn!(target: "agent.acl", "{warning}");
+    }
+    let mut reply = show(call, ReadOptions::default(), query).await?;
+    append(&warnings, &mut reply.headers);
+    Ok(reply)
 }
 
 fn validate(body: MethodBody, is_secondary: bool) -> Result<AclAuthMethod, String> {
@@ -284,7 +338,7 @@ async fn set_rule<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Outcome<G> {
         body.authmethod = held["AuthMethod"].as_str().unwrap_or_default().to_owned();
     }
     let invalid = |why| HttpError::internal(format!("Invalid Binding Rule: {why}"));
-    let Some(Bindings { method, .. }) = bindings(call, &body.authmethod).await? else {
+    let Some(method) = StoredMethod::read(call, &body.authmethod).await? else {
         let name = &body.authmethod;
         return Err(invalid(format!(
             "cannot find auth method with name {name:?}"
@@ -298,18 +352,19 @@ async fn set_rule<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Outcome<G> {
             id.to_owned()
         },
         description: body.description,
-        auth_method: method.name,
+        auth_method: method.name.clone(),
         selector: body.selector,
         bind_type: body.bindtype,
         bind_name: body.bindname,
         bind_vars: TemplateVariables { name },
         ..AclBindingRule::default()
     };
-    check_type(&method.method_type)
-        .and_then(|()| Config::parse(method.config.as_str()))
+    method
+        .config()
         .and_then(|config| rules::check(&rule, &config))
         .map_err(invalid)?;
     let query = LoginQuery::Rule(rule.id.clone());
+    let notes = Vec::from_iter(warnings::of_rule(&rule));
     write(call, &LoginCommand::SetRule { rule, create }).await?;
-    show(call, ReadOptions::default(), &query).await
+    show_written(call, &query, notes).await
 }

@@ -14,7 +14,7 @@
 mod grace;
 mod spool;
 mod steps;
-mod warnings;
+pub(super) mod warnings;
 
 use std::{io, mem, path::PathBuf};
 

@@ -302,12 +302,14 @@ impl Spool {
             let rows = io::Cursor::new(records).chain(rewound(spool.file)?);
             shards.push(rows.take(bytes));
         }
+        let logins =
+            curia_login::warnings::of_restore(&converted.auth_methods, &converted.binding_rules);
         Ok(Staged {
             last_index: converted
                 .last_index
                 .max(meta.index.div_ceil(target.shards.max(1).into())),
             meta,
-            notes: converted.records.notes,
+            notes: [converted.records.notes, logins].concat(),
             sessions: converted.sessions,
             records_bytes,
             keys,

@@ -256,7 +256,7 @@ impl Kind {
     ) -> Result<(), CliError> {
         let made = client
             .put(self.one, &[], body.to_string().as_bytes())
-            .and_then(|reply| reply.success())
+            .and_then(|reply| reply.warned().success())
             .map_err(|CliError(why)| {
                 CliError(format!("Failed to create new {}: {why}", self.noun))
             })?;

@@ -9,7 +9,7 @@ use rusty_s3::Method;
 use ureq::{Agent, Body, Error, http::Response};
 use url::Url;
 
-use crate::{client::https, commands::snapshot::agent::cancel::Failure};
+use crate::commands::snapshot::agent::cancel::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without progress in a request or response.
@@ -43,7 +43,7 @@ impl Http {
             .timeout_per_read(Some(STALL_TIMEOUT))
             .timeout_per_write(Some(STALL_TIMEOUT));
         Ok(Self {
-            agent: https::system_agent(config, endpoint.scheme() == "https")?,
+            agent: curia_https::system_agent(config, endpoint.scheme() == "https")?,
             origin: endpoint.origin().ascii_serialization(),
         })
     }
@@ -80,7 +80,7 @@ impl Http {
     }
 
     fn unanswered(&self, error: &Error) -> Failure {
-        if let Some(why) = https::explain(error) {
+        if let Some(why) = curia_https::explain(error) {
             return Failure::transient(format!("no response from {}: {why}", self.origin));
         }
         let why = match error {

@@ -1,7 +1,9 @@
-//! The HTTP client's transport for TLS.
+//! The blocking HTTP client's transport for TLS.
 //!
-//! `ureq`'s own transport takes no custom verifier. With this one, commands, watch handlers and the snapshot
+//! `ureq`'s own transport takes no custom verifier. With this one, commands, watch handlers, logins and the snapshot
 //! agent accept the same certificates as agents do, and explain a failure in the same words.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 use std::io::{Read, Write};
 
@@ -21,7 +23,7 @@ use ureq::{
 };
 
 /// A client that uses `tls` for `https` URLs. `server_name` replaces their host in the handshake.
-pub(super) fn agent(
+pub fn agent(
     config: ConfigBuilder<AgentScope>,
     tls: curia_tls::Connector,
     server_name: Option<ServerName<'static>>,
@@ -32,10 +34,7 @@ pub(super) fn agent(
 }
 
 /// A client that trusts the system's CAs, or without `verifies` any certificate.
-pub(crate) fn system_agent(
-    config: ConfigBuilder<AgentScope>,
-    verifies: bool,
-) -> Result<Agent, String> {
+pub fn system_agent(config: ConfigBuilder<AgentScope>, verifies: bool) -> Result<Agent, String> {
     let tls = match verifies {
         true => curia_tls::Connector::new(system_authorities()?, None),
         false => curia_tls::Connector::unverified(None),
@@ -44,7 +43,7 @@ pub(crate) fn system_agent(
 }
 
 /// The CAs that this machine trusts.
-pub(super) fn system_authorities() -> Result<Vec<Certificate>, String> {
+pub fn system_authorities() -> Result<Vec<Certificate>, String> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
         let why = found
@@ -61,7 +60,7 @@ pub(super) fn system_authorities() -> Result<Vec<Certificate>, String> {
 }
 
 /// The TLS failure behind an error, if any.
-pub(super) fn failure(error: &Error) -> Option<TlsError> {
+pub fn failure(error: &Error) -> Option<TlsError> {
     match error {
         Error::Io(error) => TlsError::of(error),
         _ => None,
@@ -69,7 +68,7 @@ pub(super) fn failure(error: &Error) -> Option<TlsError> {
 }
 
 /// The cause and remedy of a TLS failure of a [`system_agent`]; `None` for other errors.
-pub(crate) fn explain(error: &Error) -> Option<String> {
+pub fn explain(error: &Error) -> Option<String> {
     let error = failure(error)?;
     let remedy = match error.kind() {
         TlsErrorKind::UnknownAuthority => "; trust its CA with SSL_CERT_FILE",
