@@ -39,6 +39,20 @@ pub fn start_purging() -> io::Result<()> {
         .map(drop)
 }
 
+/// Keeps glibc's allocator, which only the C library uses, from reserving 64 MiB of `RLIMIT_AS` for each thread.
+pub fn limit_libc_arenas() {
+    #[cfg(target_env = "gnu")]
+    {
+        use std::ffi::c_int;
+        const M_ARENA_MAX: c_int = -8;
+        // SAFETY: this is the signature in `malloc.h`, and the function takes no pointer.
+        unsafe extern "C" {
+            safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+        }
+        mallopt(M_ARENA_MAX, 1);
+    }
+}
+
 /// The allocator.
 pub struct Mimalloc;
 

@@ -55,6 +55,7 @@ fn main() -> ExitCode {
 /// Starts an agent and runs it until it is signalled.
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     refuse_planted_faults()?;
+    allocator::limit_libc_arenas();
     if !config.is_client() {
         restore_huge_pages();
     }
