@@ -546,6 +546,41 @@ fn commands_at_level_5_keep_their_bytes_and_outcomes() {
 }
 
 #[test]
+fn logins_at_level_6_keep_their_outcomes() {
+    let mut logs = Logs::default();
+    logs.begin("logins");
+    logs.ok(raise(6));
+    for (number, name) in [(1, "a"), (2, "b")] {
+        let method = AclAuthMethod {
+            name: name.into(),
+            ..AclAuthMethod::default()
+        };
+        let rule = AclBindingRule {
+            id: uuid(number),
+            auth_method: name.into(),
+            ..AclBindingRule::default()
+        };
+        logs.ok(LoginCommand::SetMethod(method).encode());
+        logs.ok(LoginCommand::SetRule { rule, create: true }.encode());
+    }
+    let index = login::tables_index(logs.tables()).0;
+    let log_in = |name: &str| {
+        let token = AclToken {
+            auth_method: name.into(),
+            ..AclToken::default()
+        };
+        LoginCommand::Login { token, index }.encode()
+    };
+    logs.ok(LoginCommand::DeleteRule(uuid(2)).encode());
+    logs.expect("false", log_in("a"));
+    logs.expect("refused", log_in("b"));
+    logs.restore(logs.archive());
+    logs.ok(LoginCommand::DeleteMethod("b".into()).encode());
+    logs.expect("refused", log_in("a"));
+    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-6-logins.txt"));
+}
+
+#[test]
 fn commands_at_level_6_keep_their_bytes_and_outcomes() {
     let mut logs = Logs::default();
     logs.begin("watermark");
