@@ -8,12 +8,13 @@
 //! | `default` and `consistent` reads | the server has applied every index known when the read began |
 //! | those that a follower answers | it has applied every entry that any server had applied when they came |
 //! | a leader's `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
-//! | reads under a lease | no later leader has been elected when the answer leaves |
+//! | reads under a lease | the lease lasted until after they came; for a parked query, until after it was last seen parked |
+//! | turns | none exceeds its budget by a step or more |
 //!
 //! The second and third checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
-use curia_shard::{Answered, Effects, Reply, Ticket};
+use curia_shard::{Answered, Effects, Proof, Reply, Ticket};
 use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
@@ -139,8 +140,18 @@ impl World {
         changed: &[ShardId],
         installed: bool,
     ) -> Result<(), Broken> {
-        if !changed.is_empty() {
+        if !effects.work.kept_budget() {
+            return Err(format!(
+                "server {at} takes a step beyond the budget of its turn: {:?}",
+                effects.work
+            ));
+        }
+        self.note_parked(at);
+        // With a small budget, the last woken query is taken some turns after the change.
+        if !changed.is_empty() || effects.work.total() > 0 {
             self.check_watches(at, effects)?;
+        }
+        if !changed.is_empty() {
             self.check_parts(at, changed)?;
         }
         if installed {
@@ -151,6 +162,19 @@ impl World {
             self.check_indexes(at, changed, installed)?;
         }
         Ok(())
+    }
+
+    /// A parked query needs a new proof when it is answered, as if it came now.
+    fn note_parked(&mut self, at: usize) {
+        let server = &self.servers[at];
+        for (_, member) in server.core.as_ref().expect("it is up").members() {
+            for (ticket, _) in member.blocking_queries().waiting() {
+                let ticket = server.fronts.tickets.get(&ticket);
+                if let Some(exact) = ticket.and_then(|it| self.checks.exact.get_mut(it)) {
+                    exact.came_ns = server.clock_ns(self.now_ns);
+                }
+            }
+        }
     }
 
     fn check_watches(&self, at: usize, effects: &Effects) -> Result<(), Broken> {
@@ -189,23 +213,27 @@ impl World {
             .as_ref()
             .and_then(|core| core.member(shard));
         let member = member.expect("it answers");
-        let term = member.replica().term();
+        let (term, follows) = match answered.proof {
+            Proof::Lease { term, .. } | Proof::Quorum(term) => (term, false),
+            Proof::None | Proof::ReadIndex => (member.replica().term(), true),
+        };
         if term < newest {
             return Err(format!(
                 "shard {shard}: server {at} answers request {} as of term {term}, and somebody had led in term {newest} before it came",
                 answered.ticket.0
             ));
         }
-        let by_lease = answered.lease_until_ns.is_some() && !consistent;
-        let newest = self.recorder.shard(shard).newest_term();
-        if by_lease && term < newest {
+        let by_lease = matches!(answered.proof, Proof::Lease { .. }) && !consistent;
+        // Where nobody else writes in the meantime, no history shows it.
+        if let Proof::Lease { until_ns, .. } = answered.proof
+            && until_ns <= came_ns
+        {
             return Err(format!(
-                "shard {shard}: server {at} answers request {} under a lease of term {term}, and a leader of term {newest} is elected",
-                answered.ticket.0
+                "shard {shard}: server {at} answers request {} under a lease that ended {} us before it came",
+                answered.ticket.0,
+                (came_ns - until_ns) / 1000
             ));
         }
-        // A leader may answer under its lease, and be deposed in the same turn.
-        let follows = !member.replica().is_leader() && answered.lease_until_ns.is_none();
         self.counts.follower_reads += u64::from(follows);
         let (last, _) = member.fsm().applied();
         if follows && last < committed {

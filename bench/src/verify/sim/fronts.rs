@@ -70,7 +70,7 @@ pub struct Fronts {
     blocking: AHashMap<Ticket, Handle>,
     /// The client's ticket of each call, and of each of the shards' tickets.
     calls: AHashMap<(u16, CallId), Ticket>,
-    tickets: AHashMap<Ticket, Ticket>,
+    pub(super) tickets: AHashMap<Ticket, Ticket>,
     /// Clients' tickets of the queries whose cancellation has reached the shards' executor.
     cancelled: AHashSet<Ticket>,
 }
@@ -119,7 +119,7 @@ impl World {
             let refusal = Answered {
                 ticket,
                 result: Err(why),
-                lease_until_ns: None,
+                proof: curia_shard::Proof::None,
             };
             return self.respond(at, refusal);
         }

@@ -68,8 +68,8 @@ impl Nemesis {
     }
 
     /// Whether a server stands still in the middle of this turn, and for how long, ns.
-    pub fn pause_within_turn(&mut self, plan: &Plan) -> Option<u64> {
-        let pauses = plan.has(Fault::Pause) && self.draw.below(2000) == 0;
+    pub fn pause_within_turn(&mut self, plan: &Plan, one_in: u64) -> Option<u64> {
+        let pauses = plan.has(Fault::Pause) && self.draw.below(one_in) == 0;
         if pauses {
             self.strikes += 1;
         }

@@ -44,6 +44,8 @@ const LINGERING: u32 = 400;
 const SCRUBBED: u32 = 300;
 /// Of a thousand runs, those with throttled snapshot transfers.
 const THROTTLED: u32 = 300;
+/// Runs in a thousand whose turns have a budget of a few steps.
+const TINY_BUDGET: u32 = 400;
 /// The disk space of a server that is not short of it, bytes.
 const PLENTY_BYTES: u64 = 1 << 40;
 
@@ -127,6 +129,8 @@ pub struct Server {
     pub paused_until_ns: u64,
     /// What its last turn decided is done only then, ns of true time.
     pub holds_until_ns: u64,
+    /// It was paused after it had taken so many events of its inbox, before it read the clock.
+    pub taken: Option<usize>,
     /// When the background worker finishes its queued work, ns of true time.
     pub lane_free_ns: u64,
     /// Nothing is answered by its disk until then, ns of true time.
@@ -225,6 +229,7 @@ impl Server {
             turn_is_due: false,
             paused_until_ns: 0,
             holds_until_ns: 0,
+            taken: None,
             lane_free_ns: 0,
             stalled_until_ns: 0,
             stopping: false,
@@ -407,6 +412,9 @@ impl Server {
         if draw.chance(THROTTLED) {
             core.throttle_transfers(draw.spread(128 << 10, 4 << 20));
         }
+        if draw.chance(TINY_BUDGET) {
+            core.set_budget(1 << draw.below(7));
+        }
         self.core = Some(core);
         self.fronts = Fronts::new(plan, self.id.0 << 32 | u64::from(self.boot));
         (self.stopping, self.opened_ns) = (false, clock_ns);
@@ -513,6 +521,7 @@ impl Server {
         self.turn_is_due = false;
         self.paused_until_ns = 0;
         self.holds_until_ns = 0;
+        self.taken = None;
         self.stopping = false;
         self.write_failed = false;
         self.boot += 1;

@@ -492,8 +492,22 @@ impl World {
             self.queue.at(until, Happening::Turn(at, boot));
             return Ok(());
         }
+        if server.taken.is_none() {
+            server.pasts.turn();
+        }
+        if !self.calm
+            && server.taken.is_none()
+            && let Some(pause_ns) = self.nemesis.pause_within_turn(&self.plan, 8000)
+        {
+            server.taken = Some(server.inbox.len());
+            server.paused_until_ns = self.now_ns + pause_ns;
+            return self.turn(at);
+        }
+        let later = server
+            .taken
+            .take()
+            .map(|taken| server.inbox.split_off(taken));
         server.turn_is_due = false;
-        server.pasts.turn();
         let clock_ns = server.clock_ns(self.now_ns);
         let mut effects = self.spare.take().unwrap_or_else(|| {
             Box::new(Effects {
@@ -502,14 +516,29 @@ impl World {
             })
         });
         let core = server.core.as_mut().expect("it is up");
-        core.turn(clock_ns, &mut server.inbox, &mut effects);
+        let mut early = (0, 0);
+        core.turn_with(clock_ns, &mut server.inbox, &mut effects, |effects| {
+            early = (effects.raft.len(), effects.log.len())
+        });
         self.counts.turns += 1;
         self.look_on(at, &mut effects)?;
+        // More often between two steps, where reads wait with their proofs.
+        let one_in = if effects.work.is_left() { 500 } else { 2000 };
         let pause = match self.calm {
-            false => self.nemesis.pause_within_turn(&self.plan),
+            false => self.nemesis.pause_within_turn(&self.plan, one_in),
             true => None,
         };
         if let Some(pause_ns) = pause {
+            if effects.fatal.is_none() && effects.notices.is_empty() && self.time_draw.chance(500) {
+                // The pause comes during the apply step, when the disk and the peers already have their work.
+                let mut started = Effects {
+                    raft: effects.raft.drain(..early.0).collect(),
+                    log: effects.log.drain(..early.1).collect(),
+                    ..Effects::default()
+                };
+                self.send_messages(at, &mut started);
+                self.submit(at, &mut started);
+            }
             // The process stands still between what it decided and what it does.
             let until = self.now_ns + pause_ns;
             self.servers[at].paused_until_ns = until;
@@ -519,6 +548,9 @@ impl World {
         } else {
             self.perform(at, &mut effects)?;
             self.spare = Some(effects);
+        }
+        if self.servers[at].core.is_some() {
+            later.into_iter().flatten().for_each(|it| self.post(at, it));
         }
         Ok(())
     }
@@ -794,19 +826,9 @@ impl World {
     }
 
     fn answer(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
-        let clock_ns = self.servers[at].clock_ns(self.now_ns);
-        for answered in effects.answers.drain(..) {
-            let (own, mut answered) = (answered.ticket, answered.leave(clock_ns));
+        for mut answered in effects.answers.drain(..) {
+            let own = answered.ticket;
             answered.ticket = self.servers[at].fronts.client_ticket(own);
-            // Where nobody else writes in the meantime, no history shows it.
-            if let (Ok(_), Some(until_ns)) = (&answered.result, answered.lease_until_ns)
-                && until_ns <= clock_ns
-            {
-                return Err(format!(
-                    "server {at} answers under a lease that ended {} us ago",
-                    (clock_ns - until_ns) / 1000
-                ));
-            }
             self.check_age(at, &answered)?;
             self.hand_over(at, own, answered)?;
         }

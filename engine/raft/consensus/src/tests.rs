@@ -549,3 +549,31 @@ fn appends_gather_during_a_write_until_it_ends_a_tick_passes_or_the_commit_is_to
         assert_eq!(sent(&mut rig), [3]);
     }
 }
+
+#[test]
+fn a_follower_acknowledges_nothing_while_over_apply_bytes_max_wait() {
+    let mut rig = Rig::new(3);
+    let last = (limits::APPLY_BYTES_MAX / RUN_BYTES_MAX) as u64 + 10;
+    let mut message = Message::default();
+    message.set_msg_type(MessageType::MsgAppend);
+    (message.from, message.to, message.term) = (2, 1, 2);
+    (message.index, message.log_term, message.commit) = (1, 1, last);
+    for index in 2..=last {
+        let mut entry = Entry::default();
+        (entry.index, entry.term, entry.data) = (index, 2, vec![0; RUN_BYTES_MAX].into());
+        message.entries.push(entry);
+    }
+    let envelope = RaftEnvelope {
+        message,
+        sent_at: 0,
+        echo: 0,
+    };
+    rig.replica.step(rig.now, ServerId(2), envelope);
+    let mut out = Output::default();
+    for _ in 0..3 {
+        rig.replica.drain(rig.now, &mut rig.log, &mut out);
+        rig.log.flush_blocking(&rig.disk, rig.now).unwrap();
+    }
+    assert!(!out.committed.is_empty() && out.send.is_empty());
+    assert_eq!(rig.drain().send[0].envelope.message.index, last);
+}

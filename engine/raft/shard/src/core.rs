@@ -7,15 +7,17 @@
 use std::collections::BTreeMap;
 
 use curia_consensus::TickFeeder;
+use curia_fault::mutant;
 use curia_wal::{Log, LogStats, Progress};
-use wire::ShardId;
+use wire::{ReadMode, ShardId};
 
 use crate::{
-    event::{Effects, Event},
+    event::{Effects, Event, Request},
     scrub::{ScrubConfig, ScrubStats, Scrubber},
     shard::{Shard, Share},
     snapshots::Snapshots,
     space::{LogRoom, budget::Usage},
+    work::{Budget, TURN_UNITS_MAX},
 };
 
 /// Timing of an executor's shards.
@@ -40,6 +42,7 @@ pub struct Core {
     log: Log,
     members: BTreeMap<ShardId, Shard>,
     feeder: TickFeeder,
+    budget: Budget,
     now_ns: u64,
     /// When the log became full, and how long that is tolerated, ns.
     full: Option<(u64, u64)>,
@@ -69,6 +72,7 @@ impl Core {
             log,
             members,
             feeder,
+            budget: Budget::new(TURN_UNITS_MAX),
             now_ns,
             full: None,
             writes: (0, 0),
@@ -76,6 +80,11 @@ impl Core {
             scrubber: None,
             stopping: false,
         }
+    }
+
+    /// Replaces [`TURN_UNITS_MAX`], for tests and the simulator. With 1, each step takes a turn.
+    pub fn set_budget(&mut self, units_max: u64) {
+        self.budget = Budget::new(units_max);
     }
 
     /// Starts the background scrub.
@@ -97,7 +106,8 @@ impl Core {
         }
     }
 
-    /// Runs one turn: consumes `events` and adds to `effects`. `now_ns` includes suspended time.
+    /// Runs one turn: consumes `events` and adds to `effects`. `now_ns` includes suspended time. It must be read
+    /// after the events were taken: a lease that is valid then allows their reads, however late the answers leave.
     pub fn turn(&mut self, now_ns: u64, events: &mut Vec<Event>, effects: &mut Effects) {
         self.turn_with(now_ns, events, effects, |_| {});
     }
@@ -111,12 +121,21 @@ impl Core {
         effects: &mut Effects,
         start_io: impl FnOnce(&mut Effects),
     ) {
+        let earlier_ns = self.now_ns;
+        self.budget.begin_turn(&mut effects.work);
         // Strictly later than the turn before: stamps of two turns never compare equal.
         self.now_ns = now_ns.max(self.now_ns + 1);
         let now_ns = self.now_ns;
         self.room = LogRoom::of(&self.log);
         self.tick(now_ns, effects);
         for event in events.drain(..) {
+            let now_ns = match &event {
+                Event::Request {
+                    request: Request::Read(query),
+                    ..
+                } if mutant!(ClockBeforeEvents) && query.mode == ReadMode::Default => earlier_ns,
+                _ => now_ns,
+            };
             self.take(now_ns, event, effects);
         }
         if self.is_full() {
@@ -128,7 +147,8 @@ impl Core {
             scrubber.read(now_ns, self.config.tick_ns, log, members, effects);
         }
         self.describe_disk(now_ns, self.is_full());
-        for member in self.members.values_mut() {
+        for (shard, member) in &mut self.members {
+            effects.work.shard = *shard;
             member.propose(now_ns, &mut self.room, effects);
             member.replicate(now_ns, &mut self.log, effects);
         }
@@ -136,9 +156,19 @@ impl Core {
             self.log.take_ops(now_ns, &mut effects.log);
             start_io(effects);
         }
-        for member in self.members.values_mut() {
+        let mut advance = |(shard, member): (&ShardId, &mut Shard)| {
+            effects.work.shard = *shard;
             member.advance(now_ns, &mut self.log, effects);
+        };
+        match self.budget.first_shard() {
+            None => self.members.iter_mut().for_each(advance),
+            Some(first) => {
+                self.members.range_mut(first..).for_each(&mut advance);
+                self.members.range_mut(..first).for_each(advance);
+            }
         }
+        self.budget.end_turn(&effects.work);
+        effects.again |= effects.work.is_left();
         self.log.take_ops(now_ns, &mut effects.log);
     }
 
@@ -251,6 +281,7 @@ impl Core {
                 request,
             } => {
                 if let Some(member) = self.members.get_mut(&shard) {
+                    effects.work.shard = shard;
                     member.request(now_ns, ticket, request, &mut self.room, effects);
                 }
             }

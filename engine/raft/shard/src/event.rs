@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use curia_consensus::Outgoing;
-use curia_fault::mutant;
 use curia_fsm::TxnOutcome;
 use curia_io::{FileDone, FileOp, LogDone, LogOp};
 use curia_membership::operator::Operation;
@@ -10,14 +9,15 @@ use curia_membership::{PeerSets, Profile, Report};
 use curia_query::Document;
 use curia_state::{KvKeys, KvList, KvRow};
 use wire::{
-    ClusterStatus, EntriesChunk, EntriesFetch, FLAG_REPORT, Failure, FailureKind, Frame, FrameKind,
-    ImageChunk, ImageFetch, Index, Lsn, PeerSet, PeerSetStatus, Query, RaftEnvelope, RequestId,
-    ServerId, ShardId, Term, WireError,
+    ClusterStatus, EntriesChunk, EntriesFetch, FLAG_REPORT, Failure, Frame, FrameKind, ImageChunk,
+    ImageFetch, Index, Lsn, PeerSet, PeerSetStatus, Query, RaftEnvelope, RequestId, ServerId,
+    ShardId, Term, WireError,
 };
 
 use crate::{
     history::Changes,
     reads::{FLAG_READ_INDEX, ReadIndex},
+    work::Work,
 };
 
 /// The event loop's id of a pending request.
@@ -226,24 +226,26 @@ pub struct Answered {
     pub ticket: Ticket,
     /// The reply or failure.
     pub result: Result<Reply, Failure>,
-    /// Answered under the leader's lease, which ends at this moment; see [`Answered::leave`].
-    pub lease_until_ns: Option<u64>,
+    /// Why a read was allowed, for an observer.
+    pub proof: Proof,
 }
 
-impl Answered {
-    /// Rechecks the lease against `now_ns`, read just before sending. If the lease expired meanwhile (a
-    /// pause), the answer becomes `NotLeader` and the caller must retry.
-    #[must_use]
-    pub fn leave(mut self, now_ns: u64) -> Self {
-        let ended = self.lease_until_ns.is_some_and(|until| until <= now_ns);
-        if ended && !mutant!(LeaseWithoutRecheck) {
-            self.result = Err(Failure::new(
-                FailureKind::NotLeader,
-                "the leader's lease ran out while it answered",
-            ));
-        }
-        self
-    }
+/// The evidence, from a moment after a read arrived, that the state held every acknowledged write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proof {
+    /// None is needed: a `stale` read, or no read.
+    None,
+    /// This server had a lease.
+    Lease {
+        /// The term in which it led.
+        term: Term,
+        /// The end of the lease, ns.
+        until_ns: u64,
+    },
+    /// A quorum confirmed that this server led in this term.
+    Quorum(Term),
+    /// This follower had applied the leader's read index.
+    ReadIndex,
 }
 
 /// A notification for the event loop.
@@ -283,6 +285,8 @@ pub struct Effects {
     pub fatal: Option<String>,
     /// More work is ready: run another turn once the executor has polled for events.
     pub again: bool,
+    /// What the last turn has spent of its budget.
+    pub work: Work,
     /// What the turn decided, for an observer (the simulator); recorded only if this is `Some`.
     pub trace: Option<Box<Trace>>,
 }
@@ -423,7 +427,7 @@ impl Effects {
         self.answers.push(Answered {
             ticket,
             result: Err(failure),
-            lease_until_ns: None,
+            proof: Proof::None,
         });
     }
 
@@ -432,39 +436,19 @@ impl Effects {
         self.answers.push(Answered {
             ticket,
             result: Ok(Reply::Document { index, json }),
-            lease_until_ns: None,
+            proof: Proof::None,
         });
     }
 
     /// Answers a read.
-    pub fn read(&mut self, ticket: Ticket, answer: ReadAnswer, lease_until_ns: Option<u64>) {
+    pub fn read(&mut self, ticket: Ticket, answer: ReadAnswer, proof: Proof) {
         self.answers.push(Answered {
             ticket,
             result: Ok(Reply::Read(answer)),
-            lease_until_ns,
+            proof,
         });
     }
 }
 
 /// What a local caller gets.
 pub type Outcome = Result<Reply, Failure>;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_answer_leaves_after_the_lease_it_was_made_under() {
-        let left = |lease_until_ns, now_ns| {
-            let (ok, index) = (true, Index(1));
-            let answered = Answered {
-                ticket: Ticket(1),
-                result: Ok(Reply::Written { ok, index }),
-                lease_until_ns,
-            };
-            answered.leave(now_ns).result.is_ok()
-        };
-        assert!(left(None, 100) && left(Some(101), 100));
-        assert!(!left(Some(100), 100) && !left(Some(99), 100));
-    }
-}

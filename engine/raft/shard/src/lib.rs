@@ -34,10 +34,11 @@ mod space;
 pub mod startup;
 #[cfg(test)]
 mod tests;
+mod work;
 
 pub use event::{
-    Answered, CompactionBounds, Effects, Event, Notice, ReadAnswer, ReadBody, Reply, Request,
-    Ticket, Trace, Transfer,
+    Answered, CompactionBounds, Effects, Event, Notice, Proof, ReadAnswer, ReadBody, Reply,
+    Request, Ticket, Trace, Transfer,
 };
 pub use history::{CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, History};
 pub use memory::server::{Enforcement, ServerMemory};
@@ -49,5 +50,6 @@ pub use repair_source::{same_entries, travelling};
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;
 pub use snapshots::SnapshotConfig;
+pub use work::{TURN_UNITS_MAX, Work, WorkKind};
 
 pub use self::core::{Core, CoreConfig};

@@ -10,7 +10,7 @@ use curia_fsm::Outcome;
 use curia_query::txn;
 use wire::{Failure, FailureKind, Index, Term};
 
-use crate::event::{Answered, Effects, Reply, Ticket};
+use crate::event::{Answered, Effects, Proof, Reply, Ticket};
 
 /// Proof that the entry at this index was committed and applied. Made by the apply step alone.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl Proposals {
             effects.answers.push(Answered {
                 ticket,
                 result,
-                lease_until_ns: None,
+                proof: Proof::None,
             });
             return;
         }

@@ -13,17 +13,22 @@
 //! A blocking query is a read that could be answered, but whose index the caller has already seen. It is
 //! parked in [`BlockingQueries`], and returns here, under the same rules, when it is woken.
 //!
+//! A read that may be answered still waits for the budget of a turn ([`ready`]).
+//!
 //! A follower answers most other `default` and `consistent` reads too, with the leader's help ([`follower`]).
 
+mod cost;
 mod follower;
 mod index;
 mod min_index;
+mod ready;
 
 use std::{
     cmp::Ordering,
     collections::{BTreeSet, VecDeque},
 };
 
+use cost::PARK_UNITS;
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{
@@ -40,15 +45,19 @@ pub use index::{FLAG_READ_INDEX, ReadIndex, ReadIndexId};
 use min_index::EarlyReads;
 #[cfg(test)]
 pub(crate) use min_index::INDEX_PATIENCE_NS;
+#[cfg(test)]
+pub(crate) use ready::LONG_READS_QUEUED_MAX;
+use ready::ReadyReads;
 use wire::{
-    Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ServerId, ShardId, WatchFrom,
-    WireError,
+    Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ServerId, ShardId, Wait,
+    WatchFrom, WireError,
 };
 
 use crate::{
     blocking::{BlockingQueries, Waiter},
-    event::{Effects, ReadAnswer, ReadBody, Ticket},
+    event::{Effects, Proof, ReadAnswer, ReadBody, Ticket},
     history::{Changes, History},
+    work::WorkKind,
 };
 
 /// A read that arrived.
@@ -60,12 +69,14 @@ pub struct Asked {
     deadline_ns: u64,
     /// The body of a record query, decoded once.
     record: Option<Box<ShardQuery>>,
+    kind: WorkKind,
 }
 
 impl Asked {
     /// A read that arrived at `now_ns`, with the result of [`decode_record`].
     pub fn new(now_ns: u64, ticket: Ticket, query: Query, record: Option<Box<ShardQuery>>) -> Self {
         Self {
+            kind: cost::kind_of(&query, record.as_deref(), query.waits()),
             record,
             ticket,
             deadline_ns: now_ns + u64::from(query.wait.ms) * 1_000_000,
@@ -86,8 +97,10 @@ impl Asked {
 
 impl From<Waiter> for Asked {
     fn from(waiter: Waiter) -> Self {
+        let record = decode_record(&waiter.query).expect("it was read when the request arrived");
         Self {
-            record: decode_record(&waiter.query).expect("it was read when the request arrived"),
+            kind: cost::kind_of(&waiter.query, record.as_deref(), true),
+            record,
             ticket: waiter.ticket,
             query: waiter.query,
             deadline_ns: waiter.deadline_ns,
@@ -195,6 +208,11 @@ pub struct Reads {
     /// mode, so a turn looks only at the ends.
     waiting: [VecDeque<Waiting>; 2],
     early: EarlyReads,
+    pub ready: ReadyReads,
+    /// Parked queries that need a leader, and are still to be refused since the leadership ended.
+    deposed: VecDeque<Ticket>,
+    /// Whether a query that has timed out is next. They alternate with woken ones, so that neither starves.
+    prefers_late: bool,
     index_requests: IndexRequests,
     /// Reads cancelled since the last turn.
     gone: BTreeSet<Ticket>,
@@ -220,30 +238,74 @@ impl Reads {
             read_context.client_index(replica.applied_index()) >= asked.query.min_index;
         let is_stale = asked.query.mode == ReadMode::Stale;
         let may_answer = replica.is_leader() || is_stale && replica.last_contact_ns() != 0;
-        match asked.query.mode {
+        let proof = match asked.query.mode {
             ReadMode::Default if mutant!(FollowerAnswersDefault) && !replica.is_leader() => {
-                settle(asked, read_context, None, blocking_queries, effects);
+                Proof::None
             }
-            _ if !may_answer => effects.fail(asked.ticket, not_leader(replica)),
-            _ if !fresh_enough => self.early.hold(read_context.now_ns, asked),
-            ReadMode::Stale => settle(asked, read_context, None, blocking_queries, effects),
+            _ if !may_answer => return effects.fail(asked.ticket, not_leader(replica)),
+            _ if !fresh_enough => return self.early.hold(read_context.now_ns, asked),
+            ReadMode::Stale => Proof::None,
             // Committed entries may already be visible elsewhere: a follower with a faster disk than the
             // leader's may have applied them.
             ReadMode::Default if replica.applied_index() >= replica.commit() => {
                 match replica.lease_until_ns(read_context.now_ns) {
-                    Some(until) if !buggify!(LeaseUnused) => {
-                        settle(asked, read_context, Some(until), blocking_queries, effects)
-                    }
-                    _ => self.keep(read_context.now_ns, asked),
+                    Some(until_ns) if !buggify!(LeaseUnused) => Proof::Lease {
+                        term: replica.term(),
+                        until_ns,
+                    },
+                    _ => return self.keep(read_context.now_ns, asked),
                 }
             }
-            _ => self.keep(read_context.now_ns, asked),
+            _ => return self.keep(read_context.now_ns, asked),
+        };
+        (self.ready).take(asked, proof, read_context, blocking_queries, effects);
+    }
+
+    /// The leadership has ended: the next turns refuse the parked queries that need a leader.
+    pub fn deposed(&mut self, blocking_queries: &BlockingQueries) {
+        self.deposed = blocking_queries.needing_leader().into();
+    }
+
+    /// Takes the parked queries that are woken, have timed out or have lost their leader, as far as the budget allows.
+    fn wake_up(
+        &mut self,
+        read_context: ReadContext<'_>,
+        blocking_queries: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        let (now_ns, history) = (read_context.now_ns, read_context.history);
+        let waiting = self.unconfirmed();
+        while (!self.deposed.is_empty() || blocking_queries.is_any_due(now_ns))
+            && effects.work.grants(WorkKind::WakeUp)
+        {
+            effects.work.spend(WorkKind::WakeUp, PARK_UNITS);
+            self.prefers_late = !self.prefers_late;
+            let has_woken = blocking_queries.has_woken();
+            if let Some(ticket) = self.deposed.pop_front() {
+                if blocking_queries.take(ticket).is_some() {
+                    effects.fail(ticket, not_leader(read_context.replica));
+                }
+            } else if (self.prefers_late || !has_woken)
+                && let Some(mut late) = blocking_queries.next_late(now_ns)
+            {
+                late.query.wait = Wait::default();
+                match has_woken {
+                    // It may be among the woken ones.
+                    true => history.skip_to_wake(&mut late.query),
+                    false => history.skip_to_end(&mut late.query, read_context.applied),
+                }
+                self.take(late.into(), read_context, blocking_queries, effects);
+            } else if let Some(waiter) = blocking_queries.next_woken() {
+                self.resume(waiter, read_context, blocking_queries, effects);
+            }
         }
+        // Some need a heartbeat round, which only the next turn can start.
+        effects.again |= self.unconfirmed() > waiting;
     }
 
     /// Takes a blocking query that a change has woken. With an index from the future it may still
     /// have to wait, as in Consul.
-    pub fn resume(
+    fn resume(
         &mut self,
         mut waiter: Waiter,
         read_context: ReadContext<'_>,
@@ -300,6 +362,7 @@ impl Reads {
                 waiting.retain(|waiting| !gone.contains(&waiting.asked.ticket));
             }
             self.early.forget(&gone);
+            self.ready.forget(&gone);
         }
     }
 
@@ -343,9 +406,24 @@ impl Reads {
         blocking_queries: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
-        if self.len() == 0 {
-            return;
+        if self.unconfirmed() > 0 {
+            self.confirm(read_context, blocking_queries, effects);
         }
+        if !blocking_queries.is_empty() {
+            self.wake_up(read_context, blocking_queries, effects);
+        }
+        if self.ready.len() > 0 {
+            self.ready.serve(read_context, blocking_queries, effects);
+        }
+    }
+
+    /// Passes on the reads that have got their index and their proof.
+    fn confirm(
+        &mut self,
+        read_context: ReadContext<'_>,
+        blocking_queries: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
         let replica = read_context.replica;
         let applied = replica.applied_index();
         while let Some(asked) = self.early.release(read_context.client_index(applied)) {
@@ -362,14 +440,19 @@ impl Reads {
         for waiting in &mut self.waiting {
             if !replica.is_leader() {
                 for deposed in waiting.drain(..) {
-                    effects.fail(deposed.asked.ticket, not_leader(replica));
+                    self.ready.queue(deposed.asked, None, read_context, effects);
                 }
             }
             while let Some(ready) = waiting.pop_front_if(is_ready) {
-                // A read confirmed by an echoed round needs no lease, and no later clock check.
+                // A read confirmed by an echoed round needs no lease.
                 let lease = confirmation.lease_for(ready.asked.query.mode);
                 let until = lease.filter(|_| !confirmation.is_echoed(ready.arrived_ns));
-                settle(ready.asked, read_context, until, blocking_queries, effects);
+                let term = replica.term();
+                let proof = until.map_or(Proof::Quorum(term), |until_ns| Proof::Lease {
+                    term,
+                    until_ns,
+                });
+                (self.ready).take(ready.asked, proof, read_context, blocking_queries, effects);
             }
         }
     }
@@ -377,13 +460,18 @@ impl Reads {
     /// Refuses all pending reads.
     pub fn refuse_all(&mut self, failure: &wire::Failure, effects: &mut Effects) {
         let waiting = self.waiting.iter_mut().flat_map(|it| it.drain(..));
-        for ticket in (waiting.map(|it| it.asked.ticket)).chain(self.early.take_all()) {
+        let others = self.early.take_all().chain(self.ready.take_all());
+        for ticket in waiting.map(|it| it.asked.ticket).chain(others) {
             effects.fail(ticket, failure.clone());
         }
     }
 
     /// Number of pending reads.
     pub fn len(&self) -> usize {
+        self.unconfirmed() + self.ready.len()
+    }
+
+    fn unconfirmed(&self) -> usize {
         self.waiting[0].len() + self.waiting[1].len() + self.early.len()
     }
 }
@@ -430,34 +518,40 @@ fn record_index(query: &ShardQuery, store: &Store) -> Index {
 
 const DECODED: &str = "a record query is decoded when it is taken";
 
-/// Answers a read that may be answered, or parks it if it waits for a change.
+/// Answers a read that may be answered, or parks it if it waits for a change. Returns the units of work.
 fn settle(
     mut asked: Asked,
     read_context: ReadContext<'_>,
-    lease_until_ns: Option<u64>,
+    proof: Proof,
     blocking_queries: &mut BlockingQueries,
     effects: &mut Effects,
-) {
+) -> u64 {
     if !read_context.store.has(Feature::SpanningPrefixes)
         && read_context.prefix_part(&asked.query.body).is_some()
     {
-        return effects.fail(asked.ticket, spanning::below_level());
+        effects.fail(asked.ticket, spanning::below_level());
+        return 1;
     }
     let mode = asked.query.mode;
     assert!(
-        mode == ReadMode::Stale
-            || read_context.replica.is_leader()
-            || mutant!(FollowerAnswersDefault),
-        "without a read index, only a leader answers or parks a {mode:?} read"
+        match proof {
+            Proof::None => mode == ReadMode::Stale || mutant!(FollowerAnswersDefault),
+            Proof::Lease { .. } => mode == ReadMode::Default || mutant!(ConsistentUnderLease),
+            Proof::Quorum(_) | Proof::ReadIndex => true,
+        },
+        "a {mode:?} read has the proof that its mode needs"
     );
-    assert!(
-        mode == ReadMode::Default || lease_until_ns.is_none() || mutant!(ConsistentUnderLease),
-        "a {mode:?} read does not rest on the lease"
-    );
+    if !asked.query.waits() && !matches!(asked.query.body, QueryBody::KvWatch { .. }) {
+        return answer_now(&mut asked, read_context, proof, effects);
+    }
     let changes = match changes(&asked.query, read_context) {
         Ok(changes) => changes,
-        Err(failure) => return effects.fail(asked.ticket, failure),
+        Err(failure) => {
+            effects.fail(asked.ticket, failure);
+            return 1;
+        }
     };
+    let units = changes.as_ref().map_or(PARK_UNITS, Changes::units);
     // A watch without a cursor is answered even if there are no changes.
     let from_cursor = matches!(
         asked.query.body,
@@ -469,33 +563,46 @@ fn settle(
     let told_all = from_cursor && !changes.as_ref().is_some_and(Changes::is_news);
     let waits = asked.query.waits() && asked.deadline_ns > read_context.now_ns;
     if !has_news(&asked, read_context) || waits && told_all {
+        // The leadership has ended while the query was queued. Parked here, it could miss changes.
+        if proof != Proof::None && !read_context.replica.is_leader() {
+            effects.fail(asked.ticket, not_leader(read_context.replica));
+            return units;
+        }
         match asked.park(blocking_queries) {
-            None => return,
+            None => return units,
             Some(back) => asked = back,
         }
     }
     let Some(changes) = changes else {
-        return answer_now(&mut asked, read_context, lease_until_ns, effects);
+        return answer_now(&mut asked, read_context, proof, effects);
     };
     let (index, body) = (read_context.applied, ReadBody::Changes(changes));
     let answer = answer(asked.query.mode, read_context, index, body);
-    effects.read(asked.ticket, answer, lease_until_ns);
+    effects.read(asked.ticket, answer, proof);
+    units
 }
 
-/// Answers a read from the present state.
+/// Answers a read from the present state. Returns the units of work.
 fn answer_now(
     asked: &mut Asked,
     read_context: ReadContext<'_>,
-    lease_until_ns: Option<u64>,
+    proof: Proof,
     effects: &mut Effects,
-) {
-    match evaluate(&asked.query, asked.record.take(), read_context) {
-        Ok(answer) => effects.read(asked.ticket, answer, lease_until_ns),
+) -> u64 {
+    let before = curia_query::work::spent();
+    let units = match evaluate(&asked.query, asked.record.take(), read_context) {
+        Ok(answer) => {
+            let units = cost::units_of(&answer.body);
+            effects.read(asked.ticket, answer, proof);
+            units
+        }
         Err(why) => {
             let why = Failure::new(FailureKind::TooLarge, why.to_string());
             effects.fail(asked.ticket, why);
+            1
         }
-    }
+    };
+    units + (curia_query::work::spent() - before)
 }
 
 /// The changes for a watch; `None` if the query does not request changes.

@@ -1,6 +1,7 @@
 //! One shard on one server: its replica, its state machine and its pending requests.
 
 mod admission;
+mod apply;
 mod compaction;
 mod membership;
 mod memory;
@@ -13,11 +14,10 @@ pub(crate) use admission::Share;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 pub(crate) use compaction::descriptor;
-use curia_consensus::{Output, ProposeError, RUN_BYTES_MAX, Replica, RoleChange, WantedEntries};
+use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
-use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, Watch};
+use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome};
 use curia_query::CatalogCache;
-use curia_state::schema::Change;
 use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
 #[cfg(test)]
@@ -28,17 +28,17 @@ use progress::CommitWait;
 use raft::eraftpb::{Entry, EntryType, MessageType};
 use wire::{
     Command, EntriesFetch, Failure, FailureKind, Index, PeerSet, PeerSetChange, RaftEnvelope,
-    ReadMode, ServerId, ShardId, Term, Wait, WireError,
+    ReadMode, ServerId, ShardId, Term, WireError,
 };
 
 use crate::{
     acl_changes::{AclChanges, ChangedTokens},
     blocking::BlockingQueries,
     digests::Digests,
-    event::{CompactionBounds, Effects, Notice, Request, Ticket},
+    event::{CompactionBounds, Effects, Notice, Proof, Request, Ticket},
     history::History,
-    leader_tasks::LeaderTasks,
-    proposals::{Applied, Proposals},
+    leader_tasks::{LeaderTasks, REAPED_AT_ONCE_MAX},
+    proposals::Proposals,
     reads::{
         Asked, FollowerReadStats, FollowerReads, ReadContext, ReadIndex, Reads, decode_record,
         follower_may_answer, not_leader,
@@ -46,7 +46,8 @@ use crate::{
     reconcile::Reconciler,
     repair_source::Repairs,
     snapshots::Snapshots,
-    space::{LogRoom, growth::Growth},
+    space::LogRoom,
+    work::WorkKind,
 };
 
 /// One shard of this server.
@@ -73,6 +74,8 @@ pub struct Shard {
     /// Whether rows remained to be freed at the last check.
     releases: bool,
     leader_tasks: LeaderTasks,
+    /// The next batch of tombstones waits until this entry is applied, so that few are ahead of a write.
+    reap_index: Index,
     reconciler: Reconciler,
     membership: Membership,
     admission: Admission,
@@ -117,6 +120,7 @@ impl Shard {
             turns: 0,
             releases: false,
             leader_tasks: LeaderTasks::default(),
+            reap_index: Index(0),
             reconciler: Reconciler::default(),
             membership,
             admission: Admission::default(),
@@ -347,7 +351,7 @@ impl Shard {
             self.release_held(now_ns, room, effects);
         }
         if room.full.is_none() {
-            self.do_duties(now_ns);
+            self.do_duties(now_ns, effects);
         }
         if self.commands.is_empty() {
             return;
@@ -385,14 +389,21 @@ impl Shard {
 
     /// Queues the commands of due leader tasks. A new leader first applies everything that its predecessor
     /// committed.
-    fn do_duties(&mut self, now_ns: u64) {
+    fn do_duties(&mut self, now_ns: u64, effects: &mut Effects) {
         if !self.does_duties() {
             return;
         }
         let applied = self.replica.applied_index().0 + self.fsm.store().index_offset();
-        let mut due = self
-            .leader_tasks
-            .due(now_ns, applied, self.fsm.store().tables());
+        let may_reap = || {
+            let may = self.replica.applied_index() >= self.reap_index
+                && effects.work.grants(WorkKind::LeaderTask);
+            if may {
+                (effects.work).spend(WorkKind::LeaderTask, REAPED_AT_ONCE_MAX as u64 / 8);
+                self.reap_index = self.replica.last_index();
+            }
+            may
+        };
+        let mut due = (self.leader_tasks).due(now_ns, applied, self.fsm.store().tables(), may_reap);
         due.extend(self.look_at_servers(now_ns));
         // Validate like a client's command: an undecodable command would stop every server that applies it.
         due.retain(|command| Command::decode(command).is_ok());
@@ -445,25 +456,26 @@ impl Shard {
         !self.output.committed.is_empty()
     }
 
-    /// Applies what is committed, and answers what may be answered. Of a short backlog it applies one run and asks
-    /// for another turn, so that answers leave and completions are seen between the runs.
+    /// Applies what is committed, and answers what may be answered, within the turn's budget. Of a short backlog it
+    /// applies one run and asks for another turn, so that answers leave and completions are seen between the runs.
     pub fn advance(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
         if let Some(fork) = self.replica.fork() {
             effects.fatal = Some(self.describe_fork(fork));
         }
         loop {
-            let run = self.output.committed.len() as u64;
-            if run > 0 {
-                let mut committed = std::mem::take(&mut self.output.committed);
-                self.apply(now_ns, &committed, effects);
-                committed.clear();
-                self.output.committed = committed;
+            let has_run = self.has_committed();
+            if has_run {
+                self.apply_committed(now_ns, effects);
             }
             self.advance_transfer(now_ns);
+            if self.has_committed() {
+                effects.again = true;
+                break;
+            }
             if !self.replica.has_ready() || effects.fatal.is_some() {
                 break;
             }
-            if (1..=run * RUNS_DEFERRED_MAX).contains(&self.replica.unapplied()) {
+            if has_run && self.replica.unapplied() > 0 && !self.replica.is_far_behind() {
                 effects.again = true;
                 break;
             }
@@ -487,10 +499,12 @@ impl Shard {
                 false => RELEASE_ROWS_PER_TURN,
             };
             self.releases = self.fsm.release_some(rows);
+            // An idle server goes on too. A replaced state may have to wait for its views.
+            effects.again |= self.releases && !self.fsm.store().has_leftovers();
         }
     }
 
-    /// Answers the reads that are ready, then re-evaluates a limited number of woken and timed-out queries.
+    /// Answers the reads that are ready, and the woken and timed-out queries.
     fn answer_reads(&mut self, now_ns: u64, effects: &mut Effects) {
         let read_context = ReadContext::new(
             now_ns,
@@ -499,38 +513,14 @@ impl Shard {
             &self.history,
             &self.catalog_cache,
         );
-        self.reads
-            .after_apply(read_context, &mut self.blocking_queries, effects);
+        let (reads, parked) = (&mut self.reads, &mut self.blocking_queries);
         if !self.follower_reads.is_idle() {
-            (self.follower_reads).after_apply(self.shard, read_context, effects);
+            let mut answer = |asked, effects: &mut Effects| {
+                (reads.ready).take(asked, Proof::ReadIndex, read_context, parked, effects);
+            };
+            (self.follower_reads).after_apply(self.shard, read_context, effects, &mut answer);
         }
-        if self.blocking_queries.is_empty() {
-            return;
-        }
-        let waiting = self.reads.len();
-        let answered_max = buggify!(WokenSingly, 1, WOKEN_PER_TURN_MAX);
-        let mut answered = 0;
-        while answered < answered_max {
-            if let Some(waiter) = self.blocking_queries.next_woken() {
-                self.reads
-                    .resume(waiter, read_context, &mut self.blocking_queries, effects);
-            } else if let Some(mut late) = self.blocking_queries.next_late(now_ns) {
-                late.query.wait = Wait::default();
-                let applied = self.fsm.client_index(self.fsm.applied().0);
-                self.history.skip_to_end(&mut late.query, applied);
-                self.reads.take(
-                    late.into(),
-                    read_context,
-                    &mut self.blocking_queries,
-                    effects,
-                );
-            } else {
-                break;
-            }
-            answered += 1;
-        }
-        // More queries are woken, or some need a heartbeat round, which only the next turn can start.
-        effects.again |= answered == answered_max || self.reads.len() > waiting;
+        reads.after_apply(read_context, parked, effects);
     }
 
     fn perform(&mut self, now_ns: u64, output: &mut Output, log: &mut Log, effects: &mut Effects) {
@@ -540,13 +530,12 @@ impl Shard {
                 true => self.leader_tasks.elected(now_ns),
                 false => self.leader_tasks.role_changed(),
             }
+            self.reap_index = Index(0);
             self.reconciler.role_changed();
             self.membership.role_changed(now_ns, &self.replica);
             if !leads {
                 self.proposals.deposed(effects);
-                for ticket in self.blocking_queries.take_unless_stale() {
-                    effects.fail(ticket, not_leader(&self.replica));
-                }
+                self.reads.deposed(&self.blocking_queries);
             }
             effects.notices.push(Notice::Leader {
                 shard: self.shard,
@@ -566,84 +555,6 @@ impl Shard {
         if std::mem::take(&mut output.install) {
             self.install(log, effects);
         }
-    }
-
-    /// Applies a committed run in one state transaction, then answers its writers.
-    fn apply(&mut self, now_ns: u64, committed: &[Entry], effects: &mut Effects) {
-        let mut run = commands(committed);
-        if mutant!(ApplyOutOfOrder)
-            && let [.., last, next] = &mut run[..]
-        {
-            std::mem::swap(&mut last.2, &mut next.2);
-        }
-        let peer_sets = match peer_sets(committed) {
-            Ok(peer_sets) => peer_sets,
-            Err(error) => {
-                effects.fatal = Some(format!(
-                    "shard {}: the log holds a change of the peer set that this build cannot read ({error}); \
-                     run a newer version of curia",
-                    self.shard
-                ));
-                return;
-            }
-        };
-        self.outcomes.clear();
-        let (blocking_queries, history) = (&mut self.blocking_queries, &mut self.history);
-        let somebody_waits = !blocking_queries.is_empty();
-        if !blocking_queries.has_woken() {
-            history.wakes_from(self.fsm.client_index(run[0].0));
-        }
-        let mut changed = |index, changes: &[Change]| {
-            if somebody_waits {
-                blocking_queries.changed(changes);
-            }
-            history.record(index, changes);
-            self.catalog_cache.changed(changes);
-            self.acl_changes.record(changes);
-        };
-        let watch: Option<Watch<'_>> = Some(&mut changed);
-        let applied = self.fsm.apply_run_watched(&run, &mut self.outcomes, watch);
-        if let Err(error) = applied {
-            effects.fatal = Some(error.to_string());
-            return;
-        }
-        assert_eq!(self.outcomes.len(), run.len(), "each entry has its outcome");
-        self.blocking_queries.applied(self.fsm.store().tables());
-        if let Some(trace) = &mut effects.trace {
-            trace.applied.extend(committed.iter().map(|entry| {
-                let (index, term) = (Index(entry.index), Term(entry.term));
-                (
-                    self.shard,
-                    index,
-                    term,
-                    entry.data.slice_ref(command_in(entry)),
-                )
-            }));
-            let changes = peer_sets.iter().cloned();
-            (trace.changes).extend(changes.map(|(index, peers)| (self.shard, index, peers)));
-        }
-        let mut bytes = 0;
-        for ((index, term, data), outcome) in run.iter().zip(self.outcomes.drain(..)) {
-            bytes += data.len() as u64 + ENTRY_LOG_OVERHEAD_BYTES;
-            let applied = Applied::new(*index, self.fsm.client_index(*index), *term, outcome);
-            self.proposals.applied(applied, effects);
-        }
-        self.snapshots.count_applied(run.len() as u64, bytes);
-        let deletes = |(.., command): &(Index, Term, &[u8])| Growth::of(command) == Growth::Shrinks;
-        if self.admission.awaits_deletions() && run.iter().any(deletes) {
-            self.snapshots.may_have_shrunk();
-        }
-        if let Some(last) = committed.last() {
-            assert!(
-                last.index <= self.replica.commit().0,
-                "only committed entries are applied"
-            );
-            self.replica.applied(Index(last.index));
-        }
-        for (_, peers) in &peer_sets {
-            self.replica.adopt(peers);
-        }
-        self.leader_tasks.observe(now_ns, self.fsm.store().tables());
     }
 
     /// Starts the disk reads that lagging followers wait for.
@@ -794,11 +705,6 @@ fn unreadable(shard: ShardId, wanted: &WantedEntries, error: &LogError) -> Notic
     ))
 }
 
-/// Woken or late blocking queries answered in one turn: bounds the time it takes.
-pub const WOKEN_PER_TURN_MAX: usize = 1024;
-/// Runs of committed entries that a turn may leave to later ones. A follower that applies more slowly than it
-/// receives would otherwise fill its memory.
-const RUNS_DEFERRED_MAX: u64 = (wire::limits::APPLY_BYTES_MAX / RUN_BYTES_MAX) as u64;
 /// Turns between checks for rows to free; a check visits dozens of lists.
 const TURNS_WITHOUT_RELEASE: u8 = 32;
 /// Rows of dropped views freed in each turn: bounds the time it takes.
@@ -811,7 +717,7 @@ pub const ENTRY_LOG_OVERHEAD_BYTES: u64 = 32;
 /// When a refused client should try again, ms.
 const RETRY_AFTER_MS: u32 = 100;
 
-fn busy(why: &str) -> wire::Failure {
+pub(crate) fn busy(why: &str) -> wire::Failure {
     let mut failure = Failure::new(FailureKind::Busy, why);
     failure.retry_after_ms = RETRY_AFTER_MS;
     failure

@@ -207,6 +207,19 @@ impl Fsm {
         outcomes: &mut Vec<Outcome>,
         watch: Option<Watch<'_>>,
     ) -> Result<(), FsmError> {
+        self.apply_run_while(entries, outcomes, watch, |_| true)
+    }
+
+    /// Like [`Self::apply_run_watched`], and ends after the first entry at which `goes_on` returns false for the
+    /// outcomes so far.
+    #[doc(hidden)]
+    pub fn apply_run_while<B: AsRef<[u8]>>(
+        &mut self,
+        entries: &[(Index, Term, B)],
+        outcomes: &mut Vec<Outcome>,
+        watch: Option<Watch<'_>>,
+        goes_on: impl FnMut(&[Outcome]) -> bool,
+    ) -> Result<(), FsmError> {
         let commands = entries.iter().map(|(index, term, bytes)| {
             let command = match bytes.as_ref() {
                 [] => Ok(None),
@@ -214,7 +227,7 @@ impl Fsm {
             };
             (*index, *term, command)
         });
-        self.apply_commands(commands, outcomes, watch)
+        self.apply_commands(commands, outcomes, watch, goes_on)
     }
 
     /// [`Self::apply_run`] on decoded commands; `None` is an entry without a command.
@@ -223,6 +236,7 @@ impl Fsm {
         commands: impl Iterator<Item = Decoded<'a>>,
         outcomes: &mut Vec<Outcome>,
         mut watch: Option<Watch<'_>>,
+        mut goes_on: impl FnMut(&[Outcome]) -> bool,
     ) -> Result<(), FsmError> {
         let Self {
             store,
@@ -287,6 +301,9 @@ impl Fsm {
                     txn.settle();
                 }
                 digests.note(index, digest(txn.tables(), staged.as_ref()));
+            }
+            if !goes_on(outcomes) {
+                break;
             }
             // Committing early is safe: a later entry never undoes an earlier one. A transaction keeps every
             // row it replaced, and freeing those takes twice as long once they have left the CPU caches.

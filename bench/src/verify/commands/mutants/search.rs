@@ -198,7 +198,7 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
-        Mutant::LeaseWithoutRecheck => plan.servers > 1 && any(&[Fault::Pause]),
+        Mutant::ClockBeforeEvents => plan.servers > 1 && any(&[Fault::Pause]),
         Mutant::LeaseTooLong | Mutant::PromiseForgotten => plan.servers > 1 && plan.lease_holds,
         Mutant::RestoreKeepsKeys | Mutant::RestoreFreesLocks => plan.restore_shard.is_some(),
         Mutant::OutboxAppliedTwice

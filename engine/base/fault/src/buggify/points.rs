@@ -47,7 +47,6 @@ points! {
     // Requests, and followers that are behind.
     BacklogFull: 32, "A batch of proposals is refused, as if too much were under way.";
     LeaseUnused: 4, "A read is confirmed by a heartbeat round although there is a lease.";
-    WokenSingly: 2, "One blocking query is answered in a turn.";
     EntryReadPutOff: 2, "Old entries are not read for a follower until it is heard of again.";
     RepairSingly: 2, "A damaged peer is given one entry at a time.";
 }

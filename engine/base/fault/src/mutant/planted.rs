@@ -93,7 +93,7 @@ mutants! {
     LeaseKeptAcrossTerms: "no stale read", "What was echoed in one term counts in the next.";
     EchoOfOlderTerm: "no stale read", "An answer of an older term confirms a leader.";
     LeaseFromAnybody: "no stale read", "The word of one follower is taken for that of a quorum.";
-    LeaseWithoutRecheck: "no stale read", "An answer under the lease leaves although the lease has ended since.";
+    ClockBeforeEvents: "no stale read", "The lease is judged by a clock that was read before the turn took its events.";
     ReadWithoutRound: "no stale read", "A consistent read is answered by what a quorum echoed before it came.";
     ConsistentUnderLease: "no stale read", "A consistent read is answered under the lease.";
     ReadBeforeOwnTerm: "no stale read", "A new leader answers before it has applied an entry of its own term.";

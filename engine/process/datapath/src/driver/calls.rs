@@ -19,7 +19,6 @@ use curia_gateway::{
     flow_control::{Arrivals, Producer, ReplyStream, Window, Windows},
 };
 use curia_runtime::{
-    clock::boottime_ns,
     notify::Signal,
     pacing::{self, Work},
     reactor::let_others_run,
@@ -293,11 +292,10 @@ impl EventLoop {
         }
     }
 
-    /// Hands over the answers of a turn, after a last check of their leases.
+    /// Hands over the answers of a turn.
     pub(super) fn answer(&self, answers: &mut Vec<Answered>) {
-        let (now_ns, mut dirty) = (boottime_ns(), Vec::new());
-        for answered in answers.drain(..) {
-            let Answered { ticket, result, .. } = answered.leave(now_ns);
+        let mut dirty = Vec::new();
+        for Answered { ticket, result, .. } in answers.drain(..) {
             let origin = self.calls.callee.borrow_mut().finish(ticket);
             match (origin, Response::from(result)) {
                 (None, _) => {}

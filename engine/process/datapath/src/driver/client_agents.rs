@@ -42,6 +42,8 @@ const SCAN_PAUSE_FACTOR: u32 = 100;
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Slices of a scan between two yields.
 const SCAN_SLICES_AT_ONCE: usize = 8;
+/// Verdicts in the log at once, so that other writes do not wait behind a mass failure.
+const VERDICTS_AT_ONCE: usize = 64;
 /// How long the leader may take to decide on a claim.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two log lines about refused clients.
@@ -356,8 +358,13 @@ impl ClientAgents {
                 }
             })
         };
-        for task in verdicts.into_iter().map(propose).collect::<Vec<_>>() {
-            task.await;
+        let (mut verdicts, elected_at) =
+            (verdicts.into_iter(), self.event_loop.leader_changes.count());
+        while verdicts.len() > 0 && self.event_loop.leader_changes.count() == elected_at {
+            let batch = verdicts.by_ref().take(VERDICTS_AT_ONCE);
+            for task in batch.map(propose).collect::<Vec<_>>() {
+                task.await;
+            }
         }
     }
 

@@ -126,7 +126,9 @@ pub struct Replica {
     /// For each message in `node.raft.msgs`, the stamp it echoes.
     echoes: Vec<u64>,
     unpersisted: VecDeque<Unpersisted>,
-    /// Messages that wait for the disk.
+    /// Entries in the last run that was handed out.
+    run_entries: u64,
+    /// Messages that wait for the disk, or for the state machine.
     held: Vec<Outgoing>,
     /// Appends that leave when the batch with their entries is written.
     gathered: Gathered,
@@ -207,7 +209,6 @@ impl Replica {
             // the leader another for the response.
             skip_bcast_commit: true,
             max_uncommitted_size: config.uncommitted_bytes_max,
-            max_committed_size_per_ready: buggify!(AppliedSingly, 1, RUN_BYTES_MAX as u64),
             ..Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -248,6 +249,7 @@ impl Replica {
             timer,
             echoes: Vec::new(),
             unpersisted: VecDeque::new(),
+            run_entries: 1,
             held: Vec::new(),
             gathered: Gathered::default(),
             installed: None,
@@ -541,6 +543,11 @@ impl Replica {
     pub fn unapplied(&self) -> u64 {
         let log = &self.node.raft.raft_log;
         log.committed.min(log.persisted).saturating_sub(log.applied)
+    }
+
+    /// Whether more than about [`APPLY_BYTES_MAX`](wire::limits::APPLY_BYTES_MAX) wait to be applied.
+    pub fn is_far_behind(&self) -> bool {
+        self.unapplied() > self.run_entries * (wire::limits::APPLY_BYTES_MAX / RUN_BYTES_MAX) as u64
     }
 
     /// Records that the state machine has applied up to `index`. For an installed snapshot, raft-rs is

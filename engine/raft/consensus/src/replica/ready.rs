@@ -6,17 +6,17 @@
 //! Invariant: each message names the batch that holds the state it promises, and is held until that batch
 //! is durable.
 
-use curia_fault::mutant;
+use curia_fault::{buggify, mutant};
 use curia_wal::{EntryRef, HardState, Log};
 use raft::eraftpb::{Entry, Message, MessageType};
 use wire::{Index, Lsn, RaftEnvelope, ServerId, Term};
 
-use super::{Outgoing, Output, Replica, RoleChange, Unpersisted, hard_state};
+use super::{Outgoing, Output, RUN_BYTES_MAX, Replica, RoleChange, Unpersisted, hard_state};
 use crate::split::split_append;
 
 impl Replica {
     /// Takes everything raft-rs has ready: bytes into the open batch of `log`, messages and
-    /// committed entries into `out`.
+    /// committed entries into `out`. Entries that the caller has not applied yet stay there.
     pub fn drain(&mut self, now_ns: u64, log: &mut Log, out: &mut Output) {
         self.save_peer_set(log);
         loop {
@@ -28,6 +28,13 @@ impl Replica {
             if !self.node.has_ready() {
                 break;
             }
+            // raft-rs hands out at least one entry.
+            let begins_run = out.committed.is_empty();
+            let run_bytes = match begins_run {
+                true => buggify!(AppliedSingly, 1, RUN_BYTES_MAX as u64),
+                false => 1,
+            };
+            self.node.raft.set_max_committed_size_per_ready(run_bytes);
             let mut ready = self.node.ready();
             self.note_role(now_ns, out);
             let shard = self.config.shard;
@@ -42,6 +49,8 @@ impl Replica {
                 let conf_state = meta.get_conf_state().clone();
                 self.node.mut_store().install(index, term, conf_state);
                 out.install = true;
+                // The snapshot holds them.
+                out.committed.clear();
             }
             let entries = ready.take_entries();
             for entry in &entries {
@@ -57,6 +66,9 @@ impl Replica {
             self.node.mut_store().append_owned(entries);
             self.route(now_ns, &mut ready, has_entries, log, out);
             out.committed.append(&mut ready.take_committed_entries());
+            if begins_run && !out.committed.is_empty() {
+                self.run_entries = out.committed.len() as u64;
+            }
             self.node.advance_append_async(ready);
             if out.install || !out.committed.is_empty() {
                 // Continue only after the caller has installed the snapshot or applied the committed run, so
@@ -228,7 +240,16 @@ impl Replica {
     }
 
     fn release(&mut self, durable: Lsn, out: &mut Output) {
-        let may_leave = |outgoing: &mut Outgoing| outgoing.requires <= durable;
+        if self.held.is_empty() {
+            return;
+        }
+        // A follower that applies more slowly than it receives would fill its memory. Without acknowledgements,
+        // the leader stops at its limit of appends in flight.
+        let is_behind = self.is_far_behind();
+        let may_leave = |outgoing: &mut Outgoing| {
+            let kind = outgoing.envelope.message.get_msg_type();
+            outgoing.requires <= durable && !(is_behind && kind == MessageType::MsgAppendResponse)
+        };
         out.send.extend(self.held.extract_if(.., may_leave));
     }
 

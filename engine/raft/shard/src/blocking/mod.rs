@@ -19,7 +19,7 @@
 //! compared with the state once the run is applied ([`BlockingQueries::applied`]).
 //!
 //! Waking is cheap: the whole list of a key or prefix moves to the `woken` queue in one step, and its
-//! queries are evaluated again a bounded number at a time. While no query is parked, the state machine
+//! queries are evaluated again within each turn's budget. While no query is parked, the state machine
 //! does not report its changes here.
 //!
 //! Invariants: each query is in `waiters` and `deadlines` until it is removed, and either in the list of
@@ -177,6 +177,28 @@ impl BlockingQueries {
     /// Whether a woken query may still await re-evaluation.
     pub fn has_woken(&self) -> bool {
         !self.woken.is_empty()
+    }
+
+    /// Whether a query is woken, or its deadline has passed at `now_ns`.
+    pub fn is_any_due(&self, now_ns: u64) -> bool {
+        self.has_woken()
+            || self
+                .deadlines
+                .first()
+                .is_some_and(|first| first.0 <= now_ns)
+    }
+
+    /// The most lookups that [`Self::changed`] makes for this change.
+    pub fn lookups_for(&self, change: &Change) -> usize {
+        let by_length = self.prefixes.lengths.len() + self.folders.lengths.len();
+        match change {
+            Change::Kvs(RowChange::PrefixRemoved { .. }) => {
+                let places = [&self.keys, &self.prefixes, &self.folders];
+                by_length + places.iter().map(|it| it.order.len()).sum::<usize>()
+            }
+            Change::Kvs(_) => 1 + by_length,
+            _ => 1,
+        }
     }
 
     /// Parks a query until its result changes. A query that cannot be watched is returned as the error.
@@ -389,17 +411,21 @@ impl BlockingQueries {
         Some(parked.waiter(ticket))
     }
 
-    /// Removes all queries that need a leader (all but `stale`), in arrival order.
-    pub fn take_unless_stale(&mut self) -> Vec<Ticket> {
-        self.take_those(|query| query.mode != ReadMode::Stale)
+    /// The queries that need a leader (all but `stale`), in arrival order.
+    pub fn needing_leader(&self) -> Vec<Ticket> {
+        self.tickets(|query| query.mode != ReadMode::Stale)
     }
 
     /// Removes all queries, in arrival order.
     pub fn take_all(&mut self) -> Vec<Ticket> {
-        self.take_those(|_| true)
+        let tickets = self.tickets(|_| true);
+        for ticket in &tickets {
+            self.take(*ticket);
+        }
+        tickets
     }
 
-    fn take_those(&mut self, wanted: impl Fn(&Query) -> bool) -> Vec<Ticket> {
+    fn tickets(&self, wanted: impl Fn(&Query) -> bool) -> Vec<Ticket> {
         let mut tickets: Vec<Ticket> = self
             .waiters
             .iter()
@@ -407,9 +433,6 @@ impl BlockingQueries {
             .map(|(ticket, _)| *ticket)
             .collect();
         tickets.sort_unstable();
-        for ticket in &tickets {
-            self.take(*ticket);
-        }
         tickets
     }
 

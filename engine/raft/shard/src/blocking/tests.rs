@@ -270,7 +270,8 @@ proptest! {
                     prop_assert_eq!(taken, model.remove(ticket));
                 }
                 Step::Deposed => {
-                    let gone = blocking_queries.take_unless_stale();
+                    let gone = blocking_queries.needing_leader();
+assert!(gone.iter().all(|it| blocking_queries.take(*it).is_some()));
                     prop_assert!(gone.is_sorted());
                     for ticket in gone {
                         let waiter = model.remove(ticket).expect("it waited");

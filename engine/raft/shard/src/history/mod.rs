@@ -126,12 +126,18 @@ pub struct Changes {
     caught_up: bool,
     gone: bool,
     kept: Vec<Kept>,
+    looked_at: usize,
 }
 
 impl Changes {
     /// Whether there is something to report: a change, more to read, or lost history.
     pub fn is_news(&self) -> bool {
         !self.caught_up || self.gone || !self.kept.is_empty()
+    }
+
+    /// The [work](crate::work) of finding them.
+    pub(crate) fn units(&self) -> u64 {
+        (2 + self.kept.len() / 4 + self.looked_at / 16) as u64
     }
 
     /// Converts the answer to its wire format.
@@ -242,6 +248,7 @@ impl History {
             caught_up: true,
             gone: false,
             kept: Vec::new(),
+            looked_at: 0,
         }
     }
 
@@ -264,6 +271,7 @@ impl History {
                 found.next = self.changes[first + looked_at - 1].at;
                 break;
             }
+            found.looked_at += 1;
             if kept.concerns(prefix) {
                 bytes += kept.bytes();
                 found.kept.push(kept.clone());

@@ -258,6 +258,12 @@ pub struct Reaper {
 }
 
 impl Reaper {
+    /// Whether [`Self::due`] would look at a batch of tombstones.
+    fn is_reaping(&self, now_ns: u64) -> bool {
+        let is_old = |(at_ns, _): &(u64, u64)| now_ns >= at_ns + TOMBSTONE_TTL_NS;
+        self.under_way.is_some() || self.notes.front().is_some_and(is_old)
+    }
+
     /// The reap that a leader should propose now, if any.
     pub fn due(&mut self, now_ns: u64, applied: u64, tables: &Tables) -> Option<Reap> {
         if tables.tombstones.is_empty() {
@@ -360,10 +366,19 @@ impl LeaderTasks {
         self.clock.observe(now_ns, tables);
     }
 
-    /// Encoded commands that a leader is to propose now.
-    pub fn due(&mut self, now_ns: u64, applied: u64, tables: &Tables) -> Vec<Bytes> {
+    /// Encoded commands that a leader is to propose now. `may_reap` is asked before each batch of tombstones.
+    pub fn due(
+        &mut self,
+        now_ns: u64,
+        applied: u64,
+        tables: &Tables,
+        may_reap: impl FnOnce() -> bool,
+    ) -> Vec<Bytes> {
         let tick = self.clock.due(now_ns);
-        let reap = self.reaper.due(now_ns, applied, tables);
+        let reap = match self.reaper.is_reaping(now_ns) && !may_reap() {
+            true => None,
+            false => self.reaper.due(now_ns, applied, tables),
+        };
         let abort = self.staging.due(now_ns, tables);
         // Most turns have nothing due, and a command is a large value to move.
         let mut due = Vec::new();

@@ -17,7 +17,7 @@ use curia_fsm::Feature;
 use wire::{Index, Query, QueryBody, ReadMode, ServerId, ShardId};
 
 use super::{
-    Asked, ReadContext, answer_now,
+    Asked, ReadContext,
     index::{ReadIndex, ReadIndexId},
     not_leader,
 };
@@ -175,20 +175,21 @@ impl FollowerReads {
         self.queues.iter().all(is_idle)
     }
 
-    /// Once a turn, after the apply step: answers the groups whose index is applied, refuses those that are late,
-    /// and closes the next.
+    /// Once a turn, after the apply step: passes the reads whose index is applied to `answer`, refuses the groups
+    /// that are late, and closes the next.
     pub fn after_apply(
         &mut self,
         shard: ShardId,
         read_context: ReadContext<'_>,
         effects: &mut Effects,
+        answer: &mut impl FnMut(Asked, &mut Effects),
     ) {
         let (now_ns, replica) = (read_context.now_ns, read_context.replica);
         let Some(leader) = replica.leader().filter(|_| !replica.is_leader()) else {
             return self.refuse_all(replica, effects);
         };
         for mode in MODES {
-            self.answer_groups(mode, read_context, effects);
+            self.answer_groups(mode, read_context, effects, answer);
             let queue = &mut self.queues[mode as usize];
             let is_late = (queue.closed.front()).is_some_and(|it| it.deadline_ns <= now_ns);
             let unanswered = queue.closed.back().filter(|it| it.index.is_none());
@@ -219,20 +220,21 @@ impl FollowerReads {
         mode: ReadMode,
         read_context: ReadContext<'_>,
         effects: &mut Effects,
+        answer: &mut impl FnMut(Asked, &mut Effects),
     ) {
         let (replica, queue) = (read_context.replica, &mut self.queues[mode as usize]);
         let applied = replica.applied_index();
         let is_applied = |group: &mut Group| group.index.is_some_and(|index| index <= applied);
         while let Some(mut group) = queue.closed.pop_front_if(is_applied) {
             queue.is_suspended = false;
-            for mut asked in group.reads.drain(..) {
+            for asked in group.reads.drain(..) {
                 // The leader waits for an index that is not committed yet.
                 if read_context.client_index(applied) < asked.query.min_index {
                     self.stats.forwarded += 1;
                     effects.fail(asked.ticket, not_leader(replica));
                 } else {
                     self.stats.answered += 1;
-                    answer_now(&mut asked, read_context, None, effects);
+                    answer(asked, effects);
                 }
             }
             self.spare = group.reads;

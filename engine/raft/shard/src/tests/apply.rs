@@ -56,8 +56,17 @@ fn answers_leave_after_each_run() {
 }
 
 #[test]
-fn a_turn_leaves_at_most_apply_bytes_max_to_later_ones() {
+fn a_turn_applies_several_runs_while_over_apply_bytes_max_wait() {
     let deferred = APPLY_BYTES_MAX / RUN_BYTES_MAX;
     let turns = answers_by_turn(deferred + 5);
     assert_eq!((turns[0], turns.len()), ((5, true), 1 + deferred));
+}
+
+#[test]
+fn a_long_backlog_is_applied_within_the_budget() {
+    let runs = APPLY_BYTES_MAX / RUN_BYTES_MAX + 100;
+    let answers = answers_by_turn(runs).into_iter().map(|(count, _)| count);
+    let most = crate::TURN_UNITS_MAX as usize * crate::work::BYTES_PER_UNIT / RUN_BYTES_MAX;
+    assert!(answers.clone().all(|count| count <= most));
+    assert_eq!(answers.sum::<usize>(), runs);
 }

@@ -4,9 +4,11 @@ use curia_fsm::{records::RecordOp, restore::RestoreStep};
 use wire::{Index, Wait};
 
 use super::*;
-use crate::shard::WOKEN_PER_TURN_MAX;
 
-fn set<'a>(key: &'a str, value: &'a [u8]) -> Request {
+/// A share of a quarter, and two units for each.
+const WOKEN_PER_TURN_MAX: usize = crate::TURN_UNITS_MAX as usize / 8;
+
+pub(super) fn set<'a>(key: &'a str, value: &'a [u8]) -> Request {
     let command = KvCommand {
         verb: KvVerb::Set,
         key: key.as_bytes(),

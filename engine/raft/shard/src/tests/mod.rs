@@ -8,6 +8,7 @@
 
 mod apply;
 mod blocking;
+mod budget;
 mod follower_reads;
 mod full;
 mod memory;

@@ -106,7 +106,7 @@ impl Cluster {
             let tables = replica.fsm.store().tables();
             let due = replica
                 .leader_tasks
-                .due(self.now_ns, self.log.len() as u64, tables);
+                .due(self.now_ns, self.log.len() as u64, tables, || true);
             for bytes in due {
                 self.commit(bytes, took_ms);
             }
@@ -228,7 +228,7 @@ fn nobody_is_told_the_time_who_does_not_ask() {
     assert!(
         replica
             .leader_tasks
-            .due(cluster.now_ns, 1, tables)
+            .due(cluster.now_ns, 1, tables, || true)
             .is_empty()
     );
     assert_eq!(replica.leader_tasks.next_ns(), None);
@@ -259,7 +259,7 @@ fn what_one_tick_leaves_the_next_ends_at_once() {
         cluster.now_ns += 20 * MS;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables, || true) {
             cluster.commit(bytes, 0);
         }
         turns += usize::from(left(&cluster) < all);
@@ -291,7 +291,7 @@ fn what_one_move_does_not_begin_the_next_begins_at_once() {
         cluster.now_ns += 20 * MS;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables, || true) {
             cluster.commit(bytes, 0);
             assert!(moves == 0 || cluster.now_ns - last_ns <= 20 * MS);
             (moves, last_ns) = (moves + 1, cluster.now_ns);
@@ -332,7 +332,7 @@ fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
         cluster.now_ns += ns;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables, || true) {
             cluster.commit(bytes, 0);
         }
         let tables = cluster.replicas[0].fsm.store().tables();

@@ -1,0 +1,57 @@
+//! The kind of [work](crate::work) that a read is, and its units.
+
+use curia_query::{
+    AclQuery, RecordQuery, SessionQuery,
+    wan::{ShardQuery, WanQuery},
+};
+use wire::{Query, QueryBody};
+
+use crate::{event::ReadBody, work::WorkKind};
+
+/// Units for parking a query, or for taking it out again.
+pub const PARK_UNITS: u64 = 2;
+
+/// The kind of a read. `blocks`: it is a blocking query, or was one until its wait ended.
+#[inline]
+pub(super) fn kind_of(query: &Query, record: Option<&ShardQuery>, blocks: bool) -> WorkKind {
+    match &query.body {
+        QueryBody::KvGet { .. } => WorkKind::KeyRead,
+        // The shard only makes a cursor.
+        QueryBody::KvList { .. } | QueryBody::KvKeys { .. } if !blocks => WorkKind::KeyRead,
+        QueryBody::Status => WorkKind::Lookup,
+        QueryBody::KvWatch { .. } => WorkKind::BlockingRead,
+        _ if record.is_some_and(is_lookup) => WorkKind::Lookup,
+        _ if blocks => WorkKind::BlockingRead,
+        _ => WorkKind::LongRead,
+    }
+}
+
+/// Whether renewals, locks, authorization or the liveness of agents wait for this query.
+fn is_lookup(query: &ShardQuery) -> bool {
+    matches!(
+        query,
+        ShardQuery::Outbox(_)
+            | ShardQuery::Wan(WanQuery::State)
+            | ShardQuery::Record(
+                RecordQuery::Session(SessionQuery::Info { .. })
+                    | RecordQuery::Acl(
+                        AclQuery::Resolve { .. }
+                            | AclQuery::SessionNode { .. }
+                            | AclQuery::Duties { .. }
+                    )
+                    | RecordQuery::Agent(_)
+                    | RecordQuery::Autopilot
+            )
+    )
+}
+
+/// The units that a result has taken, beside those that [`curia_query::work`] counts.
+#[inline]
+pub(super) fn units_of(body: &ReadBody) -> u64 {
+    match body {
+        ReadBody::Row(_) => 1,
+        ReadBody::List(_) | ReadBody::Keys(_) | ReadBody::Status(_) | ReadBody::Document(_) => 4,
+        ReadBody::Txn(outcome) => 4 + (outcome.rows().len() + outcome.errors.len()) as u64,
+        ReadBody::Changes(changes) => changes.units(),
+    }
+}

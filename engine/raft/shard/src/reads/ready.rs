@@ -1,0 +1,133 @@
+//! Reads that their mode allows to be answered, and that wait for the [budget](crate::work) of a turn.
+//!
+//! Such a read keeps its [`Proof`], even if the lease or the leadership ends meanwhile. The state held every write
+//! that was acknowledged before the read arrived, and has only gained committed entries since.
+//!
+//! Invariants: reads of one kind are answered in order. A write that arrives after a read of keys was queued here is
+//! not applied before that read is answered, so the budget does not reorder a connection's pipelined KV requests.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use wire::Index;
+
+use super::{Asked, ReadContext, not_leader, settle};
+use crate::{
+    blocking::BlockingQueries,
+    event::{Effects, Proof, Ticket},
+    work::WorkKind,
+};
+
+/// Most long reads that wait for a turn in one shard; further ones are refused. Blocking queries do not count.
+pub const LONG_READS_QUEUED_MAX: usize = 16_384;
+
+#[derive(Debug)]
+struct Queued {
+    asked: Asked,
+    /// `None`: the leadership ended before it was confirmed, and the read is refused.
+    proof: Option<Proof>,
+    /// The end of the log when it was queued.
+    last_index: Index,
+}
+
+/// The ready reads of one shard.
+#[derive(Debug, Default)]
+pub struct ReadyReads {
+    /// By [`WorkKind`].
+    queues: [VecDeque<Queued>; WorkKind::BlockingRead as usize + 1],
+    len: usize,
+}
+
+impl ReadyReads {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Answers or parks a read now if the budget allows, otherwise in a later turn.
+    #[inline]
+    pub fn take(
+        &mut self,
+        asked: Asked,
+        proof: Proof,
+        read_context: ReadContext<'_>,
+        blocking_queries: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        let kind = asked.kind;
+        if effects.work.room(kind) > 0 && (self.len == 0 || self.queues[kind as usize].is_empty()) {
+            let units = settle(asked, read_context, proof, blocking_queries, effects);
+            effects.work.spend(kind, units);
+        } else {
+            self.queue(asked, Some(proof), read_context, effects);
+        }
+    }
+
+    #[cold]
+    pub(super) fn queue(
+        &mut self,
+        asked: Asked,
+        proof: Option<Proof>,
+        read_context: ReadContext<'_>,
+        effects: &mut Effects,
+    ) {
+        let queue = &mut self.queues[asked.kind as usize];
+        if asked.kind == WorkKind::LongRead && queue.len() >= LONG_READS_QUEUED_MAX {
+            let why = format!(
+                "{LONG_READS_QUEUED_MAX} reads of lists wait on this server; try again later, or use blocking \
+                 queries instead of polling"
+            );
+            return effects.fail(asked.ticket, crate::shard::busy(&why));
+        }
+        queue.push_back(Queued {
+            asked,
+            proof,
+            last_index: read_context.replica.last_index(),
+        });
+        self.len += 1;
+    }
+
+    /// Answers or parks queued reads as far as the budget allows.
+    pub fn serve(
+        &mut self,
+        read_context: ReadContext<'_>,
+        blocking_queries: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        for queue in &mut self.queues {
+            while let Some(Queued { asked, proof, .. }) =
+                queue.pop_front_if(|next| effects.work.grants(next.asked.kind))
+            {
+                let kind = asked.kind;
+                let units = match proof {
+                    Some(proof) => settle(asked, read_context, proof, blocking_queries, effects),
+                    None => {
+                        effects.fail(asked.ticket, not_leader(read_context.replica));
+                        1
+                    }
+                };
+                effects.work.spend(kind, units);
+                self.len -= 1;
+            }
+            if queue.is_empty() {
+                queue.shrink_to_fit();
+            }
+        }
+    }
+
+    /// The last entry that may be applied before the next queued read of keys is answered.
+    pub fn apply_limit(&self) -> Option<Index> {
+        let next = self.queues[WorkKind::KeyRead as usize].front();
+        next.map(|next| next.last_index)
+    }
+
+    pub(super) fn forget(&mut self, gone: &BTreeSet<Ticket>) {
+        for queue in &mut self.queues {
+            queue.retain(|it| !gone.contains(&it.asked.ticket));
+        }
+        self.len = self.queues.iter().map(VecDeque::len).sum();
+    }
+
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Ticket> {
+        let all = std::mem::take(self).queues.into_iter().flatten();
+        all.map(|it| it.asked.ticket)
+    }
+}

@@ -1,0 +1,154 @@
+//! Applies committed entries within the [budget](crate::work) of a turn, and answers their writers.
+//!
+//! A short command may change many rows, so its cost is known only afterwards. A run therefore ends after the entry
+//! that uses up the budget, and the next turn goes on with the rest.
+
+use std::cell::Cell;
+
+use curia_fault::mutant;
+use curia_fsm::{Outcome, Watch};
+use curia_state::schema::{Change, RowChange};
+use raft::eraftpb::Entry;
+use wire::{Index, Term};
+
+use super::{ENTRY_LOG_OVERHEAD_BYTES, Shard, command_in, commands, peer_sets};
+use crate::{
+    event::Effects,
+    proposals::Applied,
+    space::growth::Growth,
+    work::{BYTES_PER_UNIT, WorkKind},
+};
+
+/// Lookups among the parked queries that make one unit.
+const LOOKUPS_PER_UNIT: usize = 8;
+
+/// The units of one change. A record has several indexes, and wakes the queries of other objects.
+#[inline]
+fn units_of(change: &Change) -> usize {
+    match change {
+        Change::Kvs(RowChange::PrefixRemoved { prefix, before }) => {
+            8 + before.count_prefix(prefix) / 16
+        }
+        Change::Kvs(_) | Change::Tombstones(_) | Change::Indexes(_) => 1,
+        _ => 8,
+    }
+}
+
+impl Shard {
+    /// Applies the entries that Raft has handed out, as far as this turn may.
+    pub(super) fn apply_committed(&mut self, now_ns: u64, effects: &mut Effects) {
+        let mut committed = std::mem::take(&mut self.output.committed);
+        let allowed = match self.reads.ready.apply_limit() {
+            Some(last) => committed.partition_point(|entry| entry.index <= last.0),
+            None => committed.len(),
+        };
+        if allowed > 0 && effects.work.grants(WorkKind::Apply) {
+            let applied = self.apply(now_ns, &committed[..allowed], effects);
+            committed.drain(..applied);
+        }
+        self.output.committed = committed;
+    }
+
+    /// Applies the beginning of a committed run, then answers its writers. Returns the number of entries.
+    fn apply(&mut self, now_ns: u64, committed: &[Entry], effects: &mut Effects) -> usize {
+        let mut run = commands(committed);
+        if mutant!(ApplyOutOfOrder)
+            && let [.., last, next] = &mut run[..]
+        {
+            std::mem::swap(&mut last.2, &mut next.2);
+        }
+        let mut peer_sets = match peer_sets(committed) {
+            Ok(peer_sets) => peer_sets,
+            Err(error) => {
+                effects.fatal = Some(format!(
+                    "shard {}: the log holds a change of the peer set that this build cannot read ({error}); \
+                     run a newer version of curia",
+                    self.shard
+                ));
+                return 0;
+            }
+        };
+        self.outcomes.clear();
+        let (blocking_queries, history) = (&mut self.blocking_queries, &mut self.history);
+        let somebody_waits = !blocking_queries.is_empty();
+        if !blocking_queries.has_woken() {
+            history.wakes_from(self.fsm.client_index(run[0].0));
+        }
+        let units = Cell::new(0);
+        let mut changed = |index, changes: &[Change]| {
+            units.update(|units| units + changes.iter().map(units_of).sum::<usize>());
+            if somebody_waits {
+                let lookups = changes.iter().map(|it| blocking_queries.lookups_for(it));
+                units.update(|units| units + lookups.sum::<usize>() / LOOKUPS_PER_UNIT);
+                blocking_queries.changed(changes);
+            }
+            history.record(index, changes);
+            self.catalog_cache.changed(changes);
+            self.acl_changes.record(changes);
+        };
+        let watch: Option<Watch<'_>> = Some(&mut changed);
+        let (room, mut before_last) = (effects.work.room(WorkKind::Apply) as usize, 0);
+        let goes_on = |outcomes: &[Outcome]| {
+            let at = outcomes.len() - 1;
+            let rows = match &outcomes[at] {
+                Outcome::Txn(it) | Outcome::Mixed(it) => it.rows().len() + it.errors.len(),
+                _ => 0,
+            };
+            units.update(|units| units + 1 + rows + run[at].2.len() / BYTES_PER_UNIT);
+            let goes_on = units.get() < room;
+            if goes_on {
+                before_last = units.get();
+            }
+            goes_on
+        };
+        let applied = (self.fsm).apply_run_while(&run, &mut self.outcomes, watch, goes_on);
+        for units in [before_last, units.get() - before_last] {
+            effects.work.spend(WorkKind::Apply, units as u64);
+        }
+        if let Err(error) = applied {
+            effects.fatal = Some(error.to_string());
+            return 0;
+        }
+        run.truncate(self.outcomes.len());
+        let (committed, (last, _)) = (&committed[..run.len()], self.fsm.applied());
+        assert_eq!(run[run.len() - 1].0, last, "each entry has its outcome");
+        peer_sets.retain(|(index, _)| *index <= last);
+        self.blocking_queries.applied(self.fsm.store().tables());
+        if let Some(trace) = &mut effects.trace {
+            trace.applied.extend(committed.iter().map(|entry| {
+                let (index, term) = (Index(entry.index), Term(entry.term));
+                (
+                    self.shard,
+                    index,
+                    term,
+                    entry.data.slice_ref(command_in(entry)),
+                )
+            }));
+            let changes = peer_sets.iter().cloned();
+            (trace.changes).extend(changes.map(|(index, peers)| (self.shard, index, peers)));
+        }
+        let mut bytes = 0;
+        for ((index, term, data), outcome) in run.iter().zip(self.outcomes.drain(..)) {
+            bytes += data.len() as u64 + ENTRY_LOG_OVERHEAD_BYTES;
+            let applied = Applied::new(*index, self.fsm.client_index(*index), *term, outcome);
+            self.proposals.applied(applied, effects);
+        }
+        self.snapshots.count_applied(run.len() as u64, bytes);
+        let deletes = |(.., command): &(Index, Term, &[u8])| Growth::of(command) == Growth::Shrinks;
+        if self.admission.awaits_deletions() && run.iter().any(deletes) {
+            self.snapshots.may_have_shrunk();
+        }
+        if let Some(last) = committed.last() {
+            assert!(
+                last.index <= self.replica.commit().0,
+                "only committed entries are applied"
+            );
+            self.replica.applied(Index(last.index));
+        }
+        for (_, peers) in &peer_sets {
+            self.replica.adopt(peers);
+        }
+        self.leader_tasks.observe(now_ns, self.fsm.store().tables());
+        run.len()
+    }
+}

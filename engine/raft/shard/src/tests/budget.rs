@@ -1,0 +1,165 @@
+//! Tests of the budget of a turn: who waits for whom, who is refused, and what a read that waits may rely on.
+
+use curia_query::{RecordQuery, SessionQuery};
+
+use super::{
+    blocking::{get, index_and_value, set},
+    *,
+};
+use crate::reads::LONG_READS_QUEUED_MAX;
+
+fn key(index: u64, ms: u32) -> Request {
+    Request::Read(get("k", ReadMode::Default, index, ms))
+}
+
+fn sessions(query: SessionQuery, index: u64, ms: u32) -> Request {
+    Request::Read(Query {
+        body: QueryBody::Record(RecordQuery::Session(query).encode()),
+        ..get("", ReadMode::Default, index, ms)
+    })
+}
+
+/// A leader that takes one step in a turn, and the index of its key `k`.
+fn stepwise() -> (World, usize, u64) {
+    let (mut world, leader) = World::led(3);
+    let index = world.written(leader, "k", b"1");
+    world.nodes[leader].core.as_mut().unwrap().set_budget(1);
+    (world, leader, index)
+}
+
+impl World {
+    fn crowd(&mut self, at: usize, count: usize, request: &Request) -> Vec<Ticket> {
+        (0..count).map(|_| self.ask(at, request.clone())).collect()
+    }
+
+    /// Stops the leader until another server leads and has set `k` to 2.
+    fn replace_paused(&mut self, leader: usize) {
+        let paused = self.nodes[leader].core.take();
+        self.nodes[leader].down_until = u64::MAX;
+        self.steps(1000);
+        let leads = |at: &usize| *at != leader && self.member(*at).replica().is_leader();
+        let successor = (0..3).find(leads).expect("another leader");
+        self.written(successor, "k", b"2");
+        self.nodes[leader].core = paused;
+    }
+}
+
+#[test]
+fn only_new_long_reads_are_refused_and_nothing_waits_behind_them() {
+    let (mut world, leader, _) = stepwise();
+    // The first is answered at once.
+    let crowd = world.crowd(
+        leader,
+        LONG_READS_QUEUED_MAX + 2,
+        &sessions(SessionQuery::List, 0, 0),
+    );
+    let others = [
+        key(0, 0),
+        set("k", b"2"),
+        sessions(SessionQuery::Info { id: "s".into() }, 0, 0),
+        sessions(SessionQuery::List, 1, 1),
+    ];
+    let others = others.map(|request| world.ask(leader, request));
+    world.steps(40);
+    assert!(others.iter().all(|ticket| world.is_answered(*ticket)));
+    let refusal = world.answer(crowd[crowd.len() - 1]).unwrap_err();
+    assert_eq!(refusal.kind, FailureKind::Busy);
+    assert!(world.answers.len() <= 40);
+    while world.member(leader).waiting() > 0 {
+        world.step();
+    }
+    assert_eq!(world.answers.len(), crowd.len() - 1 + others.len());
+    assert!(world.answers.iter().all(|(_, result)| result.is_ok()));
+}
+
+#[test]
+fn a_write_does_not_overtake_earlier_reads_of_keys() {
+    let (mut world, leader, index) = stepwise();
+    let mut tickets = world.crowd(leader, 50, &key(0, 0));
+    tickets.push(world.ask(leader, set("k", b"2")));
+    world.steps(80);
+    assert!(world.answers.iter().map(|it| &it.0).eq(&tickets));
+    assert_eq!(index_and_value(world.answer(tickets[49])).0, index);
+}
+
+#[test]
+fn a_run_of_commands_is_divided_between_turns() {
+    let (mut world, leader, _) = stepwise();
+    let tickets = world.crowd(leader, 20, &set("k", b"2"));
+    for _ in 0..40 {
+        let before = world.answers.len();
+        world.step();
+        assert!(world.answers.len() <= before + 1);
+    }
+    assert!(world.answers.iter().map(|it| &it.0).eq(&tickets));
+}
+
+#[test]
+fn a_queued_read_keeps_its_proof_and_is_not_parked_on_a_former_leader() {
+    let (mut world, leader, index) = stepwise();
+    let reads = world.crowd(leader, 200, &key(0, 0));
+    let blocking = world.ask(leader, key(index, 60_000));
+    world.step();
+    world.replace_paused(leader);
+    assert!(reads.into_iter().all(|read| world.answer(read).is_ok()));
+    let refusal = world.answer(blocking).unwrap_err();
+    assert_eq!(refusal.kind, FailureKind::NotLeader);
+}
+
+#[test]
+fn the_lease_from_before_a_pause_allows_neither_a_new_nor_a_parked_read() {
+    let (mut world, leader) = World::led(3);
+    let index = world.written(leader, "k", b"1");
+    let parked = world.ask(leader, key(index, 500));
+    world.step();
+    world.replace_paused(leader);
+    let new = world.ask(leader, key(0, 0));
+    world.turn(leader);
+    for read in [new, parked] {
+        assert_eq!(world.answer(read).unwrap_err().kind, FailureKind::NotLeader);
+    }
+}
+
+#[test]
+fn a_former_leader_refuses_its_parked_queries_within_the_budget() {
+    let (mut world, leader, index) = stepwise();
+    world.crowd(leader, 30, &key(index, 60_000));
+    world.steps(40);
+    world.replace_paused(leader);
+    for _ in 0..300 {
+        let before = world.answers.len();
+        world.step();
+        assert!(world.answers.len() <= before + 1);
+    }
+    assert_eq!((world.answers.len(), world.waiters(leader)), (30, 0));
+}
+
+#[test]
+fn a_timeout_does_not_wait_for_all_woken_queries() {
+    let (mut world, leader, index) = stepwise();
+    world.crowd(leader, 200, &key(index, 60_000));
+    world.steps(210);
+    let late = world.ask(
+        leader,
+        Request::Read(get("other", ReadMode::Default, index, 20)),
+    );
+    world.written(leader, "k", b"2");
+    world.answer(late).unwrap();
+    assert!(world.waiters(leader) > 100);
+}
+
+#[test]
+fn a_queued_read_can_be_cancelled() {
+    let (mut world, leader, index) = stepwise();
+    let tickets = world.crowd(leader, 10, &key(index, 60_000));
+    world.step();
+    (world.nodes[leader].events).push(Event::Cancel {
+        shard: SHARD,
+        tickets,
+    });
+    world.steps(20);
+    assert_eq!(
+        (world.member(leader).waiting(), world.waiters(leader)),
+        (0, 0)
+    );
+}
