@@ -87,7 +87,8 @@ pub enum Happening {
         parcel: Parcel,
     },
     /// A write to a log ends.
-    Written(usize, u32, Writing),
+    /// A write has its duration, ns.
+    Written(usize, u32, Writing, Option<u64>),
     /// Another operation on a log is carried out.
     Logged(usize, u32, LogOp),
     /// An operation on snapshots is carried out.
@@ -314,7 +315,8 @@ impl World {
                 shard,
                 parcel,
             } => self.arrive(from, to, boot, shard, parcel)?,
-            Happening::Written(at, boot, writing) if self.is_up(at, boot) => {
+            Happening::Written(at, boot, writing, took_ns) if self.is_up(at, boot) => {
+                self.servers[at].inbox.extend(took_ns.map(Event::WriteTime));
                 let done = self.servers[at].log_disk.finish(writing);
                 let written = done.result.is_ok();
                 self.servers[at].pasts.complete(done.token, written);
@@ -794,12 +796,12 @@ impl World {
                     if remembers {
                         server.remember(&op);
                     }
-                    Happening::Written(at, boot, server.write(op))
+                    Happening::Written(at, boot, server.write(op), Some(ready_ns - self.now_ns))
                 }
                 LogOp::Read { .. } => Happening::Logged(at, boot, op),
                 // Background work may be carried out long before its answer is heard, or after.
                 other if self.disk_draw.chance(500) => {
-                    Happening::Written(at, boot, begin(&server.log_disk, other))
+                    Happening::Written(at, boot, begin(&server.log_disk, other), None)
                 }
                 other => Happening::Logged(at, boot, other),
             };

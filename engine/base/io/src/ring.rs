@@ -20,7 +20,7 @@ use std::{
     rc::Rc,
     sync::atomic::{Ordering, fence},
     task::{Context, Poll, Waker},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use io_uring::{IoUring, Submitter, squeue, types};
@@ -72,6 +72,9 @@ pub struct Ring {
     /// Completions of the log's operations, by id.
     log_done: RefCell<Vec<(usize, i32)>>,
     log_waker: RefCell<Option<Waker>>,
+    /// When completions were last taken; `None` if the thread has slept since, because a completion ends a sleep.
+    routed_at: Cell<Option<Instant>>,
+    log_done_at: Cell<Instant>,
     /// Scratch for [`Self::route`].
     wakers: Cell<Vec<Waker>>,
     /// The task that drives the ring, when it has found nothing to do.
@@ -109,6 +112,8 @@ impl Ring {
             watches: RefCell::default(),
             log_done: RefCell::default(),
             log_waker: RefCell::default(),
+            routed_at: Cell::new(None),
+            log_done_at: Cell::new(Instant::now()),
             wakers: Cell::default(),
             driver: RefCell::default(),
             idler: RefCell::default(),
@@ -206,6 +211,7 @@ impl Ring {
     /// # Errors
     /// When the kernel refuses to be entered.
     pub fn wait(&self, timeout: Option<Duration>) -> io::Result<usize> {
+        self.routed_at.set(None);
         self.enter(1, timeout)?;
         Ok(self.route())
     }
@@ -239,6 +245,8 @@ impl Ring {
     fn route(&self) -> usize {
         let mut count = 0;
         let mut log_done = false;
+        let now = Instant::now();
+        let before = self.routed_at.replace(Some(now));
         let mut wakers = self.wakers.take();
         for completion in self.uring.borrow_mut().completion() {
             count += 1;
@@ -257,9 +265,17 @@ impl Ring {
         wakers.drain(..).for_each(Waker::wake);
         self.wakers.set(wakers);
         if log_done {
+            self.log_done_at.set(before.unwrap_or(now));
             self.wake_log();
         }
         count
+    }
+
+    /// The earliest time at which the log's last operation can have completed. Completions carry no time, and what
+    /// the thread did since it last took them must not count against the disk.
+    #[doc(hidden)]
+    pub fn log_done_at(&self) -> Instant {
+        self.log_done_at.get()
     }
 
     /// The log's operations have answers.
@@ -314,6 +330,35 @@ impl Ring {
 
     /// The driver sleeps; it is woken with the next [`stir`](Self::stir).
     pub fn park(&self, driver: Waker) {
+        self.routed_at.set(None);
         *self.driver.borrow_mut() = Some(driver);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use io_uring::opcode::{Nop, Timeout};
+
+    use super::*;
+
+    #[test]
+    fn an_operation_lasts_through_a_wait_and_not_through_other_work() {
+        let (ring, pause) = (Ring::open().unwrap(), Duration::from_millis(20));
+        let span = types::Timespec::from(pause);
+        let submit = |entry: squeue::Entry| {
+            // SAFETY: `span` lives until both operations have completed.
+            unsafe { ring.queue(&entry.user_data(Owner::Log.tag(0))) }.unwrap();
+            ring.submit();
+        };
+        let begun = Instant::now();
+        submit(Timeout::new(&span).build());
+        while ring.wait(None).unwrap() == 0 {}
+        assert!(ring.log_done_at() >= begun + pause);
+
+        let begun = Instant::now();
+        submit(Nop::new().build());
+        std::thread::sleep(pause);
+        assert_eq!(ring.poll().unwrap(), 1);
+        assert!(ring.log_done_at() < begun + pause);
     }
 }

@@ -6,7 +6,7 @@
 
 use wire::ServerId;
 
-use crate::{Server, View};
+use crate::{Roster, Server, View};
 
 /// A disk is slow if its writes take at least this many times as long as those of another.
 pub const SLOW_RATIO_MIN: u64 = 4;
@@ -70,6 +70,13 @@ impl DiskWatch {
         );
         Some((to.id(), why))
     }
+}
+
+/// Whether a leader whose write has been pending for `pending_us` should step down: the voters whose recent writes
+/// were much faster form a quorum. Otherwise an election would only end its reads too.
+pub fn others_are_faster(view: &View, roster: &Roster, pending_us: u64) -> bool {
+    let is_faster = |it: &Server| roster.slowest_write_us(it.id()) <= pending_us / SLOW_RATIO_MIN;
+    successor(view, is_faster).is_some()
 }
 
 /// The most up-to-date of the other voters that are `better`, if those form a quorum.

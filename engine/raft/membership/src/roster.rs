@@ -39,6 +39,9 @@ struct Peer {
     /// Its last report, without profile and peer set.
     report: Option<Report>,
     report_age_ns: u64,
+    /// The longest duration of writes that it has reported, less a sixteenth for each report since, µs. A throttled
+    /// disk works in bursts, and an idle one reports nothing.
+    slowest_write_us: u64,
     /// Time since it entered this roster.
     listed_ns: u64,
     /// Time since any message from it.
@@ -143,6 +146,11 @@ impl Roster {
         Some(memory)
     }
 
+    /// How long a member's recent writes took at worst, µs.
+    pub(crate) fn slowest_write_us(&self, id: ServerId) -> u64 {
+        self.peers.get(&id).map_or(0, |peer| peer.slowest_write_us)
+    }
+
     /// Follows a new peer set.
     pub fn set_members(&mut self, peers: &PeerSet) {
         self.peers.retain(|id, _| peers.member(*id).is_some());
@@ -182,6 +190,7 @@ impl Roster {
         if is_new {
             (peer.profile, peer.profile_stamp) = (profile.map(Arc::new), report.stamp);
         }
+        peer.slowest_write_us = (peer.slowest_write_us / 16 * 15).max(report.disk.write_us);
         report.peers = None;
         (peer.report, peer.report_age_ns) = (Some(report), 0);
         is_new

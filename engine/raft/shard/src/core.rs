@@ -12,12 +12,13 @@ use curia_wal::{Log, LogStats, Progress};
 use wire::{ReadMode, ShardId};
 
 use crate::{
-    event::{Effects, Event, Request},
+    event::{Effects, Event, Notice, Request},
     scrub::{ScrubConfig, ScrubStats, Scrubber},
     shard::{Shard, Share},
     snapshots::Snapshots,
     space::{LogRoom, budget::Usage},
     work::{Budget, TURN_UNITS_MAX},
+    write_times::WriteTimes,
 };
 
 /// Timing of an executor's shards.
@@ -46,8 +47,7 @@ pub struct Core {
     now_ns: u64,
     /// When the log became full, and how long that is tolerated, ns.
     full: Option<(u64, u64)>,
-    /// Sum and number of the durable writes' durations since the last reports, ns.
-    writes: (u64, u64),
+    write_times: WriteTimes,
     /// The free disk space plus this executor's files, bytes.
     usable_bytes: Option<u64>,
     /// What the log can take in this turn.
@@ -75,7 +75,7 @@ impl Core {
             budget: Budget::new(TURN_UNITS_MAX),
             now_ns,
             full: None,
-            writes: (0, 0),
+            write_times: WriteTimes::default(),
             usable_bytes: None,
             scrubber: None,
             stopping: false,
@@ -146,7 +146,7 @@ impl Core {
             let (log, members) = (&mut self.log, &mut self.members);
             scrubber.read(now_ns, self.config.tick_ns, log, members, effects);
         }
-        self.describe_disk(now_ns, self.is_full());
+        self.describe_disk(self.is_full());
         for (shard, member) in &mut self.members {
             effects.work.shard = *shard;
             member.propose(now_ns, &mut self.room, effects);
@@ -173,19 +173,11 @@ impl Core {
     }
 
     /// Gives the shards the state of the disk for their reports, which they all send in the same turn.
-    fn describe_disk(&mut self, now_ns: u64, full: bool) {
+    fn describe_disk(&mut self, full: bool) {
         if !self.members.values().any(Shard::report_is_due) {
             return;
         }
-        let (sum_ns, count) = std::mem::take(&mut self.writes);
-        let pending_ns = self
-            .log
-            .oldest_write_ns()
-            .map_or(0, |issued| now_ns - issued);
-        let write_us = sum_ns
-            .checked_div(count)
-            .unwrap_or(pending_ns)
-            .div_ceil(1000);
+        let write_us = self.write_times.take_us(self.log.oldest_write_ns());
         for member in self.members.values_mut() {
             member.set_disk(write_us, full);
         }
@@ -197,10 +189,13 @@ impl Core {
             return;
         }
         let patience_ns = self.config.election_ticks * self.config.tick_ns;
-        let hangs = self
-            .log
-            .oldest_write_ns()
-            .is_some_and(|issued| now_ns > issued + patience_ns);
+        let pending_ns =
+            (self.write_times).tick(ticks * self.config.tick_ns, self.log.oldest_write_ns());
+        let hangs = pending_ns >= patience_ns;
+        if hangs {
+            let warning = self.write_times.warning(now_ns, pending_ns);
+            effects.notices.extend(warning.map(Notice::Warn));
+        }
         let yields = self.lets_others_lead(now_ns, patience_ns);
         self.divide_space(now_ns, effects);
         if let Some(scrubber) = &mut self.scrubber {
@@ -214,7 +209,8 @@ impl Core {
             // entries may commit its own.
             let replica = member.replica();
             let stuck = replica.reads_ready() && replica.commit() < replica.last_index();
-            member.tick(ticks, hangs || yields && !stuck);
+            let gives_way = hangs && member.gives_way(now_ns, pending_ns, effects);
+            member.tick(ticks, gives_way || yields && !stuck);
             let needed = pinned.contains(shard) || member.needs_snapshot_for_space(now_ns);
             member.tend_images(now_ns, needed, durable, effects);
             if is_full {
@@ -305,6 +301,7 @@ impl Core {
                 }
             }
             Event::Log(done) => self.log_done(now_ns, done, effects),
+            Event::WriteTime(took_ns) => self.write_times.completed(took_ns),
             Event::File(done) => {
                 if let Some(member) = self.members.get_mut(&Snapshots::shard_of(done.token)) {
                     member.file_done(now_ns, done, &mut self.log, effects);
@@ -384,13 +381,9 @@ impl Core {
     }
 
     fn log_done(&mut self, now_ns: u64, done: curia_io::LogDone, effects: &mut Effects) {
-        let issued_ns = self.log.oldest_write_ns().unwrap_or(now_ns);
         match self.log.done(now_ns, done) {
             // Each member looks at the durable LSN when it drains.
-            Ok(Progress::Durable(_)) => {
-                self.writes = (self.writes.0 + (now_ns - issued_ns), self.writes.1 + 1);
-            }
-            Ok(Progress::Nothing) => {}
+            Ok(Progress::Durable(_) | Progress::Nothing) => {}
             Ok(Progress::Read(token)) => {
                 for member in self.members.values_mut() {
                     if member.entries_read(token, &mut self.log, effects) {

@@ -70,6 +70,8 @@ pub enum Event {
     },
     /// A log operation ended.
     Log(LogDone),
+    /// A write to the log has taken this long from its submission to its completion, ns.
+    WriteTime(u64),
     /// A background file operation ended.
     File(FileDone),
     /// A peer wants a piece of a snapshot.

@@ -35,6 +35,7 @@ pub mod startup;
 #[cfg(test)]
 mod tests;
 mod work;
+mod write_times;
 
 pub use event::{
     Answered, CompactionBounds, Effects, Event, Notice, Proof, ReadAnswer, ReadBody, Reply,

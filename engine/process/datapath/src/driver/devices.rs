@@ -130,6 +130,8 @@ fn note_write(event_loop: &EventLoop, writes: &Writes, token: u64) {
         return;
     };
     let (_, begun) = writes.swap_remove(at);
+    let took = (event_loop.ring().log_done_at()).saturating_duration_since(begun);
+    event_loop.post(Event::WriteTime(took.as_nanos() as u64));
     let what = match event_loop.leader(ShardId(0)).here {
         true => Timed::LeaderWrite,
         false => Timed::FollowerWrite,

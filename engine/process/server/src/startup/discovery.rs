@@ -222,8 +222,8 @@ fn advise_recovery(config: &AgentConfig) {
     };
     log::warn!(
         target: "agent.server",
-        "no cluster leader{bootstrap}. Start a majority of the voters; if they are lost for good, stop this \
-         server and run `curia operator raft recover`"
+        "no cluster leader{bootstrap}. Start a majority of the voters, and check their logs for a slow or full \
+         disk; if they are lost for good, stop this server and run `curia operator raft recover`"
     );
 }
 

@@ -308,7 +308,7 @@ impl Replica {
 
     /// Advances the replica by one tick. Due ticks are fed *before* the messages of a turn: fed after, they
     /// would count time from before a heartbeat against the promise that the heartbeat renews. `disk_stalled`
-    /// means that the oldest pending write is older than an election timeout: a leader then steps down, and a
+    /// means that another server should lead because of this one's disk: a leader then steps down, and a
     /// follower does not campaign.
     pub fn tick(&mut self, disk_stalled: bool) {
         self.tell_commit();

@@ -9,7 +9,9 @@ use curia_consensus::Replica;
 use curia_fsm::{autopilot::get as stored_config, records::RecordOp};
 use curia_membership::{
     Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View, autopilot,
-    describe_changes, handover::DiskWatch, recovery,
+    describe_changes,
+    handover::{DiskWatch, others_are_faster},
+    recovery,
 };
 use wire::{Index, Member, PeerSet, ServerId};
 
@@ -264,6 +266,26 @@ impl Shard {
             effects.notices.push(Notice::Warn(line));
             self.begin_transfer(now_ns, to, None, effects);
         }
+    }
+
+    /// Whether this server leaves the leadership to the others, because a write has been pending for so long.
+    pub(crate) fn gives_way(&self, now_ns: u64, pending_ns: u64, effects: &mut Effects) -> bool {
+        if !self.replica.is_leader() {
+            return true;
+        }
+        let helps = others_are_faster(
+            &self.view(now_ns),
+            &self.membership.roster,
+            pending_ns / 1000,
+        );
+        if helps {
+            effects.notices.push(Notice::Warn(format!(
+                "shard {}: giving up leadership: a write has waited {} ms for this server's disk",
+                self.shard,
+                pending_ns / 1_000_000
+            )));
+        }
+        helps
     }
 
     fn system_peer_set(&self) -> Option<&PeerSet> {

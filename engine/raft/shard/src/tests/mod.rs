@@ -17,6 +17,7 @@ mod progress;
 mod reads;
 mod repairing;
 mod script;
+mod slow_disks;
 mod storage;
 mod watching;
 

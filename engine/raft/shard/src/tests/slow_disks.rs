@@ -1,0 +1,68 @@
+//! Tests of when a leader gives way because of its disk.
+
+use super::{
+    blocking::{get, set},
+    *,
+};
+
+impl World {
+    /// Runs for `ms`, in which these servers complete no write.
+    fn stall_disks(&mut self, servers: &[usize], ms: u64) {
+        let until = self.now + ms * MS;
+        while self.now < until {
+            for at in servers {
+                let writing = self.nodes[*at].writing.iter_mut();
+                writing.for_each(|(when, _)| *when = until);
+            }
+            self.step();
+        }
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_alone_hangs_steps_down() {
+    let (mut world, leader) = World::led(4);
+    world.ask(leader, set("k", b"1"));
+    world.stall_disks(&[leader], 130);
+    assert!(!world.member(leader).replica().is_leader());
+}
+
+#[test]
+fn a_leader_stays_and_answers_reads_while_no_quorum_has_faster_disks() {
+    for slow in [2, 3] {
+        let (mut world, leader) = World::led(4);
+        let term = world.member_term(leader);
+        let servers: Vec<usize> = (0..slow).map(|it| (leader + it) % 3).collect();
+        for _ in 0..5 {
+            world.ask(leader, set("k", b"1"));
+            world.stall_disks(&servers, 400);
+            let read = world.ask(leader, Request::Read(get("k", ReadMode::Default, 0, 0)));
+            world.answer(read).unwrap();
+            assert!(world.member(leader).replica().is_leader());
+        }
+        assert_eq!(world.member_term(leader), term);
+    }
+}
+
+#[test]
+fn a_completion_that_is_seen_late_is_not_held_against_the_disk() {
+    let (mut world, leader) = World::led(4);
+    // The next tick is that of a report.
+    while (world.wire.iter()).all(|it| it.1 != leader || matches!(it.3, Parcel::Raft(_))) {
+        world.step();
+    }
+    world.steps(44);
+    world.ask(leader, set("k", b"1"));
+    world.turn(leader);
+    world.now += 150 * MS;
+    world.complete(leader);
+    let mut events = std::mem::take(&mut world.nodes[leader].events);
+    assert!(matches!(events[..], [Event::Log(_)]));
+    events.push(Event::WriteTime(70_000));
+    let effects = world.one_turn(leader, events);
+    let reported = effects.transfers.iter().find_map(|it| match &it.2 {
+        Transfer::Report(report) => Some(report.disk.write_us),
+        _ => None,
+    });
+    assert_eq!((reported, effects.notices), (Some(70), Vec::new()));
+}
