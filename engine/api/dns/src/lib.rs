@@ -29,7 +29,7 @@ mod cache;
 mod catalog;
 mod client_catalog;
 mod datagrams;
-#[doc(hidden)]
+#[cfg(feature = "fuzzing")]
 pub mod fuzz;
 mod instances;
 mod records;

@@ -27,6 +27,7 @@ mod tests;
 pub mod wan;
 
 pub use body::{Broken, LinkBody};
+#[cfg(feature = "fuzzing")]
 pub use compact::fuzz::check_frames;
 pub use handler::{Handler, RequestBody};
 pub use io::STREAMS_MAX;

@@ -11,6 +11,7 @@
 pub(crate) mod client;
 mod frame_queue;
 mod frames;
+#[cfg(feature = "fuzzing")]
 pub(crate) mod fuzz;
 mod repeats;
 pub(crate) mod server;
