@@ -17,7 +17,10 @@ use std::{
 
 use curia_io::Ring;
 use curia_link::LocalFuture;
-use curia_runtime::{clock::boottime_ns, pacing::ShardTurn};
+use curia_runtime::{
+    clock::boottime_ns,
+    pacing::{ShardTurn, describe_shard_work},
+};
 use curia_shard::{Core, Effects, Event, Notice, Transfer};
 use futures_channel::oneshot;
 use futures_lite::{FutureExt, future::yield_now};
@@ -284,7 +287,8 @@ async fn turns(
         };
         let turn = ShardTurn::begin();
         stopping |= events.iter().any(|event| matches!(event, Event::Shutdown));
-        core.turn_with(boottime_ns(), &mut events, &mut effects, |effects| {
+        let now_ns = boottime_ns();
+        core.turn_with(now_ns, &mut events, &mut effects, |effects| {
             raft_frames.send(&event_loop.peers, effects);
             event_loop.peers.flush();
             devices.submit(&mut effects.log, &mut effects.files);
@@ -303,6 +307,8 @@ async fn turns(
         devices.submit(&mut effects.log, &mut effects.files);
         // After `note`, so that a revocation is known on every front before it is acknowledged.
         event_loop.answer(&mut effects.answers);
+        let heaviest = || effects.work.heaviest().map(|kind| kind.to_string());
+        describe_shard_work(boottime_ns() - now_ns, heaviest);
         drop(turn);
         if std::mem::take(&mut effects.again) {
             event_loop.post(Event::Wake);
