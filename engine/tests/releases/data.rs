@@ -53,6 +53,9 @@ fn opens(release: &str, shards: usize) {
         })
     });
     assert_same_answers(server, &answers);
+    if shards > 1 {
+        assert_index_exceeds_former_sum(server, root, shards);
+    }
     server.put_through_elections(&format!("/v1/kv/later/key?token={root}"), b"written");
     server.kill();
 
@@ -73,6 +76,29 @@ fn opens(release: &str, shards: usize) {
             found.to_string()
         })
     });
+}
+
+/// Below feature level 6, the index of a listing across shards was the sum of each shard's last change.
+fn assert_index_exceeds_former_sum(server: &Server, token: &str, shards: usize) {
+    let index = |path: &str| -> u64 {
+        let answer = server
+            .http()
+            .get(&format!("/v1/kv/{path}?recurse&token={token}"))
+            .unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
+        answer.header("x-consul-index").parse().unwrap()
+    };
+    let folders = wait_for("the folders", || get(server, token, "kv/?keys&separator=/"));
+    let folders: Vec<String> = serde_json::from_value(folders).unwrap();
+    let mut parts = vec![0; shards];
+    for folder in folders {
+        let shard = usize::from(wire::shard_of(folder.as_bytes(), shards as u16).0);
+        parts[shard] = index(&folder).max(parts[shard]);
+    }
+    let listed = index("");
+    assert!(listed > parts.iter().sum(), "{parts:?}, then {listed}");
+    server.put_through_elections(&format!("/v1/kv/later/first?token={token}"), b"");
+    assert!(index("later/first") > listed);
 }
 
 fn get(server: &Server, token: &str, path: &str) -> Result<Value, String> {

@@ -74,7 +74,7 @@ fn woken_by(group: &Group, at: usize, path: &str, change: impl FnOnce()) -> Answ
     let wait_for_waiters = |wanted: f64| {
         wait_for("the number of blocked queries", || {
             let running = group.servers.iter().filter(|it| it.is_running());
-            let found: f64 = running.map(|it| it.metric("curia.waiters")).sum();
+            let found: f64 = running.map(|it| it.metric("curia.waiters")).whole();
             check(found == wanted + OUTBOX_WAITERS, || found.to_string())
         });
     };
@@ -99,12 +99,12 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
     let top = |key: &String| key.split_inclusive('/').next().unwrap().to_owned();
     let mut folders: Vec<String> = keys.iter().map(top).collect();
     folders.dedup();
-    let sum = index(&get(&group[0], "/v1/kv/?recurse"));
+    let whole = index(&get(&group[0], "/v1/kv/?recurse"));
     for server in &group.servers {
         for mode in ["", "&consistent", "&stale"] {
             let all = wait_for("the whole listing", || {
                 let all = get(server, &format!("/v1/kv/?recurse{mode}"));
-                check(index(&all) == sum, || all.text()).map(|()| all)
+                check(index(&all) == whole, || all.text()).map(|()| all)
             });
             assert_eq!(listed(&all), keys);
         }
@@ -120,14 +120,14 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
                     server,
                     &format!("/v1/kv/?{form}&limit=5&start-after={after}"),
                 );
-                assert_eq!((listed(&page), index(&page)), (wanted.to_vec(), sum));
+                assert_eq!((listed(&page), index(&page)), (wanted.to_vec(), whole));
                 after = page.header("x-curia-next").to_owned();
             }
             assert_eq!(after, "");
         }
         let mut client = native(server, "");
         let rows = client.list(b"", ReadMode::Default).unwrap();
-        assert!(rows.value.iter().map(|row| &row.key).eq(&keys) && rows.index.0 == sum);
+        assert!(rows.value.iter().map(|row| &row.key).eq(&keys) && rows.index.0 == whole);
         let names = client.keys(b"", b"/", ReadMode::Consistent).unwrap();
         assert_eq!(names.value, folders);
     }
@@ -143,8 +143,57 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
     assert!(left.eq(&listed(&get(&group[2], "/v1/kv/?keys"))));
     assert!(group[2].http().delete("/v1/kv/?recurse").unwrap().is_true());
     let nothing = get(&group[0], "/v1/kv/?recurse");
-    assert!(nothing.status == 404 && index(&nothing) > sum);
+    assert!(nothing.status == 404 && index(&nothing) > whole);
     assert_eq!(group[0].term(), term, "an election without a fault");
+}
+
+/// Replicators take the rows above their last index as the changes.
+#[test]
+fn the_rows_above_the_index_of_a_listing_are_the_changes_since() {
+    let group = Group::formed(3, &SHARDED);
+    fill(&group[0]);
+    for (server, mode) in group.servers.iter().zip(["", "&stale", "&consistent"]) {
+        for shard in [0, 1, 1, 1, 2, 3, 0] {
+            let seen = index(&get(server, "/v1/kv/app?recurse"));
+            let key = format!("{}/{seen}", key_in(shard));
+            server.put_through_elections(&format!("/v1/kv/{key}"), b"");
+            let answer = get(
+                server,
+                &format!("/v1/kv/app?recurse&index={seen}&wait=10m{mode}"),
+            );
+            let rows = answer.json();
+            let is_new = |row: &&Value| row["ModifyIndex"].as_u64() > Some(seen);
+            let changes = rows.as_array().unwrap().iter().filter(is_new);
+            assert_eq!(
+                Vec::from_iter(changes.map(|row| &row["Key"])),
+                [&key],
+                "{seen}: {rows}"
+            );
+            assert!(index(&answer) > seen);
+        }
+    }
+}
+
+#[test]
+fn a_stale_listing_without_a_quorum_has_the_index_of_the_lagging_shards() {
+    let mut group = Group::formed(3, &SHARDED);
+    fill(&group[0]);
+    let before = index(&get(&group[0], "/v1/kv/app?keys"));
+    let path = format!("/v1/kv/{}", key_in(1));
+    for value in 0..50 {
+        group[0].put_through_elections(&path, &[value]);
+    }
+    let newest = index(&get(&group[0], &path));
+    wait_for("the last write", || {
+        let found = index(&get(&group[0], &format!("{path}?stale")));
+        check(found == newest, || found.to_string())
+    });
+    for server in &mut group.servers[1..] {
+        server.kill();
+    }
+    let answer = get(&group[0], "/v1/kv/?recurse&stale");
+    assert_eq!(listed(&answer), keys());
+    assert!((before..newest).contains(&index(&answer)));
 }
 
 fn native(server: &Server, token: &str) -> Client {
@@ -394,11 +443,8 @@ fn no_index_falls_from_one_shard_to_eight_and_back() {
             "{before:?}, then {after:?}"
         );
         assert!(after[0] > index(&archive));
-        // The same number of shards does not multiply the indexes.
-        assert!(
-            step != 1 || after[0] < 2 * before[0],
-            "{before:?}, then {after:?}"
-        );
+        // No move multiplies the indexes.
+        assert!(after[0] < 2 * before[0], "{before:?}, then {after:?}");
         assert_eq!(get(&source[0], "/v1/kv/?recurse").json(), rows);
         source[0].put_through_elections(&format!("/v1/kv/app-3/step-{step}"), b"");
     }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use ahash::AHashMap;
 use bytes::Bytes;
+use curia_fsm::watermark::IndexRaise;
 use curia_shard::{Answered, Reply, Request, Ticket};
 use wire::{FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Term, Wait};
 
@@ -61,6 +62,8 @@ pub enum Body {
     Datacenter(super::datacenter_scenario::Asker, Request),
     /// A query of a reader.
     Read(usize, Query),
+    /// A command of the spanning reader.
+    Raise(IndexRaise),
     /// A command of the simulator's own.
     Command(Bytes),
 }
@@ -81,7 +84,11 @@ impl Body {
             Self::Outbox(_, request) | Self::Datacenter(_, request) => {
                 matches!(request, Request::Read(_))
             }
-            Self::Lock(..) | Self::Restore(..) | Self::Scenario(..) | Self::Command(_) => false,
+            Self::Lock(..)
+            | Self::Restore(..)
+            | Self::Scenario(..)
+            | Self::Raise(_)
+            | Self::Command(_) => false,
         }
     }
 }
@@ -183,6 +190,7 @@ impl Clients {
                 Body::Scenario(..) => "a command of the outbox scenario".to_owned(),
                 Body::Datacenter(_, request) => format!("{request:?}"),
                 Body::Read(at, query) => format!("reader {at} {query:?}"),
+                Body::Raise(raise) => format!("{raise:?}"),
                 Body::Command(_) => "a command of the simulator's".to_owned(),
             })
             .collect();
@@ -338,6 +346,7 @@ impl World {
                 Request::Write(command.clone())
             }
             Body::Outbox(_, request) | Body::Datacenter(_, request) => request.clone(),
+            Body::Raise(raise) => Request::Write(raise.encode()),
             Body::Read(_, query) => Request::Read(query.clone()),
             Body::Command(command) | Body::Scenario(_, command) => Request::Write(command.clone()),
         };
@@ -426,6 +435,7 @@ impl World {
                 | Body::Restore(..)
                 | Body::Outbox(..)
                 | Body::Scenario(..)
+                | Body::Raise(_)
                 | Body::Datacenter(..) = &asking.body
                     && let Some(answer) = Wanted::refusal(&failure)
                 {
@@ -526,7 +536,7 @@ impl World {
                 self.restore_step_ended(answer);
                 return Ok(());
             }
-            Body::Command(_) | Body::Scenario(false, _) => return Ok(()),
+            Body::Raise(_) | Body::Command(_) | Body::Scenario(false, _) => return Ok(()),
         };
         let client = &mut clients.clients[at];
         match &answer {

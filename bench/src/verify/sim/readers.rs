@@ -27,7 +27,7 @@ use super::{
     plan::{Fault, MS, Plan},
     random::Draw,
     recorder::Broken,
-    spanning::SUMMER,
+    spanning::SPANNING_READER,
     workload::row,
     world::{Happening, World},
 };
@@ -80,8 +80,8 @@ struct Reader {
 /// All of them.
 pub struct Readers {
     readers: Vec<Reader>,
-    /// The shards' answers to listings across shards, with shard and prefix.
-    pub parts: Vec<(u16, &'static str, Listing)>,
+    /// The shards' answers to listings across shards, with shard, prefix and the index of the whole listing.
+    pub parts: Vec<(u16, &'static str, Listing, Index)>,
     draw: Draw,
     lease_holds: bool,
     /// Whether indexes never fall: tombstones are reaped by the clock.
@@ -169,7 +169,8 @@ impl Readers {
         };
         Query {
             mode,
-            min_index: Index(0),
+            // Without one, a shard refuses the empty prefix as the part of a sum.
+            min_index: Index(1),
             wait,
             body,
         }
@@ -191,8 +192,9 @@ impl Readers {
             same.map_err(|why| format!("{why}; the listing is of index {}", listing.index))
         };
         let mut judged = 0;
-        for (_, prefix, listing) in self.parts.iter().filter(|part| part.0 == shard) {
+        for (_, prefix, listing, watermark) in self.parts.iter().filter(|part| part.0 == shard) {
             same_listing(listing, prefix)
+                .and_then(|()| hides_no_change(versions, prefix, listing.index, watermark.0))
                 .map_err(|why| format!("shard {shard}: part of {prefix:?}: {why}"))?;
             judged += 1;
         }
@@ -290,6 +292,24 @@ fn same_rows(rows: &[KvRow], versions: &Versions, prefix: &str, index: u64) -> R
     Ok(())
 }
 
+/// Every change that rows as of `part` do not show is above the index of their listing.
+fn hides_no_change(
+    versions: &Versions,
+    prefix: &str,
+    part: u64,
+    watermark: u64,
+) -> Result<(), String> {
+    for (key, versions) in versions.iter().filter(|(key, _)| key.starts_with(prefix)) {
+        let next = versions.get(versions.partition_point(|version| version.index <= part));
+        if let Some(Version { index, .. }) = next.filter(|it| it.index <= watermark) {
+            return Err(format!(
+                "a listing of index {watermark} hides the change of {key} at index {index}"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Each change of the log was told, and nothing else.
 fn same_changes(round: &Round, versions: &Versions, prefix: &str) -> Result<(), String> {
     // Of an entry that was told in part only the beginning is known.
@@ -353,7 +373,7 @@ fn same_changes(round: &Round, versions: &Versions, prefix: &str) -> Result<(), 
 impl World {
     /// A reader asks for its next thing. Followers go on to the end.
     pub(super) fn read(&mut self, at: usize) {
-        if at == SUMMER {
+        if at == SPANNING_READER {
             return self.list_all_shards();
         }
         let reader = &mut self.readers.readers[at];
@@ -376,7 +396,7 @@ impl World {
         mode: ReadMode,
         reply: Option<Reply>,
     ) -> Result<(), Broken> {
-        if at >= SUMMER {
+        if at >= SPANNING_READER {
             return self.part_was_read(at, reply);
         }
         let readers = &mut self.readers;

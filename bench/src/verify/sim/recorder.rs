@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use ahash::AHashMap;
+use curia_fsm::command::LogCommand;
 use curia_shard::Trace;
 use wire::{Index, RaftEnvelope, ShardId, Term};
 
@@ -26,6 +27,8 @@ pub type Broken = String;
 pub struct Shard {
     /// Term and digest of each committed entry, from index 2 on: the first is the configuration.
     committed: Vec<(Term, u64)>,
+    /// The log index of each raise of the client index, and the offset from there on.
+    raises: BTreeMap<Index, u64>,
     leaders: BTreeMap<Term, usize>,
     /// The terms whose leader was the only voter when it was elected.
     unopposed: Vec<Term>,
@@ -57,6 +60,8 @@ impl Recorder {
             let mut old = std::mem::take(shard);
             old.committed.truncate(*commit as usize - 1);
             old.digests.retain(|index, _| index <= commit);
+            old.raises.retain(|index, _| index.0 <= *commit);
+            shard.raises = old.raises;
             (shard.committed, shard.digests) = (old.committed, old.digests);
         }
     }
@@ -162,7 +167,8 @@ impl Recorder {
         term: Term,
         data: &[u8],
     ) -> Result<(), Broken> {
-        let committed = &mut self.shards[usize::from(shard.0)].committed;
+        let recorded = &mut self.shards[usize::from(shard.0)];
+        let committed = &mut recorded.committed;
         let (at, entry) = (index.0 as usize - 2, (term, Digest::of(data)));
         match committed.get(at) {
             Some(known) if *known == entry => Ok(()),
@@ -172,6 +178,10 @@ impl Recorder {
             )),
             None if at == committed.len() => {
                 committed.push(entry);
+                if let Ok(LogCommand::RaiseIndex(raise)) = LogCommand::decode(data) {
+                    let raised = recorded.client_index(index).max(raise.index());
+                    recorded.raises.insert(index, raised.0 - index.0);
+                }
                 Ok(())
             }
             None => Err(format!(
@@ -224,10 +234,16 @@ impl Shard {
         self.committed[index.0 as usize - 2].1 == Digest::of(command)
     }
 
-    /// Where a request was decided, if it was.
+    /// A log index plus the raises until there. Only the clients' shards have raises, and they have no restores.
+    pub fn client_index(&self, index: Index) -> Index {
+        let last = self.raises.range(..=index).next_back();
+        Index(index.0 + last.map_or(0, |(_, offset)| *offset))
+    }
+
+    /// The [client index](Self::client_index) at which a request was decided, if it was.
     pub fn decided(&self, ticket: u64) -> Option<Index> {
         let (index, term) = self.proposed.get(&ticket)?;
-        (self.term_of(*index) == Some(*term)).then_some(*index)
+        (self.term_of(*index) == Some(*term)).then(|| self.client_index(*index))
     }
 }
 

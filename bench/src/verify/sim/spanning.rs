@@ -1,21 +1,21 @@
-//! Simulated listings of a prefix that spans the clients' shards, and the checks of their summed index.
+//! Simulated listings of a prefix that spans the clients' shards, and the checks of their index.
 //!
-//! A *summer* does what a server's router does, with the shipped [`Rounds`] and [`Merge`]. Each shard's answer is also
+//! The *spanning reader* does what a server's router does, with the shipped [`Rounds`] and [`Merge`]. Each shard's answer is also
 //! checked against that shard's log, like any [listing](super::readers).
 //!
 //! | subject | requirement |
 //! |---|---|
 //! | a part | never falls while its server runs, even when tombstones are reaped |
-//! | the sum | is at least each row's modify index |
-//! | two exact listings in a row | the sum does not fall, and rises if a row has changed |
+//! | the index | is below every change that the listing does not show, in any mode |
+//! | two exact listings in a row | the index does not fall |
 //! | the merged keys | are those of all shards, in order, each once |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use curia_fsm::{Feature, prefix_part};
-use curia_query::spanning::{Merge, Rounds};
-use curia_shard::{ReadBody, Reply};
+use curia_query::spanning::{Call, Merge, Next, Part, Position, Rounds, Until};
+use curia_shard::{ReadAnswer, ReadBody, Reply};
 use curia_state::KvRow;
 use wire::{Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
@@ -32,10 +32,10 @@ use super::{
 /// Prefixes without a complete first segment: of all keys, of some, and of none.
 const PREFIXES: [&str; 4] = ["", "p", "p1", "q"];
 
-/// The summer's number among the readers. Its queries have the numbers from here on.
-pub const SUMMER: usize = 1 << 20;
+/// The spanning reader's number among the readers. Its queries have the numbers from here on.
+pub const SPANNING_READER: usize = 1 << 20;
 
-/// The summer, and what each server's parts were.
+/// The spanning reader, and what each server's parts were.
 pub struct Spanning {
     draw: Draw,
     prefix: &'static str,
@@ -43,10 +43,10 @@ pub struct Spanning {
     listing: Option<Listing>,
     /// The number of the query to shard 0 in this round. Answers to earlier rounds are ignored.
     first_query: usize,
-    /// The last sum that it was told.
+    /// The last index that it was told.
     seen: Index,
-    /// The last exact listing: its sum, and each shard's rows.
-    exact: Option<(Index, Vec<Vec<KvRow>>)>,
+    /// The index of the last exact listing.
+    exact: Index,
     /// The parts of [`PREFIXES`], by server, start and shard.
     parts: Seats<Option<(u32, [Index; PREFIXES.len()])>>,
 }
@@ -56,8 +56,30 @@ struct Listing {
     rounds: Rounds,
     is_exact: bool,
     called_ns: u64,
-    /// This round's answers, by shard.
+    /// Queries of this round that have not ended.
+    pending: usize,
+    /// Each shard's last rows, with their part.
     answers: BTreeMap<u16, (Index, Vec<KvRow>)>,
+}
+
+impl Listing {
+    fn take(&mut self, shard: u16, read: ReadAnswer) {
+        let mut part = Part {
+            index: read.index,
+            known_leader: read.known_leader,
+            position: None,
+        };
+        match read.body {
+            ReadBody::Document(document) => part.position = Position::parse(&document.text),
+            ReadBody::List(mut list) => {
+                let mut rows = Vec::new();
+                while list.next_rows(100, usize::MAX, &mut rows) {}
+                self.answers.insert(shard, (read.index, rows));
+            }
+            other => panic!("a listing is answered with {other:?}"),
+        }
+        self.rounds.answered(ShardId(shard), part);
+    }
 }
 
 impl Spanning {
@@ -69,21 +91,16 @@ impl Spanning {
             draw,
             lease_holds: plan.lease_holds,
             listing: None,
-            first_query: SUMMER,
+            first_query: SPANNING_READER,
             seen: Index(0),
-            exact: None,
+            exact: Index(0),
             parts: Seats::default(),
         }
     }
 
-    fn judge(&mut self, sum: Index, rows: Vec<Vec<KvRow>>, is_exact: bool) -> Result<(), Broken> {
+    fn judge(&mut self, index: Index, rows: Vec<Vec<KvRow>>, is_exact: bool) -> Result<(), Broken> {
         let prefix = self.prefix;
-        self.seen = sum;
-        if rows.iter().flatten().any(|row| row.modify_index() > sum) {
-            return Err(format!(
-                "the sum of {prefix:?} is {sum}, below the index of a row"
-            ));
-        }
+        self.seen = index;
         let keys = |rows: &Vec<KvRow>| {
             Vec::from_iter(rows.iter().map(|row| Bytes::copy_from_slice(row.key())))
         };
@@ -103,20 +120,18 @@ impl Spanning {
         if !is_exact {
             return Ok(());
         }
-        if let Some((before, rows_before)) = &self.exact
-            && (sum < *before || sum == *before && rows != *rows_before)
-        {
+        let before = std::mem::replace(&mut self.exact, index);
+        if index < before {
             return Err(format!(
-                "the sum of {prefix:?} falls, or hides a change: {before}, then {sum}"
+                "the index of {prefix:?} falls from {before} to {index}"
             ));
         }
-        self.exact = Some((sum, rows));
         Ok(())
     }
 }
 
 impl World {
-    /// The summer starts its next listing.
+    /// The spanning reader starts its next listing.
     pub(super) fn list_all_shards(&mut self) {
         if self.clients.have_called(&self.plan) {
             return;
@@ -142,7 +157,8 @@ impl World {
             },
         };
         it.listing = Some(Listing {
-            rounds: Rounds::new(query),
+            rounds: Rounds::new(query, self.plan.shards, true),
+            pending: 0,
             is_exact: mode == ReadMode::Consistent || mode == ReadMode::Default && it.lease_holds,
             called_ns: self.now_ns,
             answers: BTreeMap::new(),
@@ -150,22 +166,49 @@ impl World {
         self.begin_round();
     }
 
-    fn begin_round(&mut self) {
-        self.spanning.first_query += usize::from(self.plan.shards);
-        for shard in 0..self.plan.shards {
-            let it = &mut self.spanning;
-            let listing = it.listing.as_ref().expect("it is in progress");
-            let query = listing
-                .rounds
-                .query(shard, (self.now_ns - listing.called_ns) / MS);
-            let body = Body::Read(it.first_query + usize::from(shard), query);
-            let aim = it.draw.below(self.servers.len() as u64) as usize;
-            let patience_ns = it.draw.within(400 * MS, 1200 * MS);
-            self.ask_for(shard, aim, body, patience_ns);
+    /// Returns whether the round has a query.
+    fn begin_round(&mut self) -> bool {
+        let it = &mut self.spanning;
+        it.first_query += usize::from(self.plan.shards);
+        let listing = it.listing.as_mut().expect("it is in progress");
+        let elapsed_ms = (self.now_ns - listing.called_ns) / MS;
+        let (calls, until) = (
+            listing.rounds.calls(elapsed_ms),
+            listing.rounds.until(elapsed_ms),
+        );
+        listing.pending = calls.iter().filter(|call| call.query.is_some()).count();
+        let (has_query, first_query) = (listing.pending > 0, it.first_query);
+        for Call {
+            shard,
+            raise,
+            query,
+        } in calls
+        {
+            if let Some(raise) = raise {
+                self.ask_shard(shard, Body::Raise(raise), Until::All);
+            }
+            if let Some(query) = query {
+                self.ask_shard(
+                    shard,
+                    Body::Read(first_query + usize::from(shard.0), query),
+                    until,
+                );
+            }
         }
+        has_query
     }
 
-    /// A shard has answered the summer's query `number`; `None` if it has not.
+    fn ask_shard(&mut self, shard: ShardId, body: Body, until: Until) {
+        let draw = &mut self.spanning.draw;
+        let aim = draw.below(self.servers.len() as u64) as usize;
+        let patience_ns = match until {
+            Until::AllWithin(ms) => u64::from(ms) * MS,
+            Until::All | Until::First => draw.within(400 * MS, 1200 * MS),
+        };
+        self.ask_for(shard.0, aim, body, patience_ns);
+    }
+
+    /// A shard has answered the spanning reader's query `number`; `None` if it has not.
     pub(super) fn part_was_read(
         &mut self,
         number: usize,
@@ -176,48 +219,56 @@ impl World {
         else {
             return Ok(());
         };
-        let read = match reply {
-            Some(Reply::Read(read)) => read,
+        let until = listing.rounds.until((self.now_ns - listing.called_ns) / MS);
+        match reply {
+            Some(Reply::Read(read)) => listing.take(shard as u16, read),
             Some(other) => return Err(format!("a listing is answered with {other:?}")),
+            None if listing.rounds.is_optional() || matches!(until, Until::AllWithin(_)) => {}
             None => {
                 self.end_listing();
                 return Ok(());
             }
-        };
-        if listing.rounds.is_waiting() {
-            listing.rounds.woken();
-            self.begin_round();
-            return Ok(());
         }
-        let mut rows = Vec::new();
-        if let ReadBody::List(mut list) = read.body {
-            while list.next_rows(100, usize::MAX, &mut rows) {}
+        listing.pending -= 1;
+        match listing.pending == 0 || until == Until::First {
+            true => self.end_round(),
+            false => Ok(()),
         }
-        listing.answers.insert(shard as u16, (read.index, rows));
-        if listing.answers.len() < usize::from(self.plan.shards) {
-            return Ok(());
-        }
-        let (parts, rows): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut listing.answers).into_values().unzip();
+    }
+
+    fn end_round(&mut self) -> Result<(), Broken> {
+        let it = &mut self.spanning;
+        let listing = it.listing.as_mut().expect("it is in progress");
         let (called_ns, exact) = (listing.called_ns, listing.is_exact);
-        let Some(sum) = listing
-            .rounds
-            .answered(parts.clone(), (self.now_ns - called_ns) / MS)
-        else {
-            self.begin_round();
-            return Ok(());
-        };
-        for (shard, (part, rows)) in (0..).zip(parts.iter().zip(&rows)) {
-            let (index, rows) = (part.0, rows.clone());
-            let listing = super::readers::Listing {
-                exact,
-                called_ns,
-                index,
-                rows,
-            };
-            self.readers.parts.push((shard, it.prefix, listing));
+        match listing.rounds.advance((self.now_ns - called_ns) / MS) {
+            Next::Round => {
+                return match self.begin_round() {
+                    true => Ok(()),
+                    false => self.end_round(),
+                };
+            }
+            Next::Start(_, raises) => {
+                for (shard, raise) in raises {
+                    self.ask_shard(shard, Body::Raise(raise), Until::All);
+                }
+            }
+            Next::Answer(watermark) => {
+                let mut all = Vec::new();
+                for (shard, (Index(index), rows)) in std::mem::take(&mut listing.answers) {
+                    all.push(rows.clone());
+                    let listing = super::readers::Listing {
+                        exact,
+                        called_ns,
+                        index,
+                        rows,
+                    };
+                    self.readers
+                        .parts
+                        .push((shard, it.prefix, listing, watermark));
+                }
+                it.judge(watermark, all, exact)?;
+            }
         }
-        it.judge(sum, rows, exact)?;
         self.end_listing();
         Ok(())
     }
@@ -226,7 +277,7 @@ impl World {
         self.spanning.listing = None;
         let think_ns = self.spanning.draw.below(60 * MS);
         self.queue
-            .at(self.now_ns + think_ns, Happening::Read(SUMMER));
+            .at(self.now_ns + think_ns, Happening::Read(SPANNING_READER));
     }
 
     /// Compares a server's parts with what they were before its last turn.
@@ -249,5 +300,28 @@ impl World {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_fault::mutant::Mutant;
+
+    use super::{
+        super::{Wish, run},
+        Plan,
+    };
+
+    #[test]
+    fn an_index_above_a_lagging_shard_is_found() {
+        let wishes = (1..).map(|seed| Wish {
+            mutant: Some(Mutant::WatermarkIgnoresLag),
+            ..Wish::of(seed, 300)
+        });
+        let mut sharded = wishes.filter(|wish| Plan::draw(wish).shards > 1).take(40);
+        let broken = sharded
+            .find_map(|wish| run(&wish).err())
+            .expect("a seed fails");
+        assert!(broken.contains("hides the change"), "{broken}");
     }
 }

@@ -206,7 +206,8 @@ impl World {
     /// Shards of which somebody who follows them was not told everything.
     fn uninformed(&self) -> impl Iterator<Item = u16> {
         (0..self.plan.shards).filter(move |shard| {
-            let last = self.recorder.shard(ShardId(*shard)).last();
+            let recorded = self.recorder.shard(ShardId(*shard));
+            let last = recorded.client_index(recorded.last());
             !self.readers.know(*shard, last)
         })
     }

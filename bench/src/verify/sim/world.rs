@@ -37,7 +37,7 @@ use super::{
     restorers::{RESTORERS, Restorers},
     server::{CLUSTER, Node, Server, Writing, begin, place_of},
     session_checks::Tenure,
-    spanning::{SUMMER, Spanning},
+    spanning::{SPANNING_READER, Spanning},
 };
 
 /// What travels between servers.
@@ -252,8 +252,8 @@ impl World {
         for (locker, at_ns) in world.lockers.begin_ns().into_iter().enumerate() {
             world.queue.at(at_ns, Happening::Lock(locker));
         }
-        let summer = (world.plan.shards > 1).then_some(SUMMER);
-        for reader in (0..world.readers.len()).chain(summer) {
+        let spanning = (world.plan.shards > 1).then_some(SPANNING_READER);
+        for reader in (0..world.readers.len()).chain(spanning) {
             world.queue.at(200 * MS, Happening::Read(reader));
         }
         for restorer in 0..RESTORERS {

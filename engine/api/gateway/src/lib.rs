@@ -16,6 +16,7 @@ pub mod rate_limit;
 pub mod route_table;
 pub mod session_outbox;
 pub mod txn_answer;
+pub mod watermark;
 
 use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 

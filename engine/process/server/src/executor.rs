@@ -449,6 +449,7 @@ impl Executor {
             self.issue_certificates();
             self.federate();
             glommio::spawn_local(self.router.clone().send_session_outbox()).detach();
+            glommio::spawn_local(self.router.clone().start_watermark()).detach();
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",

@@ -32,7 +32,7 @@ use cost::PARK_UNITS;
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{
-    Feature, Fsm, prefix_part, read_only,
+    Fsm, prefix_part, read_only,
     restore::{piecewise::replaced_index, restored_index},
 };
 use curia_query::{CatalogCache, TooLong, spanning, wan::ShardQuery};
@@ -154,6 +154,10 @@ impl<'a> ReadContext<'a> {
     fn prefix_part(&self, body: &QueryBody) -> Option<Index> {
         let prefix = spanning::prefix_of(body, self.replica.peer_set().shards)?;
         Some(prefix_part::index(self.store, prefix))
+    }
+
+    fn refusal_of_part(&self, query: &Query) -> Option<Failure> {
+        spanning::refusal(query, self.replica.peer_set().shards, self.feature_level)
     }
 
     /// A log index as clients see it now.
@@ -526,12 +530,6 @@ fn settle(
     blocking_queries: &mut BlockingQueries,
     effects: &mut Effects,
 ) -> u64 {
-    if !read_context.store.has(Feature::SpanningPrefixes)
-        && read_context.prefix_part(&asked.query.body).is_some()
-    {
-        effects.fail(asked.ticket, spanning::below_level());
-        return 1;
-    }
     let mode = asked.query.mode;
     assert!(
         match proof {
@@ -589,6 +587,10 @@ fn answer_now(
     proof: Proof,
     effects: &mut Effects,
 ) -> u64 {
+    if let Some(failure) = read_context.refusal_of_part(&asked.query) {
+        effects.fail(asked.ticket, failure);
+        return 1;
+    }
     let before = curia_query::work::spent();
     let units = match evaluate(&asked.query, asked.record.take(), read_context) {
         Ok(answer) => {
@@ -686,7 +688,10 @@ fn evaluate(
         QueryBody::Record(encoded) => {
             let (question, tables) = (*record.expect(DECODED), store.tables());
             let index = record_index(&question, store);
-            let document = read_context.catalog_cache.begin(encoded, question, tables);
+            let document = match question {
+                ShardQuery::Position(question) => question.begin(store, read_context.applied),
+                question => read_context.catalog_cache.begin(encoded, question, tables),
+            };
             (index, ReadBody::Document(document?))
         }
         // Watches for changes were answered earlier: this watch starts with the current rows.

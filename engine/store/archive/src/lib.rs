@@ -53,5 +53,7 @@ impl From<io::Error> for ArchiveError {
 /// Index of the last change of anything.
 pub fn index(tables: &Tables) -> Index {
     let names: Vec<&str> = Tables::ALL.iter().map(|(_, name)| *name).collect();
-    tables.max_index(&names)
+    // A listing across shards reports at least that index, which is no table's.
+    let start = curia_fsm::watermark::start(tables).unwrap_or_default();
+    tables.max_index(&names).max(start)
 }

@@ -1,8 +1,7 @@
 //! Merges the archive rows of several shards into those of one archive.
 //!
 //! Only the first shard has records. Keys are merged in key order, which a restore requires. Each row of the
-//! archive's index table is the greatest of any shard. Its last index is the sum of the shards', which no index of a
-//! listing across shards exceeds.
+//! archive's index table is the greatest of any shard.
 
 use std::{
     collections::BTreeMap,
@@ -52,16 +51,19 @@ impl<R: Read> Shard<R> {
     }
 }
 
-/// Writes one `state.bin` from those of all shards, in shard order.
+/// Writes one `state.bin` from those of all shards, in shard order. `last_index` replaces those of their headers.
 ///
 /// # Errors
 /// Those of reading and writing, and for a malformed row.
-pub fn merge<R: Read>(states: Vec<R>, out: &mut dyn Write) -> Result<(), ArchiveError> {
-    let (mut shards, mut last_index) = (Vec::new(), 0);
+pub fn merge<R: Read>(
+    states: Vec<R>,
+    last_index: u64,
+    out: &mut dyn Write,
+) -> Result<(), ArchiveError> {
+    let mut shards = Vec::new();
     for state in states {
         let mut rows = Rows::new(state);
-        // A shard reports at least index 1.
-        last_index += rows.value::<consul::Header>("header")?.last_index.max(1);
+        rows.value::<consul::Header>("header")?;
         let (next, key) = (None, None);
         let mut shard = Shard { rows, next, key };
         shard.advance()?;

@@ -120,6 +120,16 @@ pub struct Target {
     pub shards: u16,
 }
 
+impl Target {
+    /// The index that each shard must exceed, so that a listing across shards exceeds `last_index`.
+    pub fn index_for_shard(self, last_index: u64) -> u64 {
+        match Feature::Watermark.is_on(self.feature_level) {
+            true => last_index,
+            false => last_index.div_ceil(self.shards.max(1).into()),
+        }
+    }
+}
+
 /// The result of [`convert_for`].
 #[derive(Debug)]
 pub struct Converted {
@@ -131,8 +141,7 @@ pub struct Converted {
     pub auth_methods: Vec<AclAuthMethod>,
     /// Their binding rules.
     pub binding_rules: Vec<AclBindingRule>,
-    /// The index that each shard must exceed: the greatest in the rows, or a shard's share of the header's if that
-    /// is greater. The sum of the shards' indexes then exceeds the header's.
+    /// The index that each shard must exceed: the greatest in the rows, or [`Target::index_for_shard`] of the header's.
     pub last_index: u64,
 }
 
@@ -150,7 +159,7 @@ pub fn convert_for(
     let header: consul::Header = rows.value("header")?;
     let mut found = Found {
         target,
-        last_index: header.last_index.div_ceil(target.shards.max(1).into()),
+        last_index: target.index_for_shard(header.last_index),
         ..Found::default()
     };
     while let Some(kind) = rows.next_kind()? {

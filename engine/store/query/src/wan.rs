@@ -23,6 +23,7 @@ use crate::{
     outbox::{self, OUTBOX_MARKER, OutboxQuery},
     prepared,
     prepared::{Definition, Execution},
+    spanning::{POSITION_MARKER, PositionQuery},
 };
 
 /// The first byte of an encoded [`WanQuery`].
@@ -171,6 +172,8 @@ pub enum ShardQuery {
     Outbox(OutboxQuery),
     /// One on auth methods, which only servers send too.
     Login(crate::login::LoginQuery),
+    /// One for a listing across shards, which only servers send too.
+    Position(PositionQuery),
 }
 
 impl ShardQuery {
@@ -180,6 +183,10 @@ impl ShardQuery {
         let [MARKER, body @ ..] = bytes else {
             return RecordQuery::decode(bytes).map(Self::Record);
         };
+        if let Some(prefix) = bytes.strip_prefix(&POSITION_MARKER) {
+            let prefix = Bytes::copy_from_slice(prefix);
+            return Ok(Self::Position(PositionQuery { prefix }));
+        }
         let query = match (bytes.strip_prefix(&OUTBOX_MARKER), body) {
             (Some(body), _) => rmp_serde::from_slice(body).map(Self::Outbox),
             (None, [MARKER, body @ ..]) => rmp_serde::from_slice(body).map(Self::Login),
@@ -191,13 +198,14 @@ impl ShardQuery {
         })
     }
 
-    /// The result, as far as one slice goes.
+    /// The result, as far as one slice goes. Panics for a position, which needs [`PositionQuery::begin`].
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         match self {
             Self::Record(query) => query.begin(tables),
             Self::Wan(query) => query.begin(tables),
             Self::Outbox(query) => query.begin(tables),
             Self::Login(query) => query.begin(tables),
+            Self::Position(_) => unreachable!("a position is not in the tables"),
         }
     }
 
@@ -208,6 +216,8 @@ impl ShardQuery {
             Self::Wan(query) => query.subject(),
             Self::Outbox(_) => outbox::subject(),
             Self::Login(query) => query.subject(),
+            // It waits only for its `min_index`.
+            Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
         }
     }
 
@@ -219,6 +229,7 @@ impl ShardQuery {
             Self::Wan(query) => query.index(tables),
             Self::Outbox(query) => query.index(tables),
             Self::Login(query) => query.index(tables),
+            Self::Position(query) => query.index(tables),
         }
     }
 }

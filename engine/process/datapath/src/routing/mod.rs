@@ -9,6 +9,7 @@ pub mod http;
 pub(crate) mod operations;
 mod placement;
 pub mod process;
+mod raises;
 pub mod router;
 mod sessions;
 mod spanning;

@@ -4,11 +4,15 @@
 //! shards is refused with an error that names the cause. Listings and recursive deletes [go to all](super::spanning).
 
 use curia_fsm::{
+    command::LogCommand,
     records::RecordOp,
     txn_catalog::{MixedOp, MixedTxn},
 };
 use curia_membership::operator::Operation;
-use curia_query::{RecordQuery, spanning::prefix_of};
+use curia_query::{
+    RecordQuery,
+    spanning::{POSITION_MARKER, prefix_of},
+};
 use curia_shard::Request;
 use wire::{
     Command, Failure, FailureKind, KvVerb, Query, QueryBody, RecordKind, ShardId, TxnVerb,
@@ -48,8 +52,10 @@ impl Placement {
             Request::Read(query) if self.is_for_any_shard(query) => return Ok(()),
             Request::Read(query) => self.of_query(query)?,
         };
-        // Each shard restores its own part of an archive, and deletes its own keys of a prefix.
-        let is_for_any = |command| is_restore(command) || deleted_prefix(command, self.0).is_some();
+        // Each shard restores its own part of an archive, raises its own index, and deletes its own keys of a prefix.
+        let is_for_any = |command| {
+            is_restore(command) || is_raise(command) || deleted_prefix(command, self.0).is_some()
+        };
         if wanted == shard
             || matches!(request, Request::Write(command) if is_for_any(command))
             || is_outbox_call(request)
@@ -65,6 +71,7 @@ impl Placement {
     fn is_for_any_shard(&self, query: &Query) -> bool {
         match &query.body {
             QueryBody::Status => true,
+            QueryBody::Record(it) if it.starts_with(&POSITION_MARKER) => true,
             QueryBody::Record(it) => RecordQuery::decode(it) == Ok(RecordQuery::Archive),
             body => prefix_of(body, self.0).is_some(),
         }
@@ -174,6 +181,10 @@ fn quoted(key: &[u8]) -> String {
     let shown = &key[..key.len().min(QUOTED_BYTES_MAX)];
     let rest = if shown.len() < key.len() { "..." } else { "" };
     format!("{:?}{rest}", String::from_utf8_lossy(shown))
+}
+
+fn is_raise(command: &[u8]) -> bool {
+    matches!(LogCommand::decode(command), Ok(LogCommand::RaiseIndex(_)))
 }
 
 fn is_restore(command: &[u8]) -> bool {

@@ -33,7 +33,7 @@ use wire::{
     ShardId, Wait, shard_of,
 };
 
-use super::{placement::Placement, process::Process, spanning::deleted_prefix};
+use super::{placement::Placement, process::Process, raises::Raises, spanning::deleted_prefix};
 use crate::{
     driver::{client_agents::ClientAgents, essential::is_essential_read, event_loop::EventLoop},
     reply::{
@@ -62,6 +62,7 @@ pub(super) struct Inner {
     pub(super) hold: Duration,
     client_agents: ClientAgents,
     wan: Rc<Wan>,
+    pub(super) raises: Raises,
 }
 
 /// The failure of a request to an executor that has ended.
@@ -79,6 +80,7 @@ impl Router {
             event_loop,
             process,
             shards: Cell::new(0),
+            raises: Raises::default(),
             hold,
             wan,
         }));

@@ -3,16 +3,20 @@
 //! Only a client's request is split. A server that gets such a prefix from a peer answers for the named shard alone.
 
 use std::{
-    future::poll_fn,
+    collections::BTreeMap,
+    future::{pending, poll_fn},
     task::Poll,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use curia_fsm::Feature;
-use curia_gateway::{Answer, AnswerBody, ClusterView, Written, key_stream::KeyStream};
-use curia_query::spanning::{Rounds, below_level, prefix_of, probe};
+use curia_gateway::{
+    Answer, AnswerBody, ClusterView, Written, key_stream::KeyStream, watermark::position_in,
+};
+use curia_query::spanning::{Call, Next, Part, Rounds, Until, below_level, prefix_of, probe};
 use curia_shard::Request;
+use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
     Command, Failure, FailureKind, Index, KvVerb, Query, ReadMode, ReplyBody, ShardId, Wait,
@@ -130,25 +134,88 @@ impl Router {
             }
             let begun = Instant::now();
             let elapsed_ms = || begun.elapsed().as_millis() as u64;
-            let mut rounds = Rounds::new(query);
+            let has_level = Feature::Watermark.is_on(self.feature_level());
+            let mut rounds = Rounds::new(query, self.shards(), has_level);
+            let (mut rows, mut unstarted_since) = (BTreeMap::new(), None);
             loop {
-                let reads = (0..self.shards())
-                    .map(|shard| self.read_part(shard, rounds.query(shard, elapsed_ms())));
-                if rounds.is_waiting() {
-                    finish(reads, |_| true)
-                        .await
-                        .into_iter()
-                        .try_for_each(|it| it.map(drop))?;
-                    rounds.woken();
-                    continue;
+                match self.run_round(&mut rounds, &mut rows, elapsed_ms()).await {
+                    Err(failure) if failure.kind == FailureKind::Refused && rounds.leave_sum() => {
+                        continue;
+                    }
+                    result => result?,
                 }
-                let answers = all_ok(reads).await?;
-                let parts = answers.iter().map(|answer| answer.index).collect();
-                if let Some(index) = rounds.answered(parts, elapsed_ms()) {
-                    return merged(index, answers, rounds.limit());
+                match rounds.advance(elapsed_ms()) {
+                    Next::Round => {}
+                    Next::Answer(index) => {
+                        return merged(index, rows.into_values(), rounds.limit());
+                    }
+                    Next::Start(late, raises) => {
+                        for (shard, raise) in raises {
+                            self.request_raise(shard, raise);
+                        }
+                        let since = unstarted_since.get_or_insert_with(Instant::now);
+                        if since.elapsed() > self.0.hold.max(LEVEL_TIMEOUT) {
+                            return Err(not_started(late));
+                        }
+                        sleep(LEVEL_PAUSE).await;
+                    }
                 }
             }
         })
+    }
+
+    /// Sends the requests of one round. `rows` keeps each shard's last rows.
+    async fn run_round(
+        &self,
+        rounds: &mut Rounds,
+        rows: &mut BTreeMap<ShardId, Answer<Rows>>,
+        elapsed_ms: u64,
+    ) -> Result<(), Failure> {
+        if !rounds.keeps_rows() {
+            rows.clear();
+        }
+        let mut reads = Vec::new();
+        for Call {
+            shard,
+            raise,
+            query,
+        } in rounds.calls(elapsed_ms)
+        {
+            if let Some(raise) = raise {
+                self.request_raise(shard, raise);
+            }
+            reads.extend(
+                query.map(|query| async move { (shard, self.read_part(shard.0, query).await) }),
+            );
+        }
+        let (until, is_optional) = (rounds.until(elapsed_ms), rounds.is_optional());
+        let timeout = async {
+            match until {
+                Until::AllWithin(ms) => sleep(Duration::from_millis(ms.into())).await,
+                Until::All | Until::First => pending().await,
+            }
+        };
+        let is_decisive = |(_, result): &(_, Result<_, _>)| {
+            until == Until::First || result.is_err() && !is_optional
+        };
+        for (shard, result) in finish(reads.into_iter(), is_decisive, timeout).await {
+            let answer = match result {
+                Err(_) if is_optional => continue,
+                result => result?,
+            };
+            let mut part = Part {
+                index: answer.index,
+                known_leader: answer.known_leader,
+                position: None,
+            };
+            if matches!(answer.body, AnswerBody::Document(_)) {
+                part.position = Some(position_in(answer.body).await?);
+            } else {
+                rows.insert(shard, answer);
+            }
+            rounds.answered(shard, part);
+        }
+        Ok(())
     }
 
     async fn read_part(&self, shard: u16, query: Query) -> Result<Answer<Rows>, Failure> {
@@ -175,7 +242,8 @@ impl Router {
         // Nothing is deleted unless every shard has a leader and the feature level.
         let query = Query {
             mode: ReadMode::Default,
-            min_index: Index(0),
+            // Without one, a shard takes the query for the part of a sum.
+            min_index: Index(1),
             wait: Wait::default(),
             body: probe(prefix),
         };
@@ -186,7 +254,7 @@ impl Router {
         let deletes = glommio::spawn_local(async move {
             let shards = (0..router.shards()).map(ShardId);
             let deletes = shards.map(|shard| router.commit(shard, command.clone()));
-            finish(deletes, |_| false).await
+            finish(deletes, |_| false, pending()).await
         });
         let results = deletes.detach().await;
         let results = results.ok_or_else(|| partly_deleted("this server is shutting down"))?;
@@ -230,13 +298,26 @@ fn may_wait_for_level(
     }
 }
 
+fn not_started(shard: ShardId) -> Failure {
+    let why = format!(
+        "shard {shard} has not completed its move to feature level {} yet, which a listing across shards needs; \
+         check that all servers run, that the shard has a leader and that no restore is under way, and try again",
+        Feature::Watermark.level()
+    );
+    Failure::new(FailureKind::NoLeader, why)
+}
+
 fn partly_deleted(cause: &str) -> Failure {
     let why = format!("the recursive delete may be done in only some shards ({cause}); repeat it");
     Failure::new(FailureKind::OutcomeUnknown, why)
 }
 
 /// One answer from those of all shards. It is as stale as the stalest of them.
-fn merged(index: Index, answers: Vec<Answer<Rows>>, limit: u64) -> Result<Answer<Rows>, Failure> {
+fn merged(
+    index: Index,
+    answers: impl Iterator<Item = Answer<Rows>>,
+    limit: u64,
+) -> Result<Answer<Rows>, Failure> {
     let (mut known_leader, mut last_contact_ms) = (true, 0);
     let (mut rows, mut names) = (Vec::new(), Vec::new());
     for answer in answers {
@@ -264,14 +345,18 @@ fn merged(index: Index, answers: Vec<Answer<Rows>>, limit: u64) -> Result<Answer
 async fn all_ok<T>(
     requests: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>,
 ) -> Result<Vec<T>, Failure> {
-    finish(requests, Result::is_err).await.into_iter().collect()
+    finish(requests, Result::is_err, pending())
+        .await
+        .into_iter()
+        .collect()
 }
 
-/// Runs requests concurrently until all have a result, or one `is_decisive`; the others are then cancelled. Returns the
-/// results that there are, in the order of the requests.
+/// Runs requests concurrently until all have a result, one `is_decisive`, or `timeout` ends; the others are then
+/// cancelled. Returns the results that there are, in the order of the requests.
 async fn finish<F: Future>(
     requests: impl Iterator<Item = F>,
     is_decisive: impl Fn(&F::Output) -> bool,
+    timeout: impl Future<Output = ()>,
 ) -> Vec<F::Output> {
     let mut requests: Vec<_> = requests.map(|it| (Box::pin(it), None)).collect();
     poll_fn(|cx| {
@@ -288,6 +373,7 @@ async fn finish<F: Future>(
         }
         all
     })
+    .or(timeout)
     .await;
     requests.into_iter().filter_map(|it| it.1).collect()
 }

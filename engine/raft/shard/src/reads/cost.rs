@@ -26,11 +26,12 @@ pub(super) fn kind_of(query: &Query, record: Option<&ShardQuery>, blocks: bool) 
     }
 }
 
-/// Whether renewals, locks, authorization or the liveness of agents wait for this query.
+/// Whether renewals, locks, authorization, a listing across shards or the liveness of agents wait for this query.
 fn is_lookup(query: &ShardQuery) -> bool {
     matches!(
         query,
         ShardQuery::Outbox(_)
+            | ShardQuery::Position(_)
             | ShardQuery::Wan(WanQuery::State)
             | ShardQuery::Record(
                 RecordQuery::Session(SessionQuery::Info { .. })

@@ -165,7 +165,13 @@ fn the_rows_of_several_shards_merge_into_one_archive() {
     ];
     let states = shards.each_ref().map(rows);
     let mut merged = Vec::new();
-    merge(states.iter().map(|it| &it[..]).collect(), &mut merged).unwrap();
+    let last_index = index(shards[0].store().tables()).0;
+    merge(
+        states.iter().map(|it| &it[..]).collect(),
+        last_index,
+        &mut merged,
+    )
+    .unwrap();
     let mut rebuilt = state(&Vec::new());
     for [step, _] in steps(&merged, 0) {
         take(&mut rebuilt, &step);

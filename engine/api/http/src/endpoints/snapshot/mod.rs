@@ -24,7 +24,9 @@ use curia_archive::{
     container::{Configuration, Meta, Server},
 };
 use curia_fsm::{Feature, restore::piecewise::RESTORED_INDEX_MAX};
-use curia_gateway::{AnswerBody, Gateway, auth::unix_time_ns, json_stream::JsonStream};
+use curia_gateway::{
+    AnswerBody, Gateway, auth::unix_time_ns, json_stream::JsonStream, watermark::position,
+};
 use curia_query::RecordQuery;
 use futures_lite::stream;
 use http::{HeaderValue, Method, StatusCode, header};
@@ -89,7 +91,7 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         .meta(meta))
 }
 
-/// The rows of every shard, each at its own index, and headers with the sum of those indexes.
+/// The rows of every shard, each at its own index, and headers with an index that no earlier listing exceeds.
 async fn read_shards<G: Gateway>(
     gateway: &G,
     shards: u16,
@@ -102,6 +104,8 @@ async fn read_shards<G: Gateway>(
         wait: Wait::default(),
         body: QueryBody::Record(RecordQuery::Archive.encode()),
     };
+    let has_watermark = Feature::Watermark.is_on(gateway.feature_level())
+        && position(gateway, ShardId(0), mode).await?.start.is_some();
     let (mut metas, mut rows) = (Vec::new(), Vec::new());
     for shard in (0..shards).map(ShardId) {
         let mut answer = gateway.read_shard(shard, query(mode)).await?;
@@ -115,7 +119,10 @@ async fn read_shards<G: Gateway>(
         rows.push(text);
     }
     let all = metas.into_iter().reduce(|a, b| reply::Meta {
-        index: a.index + b.index,
+        index: match has_watermark {
+            true => a.index.max(b.index),
+            false => a.index + b.index,
+        },
         known_leader: a.known_leader && b.known_leader,
         last_contact_ms: a.last_contact_ms.max(b.last_contact_ms),
     });
@@ -171,7 +178,7 @@ impl ArchiveJob {
                 made_s,
             } => match gathered(shards, folder).await {
                 Ok((workshop, spools)) => {
-                    let pack = move || Spool::merge(spools)?.pack(about, made_s);
+                    let pack = move || Spool::merge(spools, about.index)?.pack(about, made_s);
                     let packed = workshop.run(pack).await;
                     match packed.and_then(|packed| packed) {
                         Ok(file) => sent(workshop, file).await,

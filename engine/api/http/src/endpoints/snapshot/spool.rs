@@ -252,7 +252,7 @@ impl Spool {
     ///
     /// # Errors
     /// On an I/O error, or if the WAL needs the space.
-    pub fn merge(mut shards: Vec<Self>) -> io::Result<Self> {
+    pub fn merge(mut shards: Vec<Self>, last_index: u64) -> io::Result<Self> {
         if shards.len() == 1 {
             return Ok(shards.remove(0));
         }
@@ -262,7 +262,7 @@ impl Spool {
         };
         let read = |shard: Self| rewound(shard.file).map(BufReader::new);
         let states = shards.into_iter().map(read).collect::<io::Result<_>>()?;
-        curia_archive::merge::<BufReader<SpoolFile>>(states, &mut merged)
+        curia_archive::merge::<BufReader<SpoolFile>>(states, last_index, &mut merged)
             .map_err(io::Error::other)?;
         Ok(merged.spool)
     }
@@ -305,9 +305,7 @@ impl Spool {
         let logins =
             curia_login::warnings::of_restore(&converted.auth_methods, &converted.binding_rules);
         Ok(Staged {
-            last_index: converted
-                .last_index
-                .max(meta.index.div_ceil(target.shards.max(1).into())),
+            last_index: converted.last_index.max(target.index_for_shard(meta.index)),
             meta,
             notes: [converted.records.notes, logins].concat(),
             sessions: converted.sessions,

@@ -14,7 +14,7 @@ use curia_fsm::{
         piecewise::{LOAD_BYTES, StagedStep},
     },
 };
-use curia_gateway::{Gateway, Written, session_outbox};
+use curia_gateway::{Gateway, Written, session_outbox, watermark::position};
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 use xxhash_rust::xxh3::Xxh3;
@@ -101,6 +101,7 @@ impl<G: Gateway> Steps<G> {
         let sizes = staged.bytes_left();
         let mut cluster_index = 0;
         if sizes.len() > 1 {
+            self.await_watermark().await?;
             for shard in 0..sizes.len() {
                 let index = index_of(&self.gateway, ShardId(shard as u16)).await?;
                 cluster_index = cluster_index.max(index.0);
@@ -132,6 +133,25 @@ impl<G: Gateway> Steps<G> {
             self.propose(shard, open.encode()).await?;
         }
         self.switch_all(&loaded).await
+    }
+
+    /// Gives a new cluster the time to start its watermark, which no shard does during a restore.
+    async fn await_watermark(&self) -> Result<(), Failure> {
+        if !Feature::Watermark.is_on(self.feature_level) {
+            return Ok(());
+        }
+        let (gateway, until) = (&self.gateway, Instant::now() + self.gateway.info().hold);
+        for shard in (0..gateway.info().shards).map(ShardId) {
+            while position(gateway, shard, ReadMode::Default)
+                .await?
+                .start
+                .is_none()
+                && Instant::now() < until
+            {
+                sleep(PAUSE).await;
+            }
+        }
+        Ok(())
     }
 
     /// Switches the system shard last, so that the caller's token remains valid if another shard fails.

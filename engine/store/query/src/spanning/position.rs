@@ -1,0 +1,93 @@
+//! The query for a shard's position among the others, which only servers send.
+
+use bytes::Bytes;
+use curia_fsm::{
+    Feature, prefix_part,
+    watermark::{self, IndexRaise},
+};
+use curia_state::{Store, Tables};
+use serde::{Deserialize, Serialize};
+use wire::{Index, Query, QueryBody, ReadMode, ShardId, Wait};
+
+use crate::{Document, TooLong, json, list::Made, wan::MARKER};
+
+/// The first bytes of an encoded [`PositionQuery`]; its prefix follows. The second is `false` in MessagePack, which no
+/// other query starts with.
+pub const POSITION_MARKER: [u8; 2] = [MARKER, 0xc2];
+
+/// Asks a shard for its [`Position`]. The answer's index is the shard's part for the prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PositionQuery {
+    /// A prefix that spans shards.
+    pub prefix: Bytes,
+}
+
+/// What a watermark depends on in one shard, beside its part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The applied client index.
+    pub applied: u64,
+    /// The part for the empty prefix, which no other part exceeds.
+    pub greatest_part: u64,
+    /// Whether the shard has [`Feature::Watermark`].
+    pub has_level: bool,
+    /// [`watermark::start`].
+    pub start: Option<u64>,
+    /// Whether it stages a restore, and so ignores raises.
+    pub is_restoring: bool,
+}
+
+impl PositionQuery {
+    /// The query as a shard takes it.
+    pub fn query(&self, mode: ReadMode) -> Query {
+        let body = [&POSITION_MARKER[..], &self.prefix].concat();
+        Query {
+            mode,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Record(body.into()),
+        }
+    }
+
+    pub(crate) fn index(&self, tables: &Tables) -> Index {
+        prefix_part::in_tables(tables, &self.prefix)
+    }
+
+    /// The result in a state whose client index is `applied`.
+    pub fn begin(self, store: &Store, applied: Index) -> Result<Document, TooLong> {
+        Made::Whole(json(&Position::of(store, applied))).begin(store.tables())
+    }
+}
+
+impl Position {
+    pub(super) fn of(store: &Store, applied: Index) -> Self {
+        Self {
+            applied: applied.0,
+            greatest_part: prefix_part::index(store, b"").0,
+            has_level: store.has(Feature::Watermark),
+            start: watermark::start(store.tables()).map(|it| it.0),
+            is_restoring: watermark::is_restoring(store.tables()),
+        }
+    }
+
+    /// Decodes the result of a [`PositionQuery`].
+    pub fn parse(document: &[u8]) -> Option<Self> {
+        serde_json::from_slice(document).ok()
+    }
+}
+
+/// The commands that start the watermark above every sum that a listing has reported, given all shards' positions.
+/// There are none until all shards have the level, because only then no greater sum can [follow](super::refusal).
+pub fn start_raises(positions: &[Position]) -> Vec<(ShardId, IndexRaise)> {
+    if !positions.iter().all(|it| it.has_level) {
+        return Vec::new();
+    }
+    let parts = positions.iter().map(|it| it.greatest_part);
+    // The part of a shard that has started contains the sum already.
+    let started = positions.iter().filter_map(|it| it.start).max();
+    let to = started.unwrap_or_else(|| parts.fold(1, u64::saturating_add));
+    let shards = (0..).map(ShardId).zip(positions);
+    let due = shards.filter(|(_, it)| it.start.is_none() && !it.is_restoring);
+    due.map(|(shard, _)| (shard, IndexRaise::Start(to)))
+        .collect()
+}
