@@ -25,6 +25,16 @@ fn release_0_2_with_four_shards_opens() {
     opens("0.2", 4);
 }
 
+#[test]
+fn release_0_3_opens() {
+    opens("0.3", 1);
+}
+
+#[test]
+fn release_0_3_with_four_shards_opens() {
+    opens("0.3", 4);
+}
+
 fn opens(release: &str, shards: usize) {
     let mut group = Group::empty();
     let home = group.home().to_owned();
