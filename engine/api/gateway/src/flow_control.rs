@@ -36,7 +36,7 @@ pub fn may_be_long(query: &Query) -> bool {
     )
 }
 
-/// What the producer of one reply may still send.
+/// The remaining credit of one reply's producer.
 #[derive(Debug)]
 struct Account {
     left: Cell<usize>,

@@ -21,7 +21,7 @@ use crate::{flow_control::ReplyStream, json_elements::Elements};
 pub struct JsonStream {
     /// The buffered text.
     ready: Bytes,
-    /// Where the rest comes from.
+    /// The source of the remaining text.
     rest: Source,
 }
 

@@ -45,7 +45,7 @@ use wire::{ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, PeerSet, Q
 pub struct Written {
     /// `false` for a cas, acquire or release that did not take effect.
     pub ok: bool,
-    /// Its raft index.
+    /// The write's client index.
     pub index: Index,
 }
 
@@ -58,11 +58,11 @@ pub struct Answer<S> {
     pub known_leader: bool,
     /// `X-Consul-LastContact`, milliseconds.
     pub last_contact_ms: u64,
-    /// What was read.
+    /// The result of a read.
     pub body: AnswerBody<S>,
 }
 
-/// What was read.
+/// The result of a read.
 #[derive(Debug)]
 pub enum AnswerBody<S> {
     /// KV rows, possibly very many.
@@ -73,7 +73,7 @@ pub enum AnswerBody<S> {
     Status(ClusterStatus),
     /// A transaction that only reads.
     Txn(TxnAnswer),
-    /// The JSON answer to a question about records, possibly very long.
+    /// The JSON answer to a query on records, possibly very long.
     Document(JsonStream),
     /// The changes for a watch.
     Changes(KvChanges),

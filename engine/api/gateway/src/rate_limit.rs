@@ -10,7 +10,7 @@ use curia_config::http_limits::RequestLimits;
 /// A bucket's capacity as a time, ns. Consul's buckets hold ten seconds of tokens.
 const BURST_NS: u64 = 10_000_000_000;
 
-/// What a request is counted as.
+/// The class of a request for the rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rated {
     /// Counts against `read_rate`.

@@ -14,9 +14,9 @@ pub type Handler = Rc<dyn Fn(Request<RequestBody>) -> LocalFuture<'static, Respo
 
 /// The body of a received request.
 pub enum RequestBody {
-    /// It has arrived with the request's head.
+    /// The body has arrived with the request's head.
     Whole(Bytes),
-    /// It arrives on an HTTP/2 stream.
+    /// The body arrives on an HTTP/2 stream.
     Streamed(Incoming),
 }
 

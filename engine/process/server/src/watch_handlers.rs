@@ -296,7 +296,7 @@ impl Launch {
 /// Ends a watch, and waits for it and its handler unless the server stops.
 fn end(process: Child, news: &Receiver<Notice>) {
     let _ = kill_process(Pid::from_child(&process), Signal::TERM);
-    // It has ended, or is not waited for any longer.
+    // The process has ended, or the agent no longer waits for it.
     let _ = news.recv();
     kill(process);
 }

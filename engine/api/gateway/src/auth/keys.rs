@@ -59,7 +59,7 @@ pub struct Folders {
 const KEYS_PER_LOOK: u64 = 512;
 
 impl Folders {
-    /// For the listing of a prefix of this length.
+    /// Starts the listing of a prefix of this length.
     pub fn new(prefix_length: usize, separator: &[u8]) -> Self {
         Self {
             prefix_length,

@@ -25,7 +25,7 @@ use crate::{Gateway, json_stream::JsonStream};
 /// A read in the form that its caller may run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthorizedRead {
-    /// What is read.
+    /// The query to run.
     pub body: QueryBody,
     /// How its result is filtered.
     pub shown: Shown,
@@ -34,7 +34,7 @@ pub struct AuthorizedRead {
 /// How a result is filtered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// Not at all.
+    /// The result is not filtered.
     Whole,
     /// The readable keys, up to this limit; 0 for all.
     Keys(u64),

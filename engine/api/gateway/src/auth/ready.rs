@@ -41,7 +41,7 @@ fn initialization_query(initial_management: &str) -> RecordQuery {
     })
 }
 
-/// What the leader has left to do, once that satisfies `is_done` or `hold` is over.
+/// The leader's pending ACL tasks, once they satisfy `is_done` or `hold` is over.
 pub(super) async fn until<G: Gateway>(
     gateway: &G,
     initial_management: &str,

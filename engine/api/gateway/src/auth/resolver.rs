@@ -231,7 +231,7 @@ pub fn unix_time_ns() -> u64 {
 enum Found {
     /// This server's state has it.
     Here(Resolved),
-    /// The leader was asked, and had it or not.
+    /// The leader's answer: the token, or `None` if it does not exist.
     Elsewhere(Option<Resolved>),
     /// This server's state does not have it, and the leader cannot be asked.
     Nowhere(Failure),

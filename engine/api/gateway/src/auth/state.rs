@@ -39,13 +39,13 @@ pub enum AccessState {
 /// What a server knows of the primary datacenter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PrimaryContact {
-    /// It is this server's datacenter.
+    /// The primary is this server's datacenter.
     Own,
     /// The server knows none of its servers, and is not configured to find them.
     Unknown,
     /// None of its servers answers as a primary.
     Unreachable,
-    /// It answers as the cluster with this id.
+    /// The primary answers as the cluster with this id.
     Cluster(String),
 }
 

@@ -48,7 +48,7 @@ pub enum Timed {
     LastContact,
     /// As the leader: a durable write of the log.
     LeaderWrite,
-    /// As a follower: the same.
+    /// As a follower: a durable write of the log.
     FollowerWrite,
     /// A snapshot was written.
     ImageWritten,
@@ -103,9 +103,9 @@ pub enum Counted {
     Proposal,
     /// This server became the leader.
     Leader,
-    /// It became a follower.
+    /// This server became a follower.
     Follower,
-    /// It became a candidate.
+    /// This server became a candidate.
     Candidate,
     /// A request exceeded `limits.request_limits`.
     RateExceeded,
@@ -253,7 +253,7 @@ impl Figures {
 pub struct Interval {
     /// When it began.
     pub begun: SystemTime,
-    /// What was measured in it.
+    /// The interval's timers and counters.
     pub figures: Figures,
 }
 

@@ -18,7 +18,7 @@ use http::Method;
 
 use crate::request::path::{Endpoint, Family};
 
-/// What a request needs.
+/// The permission that a request needs.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Permission<'p> {
     /// No permission, or the handler checks it.

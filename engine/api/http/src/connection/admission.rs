@@ -43,7 +43,7 @@ pub(crate) struct Load {
     next_retry: Cell<Option<Instant>>,
 }
 
-/// What a request is counted as.
+/// The class of a request for admission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Demand {
     /// A short request whose body has at most this many bytes.

@@ -31,7 +31,7 @@ const _: () = assert!(READ_BYTES_MAX <= curia_config::http_limits::HEADER_BYTES_
 /// Coarse time: ticks of the sweeper since the service started.
 pub(crate) type Tick = u64;
 
-/// What the connection is doing, as far as deadlines are concerned.
+/// The state of the connection, which selects its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Between requests.

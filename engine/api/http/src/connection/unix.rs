@@ -51,7 +51,7 @@ pub struct UnixSocketFile(PathBuf);
 
 impl Drop for UnixSocketFile {
     fn drop(&mut self) {
-        // It may be gone already; the next start replaces it.
+        // The socket file may be gone already; the next start replaces it.
         let _ = fs::remove_file(&self.0);
     }
 }

@@ -70,7 +70,7 @@ pub(crate) async fn ask<G: Gateway>(
         if let Some(found) = found {
             return Ok(found);
         }
-        // It has waited already.
+        // The blocking query has waited already.
         fresh = asked.at_once();
     }
     match call.ask_list(fresh, question.clone()).await {

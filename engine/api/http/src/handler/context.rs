@@ -60,7 +60,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) acl_memo: AclMemo,
     pub(crate) verifier: super::verifier::Verifier,
     /// Answers every route but those of keys. Behind a pointer, these endpoints are compiled in the crate that
-    /// creates the service, which is optimised for size, and not in the one that serves connections.
+    /// creates the service, and not in the one that serves connections.
     pub(crate) other_routes: RouteHandler<G>,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,

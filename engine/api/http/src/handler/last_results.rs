@@ -34,7 +34,7 @@ use crate::{
 
 /// Memory of all results. The one that was read longest ago is evicted first.
 const LAST_RESULTS_BYTES_MAX: usize = 32 << 20;
-/// What a result counts besides its key and body.
+/// Bytes charged for a result besides its key and body.
 const ENTRY_BYTES: usize = 2048;
 /// How long a read that a kept result can answer waits for a server. A move between servers takes less.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(1);

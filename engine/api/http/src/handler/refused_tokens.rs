@@ -60,7 +60,7 @@ impl<G: Gateway> Context<G> {
         parts: &Parts,
         refusal: &mut LinkBody,
     ) -> Result<(), LinkError> {
-        // These may say the same of a token that the request or a prepared query names.
+        // These routes may give that error for a token that the request or a prepared query names.
         let path = parts.uri.path();
         if path.starts_with("/v1/query/")
             || path.starts_with("/v1/acl/") && path != "/v1/acl/token/self"

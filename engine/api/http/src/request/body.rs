@@ -26,7 +26,7 @@ pub(crate) struct Upload {
     source: Source,
     /// The client waits for `100 Continue`, which the first read sends.
     waits: bool,
-    /// All of it, if it was read and [put back](Self::unread).
+    /// The whole body, if it was read and [put back](Self::unread).
     unread: Option<Bytes>,
 }
 

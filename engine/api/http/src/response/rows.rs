@@ -136,7 +136,7 @@ impl<R: RowStream> Listing<R> {
         false
     }
 
-    /// What has been written.
+    /// The text written so far.
     pub(crate) fn into_text(self) -> RowText {
         self.out
     }

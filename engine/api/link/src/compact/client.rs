@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{Broken, LinkBody, LinkRequest};
 
-/// What became of a request.
+/// The outcome of a request.
 pub(crate) enum Outcome {
     Response(Response<LinkBody>),
     /// The server holds the response until it is fetched, or the [`Call`] is dropped.

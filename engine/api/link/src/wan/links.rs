@@ -47,7 +47,7 @@ pub async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Opti
     async { Some(work.await) }.or(late).await
 }
 
-/// What needs the server's transport.
+/// The operations that need the server's transport.
 pub trait WanControl {
     /// Opens a link to the server at `address`, which must be in this datacenter and cluster.
     fn dial<'a>(
@@ -63,7 +63,7 @@ pub trait WanControl {
 
 /// One executor's access to other datacenters.
 pub struct Wan {
-    /// What all executors share.
+    /// The state that all executors share.
     pub state: Arc<WanState>,
     /// For the parsing and comparison of long lists.
     pub worker: Rc<WorkerThread>,

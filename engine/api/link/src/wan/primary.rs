@@ -241,7 +241,7 @@ impl Wan {
         Ok(Source { restore, ..primary })
     }
 
-    /// What the start of replication would cost; `None` if it has started.
+    /// The effect that the start of replication would have on local objects; `None` if it has started.
     pub async fn inspect<G: Gateway>(&self, gateway: &G) -> Result<Option<Pending>, Failure> {
         let state = self.replication_state(gateway, ReadMode::Default).await?;
         let own = &self.state.own;

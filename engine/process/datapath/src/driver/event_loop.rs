@@ -138,7 +138,7 @@ impl EventLoop {
         receiver.await.ok()
     }
 
-    /// Who leads a shard.
+    /// The leader of a shard.
     pub fn leader(&self, shard: ShardId) -> Leader {
         let leaders = self.leaders.borrow();
         (leaders.get(usize::from(shard.0)).copied()).unwrap_or_default()
@@ -195,7 +195,7 @@ impl EventLoop {
         }
     }
 
-    /// Lets the next [`Self::follow_directory`] tell everything again.
+    /// Lets the next [`Self::follow_directory`] pass on the whole directory again.
     pub fn forget_directory(&self) {
         self.directory_generation.set(0);
     }

@@ -23,7 +23,7 @@ pub enum Response {
     Whole(Whole),
     /// A result that is read from this executor's state piece by piece.
     Cursor(Box<Answer<Rows>>),
-    /// The same from another executor.
+    /// A result that another executor sends in pieces.
     Pieces(ReplyStream),
 }
 

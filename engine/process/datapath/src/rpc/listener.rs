@@ -55,14 +55,14 @@ const REFUSALS_PAUSE: Duration = Duration::from_secs(1);
 /// The server's current phase. The other executors follow the first one's.
 #[derive(Clone)]
 pub enum Phase {
-    /// It has no cluster yet: it answers probes and decides on proposals.
+    /// The server has no cluster yet: it answers probes and decides on proposals.
     Forming(Rc<dyn BootstrapHandler>),
     /// The first executor's log or a snapshot is being repaired: its clients are refused. What peers send goes
     /// to the shards' executors, of which the others may serve.
     Repairing(Router),
-    /// It serves.
+    /// The server answers peers and clients.
     Serving(Serving),
-    /// It is stopping.
+    /// The server is stopping.
     Stopping,
 }
 
@@ -507,6 +507,6 @@ pub(super) async fn next(
 
 /// Ends the task that reads a connection, on whichever executor.
 fn close(socket: &Socket) {
-    // It may be closed already.
+    // The connection may be closed already.
     let _ = socket.shutdown(Shutdown::Both);
 }

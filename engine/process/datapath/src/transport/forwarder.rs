@@ -164,7 +164,7 @@ impl Forwarder {
         drop(asked);
         let abandon = move |requests: Vec<(u64, FrameKind)>| {
             for (request, _) in requests {
-                // It may be making a long answer, and wait for credit.
+                // The peer may be sending a long answer, and waiting for credit.
                 Rc::clone(&self).credit(request, 0);
             }
         };

@@ -258,7 +258,7 @@ impl Peer {
         }
     }
 
-    /// Dials at once what is not connected.
+    /// Dials the missing connections at once.
     fn redial(&self) {
         if self.write_buffer.borrow().is_none() {
             self.redial[Purpose::Raft as usize].ring();
@@ -343,7 +343,7 @@ async fn connect(
         decoder,
     } = greeted;
     if !theirs.hello.has_state {
-        // It is about to learn of its cluster, or was wiped and is about to join again.
+        // The peer is about to learn of its cluster, or was wiped and is about to join again.
         return Err(());
     }
     let admitted = inner.greeter.admit(&theirs).await;

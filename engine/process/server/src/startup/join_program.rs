@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 /// How long a program may run.
 const RUN_TIME_MAX: Duration = Duration::from_secs(30);
-/// What it may print on each stream, bytes.
+/// The most output of a program on each stream, bytes.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Characters of its error output that are logged.
 const ERROR_CHARS_MAX: usize = 600;

@@ -1,4 +1,4 @@
-//! What precedes serving: cluster bootstrap, recovery and repair.
+//! The startup of a server: cluster bootstrap, recovery and repair.
 
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_key;

@@ -72,7 +72,7 @@ impl Round {
     }
 }
 
-/// What a client agent knows of where servers are.
+/// A client agent's sources of server addresses.
 pub struct ServerSearch {
     greeter: Greeter,
     own: LinkDetails,

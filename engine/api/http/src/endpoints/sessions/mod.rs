@@ -146,7 +146,7 @@ async fn renew<G: Gateway>(mut call: Call<'_, G>, id: String) -> Outcome<G> {
     }
     let question = RecordQuery::Session(SessionQuery::Info { id });
     let (_, document) = call.ask(ReadOptions::default(), question).await?;
-    // It may have ended since.
+    // The session may have ended since.
     match &document[..] {
         b"[]" => Err(gone()),
         _ => Ok(Reply::json(Content::Whole(call.styled(document)))),
