@@ -74,7 +74,7 @@ fn woken_by(group: &Group, at: usize, path: &str, change: impl FnOnce()) -> Answ
     let wait_for_waiters = |wanted: f64| {
         wait_for("the number of blocked queries", || {
             let running = group.servers.iter().filter(|it| it.is_running());
-            let found: f64 = running.map(|it| it.metric("curia.waiters")).whole();
+            let found: f64 = running.map(|it| it.metric("curia.waiters")).sum();
             check(found == wanted + OUTBOX_WAITERS, || found.to_string())
         });
     };
