@@ -33,7 +33,10 @@ use wire::{
     ShardId, Wait, shard_of,
 };
 
-use super::{placement::Placement, process::Process, raises::Raises, spanning::deleted_prefix};
+use super::{
+    costly_writes::CostlyWrites, placement::Placement, process::Process, raises::Raises,
+    spanning::deleted_prefix,
+};
 use crate::{
     driver::{client_agents::ClientAgents, essential::is_essential_read, event_loop::EventLoop},
     reply::{
@@ -60,6 +63,7 @@ pub(super) struct Inner {
     /// 0 until the cluster is known. Requests wait until then, because a key's shard depends on it.
     shards: Cell<u16>,
     pub(super) hold: Duration,
+    costly_writes: CostlyWrites,
     client_agents: ClientAgents,
     wan: Rc<Wan>,
     pub(super) raises: Raises,
@@ -82,6 +86,7 @@ impl Router {
             shards: Cell::new(0),
             raises: Raises::default(),
             hold,
+            costly_writes: CostlyWrites::new(),
             wan,
         }));
         router.channels().provide(&router.0);
@@ -383,6 +388,7 @@ impl ClusterRequests for Router {
     async fn record(&self, command: Bytes) -> Result<Written, Failure> {
         self.placed().await?;
         let shard = self.placement().of_command(&command)?;
+        let _permit = self.0.costly_writes.enter(&command, self.0.hold).await;
         self.write(shard, command).await
     }
 
@@ -393,6 +399,7 @@ impl ClusterRequests for Router {
     async fn record_with_answer(&self, command: Bytes) -> Result<(Index, Bytes), Failure> {
         self.placed().await?;
         let shard = self.placement().of_command(&command)?;
+        let _permit = self.0.costly_writes.enter(&command, self.0.hold).await;
         match self.commit(shard, command).await? {
             WriteResult::Document(index, json) => Ok((index, json)),
             WriteResult::Written(_) | WriteResult::Txn(..) => Err(unexpected_reply()),

@@ -1,0 +1,88 @@
+//! Limits the deregistrations and catalog transactions that one executor has in the log at a time.
+//!
+//! Each may change dozens of rows, and the log is applied in order. A burst of them therefore waits here, where
+//! renewals and other writes can pass it. Native requests do not, because a connection's writes keep their order.
+
+use std::time::Duration;
+
+use futures_lite::FutureExt;
+use glommio::{
+    sync::{Permit, Semaphore},
+    timer::sleep,
+};
+use wire::{Command, RecordKind};
+
+/// Most costly commands in flight. One counts once more for each KiB.
+const COSTLY_WRITES_MAX: u64 = 64;
+
+/// The costly commands in flight.
+pub(super) struct CostlyWrites {
+    room: Semaphore,
+    /// Held by the next command, so that short ones cannot starve a long one.
+    next: Semaphore,
+}
+
+impl CostlyWrites {
+    pub(super) fn new() -> Self {
+        Self {
+            room: Semaphore::new(COSTLY_WRITES_MAX),
+            next: Semaphore::new(1),
+        }
+    }
+
+    /// Waits until `command` may be sent, and at most for `patience`: without a leader, the waits would add up.
+    pub(super) async fn enter(&self, command: &[u8], patience: Duration) -> Option<Permit<'_>> {
+        let is_costly = matches!(
+            Command::decode(command),
+            Ok(Command::Record(it)) if matches!(it.kind, RecordKind::Deregister | RecordKind::Txn)
+        );
+        if !is_costly {
+            return None;
+        }
+        let units = COSTLY_WRITES_MAX.min(1 + command.len() as u64 / 1024);
+        let admitted = async {
+            let _next = self.next.acquire_permit(1).await.ok()?;
+            self.room.acquire_permit(units).await.ok()
+        };
+        let late = async {
+            sleep(patience).await;
+            None
+        };
+        // Boxed, so that it does not enlarge the future of other writes.
+        Box::pin(admitted.or(late)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use curia_fsm::records::RecordOp;
+    use futures_lite::future::poll_once;
+
+    use super::*;
+
+    #[test]
+    fn only_a_costly_command_waits_beyond_costly_writes_max() {
+        glommio::LocalExecutor::default().run(async {
+            let (writes, long) = (CostlyWrites::new(), Duration::from_secs(60));
+            let costly = RecordOp::Deregister(Default::default()).encode();
+            let mut permits = Vec::new();
+            for _ in 0..COSTLY_WRITES_MAX {
+                permits.push(writes.enter(&costly, long).await.unwrap());
+            }
+            let mut waiting = pin!(writes.enter(&costly, long));
+            assert!(poll_once(&mut waiting).await.is_none());
+            let other = RecordOp::LeaseClock(curia_fsm::sessions::Tick { elapsed_ms: 1 }).encode();
+            assert!(poll_once(writes.enter(&other, long)).await.is_some());
+            assert!(
+                writes
+                    .enter(&costly, Duration::from_millis(1))
+                    .await
+                    .is_none()
+            );
+            drop(permits.pop());
+            assert!(waiting.await.is_some());
+        });
+    }
+}
