@@ -15,6 +15,7 @@ use super::{
     plan::{Fault, MS, PLACES_MAX, Plan, SERVERS_MAX, SHARDS_MAX},
     random::Draw,
     recorder::Broken,
+    server::shards,
     server::{Node, Server, Stage, address, place_of},
     world::{Happening, Unanswered, World},
 };

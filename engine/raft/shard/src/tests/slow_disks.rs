@@ -48,7 +48,7 @@ fn a_leader_stays_and_answers_reads_while_no_quorum_has_faster_disks() {
 fn a_completion_that_is_seen_late_is_not_held_against_the_disk() {
     let (mut world, leader) = World::led(4);
     // The next tick is that of a report.
-    while (world.wire.iter()).all(|it| it.1 != leader || matches!(it.3, Parcel::Raft(_))) {
+    while (world.wire.iter()).all(|it| it.1 != leader || matches!(it.3, Parcel::Raft(..))) {
         world.step();
     }
     world.steps(44);
