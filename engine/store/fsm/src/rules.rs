@@ -21,6 +21,7 @@ use crate::{
     prefix_part,
     restore::locks::{self, Lock, Locks},
     sessions::{self, clock, health},
+    system::RestoreGrace,
 };
 
 pub(crate) fn restart_ttl(txn: &Txn<'_>, session: &mut Session) {
@@ -121,4 +122,10 @@ pub(crate) fn lost_delayed_key(txn: &Txn<'_>, before: &Locks, lock: &Lock, row: 
         true => locks::lost_delayed_key(txn.tables(), row),
         false => legacy::locks::lost_delayed_key(txn.tables(), before, lock, row),
     }
+}
+
+/// Whether the servers in the archive of `restore` may return as client agents.
+pub(crate) fn awaits_former_servers(txn: &Txn<'_>, restore: &str) -> bool {
+    let grace = txn.tables().system(RestoreGrace);
+    txn.has(Feature::GraceForServers) && grace.is_some_and(|it| it.restore == restore)
 }

@@ -74,6 +74,7 @@ features! {
     Watermark = 6, "The watermark as the index of listings across shards";
     MemoryAdmission = 6, "A detected memory limit that always refuses new data";
     MethodChanges = 6, "Logins that only changes of their own method repeat";
+    GraceForServers = 6, "Sessions of an archive's servers in a grace period";
 }
 
 impl Feature {

@@ -18,7 +18,10 @@ use wire::Index;
 
 use super::Staged;
 use crate::{
-    catalog::{agents::client_health, nodes},
+    catalog::{
+        agents::{agent_health, client_health},
+        nodes,
+    },
     restore::records::{depends_on_gossip, rows},
     rules, sessions,
     system::{LastRestore, ReplacedIndex},
@@ -115,13 +118,14 @@ fn keep_server(
 pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, servers: &[String]) {
     let Staged { store, progress } = ours;
     let earlier = txn.tables().sessions.view();
+    let awaits_servers = rules::awaits_former_servers(txn, &progress.id);
     rules::switch_state(txn, store, from, to);
 
     let tables = txn.tables();
     let is_endless = |session: &RecordRow<Session>| {
         depends_on_gossip(session)
             && earlier.get(session.key()).is_none()
-            && !is_watched(tables, &session.node, servers)
+            && !is_watched(tables, &session.node, servers, awaits_servers)
     };
     let endless = rows(&tables.sessions.view(), is_endless);
     sessions::end(txn, to, endless.iter().map(|session| &session.id));
@@ -134,10 +138,13 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
 }
 
 /// Whether the leader fails this node's `serfHealth` if its agent stays silent.
-fn is_watched(tables: &Tables, node: &str, servers: &[String]) -> bool {
+fn is_watched(tables: &Tables, node: &str, servers: &[String], awaits_servers: bool) -> bool {
     let (services, checks) = (tables.services.view(), tables.checks.view());
     nodes::get(tables, node).is_some_and(|node| {
-        let health = client_health(node, &services, &checks);
+        let health = match awaits_servers {
+            true => agent_health(node, &checks),
+            false => client_health(node, &services, &checks),
+        };
         health.is_some_and(|check| check.status != "critical")
             || servers.iter().any(|id| id.eq_ignore_ascii_case(&node.id))
     })

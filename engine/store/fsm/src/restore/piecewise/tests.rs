@@ -18,6 +18,7 @@ use crate::{
         agents::{SERVER_SERVICE, serf_health},
         nodes,
     },
+    cluster_facts::ClusterFact,
     level,
     records::{RecordOp, check, check_sent},
     restore::{
@@ -377,6 +378,32 @@ fn nodes_of_client_agents_keep_their_health_and_their_sessions() {
     for key in nodes[1..].iter().map(|name| name.as_bytes()) {
         assert_eq!(holder(key), b"");
         assert!(sessions::is_delayed(fsm.store().tables(), key));
+    }
+
+    // In this restore's grace period, a former server may return as a client agent.
+    let since = Feature::GraceForServers.level();
+    for (level, id, is_kept) in [
+        (since - 1, "r", false),
+        (since, "other", false),
+        (since, "r", true),
+    ] {
+        let mut fsm = Fsm::new();
+        carry_out(&mut fsm, &level::raise(level));
+        let grace = ClusterFact::RestoreGrace {
+            restore: id.into(),
+            until_s: 1,
+        };
+        assert_eq!(carry_out(&mut fsm, &grace.encode()), DONE);
+        restore(&mut fsm, &rows);
+        let is_held = |key: &str| {
+            !fsm.store()
+                .kv_get(key.as_bytes())
+                .1
+                .unwrap()
+                .session()
+                .is_empty()
+        };
+        assert_eq!(nodes.map(is_held), [true, false, is_kept]);
     }
 }
 
