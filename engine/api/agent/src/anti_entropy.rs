@@ -213,7 +213,7 @@ impl<G: Gateway> AntiEntropy<G> {
         let command = telling.command();
         let told = match Command::decode(&command).err() {
             None => self.gateway.sync(command, self.tokens(&telling)).await,
-            // Nobody would take it, now or later: it is too long.
+            // The command is too long, so a retry would fail too.
             Some(error) => Err(Failure::new(FailureKind::Refused, error.to_string())),
         };
         match told {
@@ -259,7 +259,7 @@ impl<G: Gateway> AntiEntropy<G> {
         })
     }
 
-    /// What of it the tokens allow that it is told with. The rest is said in the log, in Consul's words.
+    /// The part of an update that its tokens allow. The rest is logged with Consul's message.
     async fn allowed(&self, telling: Telling) -> Result<Option<Telling>, Failure> {
         let RecordOp::Register(request) = &telling.op else {
             return Ok(Some(telling));

@@ -43,7 +43,7 @@ use crate::{
     tls::Trust,
 };
 
-/// Whoever registers something waits no longer for the catalog than this.
+/// Longest wait of a registration for its sync to the catalog.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 
 /// Between two looks for services that have been critical for too long (Consul: 30 s).
@@ -74,13 +74,12 @@ pub struct Agent {
     running: RefCell<BTreeMap<String, u64>>,
     timers: Signal,
     status_files: Signal,
-    /// Rung whenever the catalog may have to be told something.
+    /// Signalled when the catalog may need a sync.
     pub(crate) changed: Signal,
     /// Ends the pause after a failed sync.
     pub(crate) retry: Signal,
     seen_version: Cell<u64>,
-    /// Up to which version of what is registered the catalog was told; all of it while it cannot be told,
-    /// or nobody does.
+    /// The version of the registrations that is synced; `u64::MAX` while syncs fail or none runs.
     told_version: Cell<u64>,
     told_news: News,
     seen_generations: Cell<u64>,
@@ -170,7 +169,7 @@ impl Agent {
         agent
     }
 
-    /// Who this node is.
+    /// This agent's node.
     pub fn own(&self) -> OwnNode {
         self.own.borrow().clone()
     }
@@ -197,19 +196,18 @@ impl Agent {
         self.after_sync().await;
     }
 
-    /// What is registered, to be looked at for a moment.
+    /// Borrows the registrations for one call.
     pub(crate) fn with_local<T>(&self, look: impl FnOnce(&mut Local) -> T) -> T {
         look(&mut self.local.borrow_mut())
     }
 
-    /// The catalog was told of everything up to a version, or could not be.
+    /// Records the synced version; `None` after a failed sync.
     pub(crate) fn told(&self, version: Option<u64>) {
         self.told_version.set(version.unwrap_or(u64::MAX));
         self.told_news.tell();
     }
 
-    /// Waits until the catalog knows what is registered now: who has registered something may ask for it
-    /// next.
+    /// Waits until the current registrations are synced, because the caller may query the catalog next.
     async fn catalog_knows(&self) {
         let version = self.local.borrow().version();
         let told = async {
@@ -223,7 +221,7 @@ impl Agent {
         told.or(late).await;
     }
 
-    /// Writes what has changed without anybody's asking.
+    /// Persists the changes that no request waits for.
     pub async fn after_sync(self: &Rc<Self>) {
         if let Err(why) = self.flush().await {
             log::error!(target: "agent", "cannot write a registration: {why}");
@@ -266,7 +264,7 @@ impl Agent {
         let same_status = told && self.local.borrow().version() == version;
         self.after_change();
         if same_status {
-            // A sign of life: its file can wait, so that each does not cost a write.
+            // A TTL update with the same status is persisted later, so that each does not cost a write.
             self.status_files.ring();
             return reply;
         }
@@ -280,8 +278,8 @@ impl Agent {
         }
     }
 
-    /// Uses another token from now on; where tokens are kept, once it is. Goes on when whoever asked
-    /// has gone: what is on disk must be what counts.
+    /// Sets a token, after persisting it if that is enabled. Continues if the caller disconnects, so that the token
+    /// in use matches the file.
     async fn set_token(self: &Rc<Self>, kind: TokenKind, secret: Secret) -> AgentReply {
         let agent = Rc::clone(self);
         let setting = async move {
@@ -299,7 +297,7 @@ impl Agent {
                 }
             }
             if agent.tokens.set(kind, secret) {
-                // Whatever was refused with the old one is tried again.
+                // Retries the syncs that the old token was refused for.
                 agent.resync.set(true);
                 agent.changed.ring();
             }
@@ -350,7 +348,7 @@ impl Agent {
         listing()
     }
 
-    /// Wakes whoever has to do with what has just changed.
+    /// Wakes the tasks that depend on the registrations.
     fn after_change(self: &Rc<Self>) {
         let version = self.local.borrow().version();
         self.timers.ring();
@@ -358,15 +356,14 @@ impl Agent {
             self.changed.ring();
             self.news.tell();
         }
-        // Signs of life are many, and change nothing of what is run.
+        // TTL updates are frequent, and start no task.
         let generations = self.local.borrow().generations();
         if self.seen_generations.replace(generations) != generations {
             self.start_runs();
         }
     }
 
-    /// Writes what has changed. Goes on when whoever waits for it has gone: what could not be
-    /// written must be noted.
+    /// Persists the changes. Continues if the caller disconnects, because a failed write must be recorded.
     async fn flush(self: &Rc<Self>) -> Result<(), String> {
         let agent = Rc::clone(self);
         let writing = async move { agent.write().await };
@@ -378,7 +375,7 @@ impl Agent {
         let Ok(_turn) = self.writing.acquire_permit(1).await else {
             return Err("the agent is stopping".to_owned());
         };
-        // Somebody else may have written ours along.
+        // An earlier flush may have included these changes.
         let files = self.with_local(|local| local.take_dirty(now_ms(), unix_ms()));
         if files.is_empty() {
             return Ok(());
@@ -447,7 +444,7 @@ impl Agent {
         }
     }
 
-    /// Takes out services that have been critical for too long.
+    /// Deregisters services that have been critical for too long.
     async fn reap(self: Rc<Self>) {
         loop {
             sleep(REAP_INTERVAL).await;
@@ -462,7 +459,7 @@ impl Agent {
         }
     }
 
-    /// Writes the files of statuses that nobody waits for, and tries again what failed.
+    /// Persists statuses in the background, and retries failed writes.
     async fn write_statuses(self: Rc<Self>) {
         loop {
             self.status_files.rung().await;

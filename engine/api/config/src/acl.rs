@@ -46,7 +46,7 @@ pub enum DownPolicy {
     Allow,
     /// Nothing is allowed.
     Deny,
-    /// What was known last counts on.
+    /// Keeps using the cached token.
     #[default]
     ExtendCache,
     /// As `ExtendCache`, and always looked up beside the request.

@@ -37,7 +37,7 @@ impl AgentConfig {
     /// Takes over from `new` what can change while the server runs, and says what differed.
     pub fn reload(&mut self, new: Self) -> Changes {
         let mut changes = Changes::default();
-        // No `..`: whoever adds a field decides here.
+        // No `..`, so that a new field needs a reload rule here.
         let Self {
             dev,
             bootstrap,

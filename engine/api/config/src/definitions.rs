@@ -97,7 +97,7 @@ pub enum CheckStatus {
 /// What a check does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckKind {
-    /// It is told its status by whoever is checked, at least once in `ttl`.
+    /// The application reports its status, at least once in `ttl`.
     Ttl {
         /// `ttl`: longer than 0.
         ttl: Duration,

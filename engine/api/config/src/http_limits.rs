@@ -147,7 +147,7 @@ impl HttpLimits {
 /// What becomes of a request for which there is no token (`limits.request_limits.mode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RateMode {
-    /// Nobody counts.
+    /// Requests are not counted.
     #[default]
     Disabled,
     /// It is counted, and served.

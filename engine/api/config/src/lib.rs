@@ -225,12 +225,12 @@ pub struct AgentConfig {
     pub watched_paths: Vec<PathBuf>,
     /// `log_file`.
     pub log_file: Option<LogFileOptions>,
-    /// What was accepted and deserves a word: to be logged as warnings once logging works.
+    /// Warnings about accepted values, to be logged once logging has started.
     pub warnings: Vec<String>,
 }
 
 impl AgentConfig {
-    /// The first address of HTTP that is one of TCP, for those who are told where to find it.
+    /// The first TCP address of the HTTP API.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_addresses
             .iter()

@@ -49,7 +49,7 @@ pub enum AgentRequest {
         /// Whether its checks that are not named again go.
         replace: bool,
     },
-    /// Takes out a service.
+    /// Deregisters a service.
     DeregisterService {
         /// Its id.
         id: String,
@@ -62,7 +62,7 @@ pub enum AgentRequest {
         on: bool,
         /// Why; empty for a default text.
         reason: String,
-        /// With which the catalog is told; empty for the agent's.
+        /// The token for the catalog sync; empty for the agent's.
         token: String,
     },
     /// Turns maintenance of the node on or off.
@@ -71,7 +71,7 @@ pub enum AgentRequest {
         on: bool,
         /// Why; empty for a default text.
         reason: String,
-        /// With which the catalog is told; empty for the agent's.
+        /// The token for the catalog sync; empty for the agent's.
         token: String,
     },
     /// Registers a check.
@@ -84,7 +84,7 @@ pub enum AgentRequest {
         /// Id of the check.
         id: String,
     },
-    /// Takes out a check.
+    /// Deregisters a check.
     DeregisterCheck {
         /// Its id.
         id: String,
@@ -95,7 +95,7 @@ pub enum AgentRequest {
         id: String,
         /// How it is doing.
         status: Status,
-        /// What there is to say of that.
+        /// The check's output.
         output: String,
     },
     /// How much is registered.
@@ -134,7 +134,7 @@ pub enum AgentReply {
         status: u16,
         /// Compact JSON.
         json: Bytes,
-        /// What a health endpoint says in words, for who wants plain text.
+        /// A health endpoint's plain-text response.
         word: String,
         /// `X-Consul-ContentHash`; empty for none.
         hash: String,
@@ -156,7 +156,7 @@ pub enum AgentReply {
     NotKept(String),
     /// A token could not be kept, and was not changed.
     TokenNotKept(String),
-    /// There is nobody to answer.
+    /// The agent is not running.
     Gone,
 }
 

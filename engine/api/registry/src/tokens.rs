@@ -188,7 +188,7 @@ impl Tokens {
         let before = held.effective();
         held.set.insert(kind, secret);
         let changed = held.effective() != before;
-        // After the change: whoever sees the number finds it.
+        // After the change, so that a reader of the new number finds the new tokens.
         self.generation.fetch_add(1, Ordering::Release);
         changed
     }

@@ -44,7 +44,7 @@ const COMMAND_BYTES: usize = limits::RECORD_BYTES_MAX - (64 << 10);
 /// The leader's service.
 const CONSUL: &str = "consul";
 
-/// What the catalog is to be told, and of what.
+/// A catalog update, and the registrations that it covers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Telling {
     /// The command.
@@ -144,7 +144,7 @@ pub struct Seen {
     checks: BTreeMap<String, Check>,
 }
 
-/// What does not change: who this node is.
+/// This node's identity.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OwnNode {
     /// Its row as it is to be.
@@ -233,7 +233,7 @@ impl Seen {
             .collect()
     }
 
-    /// What the catalog must be told of the node itself.
+    /// The catalog update for the node itself.
     pub fn node_telling(&self, own: &OwnNode) -> Option<Telling> {
         let wanted = &own.node;
         let is_same = self.node.as_ref().is_some_and(|held| {
@@ -252,7 +252,7 @@ impl Seen {
         })
     }
 
-    /// What the catalog must be told of `items`, in an order in which it can be done.
+    /// The catalog updates for `items`, in an order in which they can be applied.
     pub fn tellings(
         &self,
         local: &Local,
@@ -407,7 +407,7 @@ impl Seen {
             .is_none_or(|since_ms| now_ms.saturating_sub(since_ms) >= told_after_ms)
     }
 
-    /// The catalog was told.
+    /// Records a successful update.
     pub fn told(&mut self, op: &RecordOp) {
         match op {
             RecordOp::Deregister(request) if !request.service_id.is_empty() => {

@@ -98,7 +98,7 @@ pub struct CheckDefinition {
 /// What a check does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckKind {
-    /// It is told its status, at least once in so many nanoseconds.
+    /// The application reports its status, at least once in `ttl_ns`.
     Ttl {
         /// Longer than 0.
         ttl_ns: u64,

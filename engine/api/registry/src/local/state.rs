@@ -47,7 +47,7 @@ pub enum AgentError {
     /// A check is to be of a service that is not here.
     #[error("ServiceID {} does not exist", quote(.0))]
     NoSuchService(String),
-    /// A check that is not told its status.
+    /// The check is not a TTL check.
     #[error("CheckID {} does not have associated TTL", quote(.0))]
     NoTtl(String),
     /// There is no room for more.
@@ -55,7 +55,7 @@ pub enum AgentError {
     Full(String),
 }
 
-/// Who registered something.
+/// The source of a registration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
     /// A client. Kept in the data directory.
@@ -113,7 +113,7 @@ pub struct Local {
     pub(super) timers: Timers,
     pub(super) dirty: BTreeSet<Place>,
     pub(super) version: u64,
-    /// What the catalog may have to be told of.
+    /// The registrations that may need a sync.
     unsynced: BTreeSet<Item>,
     /// See [`Local::keep_orphans`].
     pub(super) orphans_stay: bool,
@@ -183,7 +183,7 @@ impl Local {
         self.unsynced.contains(item)
     }
 
-    /// The catalog could not be told of these.
+    /// Records that the sync of these items has failed.
     pub fn not_synced(&mut self, items: BTreeSet<Item>) {
         self.unsynced.extend(items);
     }
@@ -256,7 +256,7 @@ impl Local {
         Ok(())
     }
 
-    /// Takes out a service and its checks.
+    /// Deregisters a service and its checks.
     ///
     /// # Errors
     /// `UnknownService`.
@@ -288,7 +288,7 @@ impl Local {
         Ok(())
     }
 
-    /// Takes out a check.
+    /// Deregisters a check.
     ///
     /// # Errors
     /// `UnknownCheck`.
@@ -301,7 +301,7 @@ impl Local {
         Ok(())
     }
 
-    /// A check that was there before keeps its status: whoever registers again does not flap.
+    /// An existing check keeps its status, so that registering it again does not make it flap.
     pub(super) fn put_check(&mut self, now_ms: u64, definition: CheckDefinition, origin: Origin) {
         let id = definition.id.clone();
         let (service_name, service_tags) = match self.services.get(&definition.service_id) {
@@ -386,7 +386,7 @@ impl Local {
         }
     }
 
-    /// A TTL check is told its status.
+    /// Updates the status of a TTL check.
     ///
     /// # Errors
     /// `UnknownCheck`, `NoTtl`.
@@ -656,7 +656,7 @@ impl Local {
 }
 
 impl Check {
-    /// When it turns critical if it is told nothing from now on.
+    /// When the check turns critical without a further update.
     pub(super) fn expiry_ms(&self, now_ms: u64) -> Option<u64> {
         match self.definition.kind {
             CheckKind::Ttl { ttl_ns } => Some(now_ms + ttl_ns.div_ceil(1_000_000)),

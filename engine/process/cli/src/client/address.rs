@@ -8,7 +8,7 @@ use curia_syntax::go_compat::parse_bool;
 
 use crate::error::CliError;
 
-/// Where a server is unless told.
+/// The default address of the agent.
 pub(crate) const DEFAULT: &str = "127.0.0.1:8500";
 
 /// Where requests go.

@@ -61,7 +61,7 @@ const ANSWER_BYTES_MAX: u64 = 4 << 30;
 pub(crate) struct Client {
     agent: Agent,
     address: Address,
-    /// Headers that say who asks.
+    /// The authentication headers.
     who: Vec<(&'static str, String)>,
     query: Vec<String>,
     /// For a server to begin its answer, beyond what it was told to wait.

@@ -291,7 +291,7 @@ fn number_of(
     }
 }
 
-/// Whom to join. What a template or a variable has left empty names nobody.
+/// The addresses to join. An entry that a template or variable has left empty is skipped.
 pub(super) fn to_join(layer: &Layer) -> impl Iterator<Item = &Sourced<String>> {
     let all = layer.texts("retry_join").iter();
     all.filter(|join| !join.value.trim().is_empty())

@@ -75,7 +75,7 @@ fn default_policy(layer: &Layer) -> Result<DefaultPolicy, ConfigError> {
         None => Ok(DefaultPolicy::default()),
         Some(Sourced { value, origin }) => match value {
             "allow" => Ok(DefaultPolicy::Allow),
-            // As in Consul: who has named no policy is not to be let in by it.
+            // As in Consul, an empty value denies.
             "deny" | "" => Ok(DefaultPolicy::Deny),
             _ => err(format!(
                 "{origin}: {value:?} is not known: use allow or deny"

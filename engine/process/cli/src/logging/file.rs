@@ -26,7 +26,7 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Goes on with the file that is there, or begins one.
+    /// Opens the file for appending, or creates it.
     pub(crate) fn open(options: &LogFileOptions, now: SystemTime) -> io::Result<Self> {
         let file = OpenOptions::new()
             .create(true)
@@ -46,7 +46,7 @@ impl LogFile {
         let age = now.duration_since(self.begun).unwrap_or_default();
         let is_long = self.options.bytes_max.is_some_and(|max| self.bytes >= max);
         if is_long || age >= self.options.age_max {
-            // Where that fails this one goes on, and is looked at again when it is as long or old once more.
+            // If the rotation fails, this file stays in use until the next one is due.
             (self.begun, self.bytes) = (now, 0);
             let _ = self.begin_another(now);
         }

@@ -29,7 +29,7 @@ use signal_hook::{
 
 use crate::error::CliError;
 
-/// Between two looks at whether a group is gone, of which nobody tells.
+/// How often to check whether a process group has ended, for which there is no notification.
 const GROUP_POLL: Duration = Duration::from_millis(20);
 
 /// What happens while a command runs; `T` is the command's own.

@@ -9,7 +9,7 @@ use crate::watch::{
     plan::{Answer, Mark},
 };
 
-/// What is told of a refusal, bytes.
+/// Bytes of an error response that are logged.
 const REFUSAL_BYTES_MAX: u64 = 4096;
 
 /// A watch as a configuration describes it.

@@ -288,7 +288,7 @@ impl Wanted {
 
 pub(crate) fn run(flags: &LockFlags) -> Result<ExitCode, CliError> {
     let wanted = Wanted::new(flags)?;
-    // What anyone happens to remember says nothing about who holds a lock.
+    // A stale read may show a former holder of the lock.
     let asked = ClientFlags {
         stale: false,
         ..flags.client.clone()

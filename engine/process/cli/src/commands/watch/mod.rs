@@ -19,7 +19,7 @@ pub(crate) fn run(flags: &WatchFlags) -> Result<ExitCode, CliError> {
     let source = Source::new(flags)?;
     let client = Client::new(&flags.client)?;
     let querying = |CliError(why)| CliError(format!("Error querying Consul agent: {why}"));
-    // A first question at once: who is mistaken about the server is to hear of it.
+    // The first query runs at once, so that a wrong address is reported.
     let first = source.ask(&client, None).map_err(querying)?;
     if flags.args.is_empty() {
         say(indented(&first.text, "    "))?;
