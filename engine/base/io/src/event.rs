@@ -25,7 +25,7 @@ impl Event {
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor was just made and belongs to nobody else.
+        // SAFETY: the descriptor is new and has no other owner.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
         Ok(Self { fd })
     }
@@ -58,7 +58,7 @@ impl Event {
             iov_base: count.as_mut_ptr().cast(),
             iov_len: count.len(),
         };
-        // SAFETY: one range of eight writable bytes. `EAGAIN` says that nobody rang.
+        // SAFETY: one range of eight writable bytes. `EAGAIN` means that the event was not signalled.
         let _ = unsafe {
             libc::preadv2(
                 self.fd.as_raw_fd(),

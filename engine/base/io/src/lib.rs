@@ -82,7 +82,7 @@ pub trait Disk {
 pub struct SegmentNo(pub u64);
 
 impl SegmentNo {
-    /// No log ever comes so far; a file that says so is none of a log's, and one more is a number.
+    /// The highest segment number. No log reaches it, and adding one does not overflow.
     pub const MAX: Self = Self(1 << 62);
 
     /// Name of its file in the log's directory.
@@ -118,7 +118,7 @@ impl fmt::Display for SegmentNo {
 /// `recycle` becomes it when it has the right length; otherwise a new one is formatted under a
 /// temporary name first, so that a crash never leaves half a segment. Returns the bytes written.
 ///
-/// A recycled file keeps the contents of its old life, which batch headers and stamps tell apart.
+/// A recycled file keeps its old contents, which batch headers and stamps distinguish from new ones.
 ///
 /// # Errors
 /// What the disk reports; running out of space is `StorageFull`. What was written so far is
@@ -143,7 +143,7 @@ pub fn prepare_segment(
         .and_then(|()| disk.sync(&temporary))
         .and_then(|()| disk.rename(&temporary, &name));
     if let Err(error) = formatted {
-        // The first error is the one that says what went wrong; a leftover is overwritten later.
+        // The first error gives the cause; a leftover file is overwritten later.
         let _ = disk.remove(&temporary);
         return Err(error);
     }
@@ -185,7 +185,7 @@ pub enum LogOp {
         segment: SegmentNo,
         /// Where; a multiple of [`BLOCK_BYTES`].
         offset: u64,
-        /// Into what.
+        /// The buffer to read into.
         buf: AlignedBuf,
         /// How much; a multiple of [`BLOCK_BYTES`].
         length: usize,

@@ -67,7 +67,7 @@ pub fn probe(dir: &Path) -> io::Result<WritePath> {
     }
 }
 
-/// A full disk says nothing about what it can do, and a server must start on one.
+/// A full disk does not show which I/O it supports, and a server must start on one.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }

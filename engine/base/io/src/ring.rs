@@ -35,14 +35,14 @@ const COMPLETIONS: u32 = 2048;
 /// Whose completion it is: the upper two bits of its user data.
 const OWNER_SHIFT: u32 = 62;
 
-/// Who submits to the ring.
+/// The component that submitted an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// The log's reads and writes.
     Log = 0,
     /// A watched descriptor.
     Watch = 1,
-    /// Nobody wants to know.
+    /// The completion is ignored.
     Nobody = 2,
 }
 
@@ -145,8 +145,8 @@ impl Ring {
         } else {
             completions.enable_eventfd();
         }
-        // The kernel says first that there is work and then looks whether it may ring; we allow it
-        // to ring and then look for work. One of the two must see the other.
+        // The kernel posts a completion and then checks whether it may signal; this thread enables the signal and then
+        // checks for completions. One of the two must see the other.
         fence(Ordering::SeqCst);
     }
 

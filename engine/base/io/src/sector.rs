@@ -90,7 +90,7 @@ fn check_of(sector: &[u8; SECTOR_BYTES], seed: u32) -> u32 {
     if payload != [0; SECTOR_PAYLOAD_BYTES] {
         return crc32c::crc32c_append(seed, &sector[..CHECK_AT]);
     }
-    // The register of CRC32C holds the complement of what goes in and comes out.
+    // The register of CRC32C holds the complement of the seed and of the result.
     let bytes = (!seed).to_le_bytes().into_iter().zip(&AFTER_ZEROS);
     let register = bytes.fold(0, |sum, (byte, table)| sum ^ table[usize::from(byte)]);
     crc32c::crc32c_append(!register, stamp)
@@ -133,8 +133,7 @@ pub fn seal(sector: &mut [u8], key: SectorKey, sector_no: u64, stamp: Stamp, hea
     check
 }
 
-/// What the sector says about itself, or `None` when it is damaged (or does not belong at this
-/// place).
+/// The sector's verified stamp, or `None` if it is damaged or belongs at another position.
 #[inline]
 pub fn verify(sector: &[u8], key: SectorKey, sector_no: u64) -> Option<Verified> {
     let sector: &[u8; SECTOR_BYTES] = sector.try_into().expect("one whole sector");

@@ -5,7 +5,7 @@
 
 use std::io;
 
-/// Whether the error says that these bytes cannot be had, rather than that we may not ask.
+/// Whether the error means that the data is unreadable, rather than that a permission or resource is missing.
 pub fn is_unreadable(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
         || matches!(

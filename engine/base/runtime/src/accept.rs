@@ -86,7 +86,7 @@ pub async fn accept(acceptor: Acceptor, serve: impl Fn(Socket)) {
     accept_while(fd_limit::suffice_for_anyone, acceptor, serve, |_| {}).await;
 }
 
-/// As [`accept`], where only clients come. `refuse` has a word for one that cannot stay, and must not wait.
+/// As [`accept`], for a port of clients only. `refuse` answers a rejected connection, and must not block.
 pub async fn accept_clients(acceptor: Acceptor, serve: impl Fn(Socket), refuse: impl Fn(&Socket)) {
     accept_while(fd_limit::suffice_for_client, acceptor, serve, refuse).await;
 }

@@ -12,16 +12,16 @@ use std::{fs, sync::OnceLock, thread::available_parallelism};
 
 use glommio::Placement;
 
-// Both as they were when they were first asked for: a pinned thread, and what it starts, sees but one.
+// Both are cached at their first use: a pinned thread, and the threads that it starts, see only one processor.
 static GIVEN: OnceLock<Vec<usize>> = OnceLock::new();
 static WORTH: OnceLock<usize> = OnceLock::new();
 
-/// How many processors' time the process may use: all that it was given, or what a quota leaves.
+/// The number of processors that the process can use, given its affinity and CPU quota.
 pub fn worth() -> usize {
     *WORTH.get_or_init(|| available_parallelism().map_or(1, usize::from))
 }
 
-/// The processors that the process may run on. First asked for before any executor is made.
+/// The processors that the process may run on. The first call must precede the first executor.
 pub fn given() -> &'static [usize] {
     GIVEN.get_or_init(|| {
         let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
@@ -29,7 +29,7 @@ pub fn given() -> &'static [usize] {
             .lines()
             .find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
         let listed = list.and_then(parse).filter(|listed| !listed.is_empty());
-        // Without a word of the kernel's, as many as the standard library finds.
+        // If the kernel gives no affinity, the standard library's count is used.
         listed.unwrap_or_else(|| (0..worth()).collect())
     })
 }

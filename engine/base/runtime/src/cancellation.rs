@@ -11,7 +11,7 @@ use ahash::AHashMap;
 use futures_channel::oneshot;
 use futures_lite::FutureExt;
 
-/// What is done when nobody waits any longer.
+/// The action that runs when a query is cancelled.
 type Cancel = Box<dyn FnOnce()>;
 
 /// Waiting queries by their requesters' ids for them; cheap to clone.
@@ -53,7 +53,7 @@ impl<K: Clone + Eq + Hash> Cancels<K> {
     /// Cancels this query, if it is waiting.
     pub fn cancel(&self, key: &K) {
         let cancel = self.0.borrow_mut().remove(key).flatten();
-        // What it does may drop the query's entry, so nothing is borrowed here.
+        // The action may drop the query's entry, so nothing is borrowed here.
         if let Some(cancel) = cancel {
             cancel();
         }

@@ -23,7 +23,7 @@ pub struct Sample {
 pub struct Usage {
     /// What the thread used.
     pub thread: f64,
-    /// What nobody used of the processors that the process may run on; `None` if it was not measured.
+    /// The idle capacity of the processors that the process may run on; `None` if it was not measured.
     pub idle: Option<f64>,
 }
 

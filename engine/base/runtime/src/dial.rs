@@ -61,7 +61,7 @@ pub async fn dial(
     connect(address, bind).or(late).await
 }
 
-/// As [`dial`], for who keeps the time.
+/// As [`dial`], for a caller with its own timeout.
 pub async fn connect(
     address: SocketAddr,
     bind: Option<IpAddr>,
@@ -143,7 +143,7 @@ pub(crate) async fn read_frame(
     }
 }
 
-/// Introduces ourselves and learns who is there.
+/// Sends this side's Hello, and reads the peer's.
 pub async fn exchange_hello(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,

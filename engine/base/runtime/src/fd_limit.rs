@@ -25,7 +25,7 @@ const KEPT_MIN: u64 = 256;
 /// Roughly what an executor has open itself: rings, eventfds, peer connections, segments.
 const OWN_PER_EXECUTOR: u64 = 16;
 
-/// Those of this process. Until they are set nobody is refused.
+/// The bounds of this process. No connection is refused before they are set.
 static BOUNDS: OnceLock<Bounds> = OnceLock::new();
 
 /// The first descriptors that are too many.
@@ -36,7 +36,7 @@ struct Bounds {
 }
 
 impl Bounds {
-    /// `own`: descriptors that the server has before anybody comes. They have the lowest numbers.
+    /// `own`: descriptors that the server opens before any connection. They have the lowest numbers.
     fn of(limit: u64, own: u64) -> Self {
         let left = limit.saturating_sub(own);
         let kept = KEPT_MIN.max(limit / KEPT_ONE_IN).min(left / 2);
@@ -47,7 +47,7 @@ impl Bounds {
     }
 }
 
-/// The process may have so many descriptors, and has so many executors. What is said first counts.
+/// Sets the process's descriptor limit and number of executors. Only the first call has an effect.
 pub fn set_limit(limit: u64, executors: u16) {
     let own = u64::from(executors) * OWN_PER_EXECUTOR;
     let _ = BOUNDS.set(Bounds::of(limit, own));
@@ -59,7 +59,7 @@ pub fn suffice_for_client(socket: &Socket) -> bool {
     bounds.is_none_or(|bounds| (socket.as_raw_fd() as u64) < bounds.clients)
 }
 
-/// Whether a new connection may be kept until it has said whose it is.
+/// Whether a new connection may be kept until its caller has identified itself.
 pub fn suffice_for_anyone(socket: &Socket) -> bool {
     let bounds = BOUNDS.get();
     bounds.is_none_or(|bounds| (socket.as_raw_fd() as u64) < bounds.connections)

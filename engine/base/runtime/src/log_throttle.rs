@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Decides what is said of one kind of event.
+/// Limits how often one kind of event is logged.
 #[derive(Debug)]
 pub struct LogThrottle {
     pause: Duration,
@@ -26,7 +26,7 @@ impl LogThrottle {
         }
     }
 
-    /// It happened `now`. Whether it is to be said, and if so, how often it was not since the last time.
+    /// Records an event at `now`. If it is to be logged, returns how many were suppressed since the last line.
     pub fn speak(&self, now: Instant) -> Option<u64> {
         let said_at = self.said_at.get();
         if said_at.is_some_and(|at| now.saturating_duration_since(at) < self.pause) {

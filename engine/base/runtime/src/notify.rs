@@ -14,13 +14,13 @@ use futures_lite::future::poll_fn;
 pub struct Signal(Rc<(Cell<bool>, RefCell<Option<Waker>>)>);
 
 impl Signal {
-    /// There is something to do.
+    /// Notifies the waiting task.
     pub fn ring(&self) {
         self.0.0.set(true);
         self.0.1.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until there is.
+    /// Waits for a notification.
     pub async fn rung(&self) {
         poll_fn(|cx| match self.0.0.replace(false) {
             true => Poll::Ready(()),
@@ -33,7 +33,7 @@ impl Signal {
     }
 }
 
-/// Wakes all who wait for the next news.
+/// Wakes all waiting tasks at the next notification.
 #[derive(Default)]
 pub struct News(RefCell<Vec<oneshot::Sender<()>>>);
 
@@ -41,7 +41,7 @@ impl News {
     /// There are some.
     pub fn tell(&self) {
         for waiting in self.0.take() {
-            // It may have gone.
+            // The waiter may have been dropped.
             let _ = waiting.send(());
         }
     }
@@ -51,7 +51,7 @@ impl News {
         let (tell, told) = oneshot::channel();
         self.0.borrow_mut().retain(|other| !other.is_canceled());
         self.0.borrow_mut().push(tell);
-        // The sender lives here until it has told.
+        // The sender is dropped only after it has sent.
         let _ = told.await;
     }
 }

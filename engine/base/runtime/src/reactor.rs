@@ -44,9 +44,8 @@ pub const LINGER: Duration = Duration::from_millis(1);
 /// tasks that touch nothing themselves.
 const QUIET_ROUNDS: u32 = 2;
 
-/// Rounds after which what is queued is handed over although tasks still run. An event usually
-/// takes four (a reader, a turn, what it answers, and the look whether that is all), and what is
-/// queued then goes along with the sleep.
+/// Rounds after which queued operations are submitted although tasks still run. An event usually takes four (a reader,
+/// a turn, its replies, and the check for more work), and the queue is then submitted with the sleep.
 const ROUNDS_UNSENT: u32 = 8;
 
 /// After a refusal of the kernel that should not be.
@@ -180,7 +179,7 @@ impl Driver {
             self.hear_bell();
             let had_waiting = pacing::begin_round();
             next_round().await;
-            // An error shows again, and is said, when the ring is waited for.
+            // An error recurs, and is reported, at the next wait on the ring.
             let came = self.ring.poll().unwrap_or(0);
             let stirred = self.ring.take_stirred() || had_waiting;
             quiet = if stirred || came > 0 { 0 } else { quiet + 1 };
@@ -193,7 +192,7 @@ async fn rest(ring: &Ring) {
     ring.submit();
     ring.rest();
     ring.quieten(false);
-    // What completed while the event was silent announced itself to nobody.
+    // Operations that completed while the eventfd was disabled have not signalled it.
     if ring.poll().unwrap_or(0) == 0 {
         poll_fn(|cx| {
             if ring.take_stirred() {
@@ -244,7 +243,7 @@ async fn listen(ring: Rc<Ring>, signal: OwnedFd) {
         match signal.read_at(0, 8).await {
             Ok(read) if read.len() == 8 => ring.stir(),
             other => {
-                // Who stopped listening would hang the server.
+                // Ending this loop would hang the server.
                 log::error!(target: "agent.server", "waiting for io_uring's event failed: {other:?}");
                 sleep(RETRY).await;
                 ring.stir();

@@ -25,7 +25,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct WorkerThread {
     name: &'static str,
     thread: RefCell<Option<Lane>>,
-    /// Who waits, in the order of the jobs.
+    /// The waiting callers, in the order of their jobs.
     waiting: RefCell<VecDeque<oneshot::Sender<()>>>,
     jobs_done: Cell<u64>,
 }
@@ -103,14 +103,14 @@ impl WorkerThread {
         for () in worker.done.try_iter() {
             self.jobs_done.set(self.jobs_done.get() + 1);
             if let Some(caller) = self.waiting.borrow_mut().pop_front() {
-                // It may have gone; the job was done all the same.
+                // The caller may have been dropped; its job has run anyway.
                 let _ = caller.send(());
             }
         }
     }
 }
 
-/// Wakes who waits, whenever the thread rings.
+/// Wakes the waiting callers whenever the thread signals.
 async fn tell(aside: Weak<WorkerThread>, event: Event, mut readable: Readiness) {
     loop {
         readable.ready(event.as_raw_fd()).await;

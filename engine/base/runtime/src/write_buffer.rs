@@ -137,7 +137,7 @@ impl WriteBuffer {
         self.closed.get()
     }
 
-    /// Gives the kernel what it takes now; the rest follows when it takes more.
+    /// Writes as much as the socket accepts now; the rest follows when it is writable.
     pub fn flush(self: &Rc<Self>) {
         if self.waiting.get() || self.closed.get() {
             return;
@@ -205,9 +205,9 @@ impl WriteBuffer {
         self.waiting.set(false);
     }
 
-    /// Waits until whoever still holds this write half has answered, and the peer has taken it all:
-    /// a peer that closed its sending side still gets its answers. `own`: how many of the handles are
-    /// the connection's own, and answer nothing. Not longer than `patience`.
+    /// Waits, for at most `patience`, until all other holders of this buffer have answered and the peer has taken the
+    /// data: a peer that closed its sending side still gets its answers. `own` counts the connection's own handles,
+    /// which send no answer.
     pub async fn drained(self: &Rc<Self>, own: usize, patience: Duration) {
         let mut waited = Duration::ZERO;
         while waited < patience && !self.is_closed() && Rc::strong_count(self) > own {

@@ -64,8 +64,8 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(length)
 }
 
-/// So much of a unit of `scale` nanoseconds as the digits behind a point say, rounded down. The
-/// first 18 count, far beyond a nanosecond.
+/// The decimal fraction `digits` of a unit of `scale` nanoseconds, rounded down. Only the first 18 digits count, which
+/// is far below a nanosecond.
 fn part_of(digits: &str, scale: u64) -> u64 {
     let counted = &digits[..digits.len().min(18)];
     let numerator = counted

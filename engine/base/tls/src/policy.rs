@@ -36,7 +36,7 @@ pub enum Port {
     Rpc,
 }
 
-/// What the remote side of a connection says that it is.
+/// The identity that the remote side of a connection claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim<'a> {
     /// A client of the native protocol.

@@ -15,7 +15,7 @@ use std::{borrow::Cow, cmp::Ordering, sync::Arc};
 
 use crate::{Access, Resource, Rule, Rules, Scope};
 
-/// What happens where no rule speaks.
+/// The decision where no rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
     /// Everything but what concerns the ACL itself (`default_policy = "allow"`).
@@ -138,7 +138,7 @@ impl Authorizer {
         }
     }
 
-    /// Whether any key under `prefix` may be seen, one that nobody has written yet included.
+    /// Whether any key under `prefix` may be read, including keys that do not exist yet.
     pub fn may_read_some(&self, prefix: &[u8]) -> bool {
         let keys = self.of(Resource::Key);
         let own = match keys.by_prefix(prefix) {
@@ -181,7 +181,7 @@ impl Authorizer {
         }
     }
 
-    /// Where no rule speaks. Of the ACL itself nothing is ever allowed by default.
+    /// The decision where no rule matches. The resource `acl` is never allowed by default.
     fn otherwise(&self, resource: Resource) -> bool {
         self.fallback == Fallback::Allow && resource != Resource::Acl
     }

@@ -18,10 +18,10 @@ pub struct BuiltinPolicy {
 /// Ids that begin so are not given to what users make.
 pub const RESERVED_ID_PREFIX: &str = "00000000-0000-0000-0000-0000000000";
 
-/// Public name of the token of those who bring none.
+/// Accessor id of the anonymous token, which applies to requests without a token.
 pub const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 
-/// Secret of the token of those who bring none.
+/// Secret of the anonymous token.
 pub const ANONYMOUS_SECRET: &str = "anonymous";
 
 macro_rules! everything {

@@ -103,19 +103,19 @@ resources! {
     Event = "event", true;
     /// Workload identities; accepted, nothing here asks for them.
     Identity = "identity", true;
-    /// Intentions, by their destination's name; said within a service's rule.
+    /// Intentions, by their destination's name; set within a service's rule.
     Intention = "intention", true;
     /// Keys.
     Key = "key", true;
     /// The gossip's keyring.
     Keyring = "keyring", false;
-    /// The mesh; where no rule speaks of it, the operator's counts.
+    /// The mesh; without a rule for it, the `operator` rule applies.
     Mesh = "mesh", false;
     /// Nodes.
     Node = "node", true;
     /// What concerns the cluster as a whole.
     Operator = "operator", false;
-    /// Peerings; where no rule speaks of them, the operator's counts.
+    /// Peerings; without a rule for them, the `operator` rule applies.
     Peering = "peering", false;
     /// Prepared queries.
     Query = "query", true;

@@ -44,7 +44,7 @@ pub enum Scope {
 /// One grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// What it is about.
+    /// The kind of resource that the rule covers.
     pub resource: Resource,
     /// Which of them.
     pub scope: Scope,
@@ -231,7 +231,7 @@ fn needs_block(place: &str, node: &Node) -> String {
     format!("{place}: {} where a block is needed", node.what())
 }
 
-/// Whether no level is said.
+/// Whether no access level is given.
 fn is_left_open(node: &Node) -> bool {
     match node {
         Node::Null => true,

@@ -19,7 +19,7 @@ pub struct Template {
     pub id: &'static str,
     /// Such as `builtin/service`.
     pub name: &'static str,
-    /// What it is for.
+    /// The template's purpose.
     pub description: &'static str,
     /// The rules, with `{{.Name}}` for the variable.
     pub text: &'static str,

@@ -36,7 +36,7 @@ pub const BESIDE_ROWS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// A tar ends with two empty blocks, of which its reader takes one.
 const END_BLOCK_BYTES: usize = 512;
 
-/// What an archive says of itself. Consul: `raft.SnapshotMeta`.
+/// The metadata of an archive. Consul: `raft.SnapshotMeta`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Meta {
@@ -213,7 +213,7 @@ fn read(from: impl Read, state: &mut impl Write) -> Result<Meta, ArchiveError> {
         let size = file.size();
         let mut file = Summed::new(file);
         let copied = match name {
-            // How many rows are too many is for `state` to say.
+            // `state` enforces the limit on the rows.
             STATE => {
                 let beside = left.replace(u64::MAX);
                 let copied = io::copy(&mut file, state);

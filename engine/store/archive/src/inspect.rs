@@ -26,7 +26,7 @@ pub struct Survey {
     pub keys: Vec<Stats>,
 }
 
-/// By which keys are told apart.
+/// How keys are grouped.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyGroups<'f> {
     /// So many segments of a key count.

@@ -213,8 +213,8 @@ pub fn convert_for(
                 rows.skip(name)?;
                 found.bootstrapped(1).map_err(wrong)?;
             }
-            // What was deleted is remembered here by itself; the others follow from other rows, or say how
-            // far Consul is with changing its own formats.
+            // Tombstones are not restored; the others are derived from other rows, or track Consul's own format
+            // migrations.
             consul::TOMBSTONE
             | consul::CHUNKING_STATE
             | consul::SYSTEM_METADATA
@@ -262,7 +262,7 @@ const REMEDY: &str = "delete it in Consul and save the snapshot again";
 /// Most characters that an error shows of a key that is too long.
 const SHOWN_KEY_CHARS_MAX: usize = 64;
 
-/// Row of the index table that says when the first management token was made.
+/// Row of the index table that holds the index of the ACL bootstrap.
 const BOOTSTRAPPED: &str = "acl-token-bootstrap";
 
 /// The rows of `state.bin`: a byte for the kind, and a value, again and again.
@@ -632,7 +632,7 @@ impl Found {
         let place = &given.coord;
         let others = [place.error, place.adjustment, place.height];
         let is_number = |number: &f64| number.is_finite();
-        // Of another space, or of none: it will be told anew.
+        // An invalid coordinate, or one with other dimensions, is skipped; its node reports a new one.
         if place.vec.len() != DIMENSIONS
             || !place.vec.iter().all(is_number)
             || !others.iter().all(is_number)

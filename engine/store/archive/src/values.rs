@@ -14,8 +14,8 @@ use serde_json::{Map, Value};
 
 use super::consul;
 
-/// How often one row may be read from. A value takes a read for what it is, and mostly another for what it says; no
-/// read is of nothing, so a record that can be kept takes fewer than it has bytes.
+/// Most reads for one row. A value takes one read for its type, and usually another for its content. No read is empty,
+/// so a record within the size limit takes fewer reads than it has bytes.
 pub(super) const ROW_READS_MAX: usize = RECORD_BYTES_MAX;
 
 /// A row, which has only so many values.

@@ -30,7 +30,7 @@ enum Holds {
     Objects(&'static [Field]),
 }
 
-/// A field's name and what it holds.
+/// A field's name and type.
 type Field = (&'static str, Holds);
 
 /// Consul: `structs.HealthCheckDefinition`.
@@ -125,8 +125,7 @@ pub fn proxy(given: &Value) -> Result<Value, String> {
     read(given, PROXY, "Proxy")
 }
 
-/// A check's `Definition`, likewise. What says nothing is left out: Go's client always writes all
-/// fields.
+/// A check's `Definition`, likewise. Empty fields are left out: Go's client always writes all fields.
 pub fn definition(given: &Value) -> Result<Value, String> {
     let mut definition = read(given, DEFINITION, "Definition")?;
     if let Value::Object(fields) = &mut definition {

@@ -26,7 +26,7 @@ use crate::{
 /// An agent's query on the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentQuery {
-    /// All that a node has: [`NodeRows`].
+    /// A node with its services and checks: [`NodeRows`].
     Node {
         /// Its name.
         node: String,
@@ -36,7 +36,7 @@ pub enum AgentQuery {
     Health {
         /// Their ids.
         nodes: Vec<[u8; 16]>,
-        /// Id of the check that says so.
+        /// Id of the check that reports the node's health.
         check: String,
     },
 }

@@ -71,7 +71,7 @@ fn shown(entry: &ConfigEntry) -> Value {
     Value::Object(shown)
 }
 
-/// The subjects of an entry that came, went or changed.
+/// The subjects of an entry that was added, removed or changed.
 pub(crate) fn touched(entry: &ConfigEntry, each: &mut dyn FnMut(Subject)) {
     each(of_entry(&entry.kind, &entry.name));
     each(of_kind(&entry.kind));

@@ -65,11 +65,11 @@ pub use usage::UsageQuery;
 pub enum RecordQuery {
     /// About tokens, policies and roles.
     Acl(AclQuery),
-    /// About all that a node has.
+    /// An agent's queries on its node.
     Agent(AgentQuery),
     /// What all of the state is: the rows of a snapshot archive, which are no JSON. It never waits.
     Archive,
-    /// What autopilot's configuration is; `null` while nobody has changed it.
+    /// Autopilot's configuration; `null` until its first change.
     Autopilot,
     /// About nodes, services and checks.
     Catalog(CatalogQuery),
@@ -143,8 +143,8 @@ impl RecordQuery {
         }
     }
 
-    /// The document, compact, as far as one slice goes. `Err` for one that is no list, and would be
-    /// longer than [`limits::DOCUMENT_BYTES_MAX`].
+    /// The first slice of the document, as compact JSON. `Err` for one that is no list, and would be longer than
+    /// [`limits::DOCUMENT_BYTES_MAX`].
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         self.made(tables).begin(tables)
     }
@@ -154,7 +154,7 @@ impl RecordQuery {
         self.clone().begin(tables).map(Document::whole)
     }
 
-    /// What is made in one go, and is too long, is cut behind the limit.
+    /// A result that is rendered in one step is truncated just beyond the size limit.
     fn made(self, tables: &Tables) -> Made {
         match self {
             Self::Acl(question) => question.made(tables),

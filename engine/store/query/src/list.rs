@@ -89,7 +89,7 @@ impl Made {
         List::new(rows, write).made()
     }
 
-    /// The document as far as one slice goes.
+    /// The first slice of the document.
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         let mut list = match self {
             Self::Whole(json) => {

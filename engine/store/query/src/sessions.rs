@@ -101,7 +101,7 @@ impl SessionQuery {
     }
 }
 
-/// The subjects of a session that came, went or changed.
+/// The subjects of a session that was added, removed or changed.
 pub(crate) fn touched(session: &Session, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(Sessions::ID));
     each(of_id(&session.id));

@@ -98,7 +98,7 @@ impl WanQuery {
         }
     }
 
-    /// The result, as far as one slice goes.
+    /// The first slice of the result.
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         let made = match self {
             Self::State => Made::Whole(json(&state(tables))),
@@ -198,7 +198,7 @@ impl ShardQuery {
         })
     }
 
-    /// The result, as far as one slice goes. Panics for a position, which needs [`PositionQuery::begin`].
+    /// The first slice of the result. Panics for a position, which needs [`PositionQuery::begin`].
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         match self {
             Self::Record(query) => query.begin(tables),

@@ -37,7 +37,7 @@ macro_rules! mutants {
                 })
             }
 
-            /// What it does wrong.
+            /// A description of the fault.
             pub fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => $text.trim_ascii(),)*
@@ -117,7 +117,7 @@ mutants! {
     AppliedIndexBehindState: "nothing is applied twice", "A snapshot claims to hold one entry less than it does.";
     ImageMissesRow: "a snapshot holds what it claims", "A table of one row is left out of snapshots.";
     InstallAckedEarly: "a snapshot is complete before use", "A snapshot is acknowledged before its checkpoint is durable.";
-    // What clients are told.
+    // Responses to clients.
     TicketTermIgnored: "acknowledged is decided", "A write is acknowledged when any entry is applied at its index.";
     UnknownSaidRefused: "refused is not done", "A deposed leader says of what it has proposed that nothing happened.";
     ForgottenWatch: "no lost wake-up", "Deletions wake nobody.";

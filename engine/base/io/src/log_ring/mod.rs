@@ -84,7 +84,7 @@ pub enum RingError {
     NotDirect {
         /// The log directory.
         dir: PathBuf,
-        /// What it lacks.
+        /// The missing capability.
         missing: &'static str,
     },
 }
@@ -335,7 +335,7 @@ impl LogRing {
         }
     }
 
-    /// Closes a segment's file, since it goes or gets another name. Nothing of it is in flight.
+    /// Closes a segment's file before it is removed or renamed. It has no operation in flight.
     pub fn forget(&mut self, segment: SegmentNo) {
         for slot in 0..self.segments.len() {
             if self.segments[slot]

@@ -192,7 +192,7 @@ impl File {
         });
     }
 
-    /// Everything is durable, but for what was lost.
+    /// Makes all writes durable, except lost ones.
     pub fn sync(&mut self) {
         match self.lost {
             true => self.durable = self.flushed(),
@@ -214,7 +214,7 @@ impl File {
         self.pending.clear();
     }
 
-    /// What was lost is seen no more.
+    /// Drops lost writes from the cache, so that reads no longer see them.
     pub fn drop_cached(&mut self) {
         if std::mem::take(&mut self.lost) {
             self.now = self.flushed();
@@ -230,7 +230,7 @@ impl File {
         flushed
     }
 
-    /// One range, whole sectors, is durable; nothing is said of other writes.
+    /// Makes one range of whole sectors durable; other writes are unaffected.
     pub fn sync_range(&mut self, range: &Range<usize>) {
         if range.end > self.now.len() {
             return;

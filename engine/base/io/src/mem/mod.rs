@@ -121,7 +121,7 @@ impl State {
         }
     }
 
-    /// An operation that either happens or does not: whether it does, and what it answers.
+    /// Whether an atomic operation takes effect, and its result.
     fn plain_operation(&mut self) -> (bool, io::Result<()>) {
         match self.operation() {
             Ok(()) => (true, Ok(())),
@@ -279,17 +279,17 @@ impl MemDisk {
         state.struck = false;
     }
 
-    /// Whether the fault that was asked for last has struck.
+    /// Whether the last scheduled fault has occurred.
     pub fn struck(&self) -> bool {
         self.state.borrow().struck
     }
 
-    /// Whether a fault has struck since this was asked last, or since it was asked for.
+    /// Whether a fault has occurred since the last call, or since it was scheduled.
     pub fn take_struck(&self) -> bool {
         std::mem::take(&mut self.state.borrow_mut().struck)
     }
 
-    /// A failure that was to come does not.
+    /// Cancels the scheduled fault.
     pub fn fail_never(&self) {
         self.state.borrow_mut().fault = None;
     }
@@ -325,7 +325,7 @@ impl MemDisk {
         file.settle();
     }
 
-    /// Changes a file behind everybody's back, durably.
+    /// Changes a file directly and durably.
     pub fn edit(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let state = &mut *self.state.borrow_mut();
         let file = state.file(name).expect("the file exists");

@@ -27,7 +27,7 @@ enum Slot {
     Free,
     Armed(Option<Waker>),
     Fired,
-    /// Nobody waits any more; the kernel has not answered yet.
+    /// The waiter was dropped; the kernel has not completed the poll yet.
     Forgotten,
 }
 
@@ -51,10 +51,10 @@ impl Watches {
         self.free.push(id);
     }
 
-    /// The kernel has answered: gives whom to wake.
+    /// Records a completed poll, and returns the task to wake.
     pub(crate) fn fired(&mut self, id: usize) -> Option<Waker> {
         match std::mem::replace(&mut self.slots[id], Slot::Fired) {
-            // An error also means that an attempt will tell.
+            // An error wakes the task too: its next I/O call reports it.
             Slot::Armed(waker) => waker,
             Slot::Forgotten => {
                 self.release(id);
@@ -84,7 +84,7 @@ impl Interest {
     }
 }
 
-/// One direction of a descriptor, watched when asked to.
+/// One direction of a descriptor, polled on demand.
 pub struct Readiness {
     ring: Rc<Ring>,
     interest: Interest,
@@ -147,7 +147,7 @@ impl Readiness {
         // SAFETY: the entry refers to no memory. A descriptor that is closed before the kernel
         // sees the entry is cancelled right behind it.
         if unsafe { self.ring.queue(&entry) }.is_err() {
-            // The caller's attempt tells, and it asks again; better busy than deaf.
+            // The caller retries its I/O and polls again: a busy loop is better than a missed event.
             self.ring.watches.borrow_mut().release(id);
             cx.waker().wake_by_ref();
             return Poll::Pending;

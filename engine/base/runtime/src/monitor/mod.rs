@@ -41,7 +41,7 @@ pub const LINES_MAX: usize = 512;
 /// Bytes of such lines at most.
 pub const BYTES_MAX: usize = 256 * 1024;
 
-/// Those who read along.
+/// The registry of log monitors.
 struct Hub {
     /// The finest level of standard output.
     own: LevelFilter,
@@ -64,7 +64,7 @@ fn hub() -> MutexGuard<'static, Hub> {
 }
 
 impl Hub {
-    /// Has lines made as fine as anyone wants them.
+    /// Sets the log level to the finest that any output needs.
     fn settle(&mut self) {
         self.monitors.retain(|room| room.strong_count() > 0);
         let monitors = self.monitors.iter().filter_map(Weak::upgrade);
@@ -87,7 +87,7 @@ pub fn is_own(level: Level) -> bool {
     level as usize <= OWN.load(Ordering::Acquire)
 }
 
-/// Hands a record to all who read along.
+/// Sends a record to every monitor.
 pub fn tell(record: &Record<'_>, now: SystemTime) {
     if !ANY.load(Ordering::Acquire) {
         return;
@@ -125,7 +125,7 @@ impl Waiting {
     /// Whether this is the first that waits.
     fn push(&mut self, line: Bytes) -> bool {
         let full = self.lines.len() >= LINES_MAX || self.bytes + line.len() > BYTES_MAX;
-        // What follows a gap must not look as if it followed what lies before it.
+        // After one dropped line, later ones are dropped too until the gap is reported.
         if full || self.dropped > 0 {
             self.dropped += 1;
             return self.lines.is_empty() && self.dropped == 1;
@@ -149,7 +149,7 @@ impl Room {
     }
 }
 
-/// One who reads along. Dropped, it is forgotten.
+/// A subscription to the log. Dropping it unsubscribes.
 pub struct Monitor {
     room: Option<Arc<Room>>,
     readable: Readiness,
@@ -177,7 +177,7 @@ impl Monitor {
         })
     }
 
-    /// Waits for lines; all that there are.
+    /// Waits for lines, and returns all that are buffered.
     pub async fn next(&mut self) -> Bytes {
         loop {
             let taken = self.take();
@@ -191,7 +191,7 @@ impl Monitor {
         }
     }
 
-    /// All that there are now, and how many are missing behind them.
+    /// Takes the buffered lines, followed by the number of dropped ones.
     pub fn take(&self) -> Bytes {
         let Some(room) = &self.room else {
             return Bytes::new();
@@ -213,7 +213,7 @@ impl Drop for Monitor {
     }
 }
 
-/// What a monitor is told of lines that it does not get.
+/// The line that reports dropped lines to a monitor.
 fn gap(form: Form, dropped: u64) -> String {
     let text = format!(
         "lines were dropped here, since this client takes them too slowly: dropped_count={dropped}"

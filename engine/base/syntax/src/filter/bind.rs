@@ -39,7 +39,7 @@ pub(super) enum PathStep {
     Each,
 }
 
-/// What is asked of the field.
+/// The test that is applied to a field.
 #[derive(Debug)]
 pub(super) enum Check {
     TextIs(String),
@@ -129,7 +129,7 @@ impl Binder<'_> {
                 regex::Error::CompiledTooBig(_) => {
                     format!("its compiled size exceeds {FILTER_REGEX_BYTES_MAX} bytes")
                 }
-                // The crate draws the place into several lines; the last says what it is.
+                // The crate's error has several lines that show the position; the last gives the cause.
                 other => {
                     let text = other.to_string();
                     let last = text.lines().last().unwrap_or_default();
@@ -140,7 +140,7 @@ impl Binder<'_> {
     }
 }
 
-/// The way that a selector goes, and what is at its end.
+/// The steps of a selector, and the type of the field that it selects.
 fn path(shape: &Shape, selector: &[String]) -> Result<(Vec<PathStep>, Kind), FilterError> {
     let mut steps = Vec::with_capacity(selector.len());
     let mut at: Option<Kind> = None;

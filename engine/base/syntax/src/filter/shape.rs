@@ -17,7 +17,7 @@ pub struct Shape {
 pub struct Field {
     /// In expressions and in JSON.
     pub name: &'static str,
-    /// What it holds.
+    /// The field's type.
     pub kind: Kind,
 }
 
@@ -53,9 +53,8 @@ impl Shape {
         self.fields.iter().find(|field| field.name == name)
     }
 
-    /// What in `row` is not as the shape says, by its selector: a field of another type. For the
-    /// tests of those who make rows; a filter takes such a field for empty. Fields that the shape
-    /// does not have cannot be selected, and are no fault.
+    /// The selectors of the fields in `row` whose type differs from the shape's, for tests of code that renders rows. A
+    /// filter treats such a field as empty. Fields that the shape lacks cannot be selected, and are not reported.
     pub fn misfits(&self, row: &Value) -> Vec<String> {
         let mut found = Vec::new();
         misfits_of_struct(self, row, "", &mut found);

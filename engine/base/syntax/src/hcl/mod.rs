@@ -37,7 +37,7 @@ pub enum Node {
 }
 
 impl Node {
-    /// What it is, for errors.
+    /// The name of the node's type, for errors.
     pub fn what(&self) -> &'static str {
         match self {
             Self::Null => "null",

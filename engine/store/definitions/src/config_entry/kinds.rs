@@ -28,13 +28,13 @@ pub(super) enum Holds {
     Means(&'static str),
 }
 
-/// A field's name and what it holds.
+/// A field's name and type.
 pub(super) type Field = (&'static str, Holds);
 
 /// A kind of config entries.
 #[derive(Debug)]
 pub struct Kind {
-    /// What it is called.
+    /// The kind's name.
     pub name: &'static str,
     /// The one name that an entry of it can have, if it is so.
     pub(super) only: Option<&'static str>,

@@ -44,7 +44,7 @@ pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
         None => return unreadable("Payload does not contain a kind/Kind key at the top level"),
     };
     let known = kinds::kind(&kind).map_err(EntryError::Unreadable)?;
-    // These are the cluster's to say; who writes back what they have read sends them along.
+    // The cluster sets these fields. A client that writes back an entry that it has read includes them.
     for own in ["CreateIndex", "ModifyIndex", "Hash"] {
         given.retain(|name, _| !is_spelling(name, own));
     }
@@ -56,7 +56,7 @@ pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
         slips.none().map_err(EntryError::Unreadable)?;
     }
     let name = match (known.only, name.as_str().unwrap_or_default()) {
-        // It is a partition's name, which nobody fills in.
+        // This name is a partition's, and gets no default.
         (Some(only), name) if known.name == "exported-services" && name != only => {
             let why = format!("exported-services Name must be {}", quote(only));
             return Err(EntryError::Invalid(why));

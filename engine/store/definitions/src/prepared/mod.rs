@@ -50,7 +50,7 @@ pub struct Definition {
     pub token: String,
     /// Whether it stands for all names that begin as its own.
     pub template: Template,
-    /// What it asks for.
+    /// The service to look up.
     pub service: ServiceQuery,
     /// How its result is served over DNS.
     #[serde(rename = "DNS")]
@@ -101,7 +101,7 @@ pub struct ServiceQuery {
     /// Pairs that the instance must have in its meta.
     #[serde(serialize_with = "pairs_or_null", deserialize_with = "list")]
     pub service_meta: Pairs,
-    /// Whether what speaks for the service in the mesh is asked for, in place of itself.
+    /// Whether to return the service's mesh endpoints instead of its instances.
     pub connect: bool,
     /// Always empty: clusters are not peered.
     pub peer: String,

@@ -29,11 +29,11 @@ enum Piece<'t> {
 /// What is put into a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hole {
-    /// The name that was asked for.
+    /// The requested name.
     Full,
     /// The template's own name.
     Prefix,
-    /// What follows it.
+    /// The rest of the requested name.
     Suffix,
     /// The caller's network segment, which is always the unnamed one.
     Segment,
@@ -62,7 +62,7 @@ pub fn check(query: &Definition) -> Result<(), String> {
     render(query, &query.name).map(drop)
 }
 
-/// The query that a template stands for when it is asked for by this name.
+/// Renders a template for the requested name.
 pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
     let regex = match &*query.template.regexp {
         "" => None,

@@ -101,7 +101,7 @@ pub enum AclQuery {
         /// Empty for any.
         policy: String,
     },
-    /// What decides what a token may do; a [`Resolved`] or `null`.
+    /// The data that determines a token's permissions; a [`Resolved`] or `null`.
     Resolve {
         /// The secret.
         secret: String,
@@ -130,8 +130,8 @@ pub enum AclQuery {
         /// The id.
         id: String,
     },
-    /// The name of a prepared query, which rules are asked about; a text, or `null` where there is
-    /// none of this id, and for one without a name that is no template.
+    /// The name by which a prepared query is authorized. `null` for an unknown id, and for a query without a name that
+    /// is no template.
     QueryName {
         /// The id.
         id: String,
@@ -147,7 +147,7 @@ pub struct View {
     pub hide_secrets: bool,
 }
 
-/// All that decides what a token may do.
+/// The data that determines a token's permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolved {
     /// Public name.
@@ -196,7 +196,7 @@ impl AclQuery {
             Self::PolicyByName { .. } | Self::Policies => Subject::table(AclPolicies::ID),
             Self::Role { id } => Subject::named(AclRoles::ID, id),
             Self::RoleByName { .. } | Self::Roles { .. } => Subject::table(AclRoles::ID),
-            // Asked without waiting.
+            // These queries never block.
             Self::Resolve { .. }
             | Self::ServiceOf { .. }
             | Self::SessionNode { .. }
@@ -326,7 +326,7 @@ fn has_service(token: &AclToken, service: &str) -> bool {
         || token.templated_policies.iter().any(is_for_it)
 }
 
-/// The rows that link to this policy or role, by the index that says so.
+/// The rows that `index` lists as linked to this policy or role.
 fn linked<D: InSchema>(tables: &Tables, index: &DeclaredIndex<D::Row>, id: Uuid) -> Rows<D> {
     Rows::<D>::under(tables, index, &[Arg::Uuid(&id.0)])
 }
@@ -434,19 +434,19 @@ fn service_of(tables: &Tables, node: &str, service_id: &str, check_id: &str) -> 
     Some(found.service_name.clone())
 }
 
-/// The subjects of a token that came, went or changed.
+/// The subjects of a token that was added, removed or changed.
 pub(crate) fn touched_token(token: &AclToken, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(AclTokens::ID));
     each(of_token(&token.accessor_id));
 }
 
-/// The subjects of a policy that came, went or changed.
+/// The subjects of a policy that was added, removed or changed.
 pub(crate) fn touched_policy(policy: &AclPolicy, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(AclPolicies::ID));
     each(Subject::named(AclPolicies::ID, &policy.id));
 }
 
-/// The subjects of a role that came, went or changed.
+/// The subjects of a role that was added, removed or changed.
 pub(crate) fn touched_role(role: &AclRole, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(AclRoles::ID));
     each(Subject::named(AclRoles::ID, &role.id));

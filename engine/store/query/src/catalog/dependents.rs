@@ -56,8 +56,8 @@ impl Elsewhere {
         }
     }
 
-    /// Calls `each` with the subjects of all that shows what was noted, and forgets it. `tables` are
-    /// those since.
+    /// Calls `each` with the subjects of all results that show the noted rows, and clears the notes. `tables` is the
+    /// state after the changes.
     pub fn touched(&mut self, tables: &Tables, each: &mut dyn FnMut(Subject)) {
         for (node, row) in std::mem::take(&mut self.changed) {
             match row {

@@ -67,13 +67,13 @@ use crate::{
 /// A query on the catalog, and the parameters that narrow its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogQuery {
-    /// What is asked for.
+    /// The requested part of the catalog.
     pub about: About,
     /// Which of it, in which order.
     pub narrow: Narrow,
 }
 
-/// What of the catalog is asked for.
+/// The part of the catalog that a query reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum About {
     /// `GET /v1/catalog/nodes`.
@@ -116,7 +116,7 @@ pub enum About {
 pub struct Instances {
     /// The service's name.
     pub service: String,
-    /// What speaks for it in the mesh, instead of itself.
+    /// Whether to return the service's mesh endpoints instead of its instances.
     pub connect: bool,
     /// Those that have all of these tags, in any case.
     pub tags: Vec<String>,
@@ -124,7 +124,7 @@ pub struct Instances {
     pub passing: bool,
 }
 
-/// Whether a node is asked for by its UUID, which may at any time be another node's, or nobody's.
+/// Whether a query names a node by its UUID, which may move to another node or disappear.
 fn by_uuid(node: &str) -> bool {
     wire::Uuid::parse(node).is_some()
 }

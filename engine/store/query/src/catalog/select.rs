@@ -122,7 +122,7 @@ pub(crate) fn matches_tags<'a>(
 /// A node that the distance of others is taken from: Consul's round trip times.
 pub(super) struct Near {
     node: String,
-    /// Where it is, as far as anybody knows.
+    /// The node's known coordinates.
     places: Vec<RecordRow<Coordinate>>,
 }
 
@@ -135,8 +135,7 @@ impl Near {
         })
     }
 
-    /// The greater, the further away: 0 for the node itself, greatest for one of which nobody knows
-    /// where it is.
+    /// Rises with the distance: 0 for the node itself, greatest for a node without a coordinate.
     pub(super) fn rank(&self, tables: &Tables, node: &str) -> u64 {
         if node.eq_ignore_ascii_case(&self.node) {
             return 0;

@@ -34,7 +34,7 @@ pub(super) fn instances() -> Subject {
     Subject::named(Nodes::ID, "instances")
 }
 
-/// A service's instances, or what speaks for it in the mesh (`connect`), without their health.
+/// A service's instances, or its mesh endpoints (`connect`), without their health.
 pub(super) fn without_checks(service: &str, connect: bool) -> Subject {
     let what = match connect {
         true => "proxies",
@@ -43,7 +43,7 @@ pub(super) fn without_checks(service: &str, connect: bool) -> Subject {
     Subject::named(Services::ID, &format!("{what}/{}", lower(service)))
 }
 
-/// What speaks for a service in the mesh, with its health.
+/// A service's mesh endpoints, with their health.
 pub(super) fn connect(service: &str) -> Subject {
     Subject::named(Services::ID, &format!("connect/{}", lower(service)))
 }
@@ -64,7 +64,7 @@ pub(super) fn checks(of: &str, name: &str, by_node: bool) -> Subject {
     Subject::named(table, &format!("{of}/{}", lower(name)))
 }
 
-/// The subjects of a node that came, went or changed.
+/// The subjects of a node that was added, removed or changed.
 pub(crate) fn touched_node(node: &Node, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(Nodes::ID));
     each(instances());
@@ -128,7 +128,7 @@ pub(crate) fn touched_services(
     }
 }
 
-/// The subjects of a check that came, went or changed.
+/// The subjects of a check that was added, removed or changed.
 pub(crate) fn touched_check(check: &Check, each: &mut dyn FnMut(Subject)) {
     touched_checks(check, false, each);
     touched_checks(check, true, each);

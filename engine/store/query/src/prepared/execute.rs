@@ -24,7 +24,7 @@ use crate::{
 pub struct Execution {
     /// The query's id, its name, or a name that a template stands for.
     pub asked: String,
-    /// What speaks for the service in the mesh, whatever the query says.
+    /// Returns the service's mesh endpoints, even if the query does not ask for them.
     pub connect: bool,
     /// The node to be near to, in place of the query's; `_ip` for the one with this `ip`.
     pub near: String,

@@ -227,7 +227,7 @@ fn with_indexes(row: &PreparedQuery, mut query: Definition, hide_token: bool) ->
     }
 }
 
-/// The subjects of a query that came, went or changed.
+/// The subjects of a query that was added, removed or changed.
 pub(crate) fn touched(query: &PreparedQuery, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(PreparedQueries::ID));
     each(of_id(&query.id));
