@@ -253,8 +253,8 @@ mod tests {
         }
         txn.commit();
         let kind = "service-defaults".to_owned();
-        let question = RecordQuery::Config(ConfigQuery::List { kind });
-        question.begin(store.tables()).unwrap().into()
+        let query = RecordQuery::Config(ConfigQuery::List { kind });
+        query.begin(store.tables()).unwrap().into()
     }
 
     fn numbers(json: &[u8]) -> Vec<u64> {

@@ -144,8 +144,8 @@ mod tests {
     fn rows_come_as_they_are_stored() {
         let mut store = Store::default();
         let rows = |store: &Store, name: &str| {
-            let question = AgentQuery::Node { node: name.into() };
-            NodeRows::decode(&question.answer(store.tables())).unwrap()
+            let query = AgentQuery::Node { node: name.into() };
+            NodeRows::decode(&query.answer(store.tables())).unwrap()
         };
         assert_eq!(rows(&store, "n"), NodeRows::default());
         let request = RegisterRequest {

@@ -99,7 +99,7 @@ impl RecordQuery {
             Self::Txn(ops) if !ops.reads_only() => Err(malformed(
                 "a transaction that writes cannot be sent as a query".to_owned(),
             )),
-            question => Ok(question),
+            query => Ok(query),
         }
     }
 
@@ -111,35 +111,35 @@ impl RecordQuery {
     /// Whose changes can change the answer.
     pub fn subject(&self) -> Subject {
         match self {
-            Self::Acl(question) => question.subject(),
-            Self::Agent(question) => question.subject(),
+            Self::Acl(query) => query.subject(),
+            Self::Agent(query) => query.subject(),
             Self::Autopilot => Subject::table(AutopilotConfigs::ID),
-            Self::Catalog(question) => question.subject(),
+            Self::Catalog(query) => query.subject(),
             Self::Archive | Self::Txn(_) => Subject::table(Nodes::ID),
-            Self::Config(question) => question.subject(),
-            Self::Coordinates(question) => question.subject(),
-            Self::Queries(question) => question.subject(),
-            Self::Session(question) => question.subject(),
-            Self::Usage(question) => question.subject(),
+            Self::Config(query) => query.subject(),
+            Self::Coordinates(query) => query.subject(),
+            Self::Queries(query) => query.subject(),
+            Self::Session(query) => query.subject(),
+            Self::Usage(query) => query.subject(),
         }
     }
 
     /// `X-Consul-Index` of the answer.
     pub fn index(&self, tables: &Tables) -> Index {
         match self {
-            Self::Acl(question) => question.index(tables),
-            Self::Agent(question) => question.index(tables),
+            Self::Acl(query) => query.index(tables),
+            Self::Agent(query) => query.index(tables),
             Self::Archive => curia_archive::index(tables),
             Self::Autopilot => tables.max_index(&[AutopilotConfigs::NAME]),
-            Self::Catalog(question) => question.index(tables),
+            Self::Catalog(query) => query.index(tables),
             Self::Txn(_) => {
                 tables.max_index(&[Kvs::NAME, Nodes::NAME, Services::NAME, Checks::NAME])
             }
-            Self::Config(question) => question.index(tables),
-            Self::Coordinates(question) => question.index(tables),
-            Self::Queries(question) => question.index(tables),
-            Self::Session(question) => question.index(tables),
-            Self::Usage(question) => question.index(tables),
+            Self::Config(query) => query.index(tables),
+            Self::Coordinates(query) => query.index(tables),
+            Self::Queries(query) => query.index(tables),
+            Self::Session(query) => query.index(tables),
+            Self::Usage(query) => query.index(tables),
         }
     }
 
@@ -157,17 +157,17 @@ impl RecordQuery {
     /// A result that is rendered in one step is truncated just beyond the size limit.
     fn made(self, tables: &Tables) -> Made {
         match self {
-            Self::Acl(question) => question.made(tables),
-            Self::Agent(question) => question.made(tables),
+            Self::Acl(query) => query.made(tables),
+            Self::Agent(query) => query.made(tables),
             Self::Archive => Made::Listed(Box::new(curia_archive::Stream::new(tables))),
             Self::Autopilot => Made::Whole(json(&autopilot::get(tables))),
-            Self::Catalog(question) => question.made(tables),
+            Self::Catalog(query) => query.made(tables),
             Self::Txn(ops) => Made::Whole(txn::result(&read_only(tables, &ops))),
-            Self::Config(question) => question.made(tables),
-            Self::Coordinates(question) => question.made(tables),
-            Self::Queries(question) => question.made(tables),
-            Self::Session(question) => question.made(tables),
-            Self::Usage(question) => Made::Whole(question.answer(tables)),
+            Self::Config(query) => query.made(tables),
+            Self::Coordinates(query) => query.made(tables),
+            Self::Queries(query) => query.made(tables),
+            Self::Session(query) => query.made(tables),
+            Self::Usage(query) => Made::Whole(query.answer(tables)),
         }
     }
 }
@@ -244,14 +244,14 @@ fn escape(json: &mut Vec<u8>, start: usize) {
 }
 
 impl From<SessionQuery> for RecordQuery {
-    fn from(question: SessionQuery) -> Self {
-        Self::Session(question)
+    fn from(query: SessionQuery) -> Self {
+        Self::Session(query)
     }
 }
 
 impl From<ConfigQuery> for RecordQuery {
-    fn from(question: ConfigQuery) -> Self {
-        Self::Config(question)
+    fn from(query: ConfigQuery) -> Self {
+        Self::Config(query)
     }
 }
 

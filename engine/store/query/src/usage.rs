@@ -41,8 +41,8 @@ struct Document<'s> {
 }
 
 impl From<UsageQuery> for RecordQuery {
-    fn from(question: UsageQuery) -> Self {
-        Self::Usage(question)
+    fn from(query: UsageQuery) -> Self {
+        Self::Usage(query)
     }
 }
 

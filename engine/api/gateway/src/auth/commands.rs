@@ -96,8 +96,8 @@ async fn session<G: Gateway>(
         SessionVerb::Create => Some(request.session.node.clone()),
         SessionVerb::Destroy | SessionVerb::Renew => {
             let id = request.session.id.clone();
-            let question = RecordQuery::from(AclQuery::SessionNode { id });
-            ask(gateway, ReadMode::Default, &question).await?
+            let query = RecordQuery::from(AclQuery::SessionNode { id });
+            ask(gateway, ReadMode::Default, &query).await?
         }
     };
     match node {
@@ -225,8 +225,8 @@ async fn held_node<G: Gateway>(gateway: &G, id: &str, name: &str) -> Result<Opti
     });
     let verb = CatalogVerb::Get;
     let ops = vec![MixedOp::Node { verb, node }];
-    let question = RecordQuery::Txn(MixedTxn { ops });
-    let outcome: Outcome = ask(gateway, ReadMode::Default, &question).await?;
+    let query = RecordQuery::Txn(MixedTxn { ops });
+    let outcome: Outcome = ask(gateway, ReadMode::Default, &query).await?;
     let found = outcome.results.unwrap_or_default().pop();
     Ok(found.map(|found| found.node))
 }
@@ -312,12 +312,12 @@ async fn service_of<G: Gateway>(
     service_id: &str,
     check_id: &str,
 ) -> Result<Option<String>, Failure> {
-    let question = RecordQuery::from(AclQuery::ServiceOf {
+    let query = RecordQuery::from(AclQuery::ServiceOf {
         node: node.to_owned(),
         service_id: service_id.to_owned(),
         check_id: check_id.to_owned(),
     });
-    ask(gateway, ReadMode::Default, &question).await
+    ask(gateway, ReadMode::Default, &query).await
 }
 
 /// The errors of a transaction's denied operations. `Err` if a lookup fails.

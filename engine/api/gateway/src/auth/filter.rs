@@ -119,15 +119,15 @@ impl<'de: 'a, 'a> Deserialize<'de> for Named<'a> {
 
 /// Whether `principal` may read the whole result of a query that may return a long list. Names compare without case, as
 /// in the catalog.
-pub fn sees_all(principal: &Principal, question: &RecordQuery) -> bool {
+pub fn sees_all(principal: &Principal, query: &RecordQuery) -> bool {
     let all = |resource| principal.may_read_all(resource);
     // Rules fold a final sigma differently from the indexes, so there a row may have another name than was asked.
     let one = |resource, name: &str| match name.contains(['Σ', 'σ']) {
         true => all(resource),
         false => principal.may(resource, name.as_bytes(), Access::Read),
     };
-    match question {
-        RecordQuery::Catalog(question) => match &question.about {
+    match query {
+        RecordQuery::Catalog(query) => match &query.about {
             About::Nodes => all(Resource::Node),
             About::Services => all(Resource::Service),
             // A proxy has a service name of its own.
@@ -159,11 +159,11 @@ pub fn sees_all(principal: &Principal, question: &RecordQuery) -> bool {
 
 /// Whether the answer to a question is the empty list for `principal`. A connect query needs `service:read`
 /// on the name asked for, which the filter cannot check: the proxies that it finds have names of their own.
-pub fn sees_none(principal: &Principal, question: &RecordQuery) -> bool {
-    let RecordQuery::Catalog(question) = question else {
+pub fn sees_none(principal: &Principal, query: &RecordQuery) -> bool {
+    let RecordQuery::Catalog(query) = query else {
         return false;
     };
-    let (About::Service(asked) | About::Health(asked)) = &question.about else {
+    let (About::Service(asked) | About::Health(asked)) = &query.about else {
         return false;
     };
     asked.connect && !principal.may(Resource::Service, asked.service.as_bytes(), Access::Read)

@@ -90,11 +90,11 @@ impl AuthorizedRead {
             // As `/v1/status/leader` and `/v1/status/peers`.
             QueryBody::Status => Shown::Whole,
             QueryBody::Txn(_) => Shown::Keys(0),
-            QueryBody::Record(question) => {
-                let mut asked = RecordQuery::decode(question)
+            QueryBody::Record(query) => {
+                let mut asked = RecordQuery::decode(query)
                     .map_err(|error| super::invalid(error.to_string()))?;
                 let shown = authorize_record_query(principal, &mut asked, now_ns)?;
-                *question = asked.encode();
+                *query = asked.encode();
                 shown
             }
         };
@@ -118,24 +118,24 @@ fn listed(body: &QueryBody) -> Shown {
 
 fn authorize_record_query(
     principal: &Principal,
-    question: &mut RecordQuery,
+    query: &mut RecordQuery,
     now_ns: u64,
 ) -> Result<Shown, Failure> {
     let must = |resource, name: &str, access| principal.must(resource, name.as_bytes(), access);
-    let sees_all = sees_all(principal, question);
-    let sees_none = sees_none(principal, question);
+    let sees_all = sees_all(principal, query);
+    let sees_none = sees_none(principal, query);
     let acl_filtered = |acl_filter| Shown::Filtered(acl_filter, sees_all);
-    Ok(match question {
-        RecordQuery::Acl(question) => {
-            authorize_acl_query(principal, question, now_ns)?;
+    Ok(match query {
+        RecordQuery::Acl(query) => {
+            authorize_acl_query(principal, query, now_ns)?;
             Shown::Whole
         }
         RecordQuery::Agent(_) => {
             must(Resource::Operator, "", Access::Write)?;
             Shown::Whole
         }
-        RecordQuery::Catalog(question) => {
-            let acl_filter = match question.about {
+        RecordQuery::Catalog(query) => {
+            let acl_filter = match query.about {
                 About::Nodes => AclFilter::Nodes,
                 About::Services => AclFilter::ServiceNames,
                 About::Service(_) => AclFilter::ServiceRows,
@@ -146,7 +146,7 @@ fn authorize_record_query(
                 | About::ChecksOfService { .. }
                 | About::ChecksInState { .. } => AclFilter::Checks,
             };
-            match sees_none || selects_among_hidden(principal, question) {
+            match sees_none || selects_among_hidden(principal, query) {
                 false => acl_filtered(acl_filter),
                 true => Shown::Selected(acl_filter),
             }
@@ -164,7 +164,7 @@ fn authorize_record_query(
             must(Resource::Node, node, Access::Read)?;
             Shown::Whole
         }
-        RecordQuery::Queries(question) => match question {
+        RecordQuery::Queries(query) => match query {
             PreparedQueryRead::Get { hide_tokens, .. } => {
                 *hide_tokens = hides_secrets(principal);
                 Shown::Query
@@ -194,18 +194,18 @@ fn authorize_record_query(
 }
 
 /// Whether a query has a filter that could select rows which the caller may not read.
-pub fn selects_among_hidden(principal: &Principal, question: &CatalogQuery) -> bool {
+pub fn selects_among_hidden(principal: &Principal, query: &CatalogQuery) -> bool {
     let sees_all =
         principal.may_read_all(Resource::Node) && principal.may_read_all(Resource::Service);
-    !question.narrow.filter.is_empty() && !sees_all
+    !query.narrow.filter.is_empty() && !sees_all
 }
 
 fn authorize_acl_query(
     principal: &Principal,
-    question: &mut AclQuery,
+    query: &mut AclQuery,
     now_ns: u64,
 ) -> Result<(), Failure> {
-    match question {
+    match query {
         // The token's secret is the credential.
         AclQuery::TokenSelf { view, .. } => {
             let hide_secrets = false;

@@ -48,12 +48,12 @@ pub(super) async fn until<G: Gateway>(
     hold: Duration,
     is_done: impl Fn(&Duties) -> bool,
 ) -> Result<Duties, Failure> {
-    let question = initialization_query(initial_management);
+    let query = initialization_query(initial_management);
     let begun = Instant::now();
     let mut wait = Wait::default();
     loop {
         let (index, initialization_query): (Index, Duties) =
-            ask_after(gateway, ReadMode::Default, wait, &question).await?;
+            ask_after(gateway, ReadMode::Default, wait, &query).await?;
         let left = hold.saturating_sub(begun.elapsed());
         let ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
         if is_done(&initialization_query) || ms == 0 {

@@ -520,7 +520,7 @@ impl AclResolver {
         secret: &str,
         permit: Option<Permit<'_>>,
     ) -> Found {
-        let question = RecordQuery::from(AclQuery::Resolve {
+        let query = RecordQuery::from(AclQuery::Resolve {
             secret: secret.to_owned(),
             datacenter: self.datacenter.clone(),
         });
@@ -535,20 +535,20 @@ impl AclResolver {
             } else {
                 ReadMode::Default
             };
-            let resolved = ask(gateway, mode, &question).await;
+            let resolved = ask(gateway, mode, &query).await;
             return resolved.map_or_else(Found::Unknown, Found::Elsewhere);
         }
         let is_initial = !is_client
             && !secret.is_empty()
             && same(secret, ready::initial_management(&self.options));
-        let here = ask(gateway, ReadMode::Stale, &question).await;
+        let here = ask(gateway, ReadMode::Stale, &query).await;
         drop(permit);
         let found = match here {
             Err(why) => return Found::Unknown(why),
             // Otherwise its creation may have arrived after this server has learned of its deletion.
             Ok(Some(resolved)) if !was_refused => Found::Here(resolved),
             Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
-            Ok(_) => match ask_leader(gateway, secret, is_initial, &question).await {
+            Ok(_) => match ask_leader(gateway, secret, is_initial, &query).await {
                 Ok(Some(_))
                     if was_refused && Box::pin(gateway.is_unconfirmed_copy(secret)).await =>
                 {
@@ -701,7 +701,7 @@ async fn ask_leader<G: Gateway>(
     gateway: &G,
     secret: &str,
     is_initial: bool,
-    question: &RecordQuery,
+    query: &RecordQuery,
 ) -> Result<Option<Resolved>, Failure> {
     let in_primary = || Box::pin(gateway.resolve_in_primary(secret));
     if is_initial {
@@ -713,7 +713,7 @@ async fn ask_leader<G: Gateway>(
         // Boxed, so that it does not enlarge the futures of other requests.
         Box::pin(ready::until(gateway, secret, hold, exists)).await?;
     }
-    match ask(gateway, ReadMode::Default, question).await? {
+    match ask(gateway, ReadMode::Default, query).await? {
         None => Ok(in_primary().await),
         resolved => Ok(resolved),
     }
@@ -739,9 +739,9 @@ fn same(a: &str, b: &str) -> bool {
 pub async fn ask<G: Gateway, T: serde::de::DeserializeOwned>(
     gateway: &G,
     mode: ReadMode,
-    question: &RecordQuery,
+    query: &RecordQuery,
 ) -> Result<T, Failure> {
-    Ok(ask_after(gateway, mode, Wait::default(), question).await?.1)
+    Ok(ask_after(gateway, mode, Wait::default(), query).await?.1)
 }
 
 /// The same as a blocking query; also returns the index of the answer.

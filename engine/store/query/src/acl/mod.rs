@@ -180,8 +180,8 @@ pub struct Duties {
 }
 
 impl From<AclQuery> for crate::RecordQuery {
-    fn from(question: AclQuery) -> Self {
-        Self::Acl(question)
+    fn from(query: AclQuery) -> Self {
+        Self::Acl(query)
     }
 }
 

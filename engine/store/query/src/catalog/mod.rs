@@ -212,8 +212,8 @@ impl CatalogQuery {
     /// All of it.
     #[cfg(test)]
     fn answer(&self, tables: &Tables) -> Vec<u8> {
-        let question = crate::RecordQuery::Catalog(self.clone());
-        question.answer(tables).expect("short")
+        let query = crate::RecordQuery::Catalog(self.clone());
+        query.answer(tables).expect("short")
     }
 }
 

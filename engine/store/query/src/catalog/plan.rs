@@ -23,7 +23,7 @@ pub(crate) type Planned = Result<Plan, Vec<u8>>;
 
 pub(crate) struct Plan {
     /// Selects the rows. Its `near` is empty.
-    pub(crate) question: CatalogQuery,
+    pub(crate) query: CatalogQuery,
     /// Selects among them, for a prepared query.
     pub(crate) prepared: Option<ServiceQuery>,
     pub(crate) order: Order,
@@ -43,14 +43,14 @@ pub(crate) struct Order {
 }
 
 impl Plan {
-    pub(crate) fn of(mut question: CatalogQuery, tables: &Tables) -> Planned {
-        let mut near = std::mem::take(&mut question.narrow.near);
+    pub(crate) fn of(mut query: CatalogQuery, tables: &Tables) -> Planned {
+        let mut near = std::mem::take(&mut query.narrow.near);
         let (mut head, mut tail) = (Vec::new(), "");
-        let missing = match question.about {
+        let missing = match query.about {
             About::Node { .. } => "null",
             _ => r#"{"Node":null,"Services":[]}"#,
         };
-        match &mut question.about {
+        match &mut query.about {
             About::Node { node } | About::NodeServices { node } => {
                 let found = nodes::get(tables, node).cloned();
                 let found = (found.or_else(|| nodes::by_id(tables, node))).ok_or(missing)?;
@@ -60,14 +60,14 @@ impl Plan {
                 head.extend_from_slice(br#","Services":"#);
                 tail = "}";
                 // As in Consul, only the filter applies.
-                question.narrow.node_meta.clear();
+                query.narrow.node_meta.clear();
                 near.clear();
             }
             About::Services => near.clear(),
             _ => {}
         }
         Ok(Self {
-            question,
+            query,
             prepared: None,
             order: Order {
                 near,
@@ -81,14 +81,14 @@ impl Plan {
     /// Identifies its rows. For a plain list, this is the encoded query.
     pub(super) fn key(&self) -> Bytes {
         match &self.prepared {
-            Some(query) => packed(&(&self.question, query)).into(),
-            None => RecordQuery::Catalog(self.question.clone()).encode(),
+            Some(prepared) => packed(&(&self.query, prepared)).into(),
+            None => RecordQuery::Catalog(self.query.clone()).encode(),
         }
     }
 
     /// Its compiled selection; `None` for an invalid filter.
     pub(super) fn narrowed(&self, order: Order, layout: Option<Layout>) -> Option<Rc<Narrowed>> {
-        let CatalogQuery { about, narrow } = &self.question;
+        let CatalogQuery { about, narrow } = &self.query;
         let address = match about {
             About::Nodes => address_in(&narrow.filter, "Address"),
             About::Service(asked) if asked.connect => None,
@@ -98,7 +98,7 @@ impl Plan {
         Some(Rc::new(Narrowed {
             filter: match address {
                 Some(_) => Filter::default(),
-                None => narrow.filter(self.question.shape()).ok()?,
+                None => narrow.filter(self.query.shape()).ok()?,
             },
             address,
             node_meta: narrow.node_meta.clone(),
@@ -116,7 +116,7 @@ impl Plan {
         };
         Made::Listed(Box::new(Enclosed {
             head: self.head.clone(),
-            list: self.question.about.list(tables, narrowed, None),
+            list: self.query.about.list(tables, narrowed, None),
             tail: self.tail.clone(),
         }))
     }

@@ -67,7 +67,7 @@ pub(crate) fn outcome(tables: &Tables, definition: Definition, how: &Execution) 
     };
     let about = About::Health(instances);
     Plan {
-        question: CatalogQuery { about, narrow },
+        query: CatalogQuery { about, narrow },
         order: Order {
             near: near(tables, &query, how).unwrap_or_default(),
             seed: Some(how.seed),

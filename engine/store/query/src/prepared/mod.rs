@@ -111,8 +111,8 @@ pub struct Outcome<'a> {
 }
 
 impl From<PreparedQueryRead> for crate::RecordQuery {
-    fn from(question: PreparedQueryRead) -> Self {
-        Self::Queries(question)
+    fn from(query: PreparedQueryRead) -> Self {
+        Self::Queries(query)
     }
 }
 
@@ -162,8 +162,8 @@ impl PreparedQueryRead {
     /// All of it.
     #[cfg(test)]
     fn answer(&self, tables: &Tables) -> Vec<u8> {
-        let question = crate::RecordQuery::Queries(self.clone());
-        question.answer(tables).expect("short")
+        let query = crate::RecordQuery::Queries(self.clone());
+        query.answer(tables).expect("short")
     }
 }
 

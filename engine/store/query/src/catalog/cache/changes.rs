@@ -24,8 +24,8 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    pub(super) fn of(question: &CatalogQuery) -> Self {
-        match question.about {
+    pub(super) fn of(query: &CatalogQuery) -> Self {
+        match query.about {
             About::Services => Self::Name,
             _ => Self::Node,
         }
@@ -135,11 +135,11 @@ impl ChangeLog {
     /// are unknown, or if finding their rows would cost more than `rows_max` rows.
     pub(super) fn owners(
         &self,
-        question: &CatalogQuery,
+        query: &CatalogQuery,
         seen: u64,
         rows_max: usize,
     ) -> Option<Vec<Rc<str>>> {
-        let CatalogQuery { about, narrow } = question;
+        let CatalogQuery { about, narrow } = query;
         let (logs, only): (&[&Log], _) = match about {
             About::Services if narrow.filter.is_empty() && narrow.node_meta.is_empty() => {
                 (&[&self.names], None)
@@ -155,7 +155,7 @@ impl ChangeLog {
                 (&[&self.nodes, &self.checks], None)
             }
         };
-        let (kind, mut owners) = (Owner::of(question), Vec::<Rc<str>>::new());
+        let (kind, mut owners) = (Owner::of(query), Vec::<Rc<str>>::new());
         for log in logs {
             for (at, owner) in log.since(seen)?.enumerate() {
                 work::visited(usize::from(at % 4 == 0));

@@ -54,10 +54,10 @@ impl Job {
         memory: &Memory,
     ) -> Option<Self> {
         let narrowed = plan.narrowed(Order::default(), Some(Layout::default()))?;
-        let about = plan.question.about.clone();
+        let about = plan.query.about.clone();
         Some(Self {
             list: (owners.is_none()).then(|| about.list(tables, Rc::clone(&narrowed), None)),
-            owner: Owner::of(&plan.question),
+            owner: Owner::of(&plan.query),
             builder: RowsBuilder::counted(about.brackets(), memory),
             owners: owners.unwrap_or_default().into_iter(),
             edits: Vec::new(),

@@ -106,11 +106,11 @@ impl CatalogCache {
     pub fn begin(
         &self,
         encoded: &[u8],
-        question: ShardQuery,
+        query: ShardQuery,
         tables: &Tables,
     ) -> Result<Document, TooLong> {
-        let planned = match question {
-            ShardQuery::Record(RecordQuery::Catalog(question)) => Plan::of(question, tables),
+        let planned = match query {
+            ShardQuery::Record(RecordQuery::Catalog(query)) => Plan::of(query, tables),
             ShardQuery::Record(RecordQuery::Queries(PreparedQueryRead::Execute(how))) => {
                 prepared::execution(tables, &how)
             }
@@ -146,7 +146,7 @@ impl CatalogCache {
             // A copy, because the key may be part of a much longer frame.
             return self.start(Bytes::copy_from_slice(key), plan, None, tables);
         };
-        let owners = |seen, rows_max| self.changes.owners(&plan.question, seen, rows_max);
+        let owners = |seen, rows_max| self.changes.owners(&plan.query, seen, rows_max);
         let (entry, found) = match entry {
             Entry::Complete(old, seen) => match owners(seen, old.visited.max(UPDATE_OWNERS_MAX)) {
                 Some(owners) if owners.is_empty() => {
@@ -225,7 +225,7 @@ impl CatalogCache {
         tables: &Tables,
     ) -> Option<(Found, Outcome)> {
         let mut rendering = shared.borrow_mut();
-        let owners = (self.changes).owners(&plan.question, rendering.seen, usize::MAX)?;
+        let owners = (self.changes).owners(&plan.query, rendering.seen, usize::MAX)?;
         let (mut slot, mut outcome) = (Rc::clone(&rendering.jobs.back()?.2), Outcome::Hit);
         if !owners.is_empty() {
             let job = Job::new(plan, Some(owners), tables, &self.memory)?;
