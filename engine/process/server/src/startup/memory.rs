@@ -9,7 +9,7 @@ use std::{
 
 use curia_config::AgentConfig;
 use curia_runtime::{memory::limit_bytes, worker_thread::WorkerThread};
-use curia_shard::{Enforcement, ServerMemory};
+use curia_shard::{Core, Enforcement, ServerMemory};
 use glommio::timer::sleep;
 
 /// The empty file that marks a data directory whose state was too large for its memory before the upgrade.
@@ -65,8 +65,19 @@ impl MemoryLimit {
         }
     }
 
+    /// Applies the limit to an executor's opened shards. Their first turn may raise the feature level, after which
+    /// only the file tells that the state was too large before.
+    pub fn apply(&self, core: &mut Core, shards: u16) {
+        let memory = self.shared(shards);
+        core.limit_memory(memory);
+        if memory.only_warns() {
+            // `follow` tries again, and logs a failure.
+            let _ = create(&self.marker);
+        }
+    }
+
     /// What the executors share. The first one that asks also follows a detected limit.
-    pub fn shared(&self, shards: u16) -> &Arc<ServerMemory> {
+    fn shared(&self, shards: u16) -> &Arc<ServerMemory> {
         self.shared.get_or_init(|| {
             let caches =
                 (self.entry_cache_bytes(shards) + self.history_bytes).saturating_mul(shards.into());

@@ -267,7 +267,7 @@ impl Opened {
         };
         let mut core = Core::new(core_config, log, members, boottime_ns());
         start_maintenance(&mut core, &config.log.maintenance);
-        core.limit_memory(place.memory.shared(system.shards));
+        place.memory.apply(&mut core, system.shards);
         space.watch(reach.event_loop);
         Ok((core, devices))
     }
