@@ -77,7 +77,7 @@ pub enum Step {
     Conflict(String),
 }
 
-/// What others of the same datacenter have said.
+/// The Hellos of the other servers of this datacenter.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     hellos: BTreeMap<ServerId, (Hello, u64)>,
@@ -86,11 +86,11 @@ pub struct Seen {
 impl Seen {
     /// Another server introduced itself.
     pub fn note(&mut self, own: &Own, hello: &Hello, now_ns: u64) {
-        // What is no server has no raft id, and a list with one like it cannot be read.
+        // Only servers have a raft id, and a member list with the id 0 cannot be decoded.
         if hello.raft_id.0 == 0 || hello.datacenter != own.datacenter || is_own(own, hello) {
             return;
         }
-        // Who has a cluster keeps it: a word that says otherwise is older, and was late.
+        // A server never loses its cluster, so a Hello without one is outdated.
         let known = self.hellos.get(&hello.raft_id);
         if known.is_some_and(|(known, _)| has_cluster(known)) && !has_cluster(hello) {
             return;
@@ -98,7 +98,7 @@ impl Seen {
         self.hellos.insert(hello.raft_id, (hello.clone(), now_ns));
     }
 
-    /// Whose answers are good still. That there is a cluster is never forgotten.
+    /// The Hellos that have not expired. One that names a cluster never expires.
     fn fresh(&self, now_ns: u64) -> impl Iterator<Item = &Hello> {
         let hellos = self.hellos.values();
         let fresh = hellos
@@ -106,8 +106,8 @@ impl Seen {
         fresh.map(|(hello, _)| hello)
     }
 
-    /// Whom this server has heard from, for others to learn of. Where all name the same one to join, only that
-    /// one hears from all. Who has a cluster comes first, and is marked as `leader`.
+    /// The servers that this one has heard from, to pass on: if all join the same server, only that one hears
+    /// from all. Servers with a cluster come first, and are marked as `leader`.
     pub fn known(&self, now_ns: u64) -> Vec<Member> {
         let marked = |hello: &Hello| Member {
             leader: has_cluster(hello),
@@ -128,7 +128,7 @@ impl Seen {
         members.take(MEMBERS_MAX).collect()
     }
 
-    /// Addresses of those whom others have heard from.
+    /// Addresses of the servers that other servers have heard from.
     pub fn heard_of(&self, now_ns: u64) -> Vec<String> {
         let mut addresses = Vec::new();
         for member in self.fresh(now_ns).flat_map(|hello| &hello.members) {
@@ -210,12 +210,12 @@ fn listed(hello: &Hello) -> Member {
     }
 }
 
-/// How a server is named to people.
+/// A server's name in messages.
 fn named(member: &Member) -> String {
     format!("{} at {}", member.name, member.address)
 }
 
-/// Whether this server has reached itself, by another address than the one that it tells.
+/// Whether this server has reached itself at an address other than its advertised one.
 fn is_own(own: &Own, hello: &Hello) -> bool {
     let own = &own.member;
     (hello.raft_id, &hello.address, &hello.name) == (own.raft_id, &own.address, &own.name)
@@ -293,7 +293,7 @@ fn conflict(own: &Own, fresh: &[&Hello]) -> Option<String> {
     })
 }
 
-/// What only one of two servers may have.
+/// Describes a property that two servers share, although it must be unique.
 fn alike(one: &Member, two: &Member) -> Option<String> {
     let what = if one.address == two.address {
         "address: unless one has just replaced the other, give each its own -advertise"
@@ -311,7 +311,7 @@ fn alike(one: &Member, two: &Member) -> Option<String> {
     ))
 }
 
-/// Servers that wait to be added, for an operator who has forgotten to say what they are to expect.
+/// Names the servers that wait to be added, since the operator may have forgotten their `bootstrap_expect`.
 fn uncounted(fresh: &[&Hello]) -> String {
     let waiting = fresh.iter().filter(|hello| hello.expect == 0);
     let names: Vec<&str> = waiting.map(|hello| &*hello.name).collect();
@@ -324,7 +324,7 @@ fn uncounted(fresh: &[&Hello]) -> String {
     }
 }
 
-/// Who proposes a cluster (rule 2).
+/// The server that proposes a cluster (rule 2).
 pub fn proposer(proposal: &Bootstrap) -> Option<&Member> {
     proposal.members.iter().min_by_key(|member| member.raft_id)
 }

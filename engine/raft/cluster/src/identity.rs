@@ -92,7 +92,7 @@ pub struct LogName {
     pub salt: u64,
 }
 
-/// What a data directory says of itself. An unknown field is damage: a field may have lost its name.
+/// The identity of a data directory. An unknown field counts as corruption of a field's name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -268,7 +268,7 @@ impl DataDir {
         self.path.join("images")
     }
 
-    /// What the directory says of itself.
+    /// The directory's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }

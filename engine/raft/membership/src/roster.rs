@@ -346,7 +346,7 @@ impl Roster {
             false => peer.unhealthy_since_ns,
         };
         let stable_ns = since_ns.map_or(0, |since_ns| now_ns - since_ns);
-        // What this server counted before it led may have been its own isolation.
+        // Silence from before this server led may have been caused by its own isolation.
         let failed = silent && peer.silent_ns.min(unanswered_ns) >= self.settings.failed_after_ns;
         let reporting = peer.report.is_some() && peer.report_age_ns < 2 * self.patience_ns;
         let report = peer.report.as_ref().filter(|_| reporting);

@@ -312,7 +312,7 @@ impl WanPool {
         if self.members.contains_key(name) {
             return Ok(());
         }
-        // Those that have left give way.
+        // Members that have left are dropped to make room.
         let is_full = |pool: &Self| {
             let names = pool.members.keys().map(|it| &it.datacenter);
             let all = names.clone().chain([datacenter, &pool.own.datacenter]);

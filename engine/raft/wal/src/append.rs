@@ -151,7 +151,7 @@ impl Log {
         if !is_known {
             self.make_room_for_checkpoint(configuration_bytes);
         }
-        // Where nothing is kept the log has another end now, also if it held no entries before.
+        // If no entry is kept, the log's last index changes, even if it held no entries before.
         self.write_checkpoint(shard, !keep);
         self.find_oldest();
         if at > before {
@@ -205,7 +205,7 @@ impl Log {
         at
     }
 
-    /// Makes the open batch one that has room for a record with a body of so many bytes.
+    /// Ensures that the open batch has room for a record with a body of this length.
     #[inline]
     fn make_room(&mut self, body_bytes: usize) {
         let has_something = |batch: &Batch| !batch.is_empty() || !self.dirty.is_empty();

@@ -84,8 +84,8 @@ impl Batch {
         blocks_for(self.payload_bytes) * BLOCK_BYTES as u64
     }
 
-    /// Where the next record of so many body bytes will be, to be told to the index first: what
-    /// the index knows goes into the record.
+    /// The position of the next record with a body of this length. The index is updated first,
+    /// because the record's content is taken from it.
     #[inline]
     pub fn next_record(&self, body_bytes: usize) -> RecordAt {
         let end = physical(self.payload_bytes + RECORD_HEADER_BYTES + body_bytes);
@@ -179,7 +179,7 @@ impl Batch {
     }
 }
 
-/// What a header says that is known only when the batch is issued.
+/// The header fields that are known only when the batch is issued.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Issue {
     pub log_id: u64,

@@ -11,7 +11,7 @@ impl Log {
     ///
     /// # Errors
     /// A failed write; or a segment that cannot be prepared, for want of space. Of the latter the
-    /// log is none the worse, and what was gathered goes out once there is space again.
+    /// log stays usable, and the pending batches are written once there is space again.
     pub fn flush_blocking(&mut self, disk: &dyn Disk, now_ns: u64) -> Result<(), LogFailure> {
         let mut ops = Vec::new();
         loop {
@@ -30,7 +30,7 @@ impl Log {
         }
     }
 
-    /// What the batch that waits longest waits for.
+    /// The reason why the oldest pending batch cannot be written.
     fn stuck(&self) -> LogFailure {
         let waiting = self.closed.front().or(self.open.as_ref());
         let why = match self.space() {

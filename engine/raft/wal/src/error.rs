@@ -106,7 +106,7 @@ pub enum LogError {
         /// Where.
         at: CorruptAt,
     },
-    /// What was read does not check.
+    /// Data that was read fails verification.
     #[error("log: corrupt entry: {0}")]
     Corrupt(CorruptAt),
     /// The batches are whole, but they do not continue one another: segments of two histories.

@@ -228,7 +228,7 @@ impl Log {
         self.segments.space(&self.config, self.used_bytes())
     }
 
-    /// What is taken of the active segment, with the batch that gathers.
+    /// The used part of the active segment, including the open batch.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.tail.offset + self.open.as_ref().map_or(0, Batch::disk_bytes)
     }

@@ -140,7 +140,7 @@ pub struct BatchHeader {
 /// Why bytes in the place of a header are none of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotAHeader {
-    /// Another magic, or numbers that no log comes to.
+    /// A wrong magic, or numbers that are out of range.
     Magic,
     /// Written by a newer program.
     Version(u16),
@@ -314,7 +314,7 @@ impl RecordHeader {
         bytes
     }
 
-    /// Reads it; `None` for an unknown kind, and for numbers that no log comes to.
+    /// Decodes the header; `None` for an unknown kind, and for numbers that are out of range.
     #[inline]
     pub fn decode(bytes: &[u8; RECORD_HEADER_BYTES]) -> Option<Self> {
         let record = Self {

@@ -319,7 +319,7 @@ impl Log {
         Lsn(self.durable)
     }
 
-    /// What killed this log, if anything did.
+    /// The failure that has stopped this log, if any.
     pub fn failure(&self) -> Option<&LogFailure> {
         self.failure.as_ref()
     }

@@ -84,7 +84,7 @@ pub struct RecoveryReport {
     pub incarnation: u32,
 }
 
-/// What a walk to the end adds up to.
+/// The result of a walk to the end of the log.
 pub(crate) struct Found {
     pub replay: Replay,
     pub report: RecoveryReport,
@@ -160,7 +160,7 @@ impl Log {
     }
 }
 
-/// What a walk comes across.
+/// An item that a walk reports.
 pub(crate) enum Seen<'a> {
     /// A batch that counts, and its bytes.
     Batch(&'a BatchHeader, &'a [u8], Verdict),
@@ -361,7 +361,7 @@ impl Found {
         Ok(log)
     }
 
-    /// Which files are live, which are prepared and which are free; what is none of them goes.
+    /// Sorts the files into live, prepared and free segments, and removes the others.
     fn sort_files(
         &self,
         disk: &dyn Disk,

@@ -115,7 +115,7 @@ impl Replay {
             index.hard_state_in_doubt |= pending.state;
             index.tail_in_doubt |= pending.entries;
             if pending.cuts {
-                // What the lost batch replaced is still here: a later commit index speaks of other entries.
+                // The entries that the lost batch replaced are still here, and a later commit index does not cover them.
                 let sure = Index(pending.committed.max(index.snapshot_index));
                 index.hard_state.commit = index.hard_state.commit.min(sure);
             }

@@ -245,14 +245,14 @@ impl Segments {
         token: &mut u64,
         ops: &mut Vec<LogOp>,
     ) {
-        // What waits for a segment was taken while there was space, or is a vote, or what frees the others:
-        // it gets one, however long the log is. `space` sees to it that little comes so far.
+        // A batch that waits for a segment was admitted while there was space, holds a vote, or frees other segments.
+        // It gets a segment whatever the log's size; `space` keeps such batches few.
         let waits = |blocked: &Blocked| now_ns < blocked.retry_ns && !(blocked.at_bound && urgent);
         if self.blocked.as_ref().is_some_and(waits) {
             return;
         }
         let recycle = self.free.front().copied();
-        // What is recycled makes the log no longer, also one that is over its bound.
+        // Recycling a segment does not grow the log, so it is allowed beyond the limit too.
         let grown = self.disk_bytes() + config.segment_bytes;
         // A log of one segment could never free it.
         if recycle.is_none() && !urgent && grown > self.bytes_max(config) && self.live.len() > 1 {

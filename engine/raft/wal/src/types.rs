@@ -132,13 +132,13 @@ impl LogIdentity {
 pub struct HardState {
     /// Latest term seen.
     pub term: Term,
-    /// Whom it voted for in that term; 0 for nobody.
+    /// The server that got its vote in that term; 0 for none.
     pub vote: u64,
     /// Highest entry known committed. May lag behind what was acknowledged.
     pub commit: Index,
 }
 
-/// What must survive of a shard when older segments go.
+/// The state of a shard that must survive the removal of older segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Its hard state.
@@ -220,7 +220,7 @@ pub enum Space {
     /// No further segment can be prepared and the active one is nearly full: the caller refuses
     /// proposals and appended entries. Hard states and checkpoints still fit. Ends by itself.
     Full {
-        /// What stands in the way, for an operator.
+        /// The cause, for an operator.
         why: String,
     },
 }

@@ -132,7 +132,7 @@ impl<'a> Walk<'a> {
         let ahead = match head {
             Head::Next(Body::Whole | Body::PaddingDamaged) => Ahead::default(),
             Head::Next(Body::Reverted) => {
-                // It is what lies before it that is lost.
+                // The loss lies before this place.
                 place = self.current.map_or(place, |(before, _)| before);
                 let (newer, resume) = (true, header.take());
                 Ahead {

@@ -18,15 +18,15 @@ use super::{
 };
 use crate::{LogConfig, Verdict};
 
-/// Of so many recovered logs one lives on.
+/// The workload continues on one in this many recovered logs.
 const LIVES_ON: u64 = 32;
 /// Steps of a life before it is recorded, at most: over several segments.
 const STEPS_BEFORE: u64 = 120;
 /// Steps that are recorded.
 const STEPS: u64 = 40;
-/// Steps of a life that goes on after a crash.
+/// Steps of a workload that continues after a crash.
 const STEPS_AFTER: u64 = 6;
-/// So often may a life go on.
+/// Most crashes after which one workload continues.
 const DEPTH: u32 = 3;
 
 /// How a server ends.
@@ -127,7 +127,7 @@ impl Explorer {
         Ok(())
     }
 
-    /// One end at one moment, a second one while recovering from it, and the life after it.
+    /// Checks one crash, a second crash during its recovery, and the workload that follows.
     fn end(
         &mut self,
         disk: &MemDisk,
@@ -212,14 +212,14 @@ impl Explorer {
     }
 }
 
-/// The ways to end with so much that is not durable.
+/// The kinds of crash to try for this number of unflushed writes.
 fn ends(pending: usize) -> Vec<End> {
     let power = |survivals: &[Survival]| survivals.iter().map(|s| End::Power(*s)).collect();
     if pending == 0 {
         return power(&[Survival::Everything]);
     }
     let mut ends: Vec<End> = power(&Survival::ALL);
-    // Those with chance in them, once more.
+    // Repeats the kinds that are random.
     ends.extend(power(&[Survival::TornOne, Survival::Torn]));
     if pending > 1 {
         ends.push(End::Power(Survival::SomeWrites));

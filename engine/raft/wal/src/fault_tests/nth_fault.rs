@@ -238,7 +238,7 @@ impl Run {
     }
 }
 
-/// What a recovery has believed and built upon is there after a power cut.
+/// Data that a recovery has accepted must survive a power cut.
 fn believed_stays(disk: &MemDisk, last: u64) -> Result<(), String> {
     let disk = disk.clone();
     disk.crash_as(Survival::Nothing, &mut || 0);
@@ -312,7 +312,7 @@ fn drive(rig: &mut Rig) {
     }
 }
 
-/// What was refused room gets it by itself, at the log's own deadline.
+/// After a lack of space, the log retries by itself at its deadline.
 fn wait_for_space(rig: &mut Rig) -> Result<(), String> {
     for _ in 0..3 {
         if rig.log.failure().is_some() || rig.log.space() == Space::Ok {

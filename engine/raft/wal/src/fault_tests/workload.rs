@@ -144,10 +144,10 @@ pub struct Fact {
     pub opened: u64,
 }
 
-/// One life of one log.
+/// A random workload on one log.
 #[derive(Debug)]
 pub struct Life {
-    /// What decides.
+    /// The source of random choices.
     pub rng: Rng,
     /// Sizes.
     pub config: LogConfig,
@@ -188,7 +188,7 @@ impl Life {
         Self::resume(rng, Rig::new(config), Recorder::default())
     }
 
-    /// A life that goes on in a recovered log, of which the recorder knows all.
+    /// Continues a workload on a recovered log, whose whole content the recorder knows.
     pub fn resume(rng: Rng, rig: Rig, recorder: Recorder) -> Self {
         Self {
             rng,
@@ -374,7 +374,7 @@ pub(super) fn is_same(found: HardState, written: HardState, commit: Commit) -> b
 pub enum Commit {
     /// The newest that is in the batches.
     Exact,
-    /// Not beyond it: that one is lost costs nothing, and is nobody's doubt.
+    /// At most the written one: a lost commit index is harmless, and puts no shard in doubt.
     MayLag,
 }
 
