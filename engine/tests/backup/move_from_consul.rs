@@ -249,10 +249,6 @@ fn a_grace_period_offers_no_former_server_and_force_leave_frees_a_name() {
     );
     wiped.start();
     wiped.wait_for_log("run `curia force-leave wiped`");
-    // The member list, which force-leave uses, follows the catalog with a delay.
-    wait_until(&new[0], "/v1/agent/members", |all| {
-        all.to_string().contains("wiped")
-    });
     put("/v1/agent/force-leave/wiped", b"");
     wiped.wait_for_log("Synced node info");
 

@@ -207,7 +207,7 @@ pub(super) async fn list<G: Gateway>(
 }
 
 /// Waits for one scan if the catalog's nodes have just changed, so that a client is listed when its join returns.
-async fn await_pending_scan<G: Gateway>(gateway: &G) {
+pub(super) async fn await_pending_scan<G: Gateway>(gateway: &G) {
     let scanned = gateway.client_nodes();
     while gateway.contacts().is_scan_pending && Arc::ptr_eq(&scanned, &gateway.client_nodes()) {
         glommio::timer::sleep(SCAN_POLL).await;

@@ -12,7 +12,7 @@ use curia_runtime::clock::unix_time;
 use http::StatusCode;
 use wire::{ClusterStatus, Failure, FailureKind};
 
-use super::members::healths;
+use super::members::{await_pending_scan, healths};
 use crate::{
     endpoints::raft::operation_error,
     error::HttpError,
@@ -88,6 +88,7 @@ pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
+    await_pending_scan(&context.gateway).await;
     let clients = context.gateway.client_nodes();
     if let Some((_, client)) = clients.named(node) {
         if !client.is_alive {
