@@ -353,6 +353,7 @@ fn an_empty_key_set_is_an_answer_and_stricter_methods_are_named() {
     keys.publish(empty());
     assert_eq!([2, 1].map(signed_by), [403, 403]);
 
+    keys.publish(Some(TestSigner::new(1).key_set()));
     let open = with(
         keys.method("open"),
         "Config",

@@ -23,6 +23,9 @@ pub(super) struct Method {
     token_locality: String,
     #[serde(deserialize_with = "any_value")]
     config: Value,
+    /// The configuration as it was written, where `config` differs. Consul ignores unknown fields of a row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    curia_config: Option<String>,
     create_index: u64,
     modify_index: u64,
 }
@@ -96,6 +99,8 @@ fn exported_config(method: &AclAuthMethod) -> Value {
 
 impl Method {
     pub(super) fn new(held: &AclAuthMethod) -> Self {
+        let (config, written) = (exported_config(held), held.config.as_str());
+        let differs = written.parse::<Value>().is_ok_and(|it| it != config);
         Self {
             name: held.name.clone(),
             r#type: held.method_type.clone(),
@@ -103,13 +108,15 @@ impl Method {
             description: held.description.clone(),
             max_token_ttl: held.max_token_ttl,
             token_locality: held.token_locality.clone(),
-            config: exported_config(held),
+            config,
+            curia_config: differs.then(|| written.to_owned()),
             create_index: held.create_index,
             modify_index: held.modify_index,
         }
     }
 
     pub(super) fn into_record(self) -> AclAuthMethod {
+        let config = self.curia_config.unwrap_or_else(|| self.config.to_string());
         AclAuthMethod {
             name: self.name,
             method_type: self.r#type,
@@ -117,7 +124,7 @@ impl Method {
             description: self.description,
             max_token_ttl: self.max_token_ttl,
             token_locality: self.token_locality,
-            config: JsonText::parse(&self.config.to_string()).unwrap_or_default(),
+            config: JsonText::parse(&config).unwrap_or_default(),
             create_index: self.create_index,
             modify_index: self.modify_index,
         }
@@ -208,6 +215,10 @@ mod tests {
         });
         let record = recoded::<Method>(&method).into_record();
         assert_eq!(recoded::<Value>(&Method::new(&record))["Config"], expected);
+        assert_eq!(
+            recoded::<Method>(&Method::new(&record)).into_record(),
+            record
+        );
     }
 
     #[test]
