@@ -15,8 +15,7 @@ use super::{
     plan::{Fault, MS, PLACES_MAX, Plan, SERVERS_MAX, SHARDS_MAX},
     random::Draw,
     recorder::Broken,
-    server::shards,
-    server::{Node, Server, Stage, address, place_of},
+    server::{Node, Server, Stage, address, place_of, shards},
     world::{Happening, Unanswered, World},
 };
 
@@ -350,7 +349,9 @@ impl World {
                     self.restart(at);
                 }
             }
-            Some(Ok(Reply::Written { index, .. })) if !self.chains.has_change(shard, index) => {
+            Some(Ok(Reply::Written { index, .. }))
+                if !self.chains.has_change(shard, &self.recorder, index) =>
+            {
                 return Err(format!(
                     "shard {shard}: {:?} is acknowledged at index {index}, where no change was committed",
                     asked.operation

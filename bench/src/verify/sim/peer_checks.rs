@@ -122,9 +122,15 @@ impl Chains {
         self.chains.iter().map(|it| it.len() as u64 - 1).sum()
     }
 
-    /// Whether a change was committed at this index.
-    pub fn has_change(&self, shard: ShardId, index: Index) -> bool {
-        self.chain(shard).iter().any(|it| it.peers.index == index)
+    /// Whether a change was committed at this client index.
+    pub fn has_change(
+        &self,
+        shard: ShardId,
+        recorder: &super::recorder::Recorder,
+        index: Index,
+    ) -> bool {
+        let recorded = recorder.shard(shard);
+        (self.chain(shard).iter()).any(|it| recorded.client_index(it.peers.index) == index)
     }
 
     /// Whether every change that was proposed is committed, or never will be.

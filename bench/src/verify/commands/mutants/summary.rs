@@ -43,7 +43,7 @@ const CHECKERS: &[(&str, &str)] = &[
     ("uses a peer set", "peer sets"),
     ("where no change was committed", "peer sets"),
     ("keeps its lease", "leases"),
-    ("under a lease of term", "leases"),
+    ("beyond the budget", "budget of a turn"),
     ("has not heard a quorum", "leases"),
     ("has a lease of term", "leases"),
     ("under a lease that ended", "leases"),
