@@ -8,6 +8,11 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use curia_datapath::reply::native::{BACKLOG_BYTES_MAX, BACKLOG_PAUSE_BYTES};
+use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
+use curia_query::{
+    CatalogQuery, RecordQuery,
+    catalog::{About, Narrow},
+};
 use serde_json::{Value, json};
 use wire::{
     Command, FailureKind, Frame, FrameKind, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode,
@@ -247,4 +252,46 @@ fn a_client_agent_keeps_an_endpoints_headers_and_gets_none_of_the_servers() {
     assert_eq!(raw.header("x-content-type-options"), "nosniff");
     assert_eq!(raw.header("x-site"), "");
     assert!(raw.header("date").ends_with(" GMT"));
+}
+
+#[test]
+fn a_write_does_not_pass_the_queued_reads_of_its_connection() {
+    const READS: u64 = 2000;
+    let group = Group::formed(1, &[]);
+    group[0].put_through_elections("/v1/kv/ready", b"");
+    let mut out = BytesMut::new();
+    for request in 0..READS {
+        // A regular expression makes each read cost much of a turn's budget.
+        let narrow = Narrow {
+            filter: format!("Node matches \"late|n{request}\""),
+            ..Narrow::default()
+        };
+        let nodes = CatalogQuery {
+            about: About::Nodes,
+            narrow,
+        };
+        let query = Query {
+            mode: ReadMode::Stale,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Record(RecordQuery::Catalog(nodes).encode()),
+        };
+        frame(FrameKind::Query, request, query.encode()).encode(&mut out);
+    }
+    let register = RecordOp::Register(RegisterRequest {
+        node: "late".into(),
+        address: "192.0.2.1".into(),
+        ..Default::default()
+    });
+    frame(FrameKind::Propose, READS, register.encode()).encode(&mut out);
+    let mut raw = Raw::introduced(group[0].server_address(), Role::Client);
+    raw.stream.write_all(&out).unwrap();
+    for _ in 0..=READS {
+        let frame = raw.next().unwrap().expect("a reply");
+        match Reply::decode(&frame.payload).unwrap().body {
+            ReplyBody::Written { ok: true, .. } => assert_eq!(frame.request.0, READS),
+            ReplyBody::Document(nodes) => assert_eq!(nodes, "[]", "read {}", frame.request),
+            other => panic!("{other:?}"),
+        }
+    }
 }

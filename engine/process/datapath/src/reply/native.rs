@@ -16,6 +16,7 @@ use curia_runtime::{
     write_buffer::WriteBuffer,
 };
 use curia_state::{KvList, KvRow};
+use futures_channel::mpsc::UnboundedSender;
 use wire::{
     Failure, Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply,
 };
@@ -36,7 +37,7 @@ pub const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// A request of a native connection.
 pub struct NativeResponder {
     /// Where the answer goes.
-    pub sink: OutboxSink,
+    pub sink: NativeSink,
     /// Its entry among the connection's blocking queries, if it is one.
     pub _waiting: Option<Entered<RequestId>>,
 }
@@ -79,7 +80,7 @@ impl NativeResponder {
 }
 
 /// A native connection that an answer goes to.
-pub struct OutboxSink {
+pub struct NativeSink {
     /// The connection.
     pub write_buffer: Rc<WriteBuffer>,
     /// The shard.
@@ -93,9 +94,11 @@ pub struct OutboxSink {
     /// The request's permits. They are released when the answer begins, so that a client that does not read cannot
     /// block others.
     pub permits: Cell<Option<Permits>>,
+    /// Holds back the later writes of the connection, until the answer begins.
+    pub before_writes: Cell<Option<UnboundedSender<()>>>,
 }
 
-impl OutboxSink {
+impl NativeSink {
     fn push(&self, reply: &WireReply) {
         (self.write_buffer).push(|out| reply.encode_frame(self.shard, self.request, out));
     }
@@ -184,7 +187,7 @@ impl OutboxSink {
     }
 }
 
-impl ReplySink for OutboxSink {
+impl ReplySink for NativeSink {
     fn is_wanted(&self) -> bool {
         let window = self.window.as_ref();
         !self.write_buffer.is_closed() && window.is_none_or(Window::is_wanted)
@@ -196,6 +199,7 @@ impl ReplySink for OutboxSink {
 
     async fn ready(&self, bytes: usize) -> bool {
         self.permits.take();
+        self.before_writes.take();
         // Credit first: a piece that waits for one client must not hold the connection's turn.
         if let Some(window) = &self.window {
             window.ready().await;

@@ -158,6 +158,9 @@ impl RpcListener {
         while let Some(frame) = next_limited(stream, decoder).await? {
             take_turns(&mut taken, &frame).await;
             dispatcher.pause_if_behind().await;
+            if frame.kind == FrameKind::Propose {
+                dispatcher.pause_before_write().await;
+            }
             if frame.kind == FrameKind::Cancel {
                 dispatcher.waiting.cancel(&frame.request);
                 continue;

@@ -21,8 +21,11 @@ use curia_runtime::{
     write_buffer::WriteBuffer,
 };
 use curia_shard::Request;
-use futures_channel::oneshot;
-use futures_lite::FutureExt;
+use futures_channel::{
+    mpsc::{self, UnboundedReceiver, UnboundedSender},
+    oneshot,
+};
+use futures_lite::{FutureExt, StreamExt};
 use glommio::timer::sleep;
 use wire::{
     Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
@@ -35,7 +38,7 @@ use crate::{
     reply::{
         admission::{Admission, AdmissionLimits, Share},
         forwarded::{over_bounds, plain},
-        native::{BACKLOG_PAUSE_BYTES, NativeResponder, OutboxSink},
+        native::{BACKLOG_PAUSE_BYTES, NativeResponder, NativeSink},
     },
     routing::{
         any_router::AnyRouter,
@@ -68,6 +71,8 @@ pub struct Dispatcher {
     share: Share,
     /// Ends when the token of the last request has been resolved.
     lookup: Cell<Option<oneshot::Receiver<()>>>,
+    /// Each unanswered read of records since the last write has a sender. Nothing is sent.
+    record_reads: Cell<Option<(UnboundedSender<()>, UnboundedReceiver<()>)>>,
 }
 
 impl Dispatcher {
@@ -79,6 +84,7 @@ impl Dispatcher {
             sender,
             share: Share::new(AdmissionLimits::default()),
             lookup: Cell::new(None),
+            record_reads: Cell::new(None),
         }
     }
 
@@ -100,6 +106,30 @@ impl Dispatcher {
         while self.share.is_used_up() && !self.write_buffer.is_closed() {
             sleep(SHARE_POLL).await;
         }
+    }
+
+    /// Waits until a client's earlier reads of records have their results. The shard lets writes pass such reads,
+    /// which must not see a write that follows them on their connection.
+    pub async fn pause_before_write(&self) {
+        if let Some((sender, mut answered)) = self.record_reads.take() {
+            drop(sender);
+            answered.next().await;
+        }
+    }
+
+    /// What [`Self::pause_before_write`] waits for, if this request is such a read.
+    fn before_writes(&self, request: &Request) -> Option<UnboundedSender<()>> {
+        let (Sender::Client(_), Request::Read(query)) = (&self.sender, request) else {
+            return None;
+        };
+        let may_be_passed = matches!(query.body, QueryBody::Record(_) | QueryBody::Txn(_));
+        // A query that waits for an index may need the later write.
+        if !may_be_passed || query.waits() || query.min_index.0 > 0 {
+            return None;
+        }
+        let (sender, answered) = self.record_reads.take().unwrap_or_else(mpsc::unbounded);
+        self.record_reads.set(Some((sender.clone(), answered)));
+        Some(sender)
     }
 
     /// Grants credit for `pieces` more pieces of an answer; 0 cancels it.
@@ -234,13 +264,14 @@ impl Dispatcher {
         if waiting.is_some() {
             permits = permits.waits().map_err(over_bounds)?;
         }
-        let sink = OutboxSink {
+        let sink = NativeSink {
             write_buffer: Rc::clone(&self.write_buffer),
             shard,
             request: id,
             window,
             is_client,
             permits: Cell::new(Some(permits)),
+            before_writes: Cell::new(self.before_writes(&request)),
         };
         if let (Some(acl_resolver), Sender::Client(token)) = (&serving.acl_resolver, &self.sender) {
             let secret = secret_of(acl_resolver, token, frame)?;
@@ -310,7 +341,7 @@ fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> +
     }
 }
 
-async fn forward(router: Router, request: Request, sink: OutboxSink) {
+async fn forward(router: Router, request: Request, sink: NativeSink) {
     router.relay(sink.shard, detached(request), &sink).await;
 }
 
