@@ -1,6 +1,9 @@
 //! Tests of a server whose memory limit is reached.
 
-use crate::cluster::{check, group::Group, server::Server, wait_for};
+use crate::{
+    cluster::{check, group::Group, server::Server, wait_for},
+    links::client_agents::client,
+};
 
 static VALUE: [u8; 100_000] = [b'v'; 100_000];
 
@@ -65,4 +68,51 @@ fn a_full_store_restarts_restores_its_archive_and_takes_deletions() {
     );
     assert_eq!(group[0].http().get("/v1/kv/data0/key").unwrap().status, 404);
     group[0].put_through_elections("/v1/kv/after", &VALUE);
+}
+
+#[test]
+fn a_refused_registration_holds_back_no_status_and_no_maintenance() {
+    let group = Group::formed(1, &["-set=limits.memory_mb=48"]);
+    let agent = client(&group, 4, "a", 0, &[]);
+    let put = |path: &str, body: &str| {
+        let answer = agent
+            .http()
+            .put(&format!("/v1/agent/{path}"), body.as_bytes())
+            .unwrap();
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    };
+    let register = |name: &str| {
+        put(
+            "service/register",
+            &format!(r#"{{"Name":"{name}","Check":{{"TTL":"1h","Status":"passing"}}}}"#),
+        )
+    };
+    let wait_for_passing = |name: &str, count: usize| {
+        wait_for(name, || {
+            let passing = group[0].document(&format!("/v1/health/service/{name}?passing"))?;
+            check(passing.as_array().unwrap().len() == count, || {
+                passing.to_string()
+            })
+        })
+    };
+    for name in ["drained", "failing"] {
+        register(name);
+        wait_for_passing(name, 1);
+    }
+    fill(&group[0]);
+    register("added");
+    agent.wait_for_log("the catalog has no space for a local registration");
+    put("service/maintenance/drained?enable=true", "");
+    put("check/fail/service:failing", "");
+    for name in ["added", "drained", "failing"] {
+        wait_for_passing(name, 0);
+    }
+    assert!(
+        group[0]
+            .http()
+            .delete("/v1/kv/data?recurse")
+            .unwrap()
+            .is_true()
+    );
+    wait_for_passing("added", 1);
 }

@@ -56,6 +56,8 @@ pub struct AntiEntropy<G> {
     said: bool,
     /// Whether the catalog has refused something in this step.
     refused: bool,
+    /// Whether the servers have lacked disk space or memory for something in this step.
+    lacked_space: bool,
     /// Whether a locality was left out because of the feature level.
     withheld: bool,
 }
@@ -78,6 +80,7 @@ impl<G: Gateway> AntiEntropy<G> {
             full_at_ms: 0,
             said: false,
             refused: false,
+            lacked_space: false,
             withheld: false,
         }
     }
@@ -89,7 +92,7 @@ impl<G: Gateway> AntiEntropy<G> {
             let version = self.agent.with_local(|local| local.version());
             let items = self.agent.with_local(|local| local.take_unsynced());
             let compares = self.seen.is_none();
-            self.refused = false;
+            (self.refused, self.lacked_space) = (false, false);
             let told = self.step(&items).await;
             if told.is_err() {
                 self.agent.with_local(|local| local.not_synced(items));
@@ -104,6 +107,10 @@ impl<G: Gateway> AntiEntropy<G> {
                     pause = RETRY_FIRST;
                     if compares {
                         self.full_at_ms = self.next_full_ms();
+                    }
+                    if self.lacked_space {
+                        let retry_at_ms = now_ms() + RETRY_LONGEST.as_millis() as u64;
+                        self.full_at_ms = self.full_at_ms.min(retry_at_ms);
                     }
                     self.wait().await;
                 }
@@ -232,6 +239,9 @@ impl<G: Gateway> AntiEntropy<G> {
                 self.refused = true;
                 return Ok(());
             }
+            Err(failure) if failure.kind == FailureKind::DiskFull => {
+                return self.tell_singly(telling, &failure).await;
+            }
             Err(failure) => return Err(failure),
         }
         if let Some(seen) = &mut self.seen {
@@ -243,6 +253,33 @@ impl<G: Gateway> AntiEntropy<G> {
                     local.output_told(&check.check_id, &check.output);
                 }
             });
+        }
+        Ok(())
+    }
+
+    /// Sends each check of an update that found no space by itself: the servers may still take a new status. A
+    /// service is not sent without its checks, because it would count as healthy.
+    async fn tell_singly(&mut self, telling: Telling, failure: &Failure) -> Result<(), Failure> {
+        log::warn!(target: "agent", "the catalog has no space for a local registration: {:?}: {}", telling.items, failure.message);
+        self.lacked_space = true;
+        if telling.items.len() <= 1 {
+            return Ok(());
+        }
+        for item in telling
+            .items
+            .iter()
+            .filter(|it| matches!(it, Item::Check(_)))
+        {
+            let others = telling
+                .items
+                .iter()
+                .filter(|it| *it != item)
+                .cloned()
+                .collect();
+            let seen = self.seen.as_ref();
+            if let Some(single) = seen.and_then(|seen| telling.clone().without(&others, seen)) {
+                Box::pin(self.tell(single)).await?;
+            }
         }
         Ok(())
     }

@@ -23,6 +23,8 @@ use crate::space::growth::{COORDINATION_COMMAND_BYTES_MAX, Growth};
 
 /// The flags of the keys of Consul's semaphore, one of which lists the holders.
 const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+/// How the ids of the checks of maintenance mode begin. A new one counts as an update, so that an instance can be drained.
+const MAINTENANCE_CHECKS: [&str; 2] = ["_node_maintenance", "_service_maintenance:"];
 /// Bytes by which an update may be longer than each record that it replaces: its own fields, and a new status.
 const UPDATE_SLACK_BYTES: usize = 256;
 /// The same for a growing update. A check's output has up to 4 KiB.
@@ -159,7 +161,12 @@ impl Classifier<'_> {
             .iter()
             .map(|it| length(&tables.services, &on_node(&it.id, &it.service)));
         let checks = request.check.iter().chain(&request.checks);
-        let checks = checks.map(|it| length(&tables.checks, &on_node(&it.check_id, &it.name)));
+        let checks = checks.map(|it| {
+            let is_maintenance = MAINTENANCE_CHECKS
+                .iter()
+                .any(|id| it.check_id.starts_with(id));
+            length(&tables.checks, &on_node(&it.check_id, &it.name)).or(is_maintenance.then_some(0))
+        });
         self.update(service.chain(checks).chain([length(&tables.nodes, &node)]))
     }
 
