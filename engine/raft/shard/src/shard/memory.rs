@@ -103,6 +103,7 @@ impl MemoryAdmission {
 
 impl Shard {
     pub(crate) fn limit_memory(&mut self, server: Arc<ServerMemory>) {
+        self.catalog_cache.size_for(server.limit_bytes());
         self.admission.memory.server = Some(server);
         self.measure_memory();
     }

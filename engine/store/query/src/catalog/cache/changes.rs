@@ -3,18 +3,24 @@
 //! A result is ordered by *owner*, and a row depends on the records of its owner only. In the list of service names
 //! the owner is the name; in every other list it is the node.
 
-use std::{cmp::Ordering, collections::VecDeque, rc::Rc};
+use std::{cell::OnceCell, cmp::Ordering, collections::VecDeque, rc::Rc};
 
 use curia_state::{
-    RecordRow,
+    RecordRow, Tables,
+    index::{Arg, Key},
     records::Record,
-    schema::{Change, RowChange},
+    schema::{Change, RowChange, SERVICES_NODE},
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{CatalogQuery, catalog::About, shared::Row, subjects::rows_of, work};
 
 /// Most changes of one table that are remembered. A result that is older is rendered again.
-pub(super) const CHANGES_MAX: usize = 1024;
+pub(super) const CHANGES_MAX: usize = 4096;
+/// Most services of a changed node whose names are remembered. A node with more may concern any service.
+pub(super) const NODE_SERVICES_MAX: usize = 128;
+/// Work after which one read looks up the services of no further node.
+const LOOKUP_WORK_MAX: u64 = 2048;
 
 /// What the rows of a result belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,10 +60,46 @@ impl Owner {
     }
 }
 
-/// The owners of the latest changes of one kind, each with the number of its change.
+/// The owner of a changed row.
+#[derive(Debug)]
+struct Changed {
+    number: u64,
+    owner: Rc<str>,
+    /// For a node: the digests of its services' names, as the first reader found them.
+    services: OnceCell<Vec<u64>>,
+}
+
+impl Changed {
+    /// Whether the node had no instance of a service at one time since this change. An instance that it had at
+    /// another time has a change of its own.
+    fn lacks(&self, service: u64, tables: &Tables, work_end: u64) -> bool {
+        if self.services.get().is_none() && work::spent() >= work_end {
+            return false;
+        }
+        let services = self.services.get_or_init(|| {
+            let mut names = Vec::new();
+            let found = tables
+                .services
+                .find(&SERVICES_NODE, &[Arg::Text(&self.owner)], |it| {
+                    names.push(name_digest(&it.service));
+                    names.len() <= NODE_SERVICES_MAX
+                });
+            found.expect("the query fits the index");
+            work::visited(names.len());
+            names
+        });
+        services.len() <= NODE_SERVICES_MAX && !services.contains(&service)
+    }
+}
+
+fn name_digest(service: &str) -> u64 {
+    xxh3_64(Key::default().lower(service).as_bytes())
+}
+
+/// The latest changes of one kind.
 #[derive(Debug, Default)]
 struct Log {
-    latest: VecDeque<(u64, Rc<str>)>,
+    latest: VecDeque<Changed>,
     /// The number of the newest change that was dropped.
     forgotten: u64,
 }
@@ -70,21 +112,25 @@ impl Log {
         owner: fn(&T) -> &str,
     ) {
         rows_of(change, |row| {
-            let is_known = |last: &(u64, Rc<str>)| last.0 == number && *last.1 == *owner(row);
+            let is_known = |last: &Changed| last.number == number && *last.owner == *owner(row);
             if self.latest.back().is_some_and(is_known) {
                 return;
             }
             if self.latest.len() == CHANGES_MAX {
-                self.forgotten = self.latest.pop_front().expect("it is full").0;
+                self.forgotten = self.latest.pop_front().expect("it is full").number;
             }
-            self.latest.push_back((number, owner(row).into()));
+            self.latest.push_back(Changed {
+                number,
+                owner: owner(row).into(),
+                services: OnceCell::new(),
+            });
         });
     }
 
     /// The owners after the first `seen` changes; `None` if some are forgotten.
-    fn since(&self, seen: u64) -> Option<impl Iterator<Item = &Rc<str>>> {
-        let unseen = (self.latest.iter().rev()).take_while(move |(number, _)| *number > seen);
-        (self.forgotten <= seen).then(|| unseen.map(|(_, owner)| owner))
+    fn since(&self, seen: u64) -> Option<impl Iterator<Item = &Changed>> {
+        let unseen = (self.latest.iter().rev()).take_while(move |it| it.number > seen);
+        (self.forgotten <= seen).then_some(unseen)
     }
 }
 
@@ -138,6 +184,7 @@ impl ChangeLog {
         query: &CatalogQuery,
         seen: u64,
         rows_max: usize,
+        tables: &Tables,
     ) -> Option<Vec<Rc<str>>> {
         let CatalogQuery { about, narrow } = query;
         let (logs, only): (&[&Log], _) = match about {
@@ -156,10 +203,21 @@ impl ChangeLog {
             }
         };
         let (kind, mut owners) = (Owner::of(query), Vec::<Rc<str>>::new());
+        // In a large catalog, most changes are on nodes without an instance of the service.
+        let service = match about {
+            About::Service(asked) | About::Health(asked) if !asked.connect && seen < self.count => {
+                Some(name_digest(&asked.service))
+            }
+            _ => None,
+        };
+        let work_end = work::spent() + LOOKUP_WORK_MAX;
         for log in logs {
-            for (at, owner) in log.since(seen)?.enumerate() {
+            let service = service.filter(|_| !std::ptr::eq(*log, &self.services));
+            for (at, changed @ Changed { owner, .. }) in log.since(seen)?.enumerate() {
                 work::visited(usize::from(at % 4 == 0));
-                if only.is_some_and(|only| kind.compare(only, owner).is_ne()) {
+                if only.is_some_and(|only| kind.compare(only, owner).is_ne())
+                    || service.is_some_and(|it| changed.lacks(it, tables, work_end))
+                {
                     continue;
                 }
                 if let Err(place) = owners.binary_search_by(|it| kind.compare(it, owner)) {

@@ -9,7 +9,7 @@ use crate::shared::RESULT_BYTES_MAX;
 
 /// Most cached results.
 pub(super) const CACHE_ENTRIES_MAX: usize = 16 * 1024;
-/// Most memory of all cached results with their queries, bytes.
+/// Most memory of all cached results with their queries, bytes, unless the server has enough for more.
 pub(super) const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// What the cache has for a query.
@@ -31,9 +31,28 @@ pub(super) struct Entries {
     by_use: BTreeMap<u64, Bytes>,
     uses: u64,
     bytes: usize,
+    /// What it may take beyond [`CACHE_BYTES_MAX`].
+    extra_bytes: usize,
 }
 
 impl Entries {
+    /// No entries, with room for `bytes_max` or [`CACHE_BYTES_MAX`], whichever is more.
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            extra_bytes: bytes_max.saturating_sub(CACHE_BYTES_MAX),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        CACHE_BYTES_MAX + self.extra_bytes
+    }
+
+    /// Most memory of the rows in the cache, in jobs and with slow readers, beyond which no job goes on; bytes.
+    pub(super) fn rows_bytes_max(&self) -> usize {
+        2 * self.bytes_max()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_query.len()
     }
@@ -75,7 +94,7 @@ impl Entries {
         self.bytes += bytes_of(&query, &entry);
         self.by_use.insert(self.uses, query.clone());
         self.by_query.insert(query, (self.uses, entry));
-        while self.len() > CACHE_ENTRIES_MAX || self.bytes > CACHE_BYTES_MAX {
+        while self.len() > CACHE_ENTRIES_MAX || self.bytes > self.bytes_max() {
             let (_, oldest) = self.by_use.pop_first().expect("there are entries");
             self.take(&oldest);
         }

@@ -29,7 +29,7 @@ use entries::{Entries, Entry};
 use job::{Job, Rendered};
 use reader::Found;
 pub(crate) use reader::Reader;
-use rendering::{ROWS_BYTES_MAX, Rendering, Slot};
+use rendering::{Rendering, Slot};
 
 use super::plan::Plan;
 use crate::{
@@ -43,6 +43,8 @@ use crate::{
 /// Most changed owners for which a short list is updated; rendering it again costs less. For a longer list the
 /// limit is its number of rows.
 const UPDATE_OWNERS_MAX: usize = 64;
+/// The cache may take this fraction of the server's memory limit.
+const MEMORY_DIVISOR: u64 = 32;
 
 /// The cached results of one shard.
 #[derive(Debug, Default)]
@@ -79,7 +81,13 @@ enum Outcome {
 impl CatalogCache {
     /// Forgets all results, because the state was replaced.
     pub fn replaced(&mut self) {
-        self.entries = Rc::default();
+        let bytes_max = self.entries.borrow().bytes_max();
+        self.entries = Rc::new(Entries::new(bytes_max).into());
+    }
+
+    /// Forgets all results, and takes its size from the server's memory limit.
+    pub fn size_for(&mut self, limit_bytes: u64) {
+        self.entries = Rc::new(Entries::new((limit_bytes / MEMORY_DIVISOR) as usize).into());
     }
 
     /// Notes applied changes.
@@ -146,7 +154,7 @@ impl CatalogCache {
             // A copy, because the key may be part of a much longer frame.
             return self.start(Bytes::copy_from_slice(key), plan, None, tables);
         };
-        let owners = |seen, rows_max| self.changes.owners(&plan.query, seen, rows_max);
+        let owners = |seen, rows_max| self.changes.owners(&plan.query, seen, rows_max, tables);
         let (entry, found) = match entry {
             Entry::Complete(old, seen) => match owners(seen, old.visited.max(UPDATE_OWNERS_MAX)) {
                 Some(owners) if owners.is_empty() => {
@@ -201,7 +209,7 @@ impl CatalogCache {
             return Some((found, outcome));
         }
         job.count_bytes();
-        if self.memory.bytes() > ROWS_BYTES_MAX {
+        if self.memory.bytes() > entries.rows_bytes_max() {
             return None;
         }
         let slot = Slot::default();
@@ -212,6 +220,7 @@ impl CatalogCache {
             seen,
             entries: Rc::downgrade(&self.entries),
             memory: self.memory.clone(),
+            rows_bytes_max: entries.rows_bytes_max(),
         }));
         entries.put(key, Entry::InProgress(Rc::downgrade(&rendering)));
         Some((Found::InProgress(rendering, slot), outcome))
@@ -225,7 +234,7 @@ impl CatalogCache {
         tables: &Tables,
     ) -> Option<(Found, Outcome)> {
         let mut rendering = shared.borrow_mut();
-        let owners = (self.changes).owners(&plan.query, rendering.seen, usize::MAX)?;
+        let owners = (self.changes).owners(&plan.query, rendering.seen, usize::MAX, tables)?;
         let (mut slot, mut outcome) = (Rc::clone(&rendering.jobs.back()?.2), Outcome::Hit);
         if !owners.is_empty() {
             let job = Job::new(plan, Some(owners), tables, &self.memory)?;

@@ -14,13 +14,10 @@ use bytes::Bytes;
 use curia_state::Tables;
 
 use super::{
-    entries::{CACHE_BYTES_MAX, Entries, Entry},
+    entries::{Entries, Entry},
     job::{Job, Rendered},
 };
 use crate::shared::{Memory, RESULT_BYTES_MAX, SharedRows};
-
-/// Most memory of the rows in the cache, in jobs and with slow readers, beyond which no job goes on; bytes.
-pub(super) const ROWS_BYTES_MAX: usize = 2 * CACHE_BYTES_MAX;
 
 /// Receives the rows of a job.
 pub(super) type Slot = Rc<OnceCell<SharedRows>>;
@@ -37,6 +34,7 @@ pub(super) struct Rendering {
     /// Where the result goes, unless the state was replaced meanwhile.
     pub(super) entries: Weak<RefCell<Entries>>,
     pub(super) memory: Memory,
+    pub(super) rows_bytes_max: usize,
 }
 
 impl Rendering {
@@ -57,7 +55,7 @@ impl Rendering {
                 Some(Entry::Complete(result, this.seen))
             }
             None if job.count_bytes() > RESULT_BYTES_MAX => Some(Entry::TooLong(this.seen)),
-            None if this.memory.bytes() > ROWS_BYTES_MAX => None,
+            None if this.memory.bytes() > this.rows_bytes_max => None,
             None => return true,
         };
         this.jobs.clear();

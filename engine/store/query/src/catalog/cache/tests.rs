@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use wire::{Index, Term};
 
 use super::{
-    changes::CHANGES_MAX,
+    changes::{CHANGES_MAX, NODE_SERVICES_MAX},
     entries::{CACHE_BYTES_MAX, CACHE_ENTRIES_MAX},
     job::STEP_WORK,
     *,
@@ -441,7 +441,7 @@ fn long_results_are_streamed_while_readers_hold_rows_bytes_max() {
     held.push(crate::shared::Row {
         node: "",
         service: "",
-        text: &vec![0; ROWS_BYTES_MAX],
+        text: &vec![0; 2 * CACHE_BYTES_MAX],
     });
     held.count_bytes();
     assert_eq!(begun.whole(), cached.uncached(&health()));
@@ -476,5 +476,32 @@ fn a_new_result_replaces_one_that_the_change_log_has_passed() {
         (0..CHANGES_MAX + over).for_each(|n| cached.register(instance(0, "web", n + 1)));
         cached.read(&ask(About::Health(service("db"))));
         assert_eq!(cached.cache.stats().entries, entries);
+    }
+}
+
+#[test]
+fn checks_on_nodes_without_the_service_leave_its_result_cached() {
+    let mut cached = Cached::web(1, 0);
+    for (output_bytes, outcome) in [(0, "miss"), (1, "hit")] {
+        (1..=2 * UPDATE_OWNERS_MAX).for_each(|n| cached.register(instance(n, "db", output_bytes)));
+        assert_eq!(cached.read(&health()), outcome);
+    }
+    // The names of this node are not all remembered.
+    for number in 0..=NODE_SERVICES_MAX {
+        let name = format!("a{number}");
+        cached.register(with_service(node("n00000"), &name, &name, &[]));
+    }
+    cached.read(&health());
+    cached.register(instance(0, "web", 1));
+    assert_eq!(cached.read(&health()), "update");
+}
+
+#[test]
+fn the_size_follows_the_memory_limit_and_outlasts_a_restore() {
+    let mut cache = CatalogCache::default();
+    for (limit, size) in [(0, CACHE_BYTES_MAX), (16 << 30, 512 << 20)] {
+        cache.size_for(limit);
+        cache.replaced();
+        assert_eq!(cache.entries.borrow().bytes_max(), size);
     }
 }
