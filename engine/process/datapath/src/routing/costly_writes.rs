@@ -12,20 +12,25 @@ use glommio::{
 };
 use wire::{Command, RecordKind};
 
-/// Most costly commands in flight. One counts once more for each KiB.
+/// Most costly commands in flight, divided between a server's executors. One counts once more for each KiB.
 const COSTLY_WRITES_MAX: u64 = 64;
+/// The least part of an executor.
+const PART_MIN: u64 = 8;
 
 /// The costly commands in flight.
 pub(super) struct CostlyWrites {
+    part: u64,
     room: Semaphore,
     /// Held by the next command, so that short ones cannot starve a long one.
     next: Semaphore,
 }
 
 impl CostlyWrites {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(executors: u16) -> Self {
+        let part = (COSTLY_WRITES_MAX / u64::from(executors)).max(PART_MIN);
         Self {
-            room: Semaphore::new(COSTLY_WRITES_MAX),
+            part,
+            room: Semaphore::new(part),
             next: Semaphore::new(1),
         }
     }
@@ -39,7 +44,7 @@ impl CostlyWrites {
         if !is_costly {
             return None;
         }
-        let units = COSTLY_WRITES_MAX.min(1 + command.len() as u64 / 1024);
+        let units = self.part.min(1 + command.len() as u64 / 1024);
         let admitted = async {
             let _next = self.next.acquire_permit(1).await.ok()?;
             self.room.acquire_permit(units).await.ok()
@@ -65,10 +70,11 @@ mod tests {
     #[test]
     fn only_a_costly_command_waits_beyond_costly_writes_max() {
         glommio::LocalExecutor::default().run(async {
-            let (writes, long) = (CostlyWrites::new(), Duration::from_secs(60));
+            assert_eq!(CostlyWrites::new(64).part, PART_MIN);
+            let (writes, long) = (CostlyWrites::new(2), Duration::from_secs(60));
             let costly = RecordOp::Deregister(Default::default()).encode();
             let mut permits = Vec::new();
-            for _ in 0..COSTLY_WRITES_MAX {
+            for _ in 0..COSTLY_WRITES_MAX / 2 {
                 permits.push(writes.enter(&costly, long).await.unwrap());
             }
             let mut waiting = pin!(writes.enter(&costly, long));

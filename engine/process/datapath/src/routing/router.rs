@@ -80,13 +80,13 @@ impl Router {
         let event_loop = Rc::clone(&process.event_loop);
         let hold = process.info.borrow().hold;
         let router = Self(Rc::new(Inner {
+            costly_writes: CostlyWrites::new(event_loop.channels.count()),
             client_agents: ClientAgents::new(Rc::clone(&event_loop)),
             event_loop,
             process,
             shards: Cell::new(0),
             raises: Raises::default(),
             hold,
-            costly_writes: CostlyWrites::new(),
             wan,
         }));
         router.channels().provide(&router.0);
