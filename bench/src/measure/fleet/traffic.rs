@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{Error, Result, harness::http::Api, measure::dns};
 
-/// Connections of each kind of request to each server.
-const CONNECTIONS_PER_SERVER: usize = 8;
+/// Connections of each kind of request to each server. With few, requests would queue here, as a fleet's do not.
+const CONNECTIONS_PER_SERVER: usize = 64;
 /// The most operations in a transaction of Consul.
 const TXN_OPS_MAX: usize = 64;
 
