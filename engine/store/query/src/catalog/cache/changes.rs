@@ -13,14 +13,13 @@ use curia_state::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::job::STEP_WORK;
 use crate::{CatalogQuery, catalog::About, shared::Row, subjects::rows_of, work};
 
 /// Most changes of one table that are remembered. A result that is older is rendered again.
 pub(super) const CHANGES_MAX: usize = 4096;
 /// Most services of a changed node whose names are remembered. A node with more may concern any service.
 pub(super) const NODE_SERVICES_MAX: usize = 128;
-/// Work after which one read looks up the services of no further node.
-const LOOKUP_WORK_MAX: u64 = 2048;
 
 /// What the rows of a result belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +70,7 @@ struct Changed {
 
 impl Changed {
     /// Whether the node had no instance of a service at one time since this change. An instance that it had at
-    /// another time has a change of its own.
+    /// another time has a change of its own. No node is looked up after `work_end`.
     fn lacks(&self, service: u64, tables: &Tables, work_end: u64) -> bool {
         if self.services.get().is_none() && work::spent() >= work_end {
             return false;
@@ -210,7 +209,7 @@ impl ChangeLog {
             }
             _ => None,
         };
-        let work_end = work::spent() + LOOKUP_WORK_MAX;
+        let work_end = work::spent() + STEP_WORK;
         for log in logs {
             let service = service.filter(|_| !std::ptr::eq(*log, &self.services));
             for (at, changed @ Changed { owner, .. }) in log.since(seen)?.enumerate() {

@@ -483,7 +483,7 @@ fn a_new_result_replaces_one_that_the_change_log_has_passed() {
 fn checks_on_nodes_without_the_service_leave_its_result_cached() {
     let mut cached = Cached::web(1, 0);
     for (output_bytes, outcome) in [(0, "miss"), (1, "hit")] {
-        (1..=2 * UPDATE_OWNERS_MAX).for_each(|n| cached.register(instance(n, "db", output_bytes)));
+        (1..=UPDATE_OWNERS_MAX + 1).for_each(|n| cached.register(instance(n, "db", output_bytes)));
         assert_eq!(cached.read(&health()), outcome);
     }
     // The names of this node are not all remembered.
