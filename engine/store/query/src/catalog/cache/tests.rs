@@ -480,9 +480,9 @@ fn a_new_result_replaces_one_that_the_change_log_has_passed() {
 }
 
 #[test]
-fn checks_on_nodes_without_the_service_leave_its_result_cached() {
+fn nodes_without_the_service_do_not_count_towards_update_owners_max() {
     let mut cached = Cached::web(1, 0);
-    for (output_bytes, outcome) in [(0, "miss"), (1, "hit")] {
+    for (output_bytes, outcome) in [(0, "miss"), (1, "update")] {
         (1..=UPDATE_OWNERS_MAX + 1).for_each(|n| cached.register(instance(n, "db", output_bytes)));
         assert_eq!(cached.read(&health()), outcome);
     }
