@@ -74,6 +74,7 @@ pub struct Asked {
 
 impl Asked {
     /// A read that arrived at `now_ns`, with the result of [`decode_record`].
+    #[inline(always)]
     pub fn new(now_ns: u64, ticket: Ticket, query: Query, record: Option<Box<ShardQuery>>) -> Self {
         Self {
             kind: cost::kind_of(&query, record.as_deref(), query.waits()),
@@ -151,6 +152,7 @@ impl<'a> ReadContext<'a> {
     }
 
     /// This shard's part of the index, if the query lists a prefix that spans shards.
+    #[inline]
     fn prefix_part(&self, body: &QueryBody) -> Option<Index> {
         let prefix = spanning::prefix_of(body, self.replica.peer_set().shards)?;
         Some(prefix_part::index(self.store, prefix))

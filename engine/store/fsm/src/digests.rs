@@ -21,6 +21,7 @@ pub(crate) struct DigestHistory(std::collections::VecDeque<(Index, u64)>);
 
 impl DigestHistory {
     /// Whether a digest is to be recorded at `index`.
+    #[inline]
     pub(crate) fn wants(index: Index) -> bool {
         index.0.is_multiple_of(buggify!(DigestsOften, 8, INTERVAL))
     }

@@ -16,6 +16,7 @@ use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits, spans_shards};
 use crate::{Outcome, Refusal, rules, sessions};
 
 /// Applies one KV command at `index`; a refusal comes before any change. `scratch` is a buffer that the caller reuses.
+#[inline]
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
@@ -48,6 +49,7 @@ pub(crate) fn apply(
 }
 
 /// The error message for a command that is invalid in any state.
+#[inline]
 fn refusal(kv: &KvCommand<'_>) -> Option<String> {
     let (key, session) = (kv.key.len(), kv.session.len());
     if key == 0 && kv.verb != KvVerb::DeleteTree {
@@ -68,6 +70,7 @@ fn refusal(kv: &KvCommand<'_>) -> Option<String> {
     (locks && session == 0).then(|| "missing session".to_owned())
 }
 
+#[inline]
 fn set(
     txn: &mut Txn<'_>,
     index: Index,
@@ -83,6 +86,7 @@ fn set(
 }
 
 /// Puts the command's value and flags under its key, unless that changes nothing.
+#[inline]
 fn write(
     txn: &mut Txn<'_>,
     index: Index,

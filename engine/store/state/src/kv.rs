@@ -29,6 +29,7 @@ const INDEX_MIN: Index = Index(1);
 
 impl Store {
     /// One key: its `X-Consul-Index`, and the row if there is one.
+    #[inline]
     pub fn kv_get(&self, key: &[u8]) -> (Index, Option<KvRow>) {
         match self.tables.kvs.get(key) {
             Some(row) => (row.modify_index().max(INDEX_MIN), Some(row.clone())),

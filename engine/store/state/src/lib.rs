@@ -104,6 +104,7 @@ impl Store {
     }
 
     /// Begins a transaction.
+    #[inline]
     pub fn begin(&mut self) -> Txn<'_> {
         Txn::new(self)
     }

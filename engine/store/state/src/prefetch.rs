@@ -23,6 +23,7 @@ fn prefetch_line(address: *const u8) {
 }
 
 #[cfg(not(target_arch = "x86_64"))]
+#[inline]
 fn prefetch_line(_: *const u8) {}
 
 /// Length of the reference counts in front of the content of an `Rc`, bytes.

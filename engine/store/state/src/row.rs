@@ -83,6 +83,7 @@ const HEADER_BYTES: usize = 36;
 pub const SESSION_BYTES_MAX: usize = u8::MAX as usize;
 
 /// Puts the digest of a KV row's canonical bytes into the room in front of them.
+#[inline]
 fn seal(row: &mut [u8]) {
     let (digest, canonical) = row.split_at_mut(DIGEST_BYTES);
     digest.copy_from_slice(&xxh3_64(canonical).to_le_bytes());
@@ -97,6 +98,7 @@ impl KvRow {
     /// A row of these fields. `scratch` is kept by the caller, so that the row is the only allocation.
     ///
     /// Key and session must be within [`limits::KEY_BYTES_MAX`] and [`SESSION_BYTES_MAX`].
+    #[inline]
     pub fn new(row: KvRowRef<'_>, scratch: &mut Vec<u8>) -> Self {
         assert!(row.key.len() <= limits::KEY_BYTES_MAX && row.session.len() <= SESSION_BYTES_MAX);
         scratch.clear();
@@ -217,6 +219,7 @@ impl KvRow {
     }
 
     /// Length of the row: digest, header, key, session and value, bytes.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -292,11 +295,13 @@ pub struct IndexRow(Rc<[u8]>);
 
 impl IndexRow {
     /// A row of these fields. Keys are within [`limits::KEY_BYTES_MAX`].
+    #[inline]
     pub fn new(key: &[u8], index: Index) -> Self {
         Self([&index.0.to_le_bytes(), key].concat().into())
     }
 
     /// The index.
+    #[inline]
     pub fn index(&self) -> Index {
         Index(u64_at(&self.0, 0))
     }

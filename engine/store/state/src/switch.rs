@@ -36,6 +36,7 @@ impl Offset {
 }
 
 /// Whether a change marks a switch. The rows that the switch replaced are not reported as changes.
+#[inline]
 pub fn is_switch(change: &Change) -> bool {
     IndexOffset.is_set_by(change)
 }

@@ -60,6 +60,7 @@ pub struct Txn<'s> {
 }
 
 impl<'s> Txn<'s> {
+    #[inline]
     pub(crate) fn new(store: &'s mut Store) -> Self {
         debug_assert!(store.changes.is_empty());
         Self {
@@ -71,6 +72,7 @@ impl<'s> Txn<'s> {
     }
 
     /// The state with all changes so far, except the index table (see [`Self::settle`]).
+    #[inline]
     pub fn tables(&self) -> &Tables {
         &self.store.tables
     }
@@ -92,6 +94,7 @@ impl<'s> Txn<'s> {
 
     /// Prefetches what writing these KV keys will read.
     #[doc(hidden)]
+    #[inline]
     pub fn prefetch_keys(&self, keys: &[&[u8]]) {
         self.store.tables.kvs.prefetch(keys, KvRow::prefetch_start);
     }
@@ -200,6 +203,7 @@ impl<'s> Txn<'s> {
     }
 
     /// What has changed since the transaction began, oldest first.
+    #[inline]
     pub fn changes(&self) -> &[Change] {
         &self.store.changes
     }

@@ -43,7 +43,7 @@ impl ReadyReads {
     }
 
     /// Answers or parks a read now if the budget allows, otherwise in a later turn.
-    #[inline]
+    #[inline(always)]
     pub fn take(
         &mut self,
         asked: Asked,

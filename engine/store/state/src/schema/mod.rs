@@ -193,12 +193,15 @@ macro_rules! tables {
         }
 
         $(impl InSchema for $Def {
+            #[inline]
             fn of(tables: &Tables) -> &Table<Self> {
                 &tables.$field
             }
+            #[inline]
             fn of_mut(tables: &mut Tables) -> &mut Table<Self> {
                 &mut tables.$field
             }
+            #[inline]
             fn change(change: RowChange<Self::Row>) -> Change {
                 Change::$Def(change)
             }

@@ -187,6 +187,7 @@ impl<T: Keyed> Drop for Tree<T> {
 }
 
 /// Number of leading bytes that two keys share.
+#[inline]
 pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }

@@ -64,6 +64,7 @@ pub(super) enum Link<T> {
 }
 
 /// Length that every key between two fences shares.
+#[inline]
 pub(super) fn shared_length(low: Fence<'_>, high: Fence<'_>) -> usize {
     match (low, high) {
         (Some(low), Some(high)) => common_prefix(low, high),
@@ -72,6 +73,7 @@ pub(super) fn shared_length(low: Fence<'_>, high: Fence<'_>) -> usize {
 }
 
 /// The fences of child `at` of a node with these separators and fences.
+#[inline]
 pub(super) fn fences<'a>(
     separators: &'a [Rc<[u8]>],
     at: usize,

@@ -36,6 +36,7 @@ impl Summary {
     }
 
     /// The summary of both sets of rows.
+    #[inline]
     pub(super) fn join(self, other: Self) -> Self {
         Self {
             rows: self.rows + other.rows,
@@ -46,6 +47,7 @@ impl Summary {
     }
 
     /// Subtracts the rows of `gone`. The caller supplies the greatest `stamp` of the remaining rows.
+    #[inline]
     pub(super) fn without(self, gone: Self, stamp: u64) -> Self {
         Self {
             rows: self.rows - gone.rows,
