@@ -68,6 +68,9 @@ pub fn run(options: &Options) -> Result<()> {
     process::raise_descriptor_limit();
     let site = options.common.site()?;
     let (mut report, place) = (options.common.report("fleet", &site), site.place());
+    report.about(
+        "Servers and load generator share these cores. Latencies in milliseconds; open loop.",
+    );
     for (product, nodes) in runs {
         let title = format!("{}, {nodes} nodes", product.version());
         let tag = format!("{}-{nodes}", product.name());
