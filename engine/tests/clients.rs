@@ -130,10 +130,13 @@ impl Drop for Script {
 /// On a busy machine a disk has stood still for longer than the shortest election timeout. The leader then steps down
 /// by itself, and what the scripts were writing has an unknown outcome where they expect none.
 const PATIENT_ELECTIONS: &str = "-set=performance.raft_multiplier=4";
+/// Each round of such an election takes up to 4 s, so a split vote outlasts the default of 7 s.
+const PATIENT_REQUESTS: &str = "-set=performance.rpc_hold_timeout=30s";
 
 fn check(program: &Path, script: Option<&Path>, parts: &[&str]) {
     let shards = std::env::var("CURIA_TEST_SHARDS").unwrap_or_else(|_| "1".to_owned());
-    let mut group = Group::formed(3, &[PATIENT_ELECTIONS, &format!("-shards={shards}")]);
+    let shards = format!("-shards={shards}");
+    let mut group = Group::formed(3, &[PATIENT_ELECTIONS, PATIENT_REQUESTS, &shards]);
     let script = Script::start(program, script, &group, parts);
     let done = script.run(&mut group);
     let asked: BTreeSet<String> = parts.iter().map(|part| (*part).to_owned()).collect();
