@@ -7,5 +7,6 @@ mod log_messages;
 mod monitor;
 mod planted_faults;
 mod registrations;
+mod secrets;
 mod settings;
 mod starts;

@@ -4,7 +4,6 @@
 //! clear it only in `pre_exec`, which forks the agent's memory. `posix_spawnp` clears it without a fork.
 
 use std::{
-    env,
     ffi::{CString, c_char, c_int, c_short},
     io,
     mem::MaybeUninit,
@@ -15,6 +14,7 @@ use std::{
     ptr,
 };
 
+use curia_runtime::inherited;
 use rustix::process::Pid;
 
 const FLAGS: c_int =
@@ -23,8 +23,7 @@ const FLAGS: c_int =
 /// Runs `args` in a new process group, without input and with both outputs on `output`. The caller reaps the child.
 pub(crate) fn spawn(args: &[String], output: OwnedFd) -> io::Result<Pid> {
     let args = c_strings(args.iter().map(|arg| arg.as_bytes().to_vec()))?;
-    // systemd would take the script's messages for the agent's.
-    let variables = env::vars_os().filter(|(name, _)| name != "NOTIFY_SOCKET");
+    let variables = inherited::environment().into_iter();
     let variables = variables.map(|(name, value)| [name.as_bytes(), value.as_bytes()].join(&b'='));
     let variables = c_strings(variables)?;
     let (program, argv, envp) = (args[0].as_ptr(), pointers(&args), pointers(&variables));

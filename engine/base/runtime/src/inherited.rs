@@ -7,17 +7,24 @@
 //! ```text
 //! /proc/self/exe --exec-with=SETTINGS PROGRAM ARGUMENT…
 //! ```
+//!
+//! The programs also get the agent's [`environment`], without the variables that are meant for the agent alone.
 
 use std::{
+    collections::BTreeSet,
+    env,
     ffi::{OsStr, OsString, c_int, c_ulong},
     os::unix::process::CommandExt,
     process::{Command, ExitCode},
     ptr,
-    sync::OnceLock,
+    sync::{Mutex, OnceLock, PoisonError},
 };
 
 /// This executable, also after its file has been replaced.
 pub const OWN_EXECUTABLE: &str = "/proc/self/exe";
+
+/// The environment variable that names the service manager's socket.
+pub const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
 const FLAG: &str = "--exec-with=";
 /// The shell's exit status for a program that cannot be started.
@@ -32,6 +39,8 @@ const SIGNAL_SET_BYTES: usize = size_of::<u64>();
 type Action = [usize; 4];
 
 static AT_START: OnceLock<Settings> = OnceLock::new();
+/// The environment variables that hold the agent's secrets.
+static WITHHELD: Mutex<BTreeSet<OsString>> = Mutex::new(BTreeSet::new());
 
 /// What a child inherits and an agent changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +77,20 @@ pub fn command_line(args: &[String]) -> Vec<String> {
         .map(|settings| [OWN_EXECUTABLE.to_owned(), settings.flag()]);
     let helper = helper.into_iter().flatten();
     helper.chain(args.iter().cloned()).collect()
+}
+
+/// Keeps a variable that holds a secret out of [`environment`].
+pub fn withhold(name: &str) {
+    let mut withheld = WITHHELD.lock().unwrap_or_else(PoisonError::into_inner);
+    withheld.insert(name.into());
+}
+
+/// The environment for a program that the agent starts. It lacks the agent's secrets, and [`NOTIFY_SOCKET`],
+/// because systemd would take the program's messages for the agent's.
+pub fn environment() -> Vec<(OsString, OsString)> {
+    let withheld = WITHHELD.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_passed = |name: &OsString| name != NOTIFY_SOCKET && !withheld.contains(name);
+    env::vars_os().filter(|(name, _)| is_passed(name)).collect()
 }
 
 /// Restores the recorded signal mask and ignored signals. Safe between `fork` and `exec`.

@@ -34,8 +34,6 @@ use curia_runtime::inherited;
 use log::Level;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
-use crate::startup::systemd::NOTIFY_SOCKET;
-
 /// Before a watch whose process has ended is started again; doubled each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Longest such pause. A process that has lived longer is started again after the shortest.
@@ -245,8 +243,8 @@ impl Launch {
             .arg("watch")
             .arg(format!("-http-addr={}", self.address))
             .arg(format!("-agent={}", process::id()))
-            // Only the server reports to its service manager.
-            .env_remove(NOTIFY_SOCKET)
+            .env_clear()
+            .envs(inherited::environment())
             // Signals from the server's terminal must not reach its watches.
             .process_group(0)
             .stdin(Stdio::piped())

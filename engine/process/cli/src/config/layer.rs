@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 use super::{
     ConfigError,
     keys::{KEYS, Kind, LENIENT, LENIENT_TREES, find},
+    secrets,
     tree::Tree,
 };
 
@@ -187,6 +188,20 @@ impl Layer {
 
     /// Sets the key at the dotted path `key`.
     fn set(&mut self, key: &str, value: Value, origin: &dyn Fn(&str) -> String) {
+        // `-set encrypt.file=PATH`
+        if let Some((key, source)) = key.rsplit_once('.')
+            && secrets::is_secret(key)
+        {
+            return self.set(key, serde_json::json!({ source: value }), origin);
+        }
+        let value = match secrets::is_secret(key) {
+            true => secrets::resolve(value, &mut self.paths),
+            false => Ok(value),
+        };
+        let value = match value {
+            Ok(value) => value,
+            Err(why) => return (self.errors).push(ConfigError(format!("{}: {why}", origin(key)))),
+        };
         let earlier = self.errors.len();
         self.set_strictly(key, value, origin);
         if find(key).is_some_and(|(key, _)| LENIENT_TREES.contains(&key)) {
@@ -266,6 +281,7 @@ impl Layer {
                 .ok_or("a duration such as \"30s\" or \"500ms\""),
             Kind::Text => match &value {
                 Value::String(text) => Ok(Scalar::Text(text.clone())),
+                Value::Object(_) if secrets::is_secret(key) => Err(secrets::FORMS),
                 _ => Err("text"),
             },
             kind => return self.add(key, kind, value, at),

@@ -6,6 +6,7 @@
 //!   tree           JSON and HCL as one tree, indexed by key
 //! layer          the merged values, each with its origin: later ones win, lists are appended
 //!   keys           the table of keys
+//!   secrets        secrets in files and in the environment
 //! check          defaults, and validation of the values and their combinations
 //!   addresses      addresses to listen on and to join
 //!     templates      address templates
@@ -39,6 +40,7 @@ mod maintenance;
 mod membership;
 mod options;
 mod scripts;
+mod secrets;
 mod security;
 mod sinks;
 mod sources;

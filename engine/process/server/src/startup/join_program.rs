@@ -85,6 +85,8 @@ fn run(args: &[String], time_max: Duration) -> Result<String, String> {
     let cannot = |error: io::Error| format!("cannot run the program: {error}");
     // The command is dropped here, and with it this process's ends of the pipes.
     let mut child = (Command::new(&line[0]).args(&line[1..]).process_group(0))
+        .env_clear()
+        .envs(inherited::environment())
         .stdin(Stdio::null())
         .stdout(stdout)
         .stderr(stderr)

@@ -16,11 +16,9 @@ use std::{
     time::Duration,
 };
 
+use curia_runtime::inherited::NOTIFY_SOCKET;
 use glommio::timer::sleep;
 use sd_notify::NotifyState;
-
-/// The environment variable that names the service manager's socket.
-pub(crate) const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
 /// How long a server without a leader delays `READY=1`.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
