@@ -50,8 +50,8 @@ const SWEPT_PER_WRITE: usize = if cfg!(test) { 1 } else { 8 };
 /// Rows of a cut that are taken out of the point index at once; most cuts are smaller. (Tests use
 /// small numbers, so that cuts are left waiting.)
 const SWEPT_AT_ONCE: usize = if cfg!(test) { 1 } else { 256 };
-/// Most cuts waiting to be swept; beyond that, the oldest is swept completely.
-const CUTS_MAX: usize = if cfg!(test) { 4 } else { 64 };
+/// Most cuts that a lookup compares with its key. While more wait to be swept, all keys are looked up in the tree.
+const COMPARED_CUTS_MAX: usize = if cfg!(test) { 4 } else { 64 };
 
 /// Rows that have left the tree but maybe not the point index.
 #[derive(Debug)]
@@ -89,11 +89,15 @@ impl<D: TableDef> Table<D> {
     /// The row of this primary key.
     pub fn get(&self, key: &[u8]) -> Option<&D::Row> {
         match &self.point {
-            Some(point) if !self.cuts.iter().any(|cut| key.starts_with(&cut.prefix)) => {
-                point.get(key)
-            }
+            Some(point) if self.cuts.is_empty() || !self.may_be_cut(key) => point.get(key),
             _ => self.rows.get(key),
         }
+    }
+
+    /// Whether the point index may still hold a removed row of this key.
+    fn may_be_cut(&self, key: &[u8]) -> bool {
+        self.cuts.len() > COMPARED_CUTS_MAX
+            || self.cuts.iter().any(|cut| key.starts_with(&cut.prefix))
     }
 
     /// Prefetches what writing these keys will read. `row` prefetches a row.
@@ -234,8 +238,7 @@ impl<D: TableDef> Table<D> {
                 prefix: prefix.into(),
                 rows: before.prefix(prefix),
             });
-            let overdue = self.cuts.len() > CUTS_MAX;
-            self.sweep(if overdue { usize::MAX } else { SWEPT_AT_ONCE });
+            self.sweep(SWEPT_AT_ONCE);
         }
         Some((count, before))
     }
@@ -258,13 +261,12 @@ impl<D: TableDef> Table<D> {
         });
     }
 
-    /// Takes about `rows` rows of the oldest cut out of the point index; true while there are more.
+    /// Takes about `rows` rows of the oldest cuts out of the point index; true while there are more.
     fn sweep(&mut self, rows: usize) -> bool {
-        let (Some(cut), Some(point)) = (self.cuts.front_mut(), &mut self.point) else {
-            return false;
-        };
         let mut left = rows;
-        while left > 0 {
+        while left > 0
+            && let (Some(cut), Some(point)) = (self.cuts.front_mut(), &mut self.point)
+        {
             let more = cut.rows.scan(|gone| {
                 // A row written under this key after the cut must stay.
                 point.remove_if(gone.key(), |held| held.is(gone));
@@ -273,10 +275,15 @@ impl<D: TableDef> Table<D> {
             });
             if !more {
                 self.cuts.pop_front();
-                break;
             }
         }
         !self.cuts.is_empty()
+    }
+
+    /// Number of removed rows that the point index still holds.
+    #[cfg(test)]
+    pub(crate) fn unswept(&self) -> usize {
+        (self.point.as_ref()).map_or(0, |point| point.len() - self.len())
     }
 
     /// The first row that an index finds.

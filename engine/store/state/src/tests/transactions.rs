@@ -284,6 +284,35 @@ fn keys_of_a_removed_prefix_are_gone_at_once_and_swept_later() {
 }
 
 #[test]
+fn many_small_removals_do_not_sweep_a_large_one_at_once() {
+    let mut store = Store::new();
+    let large = (0..2_000).map(|n| format!("large/{n}"));
+    let small = Vec::from_iter((0..100).map(|n| format!("small/{n}/")));
+    let keys = Vec::from_iter(large.chain(small.clone()));
+    let mut txn = store.begin();
+    for key in keys.iter().map(|key| key.as_bytes()).chain([&b"kept"[..]]) {
+        txn.put::<Kvs>(row(key, 1, 0)).expect("fits");
+    }
+    txn.remove_prefix::<Kvs>(b"large/");
+    for prefix in small {
+        txn.remove_prefix::<Kvs>(prefix.as_bytes());
+    }
+    txn.commit();
+    let mut sweeps = 0;
+    loop {
+        let finds = |key: &[u8]| store.kv_get(key).1.is_some();
+        assert!(finds(b"kept") && !keys.iter().any(|key| finds(key.as_bytes())));
+        if store.tables().kvs.unswept() == 0 {
+            break;
+        }
+        store.release_some(100);
+        sweeps += 1;
+    }
+    assert_eq!(sweeps, 20);
+    store.tables().check();
+}
+
+#[test]
 fn a_group_is_raised_once_for_an_index_and_again_after_a_rollback() {
     let mut store = Store::new();
     let mut txn = store.begin();
