@@ -11,6 +11,7 @@ use curia_state::{
     KvRow, RecordRow, Tables, Txn,
     records::{Check, Node, Service},
     schema::Kvs,
+    work,
 };
 use wire::{Index, KvRowRef, KvVerb, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb, limits};
 
@@ -165,6 +166,8 @@ impl TxnOutcome {
 
     pub(crate) fn finish(mut self) -> Self {
         if !self.errors.is_empty() {
+            // The caller counts only the rows that it gets.
+            work::visited(self.rows.len());
             self.rows.clear();
         }
         self

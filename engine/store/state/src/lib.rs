@@ -29,6 +29,8 @@ pub mod system;
 pub mod table;
 pub mod tree;
 pub mod txn;
+#[doc(hidden)]
+pub mod work;
 
 #[cfg(test)]
 mod conformance;

@@ -23,6 +23,7 @@ use crate::{
     row::Row,
     secondary::Secondary,
     tree::{Cursor, Graveyard, Keyed, Tree, TreeBuilder, View},
+    work,
 };
 
 /// A table's declaration in the schema.
@@ -52,6 +53,8 @@ const SWEPT_PER_WRITE: usize = if cfg!(test) { 1 } else { 8 };
 const SWEPT_AT_ONCE: usize = if cfg!(test) { 1 } else { 256 };
 /// Most cuts that a lookup compares with its key. While more wait to be swept, all keys are looked up in the tree.
 const COMPARED_CUTS_MAX: usize = if cfg!(test) { 4 } else { 64 };
+/// Rows of a removed prefix that are put back for one unit of [work].
+const RESTORED_PER_UNIT: usize = 4;
 
 /// Rows that have left the tree but maybe not the point index.
 #[derive(Debug)]
@@ -183,6 +186,7 @@ impl<D: TableDef> Table<D> {
             (old, held) => old.is_none() && held.is_none(),
         });
         self.sweep(SWEPT_PER_WRITE);
+        old.into_iter().chain([&row]).for_each(Self::count_work);
         if !(D::is_unindexed(&row) && old.is_none_or(D::is_unindexed)) {
             for secondary in &mut self.secondaries {
                 secondary.prepare(old, Some(&row))?;
@@ -209,11 +213,20 @@ impl<D: TableDef> Table<D> {
     pub fn remove(&mut self, key: &[u8]) -> Option<D::Row> {
         self.sweep(SWEPT_PER_WRITE);
         let old = self.rows.remove(key)?;
+        Self::count_work(&old);
         if let Some(point) = &mut self.point {
             point.remove(old.key());
         }
         forget(&mut self.secondaries, &old);
         Some(old)
+    }
+
+    /// Counts a row that is written or removed. The cost of a KV row does not grow with its value.
+    #[inline]
+    fn count_work(row: &D::Row) {
+        if !D::POINT_INDEX {
+            work::handled(row);
+        }
     }
 
     /// Removes all rows whose primary key starts with `prefix`; returns how many, and the rows as
@@ -245,6 +258,7 @@ impl<D: TableDef> Table<D> {
 
     /// Undoes [`Self::remove_prefix`]. The table must be in the state that call left it in.
     pub(crate) fn undo_remove_prefix(&mut self, prefix: &[u8], before: &View<D::Row>) {
+        work::visited(before.count_prefix(prefix) / RESTORED_PER_UNIT);
         self.rows.restore(before);
         if let Some(cut) = self.cuts.iter().rposition(|cut| *cut.prefix == *prefix) {
             self.cuts.remove(cut);

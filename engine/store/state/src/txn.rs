@@ -18,10 +18,13 @@ use crate::{
     row::{IndexRow, KvRow},
     schema::{Change, InSchema, Indexes, RowChange, Tables},
     tree::Keyed,
+    work,
 };
 
 /// More changes than this are not kept allocated after a commit.
 const CHANGES_KEPT: usize = 16 * 1024;
+/// The [work] of making a change and undoing it.
+const UNDONE_UNITS: usize = 8;
 
 /// Tables whose modify index rises with this run.
 type Touched = ArrayVec<(&'static str, Index), { Tables::ALL.len() }>;
@@ -160,6 +163,7 @@ impl<'s> Txn<'s> {
 
     /// Raises the index table's row `name` to `index`. For a table's row, use [`Self::touch`].
     pub fn touch_named(&mut self, name: impl Into<Box<str>>, index: Index) {
+        work::visited(1);
         self.named.push((name.into(), Some(index)));
     }
 
@@ -232,6 +236,7 @@ impl<'s> Txn<'s> {
         while self.store.changes.len() > length {
             let change = self.store.changes.pop().expect("longer than nothing");
             self.store.tables.undo(change);
+            work::visited(UNDONE_UNITS);
         }
     }
 

@@ -34,6 +34,31 @@ fn units_of(change: &Change) -> usize {
     }
 }
 
+/// The units of a run: those that its changes show, and those that the state counts, such as for a rollback.
+struct Units {
+    shown: Cell<usize>,
+    spent_before: u64,
+}
+
+impl Units {
+    fn new() -> Self {
+        Self {
+            shown: Cell::new(0),
+            spent_before: curia_state::work::spent(),
+        }
+    }
+
+    #[inline]
+    fn update(&self, add: impl FnOnce(usize) -> usize) {
+        self.shown.update(add);
+    }
+
+    #[inline]
+    fn get(&self) -> usize {
+        self.shown.get() + (curia_state::work::spent() - self.spent_before) as usize
+    }
+}
+
 impl Shard {
     /// Applies the entries that Raft has handed out, as far as this turn may.
     pub(super) fn apply_committed(&mut self, now_ns: u64, effects: &mut Effects) {
@@ -74,7 +99,7 @@ impl Shard {
         if !blocking_queries.has_woken() {
             history.wakes_from(self.fsm.client_index(run[0].0));
         }
-        let units = Cell::new(0);
+        let units = Units::new();
         let mut changed = |index, changes: &[Change]| {
             units.update(|units| units + changes.iter().map(units_of).sum::<usize>());
             if somebody_waits {

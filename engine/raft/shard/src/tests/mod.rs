@@ -9,6 +9,7 @@
 mod apply;
 mod blocking;
 mod budget;
+mod costly_requests;
 mod follower_reads;
 mod full;
 mod memory;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use curia_state::{
-    RecordRow, Tables, Txn, index::Key, records::Check, schema::Checks, tree::Keyed,
+    RecordRow, Tables, Txn, index::Key, records::Check, schema::Checks, tree::Keyed, work,
 };
 use wire::Index;
 
@@ -89,6 +89,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Resul
     } else {
         let service = services::get(txn.tables(), &check.node, &check.service_id)
             .ok_or("Missing service registration")?;
+        work::handled(service);
         check.service_name.clone_from(&service.service);
         check.service_tags.clone_from(&service.tags);
     }

@@ -32,6 +32,7 @@ use curia_state::{
         SESSION_CHECKS_NODE_CHECK, SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
     },
     tree::Keyed,
+    work,
 };
 use health::FailedChecks;
 use serde::{Deserialize, Serialize};
@@ -172,6 +173,7 @@ fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
     let Some(session) = get(txn.tables(), id).cloned() else {
         return false;
     };
+    work::handled(&session);
     clock::restart(txn, &session);
     true
 }
