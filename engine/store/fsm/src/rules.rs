@@ -38,6 +38,13 @@ pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
     }
 }
 
+pub(crate) fn released_per_tick_max(txn: &Txn<'_>) -> usize {
+    match txn.has(Feature::BoundedExpiry) {
+        true => clock::RELEASED_PER_TICK_MAX,
+        false => usize::MAX,
+    }
+}
+
 pub(crate) fn prevents_session(txn: &Txn<'_>, check: &Check) -> bool {
     match txn.has(Feature::SessionChecks) {
         true => health::prevents_session(check),

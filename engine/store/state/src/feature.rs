@@ -73,6 +73,7 @@ features! {
     CompletePrefixIndex = 5, "An index of listings across shards that covers deletions from below level 4";
     Watermark = 6, "The watermark as the index of listings across shards";
     MemoryAdmission = 6, "A detected memory limit that always refuses new data";
+    BoundedExpiry = 6, "Sessions with many locks that expire in turn";
     MethodChanges = 6, "Logins that only changes of their own method repeat";
     GraceForServers = 6, "Sessions of an archive's servers in a grace period";
 }

@@ -22,7 +22,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{end, put, search};
+use super::{end, keys_of, put, search};
 use crate::{
     rules,
     system::{LastHolder, LeaseClock},
@@ -30,6 +30,8 @@ use crate::{
 
 /// Most sessions, and most lock-delays, that expire in one tick. Limits the time that a tick takes.
 pub const EXPIRED_PER_TICK_MAX: usize = 256;
+/// Locks after which no further session expires in one tick. A session ends with all its locks.
+pub(crate) const RELEASED_PER_TICK_MAX: usize = 1024;
 /// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
 pub const BEGUN_PER_TICK_MAX: usize = 4096;
 
@@ -150,12 +152,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     let now_ms = lease_clock_ms(txn.tables())
         .saturating_add(tick.elapsed_ms)
         .min(NOT_BEGUN - 1);
-    let over = first(EXPIRED_PER_TICK_MAX, |each| {
-        let sessions = &txn.tables().sessions;
-        search(sessions.find_prefix(&SESSIONS_DEADLINE, &0, |row| {
-            row.deadline_ms().is_some_and(|at| at <= now_ms) && each(row)
-        }));
-    });
+    let over = expired(txn.tables(), now_ms, rules::released_per_tick_max(txn));
     end(txn, index, over.iter().map(|session| &session.id));
     let over = first(EXPIRED_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;
@@ -171,6 +168,19 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     begin_delays(txn, moved, now_ms);
     txn.set_system(LeaseClock, &now_ms, index);
     true
+}
+
+/// The longest overdue sessions, as many as one tick ends. The last is the one that reaches `locks_max`.
+fn expired(tables: &Tables, now_ms: u64, locks_max: usize) -> Vec<RecordRow<Session>> {
+    let mut locks = 0;
+    first(EXPIRED_PER_TICK_MAX, |each| {
+        search(tables.sessions.find_prefix(&SESSIONS_DEADLINE, &0, |row| {
+            row.deadline_ms().is_some_and(|at| at <= now_ms) && each(row) && {
+                locks += keys_of(tables, row).len();
+                locks < locks_max
+            }
+        }));
+    })
 }
 
 /// The longest pending TTLs that await no tick after the one at index `moved`, as many as one tick starts.

@@ -323,6 +323,28 @@ fn no_more_than_the_maximum_expire_at_one_tick() {
     assert_eq!(fsm.store().tables().sessions.len(), 0);
 }
 
+#[test]
+fn no_further_session_expires_in_a_tick_after_released_per_tick_max_locks() {
+    let since = crate::Feature::BoundedExpiry.level();
+    for (level, left) in [(since - 1, [0, 0]), (since, [1, 0])] {
+        let mut fsm = with_catalog();
+        assert_eq!(carry_out(&mut fsm, crate::level::raise(level)), YES);
+        for (id, locks) in [("a", clock::RELEASED_PER_TICK_MAX - 1), ("b", 1), ("c", 1)] {
+            session(&mut fsm, SessionVerb::Create, wanted(id, 1000));
+            for number in 0..locks {
+                let key = format!("{id}/{number}");
+                assert_eq!(kv(&mut fsm, KvVerb::Lock, &key, id), YES);
+            }
+        }
+        let_begin(&mut fsm);
+        let found = [10_000, 0].map(|elapsed_ms| {
+            pass(&mut fsm, elapsed_ms);
+            fsm.store().tables().sessions.len()
+        });
+        assert_eq!(found, left);
+    }
+}
+
 #[derive(Clone, Debug)]
 enum SessionAction {
     Create {
