@@ -237,6 +237,7 @@ fn open_shard(
     let mut snapshots =
         Snapshots::new(shard, settings.cluster_id, settings.snapshots.clone(), kept);
     snapshots.shards = replica.peer_set().shards.max(1);
+    snapshots.jitter_seed = settings.id.0 ^ u64::from(shard.0) << 48;
     // What was replayed counts towards the next snapshot, or a server that restarts often never makes one.
     snapshots.count_applied(applied.0 - checkpoint.snapshot_index.0, replayed_bytes);
     Ok(Shard::new(

@@ -7,19 +7,21 @@ use wire::ShardId;
 
 use crate::Log;
 
-/// Bytes that the limit grows by for each byte of the snapshots.
-const LIMIT_PER_SNAPSHOT_BYTE: u64 = 2;
+/// Bytes that the limit grows by for each byte of the snapshots. A snapshot is due before half of it is used.
+const LIMIT_PER_SNAPSHOT_BYTE: u64 = 5;
+/// Bytes of segments that one snapshot frees at most, for each of its bytes.
+const FREED_PER_SNAPSHOT_BYTE: u64 = 3;
 
 impl Log {
-    /// Sets the limit to the configured one plus twice `snapshot_bytes`. It falls only as segments are freed.
+    /// Sets the limit to the configured one plus five times `snapshot_bytes`. It falls only as segments are freed.
     #[doc(hidden)]
     pub fn scale_to(&mut self, snapshot_bytes: u64) {
         let segment_bytes = self.config.segment_bytes;
         let wanted = self.configured.log_bytes_max + LIMIT_PER_SNAPSHOT_BYTE * snapshot_bytes;
         let in_use = self.needed_bytes() + 2 * segment_bytes;
         self.config.log_bytes_max = wanted.max(in_use.min(self.config.log_bytes_max));
-        // A snapshot frees about half its size. Recycling those segments saves formatting new ones.
-        let freed = (snapshot_bytes / 2 / segment_bytes) as usize;
+        // Recycling the freed segments saves formatting new ones.
+        let freed = (FREED_PER_SNAPSHOT_BYTE * snapshot_bytes / segment_bytes) as usize;
         self.config.free_segments_max = self.configured.free_segments_max.max(freed);
     }
 

@@ -23,7 +23,7 @@ use std::{
     io,
 };
 
-use curia_fault::buggify;
+use curia_fault::{Rng, buggify};
 use curia_fsm::Fsm;
 use curia_io::{FileDone, FileOp};
 use curia_snapshot::{
@@ -40,7 +40,7 @@ use crate::event::{Effects, Notice, Transfer};
 /// Thresholds and limits for snapshots.
 #[derive(Clone, Debug)]
 pub struct SnapshotConfig {
-    /// Payload applied since the last snapshot that triggers a new snapshot immediately, bytes.
+    /// Payload applied since the last snapshot by which a small state gets a new one immediately, bytes.
     pub threshold_bytes: u64,
     /// Entries applied since the last snapshot that trigger a new snapshot at the next check
     /// (`raft_snapshot_threshold`).
@@ -143,6 +143,8 @@ pub struct Snapshots {
     shard: ShardId,
     /// Number of shards in the cluster, which share the limits of transfers.
     pub(crate) shards: u16,
+    /// Differs between servers, so that their snapshots are due at different times.
+    pub(crate) jitter_seed: u64,
     cluster_id: ClusterId,
     config: SnapshotConfig,
     purposes: BTreeMap<u64, Purpose>,
@@ -192,6 +194,10 @@ pub struct Snapshots {
 /// Abandoned transfers of the newest snapshot after which it is presumed damaged.
 const SILENCES_MAX: u32 = 2;
 
+/// The longest log before a snapshot is due, percent of the last snapshot. A longer one costs less per write,
+/// and takes longer to replay.
+const LOG_PERCENT_MAX: u64 = 225;
+
 /// Snapshots kept on disk: the newest, and the one before it that a follower may be pulling.
 pub const IMAGES_KEPT_MAX: usize = 2;
 
@@ -207,6 +213,7 @@ impl Snapshots {
         Self {
             shard,
             shards: 1,
+            jitter_seed: 0,
             cluster_id,
             config,
             purposes: BTreeMap::new(),
@@ -278,10 +285,9 @@ impl Snapshots {
     /// `pinned`: the log cannot stay within its limit without one. Otherwise none is started while a follower
     /// pulls a snapshot, because it will catch up from the log after that snapshot.
     ///
-    /// As in Consul, every `raft_snapshot_interval` the entries since the last snapshot are compared with
-    /// `raft_snapshot_threshold`. A byte threshold also applies, without waiting for the interval. In both
-    /// cases the new log must be at least half the snapshot's size, so that compacting a large state costs at
-    /// most two bytes per byte written.
+    /// A snapshot is due at [`Self::due_bytes`]. One of a small state may come earlier: as in Consul, every
+    /// `raft_snapshot_interval` the entries since the last snapshot are compared with `raft_snapshot_threshold`.
+    /// The new log must then be at least half the snapshot's size.
     ///
     /// A snapshot that followers repeatedly abandon is rewritten regardless of the log's size.
     pub fn is_due(&mut self, now_ns: u64, wanted: bool, pinned: bool) -> bool {
@@ -291,14 +297,24 @@ impl Snapshots {
             self.look_ns = now_ns + self.config.interval_ns;
         }
         let many = looked && self.applied_entries >= self.config.threshold_entries;
-        let outgrown = (many || self.applied_bytes >= self.config.threshold_bytes)
-            && self.applied_bytes >= self.image_bytes / 2
+        let is_small = self.image_bytes <= self.config.threshold_bytes;
+        let outgrown = many && is_small && self.applied_bytes >= self.image_bytes / 2
+            || self.applied_bytes >= self.due_bytes()
             || self.applied_entries > 1 && buggify!(ImageEarly);
         self.writing.is_none()
             && self.receiving.is_none()
             && self.loaded.is_none()
             && now_ns >= self.retry_ns
             && (wanted || pinned || outgrown && !self.keeps_log())
+    }
+
+    /// The length of the log at which a snapshot is due, bytes. A jitter takes off up to a third. It is drawn
+    /// again for each snapshot, so that two servers with similar draws do not stay in step.
+    fn due_bytes(&self) -> u64 {
+        let most = (self.image_bytes / 100 * LOG_PERCENT_MAX).max(self.config.threshold_bytes);
+        let last = self.newest().map_or(0, |name| name.index.0);
+        let draw = Rng(Rng(self.jitter_seed).next() ^ last).next();
+        most - most / 3 / 256 * (draw % 256)
     }
 
     fn is_receiving(&self, attempt: u64) -> bool {

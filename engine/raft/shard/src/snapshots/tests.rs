@@ -165,7 +165,7 @@ fn entries_count_at_each_look_and_bytes_at_once() {
 }
 
 #[test]
-fn a_large_state_is_not_written_for_a_little_log() {
+fn a_state_is_not_written_for_a_log_of_less_than_half_its_size() {
     let mut snapshots = snapshots(1, 1000);
     snapshots.count_applied(100, 499);
     assert!(!snapshots.is_due(1000, false, false));
@@ -179,6 +179,27 @@ fn a_large_state_is_not_written_for_a_little_log() {
     );
     snapshots.count_applied(0, 1);
     assert!(snapshots.is_due(1100, false, false));
+}
+
+#[test]
+fn servers_write_a_large_state_at_different_lengths_of_about_twice_its_size() {
+    const IMAGE_MIB: u64 = 400;
+    let due_mib = |seed, index| {
+        let mut snapshots = snapshots(1, IMAGE_MIB << 20);
+        (snapshots.jitter_seed, snapshots.kept[0].0.index) = (seed, Index(index));
+        let is_due = |mib: &u64| {
+            snapshots.count_applied(1000, 1 << 20);
+            snapshots.is_due(mib * 1000, false, false)
+        };
+        (1..).find(is_due).unwrap()
+    };
+    let by_server = Vec::from_iter((1..=40).map(|seed| due_mib(seed, 5)));
+    let by_snapshot = Vec::from_iter((1..=40).map(|index| due_mib(1, index)));
+    for mut lengths in [by_server, by_snapshot] {
+        lengths.sort_unstable();
+        assert!((600..650).contains(&lengths[0]), "{lengths:?}");
+        assert!((850..=900).contains(&lengths[39]), "{lengths:?}");
+    }
 }
 
 /// A leader whose newest snapshot is damaged on its disk writes it again, or the follower that needs it

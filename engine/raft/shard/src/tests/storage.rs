@@ -80,11 +80,33 @@ fn a_state_of_many_times_the_logs_limit_is_loaded_without_a_refusal() {
     }
     world.settle();
     assert_eq!((world.acknowledged.len(), world.refused.len()), (4000, 0));
-    // Each is half as large again as the one before, so their cost per write is constant.
-    assert!((5..=12).contains(&snapshots.len()), "{snapshots:?}");
+    // Each is about three times as large as the one before, so their cost per write is constant.
+    assert!((4..=6).contains(&snapshots.len()), "{snapshots:?}");
     world.crash(0, 0);
     world.step();
     assert!(world.core(0).log_bytes_max() > 8 * MIB);
+}
+
+/// The log would not fit at twice the snapshot's size.
+#[test]
+fn a_disk_with_little_room_gets_snapshots_earlier_and_refuses_no_replacement() {
+    let snapshots_on = |usable_bytes| {
+        let mut world = World::new(26, 1, 0, 128 << 10);
+        world.set_usable(0, usable_bytes);
+        world.steps(300);
+        let mut snapshots = BTreeSet::new();
+        for _ in 0..6 {
+            world.next_key = 0;
+            for _ in 0..1000 {
+                world.load(0, 1, 1);
+                snapshots.insert(world.shard(0).replica().image_entry());
+            }
+        }
+        world.settle();
+        assert!(world.refused.is_empty(), "{:?}", world.refused);
+        snapshots.len()
+    };
+    assert!(snapshots_on(16 * MIB) > snapshots_on(1 << 40));
 }
 
 #[test]
