@@ -45,6 +45,7 @@ use crate::{
     },
     reconcile::Reconciler,
     repair_source::Repairs,
+    work::WorkKind,
     snapshots::Snapshots,
     space::LogRoom,
     work::WorkKind,
@@ -492,15 +493,31 @@ impl Shard {
             )));
         }
         self.fetch_entries(log, effects);
+        self.release_rows(effects);
+    }
+
+    /// Frees a slice of the rows that nothing refers to any longer, if the turn's budget allows.
+    fn release_rows(&mut self, effects: &mut Effects) {
         self.turns = self.turns.wrapping_add(1);
-        if self.releases || self.turns.is_multiple_of(TURNS_WITHOUT_RELEASE) {
-            let rows = match self.fsm.store().has_leftovers() {
-                true => RELEASE_REPLACED_ROWS_PER_TURN,
-                false => RELEASE_ROWS_PER_TURN,
-            };
-            self.releases = self.fsm.release_some(rows);
-            // An idle server goes on too. A replaced state may have to wait for its views.
+        if !self.releases && !self.turns.is_multiple_of(TURNS_WITHOUT_RELEASE) {
+            return;
+        }
+        if self.fsm.store().has_leftovers() {
+            // A replaced state may have to wait for its views, so it claims neither budget nor further turns.
+            self.releases = self.fsm.release_some(RELEASE_REPLACED_ROWS_PER_TURN);
             effects.again |= self.releases && !self.fsm.store().has_leftovers();
+            return;
+        }
+        let is_granted = match self.releases {
+            true => effects.work.grants(WorkKind::Release),
+            false => effects.work.room(WorkKind::Release) > 0,
+        };
+        if is_granted {
+            let more = self.fsm.release_some(RELEASE_ROWS_PER_TURN);
+            if std::mem::replace(&mut self.releases, more) || more {
+                effects.work.spend(WorkKind::Release, RELEASE_UNITS);
+            }
+            effects.again |= more;
         }
     }
 
@@ -708,8 +725,10 @@ fn unreadable(shard: ShardId, wanted: &WantedEntries, error: &LogError) -> Notic
 /// Turns between checks for rows to free; a check visits dozens of lists.
 const TURNS_WITHOUT_RELEASE: u8 = 32;
 /// Rows of dropped views freed in each turn: bounds the time it takes.
-const RELEASE_ROWS_PER_TURN: usize = 256;
-/// The same while a replaced state is freed, which an idle server must complete within seconds.
+const RELEASE_ROWS_PER_TURN: usize = 1024;
+/// What that takes of the turn's budget.
+const RELEASE_UNITS: u64 = 256;
+/// Rows freed in each turn of a replaced state, which an idle server must complete within seconds.
 const RELEASE_REPLACED_ROWS_PER_TURN: usize = 4096;
 /// What an entry costs in the log beside its payload, bytes.
 pub const ENTRY_LOG_OVERHEAD_BYTES: u64 = 32;

@@ -33,10 +33,12 @@ pub enum WorkKind {
     Apply,
     /// The reaping of tombstones.
     LeaderTask,
+    /// Freeing the rows of closed views and removed prefixes.
+    Release,
 }
 
 impl WorkKind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::KeyRead,
         Self::Lookup,
         Self::LongRead,
@@ -44,6 +46,7 @@ impl WorkKind {
         Self::WakeUp,
         Self::Apply,
         Self::LeaderTask,
+        Self::Release,
     ];
 
     #[inline]
@@ -65,6 +68,7 @@ impl fmt::Display for WorkKind {
             Self::WakeUp => "waking blocking queries",
             Self::Apply => "applying commands",
             Self::LeaderTask => "reaping tombstones",
+            Self::Release => "freeing rows",
         })
     }
 }

@@ -138,7 +138,7 @@ impl Store {
     }
 
     /// Frees about `rows` rows left by dropped views, removed prefixes and replaced states; true while more
-    /// remain. The shard calls this when idle: writes free a few rows too, but never a replaced state.
+    /// remain. The shard calls this in its turns: writes free a few rows too, but never a replaced state.
     pub fn release_some(&mut self, rows: usize) -> bool {
         let more = self.tables.release_some(rows);
         // All of them, since a view may keep one for long.

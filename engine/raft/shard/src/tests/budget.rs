@@ -6,7 +6,7 @@ use super::{
     blocking::{get, index_and_value, set},
     *,
 };
-use crate::reads::LONG_READS_QUEUED_MAX;
+use crate::{reads::LONG_READS_QUEUED_MAX, work::WorkKind};
 
 fn key(index: u64, ms: u32) -> Request {
     Request::Read(get("k", ReadMode::Default, index, ms))
@@ -92,6 +92,37 @@ fn a_run_of_commands_is_divided_between_turns() {
         assert!(world.answers.len() <= before + 1);
     }
     assert!(world.answers.iter().map(|it| &it.0).eq(&tickets));
+}
+
+#[test]
+fn deleted_rows_are_freed_in_slices_within_the_budget() {
+    let (mut world, leader) = World::led(1);
+    for key in 0..5000 {
+        world.ask(leader, set(&format!("k/{key}"), b"1"));
+    }
+    world.steps(100);
+    let delete = Command::Kv(KvCommand {
+        verb: KvVerb::DeleteTree,
+        key: b"k/",
+        value: b"",
+        flags: 0,
+        index: 0,
+        session: b"",
+    });
+    let deletion = world.ask(leader, Request::Write(delete.encode()));
+    let mut slices = 0;
+    for _ in 0..200 {
+        world.now += MS;
+        world.complete(leader);
+        let (node, mut effects) = (&mut world.nodes[leader], Effects::default());
+        let core = node.core.as_mut().unwrap();
+        core.turn(world.now, &mut node.events, &mut effects);
+        slices += usize::from(effects.work.heaviest() == Some(WorkKind::Release));
+        assert!(effects.work.kept_budget());
+        world.perform(leader, effects);
+    }
+    assert!(world.answer(deletion).is_ok());
+    assert!((4..=6).contains(&slices), "{slices}");
 }
 
 #[test]

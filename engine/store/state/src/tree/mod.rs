@@ -6,8 +6,8 @@
 //! place. `std`'s `BTreeMap` would have to be cloned (80 ms at a million rows). `imbl`'s map opens
 //! views as cheaply, but closing one frees at once everything that only it held (39 ms after 100,000
 //! writes). Here freeing is deferred: the nodes of a dropped view go to a [`Graveyard`], from which
-//! every write frees a few rows ([`RELEASED_PER_WRITE`]) and the owner frees the rest when idle
-//! ([`Tree::release_some`]).
+//! the owner frees them in slices ([`Tree::release_some`]). Writes free enough to bound it without
+//! the owner ([`RELEASED_PER_WRITE`]).
 //!
 //! Two things keep operations cheap although each row is behind a pointer. Nodes store the first eight
 //! bytes in which their keys can differ, so a search reads one row and not twenty (`node`). Inner nodes
@@ -40,8 +40,8 @@ pub(crate) use position::Position;
 use versions::Versions;
 pub use view::{Cursor, View};
 
-/// Rows that a write frees from the graveyard beyond its own work: enough that a steady stream of
-/// writes frees faster than it copies, little enough (about 2 µs) that no write is noticeably slow.
+/// Rows that a write frees from the graveyard while a view is open, so that writes free faster than
+/// they copy. Other writes copy nothing, and only one in sixteen frees as much.
 pub const RELEASED_PER_WRITE: usize = 96;
 
 /// Rows from which a tree's leaves no longer fit a core's cache, so that prefetching repays a second descent.
@@ -167,7 +167,9 @@ impl<T: Keyed> Tree<T> {
     #[inline]
     fn begin_write(&mut self) {
         self.note_version();
-        self.graveyard.release_some(RELEASED_PER_WRITE);
+        if self.versions.write_releases() {
+            self.graveyard.release_some(RELEASED_PER_WRITE);
+        }
     }
 
     /// Panics unless every invariant of the module text holds. For tests.

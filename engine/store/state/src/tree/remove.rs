@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use super::{
-    Keyed, RELEASED_PER_WRITE, Tree,
+    Keyed, Tree,
     node::{Fence, Inner, Link, NODE_FILL_MIN, NODE_MERGED_MAX, fences, shared_length},
     summary::Summary,
 };
@@ -16,10 +16,9 @@ use super::{
 impl<T: Keyed> Tree<T> {
     /// Removes the row with this key.
     pub fn remove(&mut self, key: &[u8]) -> Option<T> {
-        self.release_some(RELEASED_PER_WRITE);
         // Looked up first, so that a miss copies no node.
         self.get(key)?;
-        self.note_version();
+        self.begin_write();
         let removed = take(self.root.as_mut()?, key, None, None);
         self.versions.count_write(removed.heap_bytes() as u64);
         self.len -= 1;

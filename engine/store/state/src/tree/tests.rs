@@ -284,11 +284,16 @@ fn writes_free_what_views_leave_behind() {
         .expect("ten thousand rows");
     drop(view);
     assert_eq!(living(&rows), 10_000);
-    for number in 0..400 {
-        tree.insert(Row::new(format!("other/{number}").as_bytes(), 1));
-    }
-    assert_eq!(living(&rows), 0);
-    assert!(!tree.release_some(1));
+    let mut write = |numbers: std::ops::Range<usize>, under_a_view: bool| {
+        let _view = under_a_view.then(|| tree.view());
+        for number in numbers {
+            tree.insert(Row::new(format!("other/{number}").as_bytes(), 1));
+        }
+        living(&rows)
+    };
+    let left = write(0..400, false);
+    assert!((5_000..9_000).contains(&left), "a few rows each: {left}");
+    assert_eq!(write(400..800, true), 0, "more than each may copy");
 }
 
 #[test]

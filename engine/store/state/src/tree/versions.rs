@@ -15,6 +15,9 @@ use crate::memory::StateMemory;
 /// Memory of the nodes for each row, bytes, with leaves that are a little over half full.
 const NODE_BYTES_PER_ROW: u64 = 48;
 
+/// While no view is open, one in this many writes frees rows. That still frees more rows than writes add.
+const WRITES_PER_RELEASE: u64 = 16;
+
 /// Totals since the tree was made. They wrap around.
 #[derive(Clone, Copy, Debug, Default)]
 struct Written {
@@ -66,6 +69,13 @@ impl<T> Versions<T> {
         let written = &mut self.written;
         written.writes = written.writes.wrapping_add(1);
         written.removed_bytes = written.removed_bytes.wrapping_add(removed_bytes);
+    }
+
+    /// Whether the next write frees rows from the graveyard.
+    #[inline]
+    pub(super) fn write_releases(&mut self) -> bool {
+        while self.noted.pop_if(|it| !it.is_held()).is_some() {}
+        !self.noted.is_empty() || self.written.writes.is_multiple_of(WRITES_PER_RELEASE)
     }
 
     fn held_bytes(&self) -> u64 {
