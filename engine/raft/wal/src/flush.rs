@@ -20,6 +20,9 @@ use crate::{
     types::{Progress, Space},
 };
 
+/// Bytes that a log writes before it prepares several segments in its pauses. One that is hardly used stays small.
+const AHEAD_AFTER_BYTES: u64 = 32 << 20;
+
 /// A write that was issued.
 #[derive(Debug)]
 pub(crate) struct InFlight {
@@ -54,6 +57,13 @@ impl Log {
         let token = &mut self.next_token;
         self.segments
             .take_ops(&self.config, now_ns, urgent, token, ops);
+        if self.stats.bytes_submitted >= AHEAD_AFTER_BYTES
+            && now_ns >= self.last_write_ns + self.config.idle_mark_ns
+            && self.is_idle()
+            && !self.shutting_down
+        {
+            (self.segments).prepare_ahead(&self.config, &mut self.next_token, ops);
+        }
     }
 
     fn mark_is_due(&self, now_ns: u64) -> bool {

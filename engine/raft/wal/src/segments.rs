@@ -10,6 +10,9 @@
 //! one is renamed) and is durable under its name before the first batch is written to it. So the disk can
 //! run out of space only during preparation, which can wait and be retried.
 //!
+//! Formatting takes as much of the disk as the writes that follow. A log that is still growing therefore uses
+//! pauses to prepare several segments.
+//!
 //! Freed files keep their names until they are recycled or removed, always the lowest first and one at a
 //! time. The files of a log therefore have contiguous numbers at all times, so a missing number means a
 //! lost file and not an interrupted cleanup.
@@ -19,6 +22,11 @@ use std::collections::VecDeque;
 use curia_io::{LogOp, SectorKey, SegmentNo};
 
 use crate::types::{LogConfig, Space};
+
+/// Most prepared segments. Recovery reads all of them.
+const PREPARED_MAX: usize = 5;
+/// Further segments are prepared only while the files take less than this fraction of what the disk allows.
+const AHEAD_DISK_DIVISOR: u64 = 8;
 
 /// A segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +71,8 @@ pub(crate) struct Segments {
     blocked: Option<Blocked>,
     /// When a failed removal is tried again.
     remove_retry_ns: u64,
+    /// A segment that was not needed yet could not be prepared. No other is tried.
+    ahead_failed: bool,
     /// What the files may take of their disk, bytes.
     pub disk_bytes_max: Option<u64>,
     /// The last segment in which the scrub has found damage; 0 for none.
@@ -84,6 +94,7 @@ impl Segments {
             background: None,
             blocked: None,
             remove_retry_ns: 0,
+            ahead_failed: false,
             disk_bytes_max: None,
             damaged: SegmentNo(0),
             prepared_total: 0,
@@ -232,6 +243,23 @@ impl Segments {
         }
     }
 
+    /// Prepares one more segment during a pause, if the log has yet to grow to the size at which it recycles them.
+    pub fn prepare_ahead(&mut self, config: &LogConfig, token: &mut u64, ops: &mut Vec<LogOp>) {
+        let (Some(last), Some(disk_bytes_max)) = (self.prepared.back(), self.disk_bytes_max) else {
+            return;
+        };
+        let bytes_max = (disk_bytes_max / AHEAD_DISK_DIVISOR).min(config.log_bytes_max / 2);
+        if self.background.is_none()
+            && !self.ahead_failed
+            && self.free.is_empty()
+            && self.prepared.len() < PREPARED_MAX
+            && self.live.len() + self.prepared.len() < config.free_segments_max + 2
+            && self.disk_bytes() + config.segment_bytes <= bytes_max
+        {
+            self.begin_preparing(last.no.next(), config, token, ops);
+        }
+    }
+
     fn bytes_max(&self, config: &LogConfig) -> u64 {
         (self.disk_bytes_max.unwrap_or(u64::MAX)).min(config.log_bytes_max)
     }
@@ -251,11 +279,10 @@ impl Segments {
         if self.blocked.as_ref().is_some_and(waits) {
             return;
         }
-        let recycle = self.free.front().copied();
         // Recycling a segment does not grow the log, so it is allowed beyond the limit too.
         let grown = self.disk_bytes() + config.segment_bytes;
         // A log of one segment could never free it.
-        if recycle.is_none() && !urgent && grown > self.bytes_max(config) && self.live.len() > 1 {
+        if self.free.is_empty() && !urgent && grown > self.bytes_max(config) && self.live.len() > 1 {
             let why = match grown > config.log_bytes_max {
                 true => at_bound(config),
                 false => "the disk has no room for another log segment".to_owned(),
@@ -267,6 +294,17 @@ impl Segments {
             });
             return;
         }
+        self.begin_preparing(segment, config, token, ops);
+    }
+
+    fn begin_preparing(
+        &mut self,
+        segment: SegmentNo,
+        config: &LogConfig,
+        token: &mut u64,
+        ops: &mut Vec<LogOp>,
+    ) {
+        let recycle = self.free.front().copied();
         *token += 1;
         self.background = Some(Background::Prepare {
             segment,
@@ -323,6 +361,10 @@ impl Segments {
                         exists: true,
                     }),
                 }
+            }
+            (Background::Prepare { .. }, Err(_)) if self.wanted().is_none() => {
+                self.failures_total += 1;
+                self.ahead_failed = true;
             }
             (Background::Prepare { segment, .. }, Err(error)) => {
                 self.failures_total += 1;

@@ -1,5 +1,6 @@
 //! Tests of the log's guarantees on a [`MemDisk`], and their shared functions.
 
+mod ahead;
 mod basics;
 mod corruption;
 mod crash;
