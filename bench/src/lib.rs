@@ -1,6 +1,6 @@
 //! The library behind `curia-bench`, which measures curia's performance and verifies its guarantees.
 //!
-//! Measurements use real server processes on loopback addresses, data on a real disk, and closed-loop
+//! Measurements use real server processes on loopback addresses, data on a real disk, and
 //! load from one lightweight thread. Every figure comes from its source: latency from the client's
 //! clock into HdrHistograms, CPU time from the kernel's process clocks, flushes from the disk's own
 //! counter, and bytes from the log writer.

@@ -23,7 +23,7 @@ enum Mode {
     CommitLatency(bench::measure::commands::latency::Options),
     /// Measure: the lowest commit latency this host allows, with no engine code.
     Floor(bench::measure::commands::floor::Options),
-    /// Measure: curia against etcd or Consul, alternating under the same load.
+    /// Measure: curia against etcd, Consul, ZooKeeper or NATS, alternating under the same load.
     Compare(bench::measure::commands::compare::Options),
     /// Measure: health and catalog reads and blocking queries, alternating with Consul.
     Discovery(bench::measure::commands::discovery::Options),
@@ -45,6 +45,8 @@ enum Mode {
     Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds or two settings of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
+    /// Measure: rates, costs, tail latency and restart at two numbers of keys, alternating with an older build.
+    Throughput(bench::measure::commands::throughput::Options),
     /// Measure: CPU time per request and thread with many executors, alternating with a baseline.
     Cores(bench::measure::commands::cores::Options),
     /// Measure: the rate by number of cores per server, on a machine that has them.
@@ -99,6 +101,7 @@ fn main() -> ExitCode {
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
+        Mode::Throughput(options) => bench::measure::commands::throughput::run(options),
         Mode::Cores(options) => bench::measure::commands::cores::run(options),
         Mode::Curve(options) => bench::measure::commands::curve::run(options),
         Mode::Tls(options) => bench::measure::commands::tls::run(options),

@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::{
     Context, Error, Result,
     harness::{
-        cluster::{Product, curia::Flags, own_network, parse_network},
+        cluster::{Product, curia::Flags, nats, own_network, parse_network},
         machine::Machine,
         report::Report,
         volume::Volume,
@@ -176,12 +176,16 @@ pub enum Peer {
     Consul,
     /// etcd, 3.4 or later.
     Etcd,
+    /// The KV store of NATS, 2.10 or later.
+    Nats,
+    /// ZooKeeper, 3.6 or later. It needs `java` on the PATH.
+    Zookeeper,
 }
 
 /// Which executable of the peer is measured.
 #[derive(Args, Debug, Clone)]
 pub struct PeerBinary {
-    /// The peer's executable [default: found on PATH].
+    /// The peer's executable, or ZooKeeper's jar file [default: found on PATH; Debian's jar].
     #[arg(long)]
     peer_binary: Option<PathBuf>,
 }
@@ -196,8 +200,14 @@ impl PeerBinary {
                 Product::Etcd,
                 "`apt-get install etcd-server` (then stop its service: `systemctl stop etcd`)",
             ),
+            Peer::Nats => ("nats-server", Product::Nats, "install 2.10 or later"),
+            Peer::Zookeeper => (
+                "/usr/share/java/zookeeper.jar",
+                Product::ZooKeeper,
+                "`apt-get install zookeeper`",
+            ),
         };
-        match &self.peer_binary {
+        let found = match &self.peer_binary {
             Some(path) if path.is_file() => Ok(product(path.clone())),
             Some(path) => Err(Error::Usage(format!(
                 "--peer-binary {}: there is no such file",
@@ -205,10 +215,17 @@ impl PeerBinary {
             ))),
             None => on_path(name).map(product).ok_or_else(|| {
                 Error::Usage(format!(
-                    "{name} is not on the PATH: {how}, or pass --peer-binary PATH"
+                    "{name} was not found: {how}, or pass --peer-binary PATH"
                 ))
             }),
+        }?;
+        if peer == Peer::Nats && !nats::can_flush(&found.version()) {
+            return Err(Error::Usage(format!(
+                "{} cannot flush each write: pass NATS 2.10 or later as --peer-binary",
+                found.version()
+            )));
         }
+        Ok(found)
     }
 }
 

@@ -23,8 +23,9 @@ use crate::{
     measure::{
         counters::{Cost, Counters},
         load::{
-            Consistency, EtcdGrpc, Frames, Http, Ledger, Load, Mux, Op, Outcome, Rung, Shape,
-            Until, Unwatched, Watch,
+            Consistency, Dialect, EtcdGrpc, Frames, Http, Ledger, Load, Mux, Op, Outcome, Rung,
+            Sessions, Shape, Until, Unwatched, Watch, nats::Nats, read_back::Reader,
+            zookeeper::ZooKeeper,
         },
     },
 };
@@ -61,6 +62,14 @@ impl Protocol {
             }
             (Product::Consul(_), _) => {
                 "Consul was spoken to as curia is by HTTP, by the same load generator."
+            }
+            (Product::Nats(_), _) => {
+                "NATS ran with `sync_interval: always` and one bucket on all servers. The same load \
+                 generator drove the bucket's leader over as many connections as curia."
+            }
+            (Product::ZooKeeper(_), _) => {
+                "ZooKeeper ran with the JVM's defaults. The same load generator sent its leader \
+                 setData and getData, over as many connections as curia."
             }
             (Product::Curia(_), _) => "The peer is curia itself.",
         }
@@ -273,29 +282,15 @@ impl Subject {
 
     fn check(&mut self, through: usize, consistency: Consistency) -> Result<u64> {
         let address = self.cluster.http_addresses()[through];
-        let mut connection = http::Connection::open(address, CHECK_TIMEOUT)?;
+        let mut read = reader(self.cluster.product(), address, consistency)?;
         let keys: Vec<u32> = self.ledger.keys_to_find().collect();
-        let mut requests = BytesMut::new();
-        let mut name = Vec::new();
         for keys in keys.chunks(CHECK_AT_ONCE) {
-            requests.clear();
-            for key in keys {
-                name.clear();
-                self.ledger.key(*key, &mut name);
-                read_request(
-                    self.cluster.product(),
-                    address,
-                    &name,
-                    consistency,
-                    &mut requests,
-                );
+            let mut names = vec![Vec::new(); keys.len()];
+            for (key, name) in keys.iter().zip(&mut names) {
+                self.ledger.key(*key, name);
             }
-            let answers = connection.exchange_many(&requests, keys.len())?;
-            for (key, answer) in keys.iter().zip(answers) {
-                let found = read_answer(self.cluster.product(), &answer).map_err(|e| {
-                    self.cluster
-                        .failure(&format!("{address}: reading back: {e}"))
-                })?;
+            let values = read(&names).map_err(|e| self.cluster.failure(&e.to_string()))?;
+            for (key, found) in keys.iter().zip(values) {
                 self.ledger
                     .check(*key, found.as_deref())
                     .map_err(|why| Error::Violation(format!("read through {address}: {why}")))?;
@@ -359,42 +354,62 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
             Box::new(Mux::new(EtcdGrpc, at(etcd::CLIENT_PORT))?)
         }
         (Product::Etcd(_), Protocol::Http) => Box::new(Mux::new(Http(etcd::GatewayDialect), http)?),
+        (Product::Nats(_), Protocol::Native) => Box::new(Mux::new(Nats, http)?),
+        (Product::ZooKeeper(_), Protocol::Native) => Box::new(Mux::new(ZooKeeper, http)?),
+        (product @ (Product::Nats(_) | Product::ZooKeeper(_)), Protocol::Http) => {
+            return Err(Error::Usage(format!(
+                "{} has no HTTP API for keys: pass --peer-protocol native",
+                product.name()
+            )));
+        }
     })
 }
 
-fn read_request(
-    product: &Product,
-    host: SocketAddr,
-    key: &[u8],
-    consistency: Consistency,
-    out: &mut BytesMut,
-) {
-    use crate::measure::load::Dialect;
-    match product {
-        Product::Curia(_) | Product::Consul(_) => {
-            let mode = match consistency {
-                Consistency::Default => "",
-                Consistency::Consistent => "&consistent",
-                Consistency::Stale => "&stale",
-            };
-            let key = String::from_utf8_lossy(key);
-            out.extend_from_slice(&http::get(&format!("/v1/kv/{key}?raw{mode}"), host));
+/// Reads the values of some keys together; `None` for a key that does not exist.
+type Read = Box<dyn FnMut(&[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>>>;
+
+fn reader(product: &Product, host: SocketAddr, consistency: Consistency) -> Result<Read> {
+    Ok(match product {
+        Product::Curia(_) | Product::Consul(_) => http_reader(false, host, consistency)?,
+        Product::Etcd(_) => http_reader(true, host, consistency)?,
+        Product::Nats(_) => {
+            let mut reader = Reader::open(host, Nats.session(host), CHECK_TIMEOUT)?;
+            Box::new(move |keys| reader.get(keys, consistency))
         }
-        Product::Etcd(_) => etcd::GatewayDialect.get(host, key, consistency, out),
-    }
+        Product::ZooKeeper(_) => {
+            let mut reader = Reader::open(host, ZooKeeper.session(host), CHECK_TIMEOUT)?;
+            Box::new(move |keys| reader.get(keys, consistency))
+        }
+    })
 }
 
-fn read_answer(
-    product: &Product,
-    answer: &http::Response,
-) -> std::result::Result<Option<Vec<u8>>, String> {
-    match (product, answer.status) {
-        (Product::Curia(_) | Product::Consul(_), 200) => Ok(Some(answer.body.clone())),
-        (Product::Curia(_) | Product::Consul(_), 404) => Ok(None),
-        (Product::Etcd(_), 200) => Ok(etcd::value_of(&answer.body)),
-        (_, status) => Err(format!(
-            "{status} {}",
+fn http_reader(is_etcd: bool, host: SocketAddr, consistency: Consistency) -> Result<Read> {
+    let mut connection = http::Connection::open(host, CHECK_TIMEOUT)?;
+    let mode = match consistency {
+        Consistency::Default => "",
+        Consistency::Consistent => "&consistent",
+        Consistency::Stale => "&stale",
+    };
+    let value = move |answer: http::Response| match (is_etcd, answer.status) {
+        (false, 200) => Ok(Some(answer.body)),
+        (false, 404) => Ok(None),
+        (true, 200) => Ok(etcd::value_of(&answer.body)),
+        (_, status) => Err(Error::Server(format!(
+            "{host}: reading back: {status} {}",
             String::from_utf8_lossy(&answer.body)
-        )),
-    }
+        ))),
+    };
+    Ok(Box::new(move |keys| {
+        let mut requests = BytesMut::new();
+        for key in keys {
+            if is_etcd {
+                etcd::GatewayDialect.get(host, key, consistency, &mut requests);
+            } else {
+                let key = String::from_utf8_lossy(key);
+                requests.extend_from_slice(&http::get(&format!("/v1/kv/{key}?raw{mode}"), host));
+            }
+        }
+        let answers = connection.exchange_many(&requests, keys.len())?;
+        answers.into_iter().map(value).collect()
+    }))
 }

@@ -350,6 +350,18 @@ fn wrong_arguments_name_the_flag() {
             &["--peer-binary", "/nonexistent"],
             "--peer-binary",
         ),
+        (
+            "compare",
+            &["--peer", "nats", "--peer-binary", "/bin/true"],
+            "2.10",
+        ),
+        ("compare", &["--rate", "0"], "--rate"),
+        ("throughput", &["--before", "/nonexistent"], "--before"),
+        (
+            "throughput",
+            &["--before", "/bin/true", "--seconds", "0"],
+            "--seconds",
+        ),
     ] {
         let output = bench.run(mode, args, &[]);
         assert_eq!(output.status.code(), Some(2), "{args:?}: {}", text(&output));

@@ -8,9 +8,11 @@ pub(crate) mod client_agent;
 pub mod consul;
 pub mod curia;
 pub mod etcd;
+pub mod nats;
 pub mod operator;
 pub mod pki;
 mod usage;
+pub mod zookeeper;
 
 use std::{
     fs,
@@ -39,6 +41,10 @@ pub enum Product {
     Consul(PathBuf),
     /// etcd 3.4 or later.
     Etcd(PathBuf),
+    /// NATS 2.10 or later.
+    Nats(PathBuf),
+    /// ZooKeeper 3.6 or later: its jar file.
+    ZooKeeper(PathBuf),
 }
 
 /// What one server says about its cluster.
@@ -75,6 +81,13 @@ impl Node {
     pub fn name(&self) -> String {
         format!("node-{}", self.position + 1)
     }
+
+    /// Writes a file into its data directory, and returns the path.
+    fn write_file(&self, name: &str, text: &str) -> Result<String> {
+        let path = self.data_dir.join(name).display().to_string();
+        fs::write(&path, text).context(|| format!("write {path}"))?;
+        Ok(path)
+    }
 }
 
 impl Product {
@@ -84,20 +97,29 @@ impl Product {
             Self::Curia(_) => "curia",
             Self::Consul(_) => "consul",
             Self::Etcd(_) => "etcd",
+            Self::Nats(_) => "nats",
+            Self::ZooKeeper(_) => "zookeeper",
         }
     }
 
     /// The executable.
     pub fn binary(&self) -> &Path {
-        let (Self::Curia(binary) | Self::Consul(binary) | Self::Etcd(binary)) = self;
+        let (Self::Curia(binary)
+        | Self::Consul(binary)
+        | Self::Etcd(binary)
+        | Self::Nats(binary)
+        | Self::ZooKeeper(binary)) = self;
         binary
     }
 
     /// The first line of the executable's `--version`.
     pub fn version(&self) -> String {
-        let mut command = Command::new(self.binary());
-        let output = command
-            .arg("--version")
+        let program = match self {
+            Self::ZooKeeper(jar) => zookeeper::program(jar, zookeeper::VERSION_CLASS),
+            _ => vec![self.binary().into(), "--version".into()],
+        };
+        let output = Command::new(&program[0])
+            .args(&program[1..])
             .env("CHECKPOINT_DISABLE", "1")
             .output();
         let text = output.map(|o| o.stdout).unwrap_or_default();
@@ -107,16 +129,24 @@ impl Product {
         }
     }
 
-    /// Port that clients speak HTTP to.
+    /// Port that clients speak HTTP to, or the product's own protocol if it has no HTTP API.
     pub fn http_port(&self) -> u16 {
         match self {
             Self::Curia(_) | Self::Consul(_) => curia::HTTP_PORT,
             Self::Etcd(_) => etcd::CLIENT_PORT,
+            Self::Nats(_) => nats::CLIENT_PORT,
+            Self::ZooKeeper(_) => zookeeper::CLIENT_PORT,
         }
     }
 
     /// Gives `agent` the program and the flags of this product's server at `node`.
-    fn prepare(&self, agent: &mut Agent, node: &Node, founders: &[Node], curia: &curia::Flags) {
+    fn prepare(
+        &self,
+        agent: &mut Agent,
+        node: &Node,
+        founders: &[Node],
+        curia: &curia::Flags,
+    ) -> Result<()> {
         agent.data.clone_from(&node.data_dir);
         agent.program = vec![self.binary().into(), "agent".into()];
         agent.place(flags::server(
@@ -133,13 +163,24 @@ impl Product {
                 agent.program.truncate(1);
                 agent.flags = etcd::flags(node, founders);
             }
+            Self::Nats(_) => {
+                agent.program.truncate(1);
+                agent.flags = nats::configure(node, founders)?;
+            }
+            Self::ZooKeeper(jar) => {
+                agent.program = zookeeper::program(jar, zookeeper::SERVER_CLASS);
+                agent.flags = zookeeper::configure(node, founders)?;
+            }
         }
+        Ok(())
     }
 
     fn status(&self, node: &Node, nodes: &[Node]) -> Result<Status> {
         match self {
             Self::Curia(_) | Self::Consul(_) => curia::status(node, nodes, PROBE_MAX),
             Self::Etcd(_) => etcd::status(node, nodes, PROBE_MAX),
+            Self::Nats(_) => nats::status(node, nodes, PROBE_MAX),
+            Self::ZooKeeper(_) => zookeeper::status(node, nodes, PROBE_MAX),
         }
     }
 }
@@ -269,7 +310,7 @@ impl Cluster {
         let (node, agent) = (&self.nodes[position], &mut self.agents[position]);
         fs::create_dir_all(&node.data_dir)
             .context(|| format!("create {}", node.data_dir.display()))?;
-        (self.product).prepare(agent, node, &self.nodes[..self.founders], &self.flags);
+        (self.product).prepare(agent, node, &self.nodes[..self.founders], &self.flags)?;
         agent.flags.extend_from_slice(&self.arguments);
         agent.start()
     }

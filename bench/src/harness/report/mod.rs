@@ -6,6 +6,7 @@
 //! commit gets a number; nothing is ever overwritten.
 
 pub mod row;
+pub mod spread;
 pub mod table;
 
 use std::{

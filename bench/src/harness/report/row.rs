@@ -79,6 +79,8 @@ pub struct Row {
     pub tolerance: usize,
     /// Requests in flight.
     pub in_flight: usize,
+    /// Number of different keys.
+    pub keys: usize,
     /// Length of the keys, bytes.
     pub key_bytes: usize,
     /// Length of the values, bytes.
@@ -142,6 +144,7 @@ impl Row {
             quorum: quorum(servers),
             tolerance: tolerance(servers),
             in_flight: rung.in_flight,
+            keys: shape.keys,
             key_bytes: shape.key_bytes,
             value_bytes: shape.value_bytes,
             elapsed_s: slice.outcome.elapsed.as_secs_f64(),

@@ -107,7 +107,8 @@ pub fn optional(x: Option<f64>) -> String {
     x.map_or_else(|| DASH.into(), number)
 }
 
-fn group(n: i64) -> String {
+/// A whole number, grouped by thousands.
+pub fn group(n: i64) -> String {
     let digits = n.unsigned_abs().to_string();
     let mut out = String::new();
     for (i, digit) in digits.chars().enumerate() {

@@ -121,6 +121,7 @@ pub fn run(options: &Options) -> Result<()> {
     }
     progress.clear();
     report.table(ladder("Commit latency by cluster size", &rows));
+    report.note(format!("{}.", options.shape.shape()));
     if !proofs.is_empty() {
         report.table(prove::table(&proofs));
     }

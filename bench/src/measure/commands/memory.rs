@@ -67,14 +67,8 @@ pub fn run(options: &Options) -> Result<()> {
     let mut shape = options.shape.shape();
     shape.keys = options.load;
     let mut report = options.common.report("memory", &site);
-    let title = format!(
-        "{} keys of {} + {} bytes",
-        number(shape.keys as f64),
-        shape.key_bytes,
-        shape.value_bytes
-    );
     let mut table = Table::new(
-        title,
+        shape.to_string(),
         &[
             "product",
             "servers",

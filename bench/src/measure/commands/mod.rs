@@ -20,5 +20,6 @@ pub mod restore;
 pub mod scale;
 pub mod smoke;
 pub mod starts;
+pub mod throughput;
 pub mod tls;
 pub mod waiters;

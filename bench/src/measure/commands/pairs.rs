@@ -14,7 +14,10 @@ use crate::{
     harness::{
         cluster::curia::Flags,
         command::{Common, CuriaFlags, LadderOptions, Progress, ShapeOptions, beside_us, curia_at},
-        report::table::{Table, number},
+        report::{
+            spread::Spread,
+            table::{Table, optional},
+        },
     },
     measure::{
         load::Unwatched,
@@ -145,6 +148,7 @@ pub fn run(options: &Options) -> Result<()> {
     }
     progress.clear();
     report.table(table);
+    report.note(format!("{}.", options.shape.shape()));
     report.note(
         "Figures are medians over the pairs. CPU time is per operation: of all servers together, and \
          of the load generator in the runs after.",
@@ -190,15 +194,16 @@ pub(super) fn turns(
 }
 
 pub(super) fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
-    let ratios = sorted(rows.iter().map(|row| row.ratio));
-    let middle = |figure: fn(&Row) -> f64| number(median(&sorted(rows.iter().map(figure))));
+    let ratios = Spread::of(rows.iter().map(|row| row.ratio));
+    let (least, greatest) = ratios.range().unwrap_or_default();
+    let middle = |figure: fn(&Row) -> f64| optional(Spread::of(rows.iter().map(figure)).median());
     vec![
         in_flight.to_string(),
         middle(|row| row.before),
         middle(|row| row.after),
-        format!("{:.3}", median(&ratios)),
-        format!("{:.3}", ratios.first().copied().unwrap_or_default()),
-        format!("{:.3}", ratios.last().copied().unwrap_or_default()),
+        format!("{:.3}", ratios.median().unwrap_or_default()),
+        format!("{least:.3}"),
+        format!("{greatest:.3}"),
         middle(|row| row.before_figures.cpu_us),
         middle(|row| row.after_figures.cpu_us),
         middle(|row| row.after_figures.cpu_us / row.before_figures.cpu_us),
@@ -206,33 +211,4 @@ pub(super) fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
         middle(|row| row.after_figures.p50_ms),
         middle(|row| row.after_figures.generator_cpu_us),
     ]
-}
-
-fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values
-}
-
-/// The middle of sorted values, or the mean of the two in the middle.
-fn median(sorted: &[f64]) -> f64 {
-    let middle = sorted.len() / 2;
-    match sorted.len() {
-        0 => 0.0,
-        length if length % 2 == 1 => sorted[middle],
-        _ => (sorted[middle - 1] + sorted[middle]) / 2.0,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_median_is_the_middle() {
-        assert_eq!(median(&[]), 0.0);
-        assert_eq!(median(&[3.0]), 3.0);
-        assert_eq!(median(&[1.0, 2.0]), 1.5);
-        assert_eq!(median(&sorted([9.0, 1.0, 2.0].into_iter())), 2.0);
-    }
 }

@@ -106,6 +106,7 @@ pub fn run(options: &Options) -> Result<()> {
         report.table(table);
     }
     progress.clear();
+    report.note(format!("{}.", options.shape.shape()));
     report.note(
         "Figures are medians over the pairs. CPU time is per operation: of all servers together, and \
          of the load generator with TLS, which shares the processors with the servers.",

@@ -18,7 +18,11 @@ use super::{
     population::{Population, SESSION_TTL_S, set_check},
     watchers::Change,
 };
-use crate::{Error, Result, harness::http::Api, measure::dns};
+use crate::{
+    Error, Result,
+    harness::http::Api,
+    measure::{dns, load::Schedule},
+};
 
 /// Connections of each kind of request to each server. With few, requests would queue here, as a fleet's do not.
 const CONNECTIONS_PER_SERVER: usize = 64;
@@ -120,13 +124,14 @@ impl Traffic {
         connect: fn(SocketAddr) -> Result<C>,
         send: impl Fn(&mut C, usize) -> Result<()> + Sync,
     ) -> Result<Vec<Sample>> {
-        let interval = Duration::from_secs(period_s as u64) / self.population.nodes as u32;
+        let period = Duration::from_secs(period_s as u64);
+        let schedule = Schedule::new(self.time.start, self.population.nodes as u64, period);
         let connections = CONNECTIONS_PER_SERVER * self.servers.len();
         let serve = &|first: usize| -> Result<Vec<Sample>> {
             let (server, mut samples) = (self.servers[first % self.servers.len()], Vec::new());
             let mut open = None;
             for number in (first..).step_by(connections) {
-                let due = self.time.start + interval * number as u32;
+                let due = schedule.due(number as u64);
                 if due >= self.time.end {
                     break;
                 }

@@ -9,9 +9,9 @@
 //! Values differ on every write, because a write that changes nothing is cheaper for some
 //! products (Consul does not move the modify index).
 
-use std::num::NonZeroU8;
+use std::{fmt, num::NonZeroU8};
 
-use crate::{Error, Result};
+use crate::{Error, Result, harness::report::table::group};
 
 /// Sizes of what is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +22,17 @@ pub struct Shape {
     pub value_bytes: usize,
     /// Number of different keys (more if there are more slots).
     pub keys: usize,
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys = group(self.keys as i64);
+        write!(
+            f,
+            "{keys} keys of {} + {} bytes",
+            self.key_bytes, self.value_bytes
+        )
+    }
 }
 
 /// Shortest key that has room for the prefix and a key number.

@@ -1,4 +1,4 @@
-//! Closed-loop load generation: the workload, its measurements and the record of acknowledged writes.
+//! Load generation: the workload, its measurements and the record of acknowledged writes.
 //!
 //! Each of `in_flight` slots has one request outstanding and sends the next when the reply arrives. A
 //! *rung* is a run at one concurrency level. It starts with every slot idle and ends with the last
@@ -7,7 +7,8 @@
 //! understate tail latency.
 //!
 //! A closed loop hides queueing that an open loop would show, because no new requests arrive while the
-//! servers stall. The maximum latency is printed for that reason.
+//! servers stall. The maximum latency is printed for that reason. With [`Until::OpenLoop`] requests follow a
+//! [`Schedule`], and their latency counts from when they were due.
 
 mod connection;
 mod frames;
@@ -15,7 +16,12 @@ mod grpc;
 mod http;
 mod ledger;
 mod mux;
+pub mod nats;
+pub mod read_back;
+mod received;
+mod schedule;
 mod session;
+pub mod zookeeper;
 
 use std::{
     collections::BTreeMap,
@@ -29,6 +35,7 @@ use hdrhistogram::Histogram;
 pub use http::{Dialect, Http};
 pub use ledger::{Ledger, Shape, Ticket};
 pub use mux::Mux;
+pub use schedule::Schedule;
 use serde::Serialize;
 pub use session::{Event, Session, Sessions, Verdict};
 
@@ -43,6 +50,11 @@ pub const DRAIN_MAX: Duration = Duration::from_secs(15);
 /// An empty latency histogram: nanoseconds, 3 significant digits.
 pub fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3).expect("constant bounds are valid")
+}
+
+/// A quantile of a histogram of nanoseconds, in milliseconds; `None` if it is empty.
+pub fn quantile_ms(histogram: &Histogram<u64>, quantile: f64) -> Option<f64> {
+    (!histogram.is_empty()).then(|| histogram.value_at_quantile(quantile) as f64 / 1e6)
 }
 
 fn record(histogram: &mut Histogram<u64>, latency: Duration) {
@@ -80,6 +92,13 @@ pub enum Until {
     Time(Duration),
     /// After this many requests.
     Requests(u64),
+    /// After all requests that were due within `time`. One that finds no free slot is sent late.
+    OpenLoop {
+        /// Requests that are due in each second, however fast they are answered.
+        per_second: u32,
+        /// For how long.
+        time: Duration,
+    },
 }
 
 /// One step of the ladder.
@@ -102,6 +121,8 @@ pub struct Outcome {
     pub latency: Histogram<u64>,
     /// Latency of every request that a limit refused, nanoseconds. These count as failed too.
     pub refusals: Histogram<u64>,
+    /// In an open loop, how long after it was due each request was sent, nanoseconds. Its latency includes this.
+    pub lateness: Histogram<u64>,
     /// From the first request sent to the last answer.
     pub elapsed: Duration,
     /// What failed, by reason, and how often.
@@ -113,6 +134,7 @@ impl Default for Outcome {
         Self {
             latency: new_histogram(),
             refusals: new_histogram(),
+            lateness: new_histogram(),
             elapsed: Duration::ZERO,
             errors: BTreeMap::new(),
         }
@@ -160,6 +182,7 @@ impl Outcome {
     pub fn merge(&mut self, other: &Outcome) {
         (self.latency.add(&other.latency))
             .and_then(|()| self.refusals.add(&other.refusals))
+            .and_then(|()| self.lateness.add(&other.lateness))
             .expect("all histograms have the same bounds");
         self.elapsed += other.elapsed;
         for (reason, n) in &other.errors {
@@ -187,17 +210,12 @@ pub trait Watch {
     fn reserve(&self) -> usize {
         0
     }
-    /// How many requests may have been sent by now. A limit that grows with time makes the load an
-    /// open loop, as long as slots are free.
-    fn due(&self) -> u64 {
-        u64::MAX
-    }
     /// Called every few milliseconds with the number of requests done.
     fn tick(&mut self, done: u64) -> Flow {
         let _ = done;
         Flow::Continue
     }
-    /// A request sent at `sent` was acknowledged at `now`.
+    /// A request sent at `sent`, or in an open loop due then, was acknowledged at `now`.
     fn acknowledged(&mut self, sent: Instant, now: Instant) {
         let _ = (sent, now);
     }

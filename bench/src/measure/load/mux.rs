@@ -19,8 +19,9 @@ use curia_tls::Connector;
 use mio::{Events, Interest, Poll, Token, net::TcpStream};
 
 use super::{
-    DRAIN_MAX, Flow, Ledger, Load, Op, Outcome, Rung, Ticket, Until, Watch,
+    DRAIN_MAX, Flow, Ledger, Load, Op, Outcome, Rung, Schedule, Ticket, Until, Watch,
     connection::{Connection, State},
+    record,
     session::{Event, Session, Sessions, Verdict},
 };
 use crate::{Context, Error, Result};
@@ -62,6 +63,10 @@ struct Run<'a> {
     watch: &'a mut dyn Watch,
     outcome: Outcome,
     started: Instant,
+    /// Of an open loop: its schedule, and the number of its requests.
+    open_loop: Option<(Schedule, u64)>,
+    /// When the free slots were last given the requests that were due.
+    looked: Instant,
     sent: u64,
     done: u64,
     outstanding: usize,
@@ -135,7 +140,7 @@ impl<P: Sessions> Mux<P> {
                     CONNECT_MAX.as_secs()
                 )));
             }
-            self.wait(&mut events)?;
+            self.wait(&mut events, TICK)?;
             for event in events.iter() {
                 let i = event.token().0;
                 let connection = &mut self.connections[i];
@@ -148,8 +153,8 @@ impl<P: Sessions> Mux<P> {
         }
     }
 
-    fn wait(&mut self, events: &mut Events) -> Result<()> {
-        match self.poll.poll(events, Some(TICK)) {
+    fn wait(&mut self, events: &mut Events, most: Duration) -> Result<()> {
+        match self.poll.poll(events, Some(most)) {
             Err(e) if e.kind() == io::ErrorKind::Interrupted => Ok(()),
             other => other.context(|| "wait for sockets".into()),
         }
@@ -188,15 +193,20 @@ impl<P: Sessions> Mux<P> {
     /// Lets every free slot whose connection is ready send its next request.
     fn send_all(&mut self, run: &mut Run<'_>) {
         let mut kept = 0;
-        let due = run.watch.due();
         let now = Instant::now();
+        run.looked = now;
         for n in 0..self.free.len() {
             let slot = self.free[n];
             if !run.may_send_at(now) {
                 break;
             }
+            if run.next_due().is_some_and(|due| due > now) {
+                self.free.copy_within(n.., kept);
+                kept += self.free.len() - n;
+                break;
+            }
             let connection = slot % self.connections.len();
-            if run.sent >= due || self.connections[connection].state != State::Ready {
+            if self.connections[connection].state != State::Ready {
                 self.free[kept] = slot;
                 kept += 1;
                 continue;
@@ -229,7 +239,11 @@ impl<P: Sessions> Mux<P> {
                 self.value.clear();
                 run.ledger.key(ticket.key, &mut self.key);
                 run.ledger.value(ticket, &mut self.value);
-                session.put(slot as u32, &self.key, &self.value, &mut connection.out);
+                let (slot, out) = (slot as u32, &mut connection.out);
+                match ticket.sequence {
+                    1 => session.create(slot, &self.key, &self.value, out),
+                    _ => session.put(slot, &self.key, &self.value, out),
+                }
                 Some(ticket)
             }
             Op::Get => {
@@ -247,9 +261,13 @@ impl<P: Sessions> Mux<P> {
                 None
             }
         };
+        let (now, due) = (Instant::now(), run.next_due());
+        if let Some(due) = due {
+            record(&mut run.outcome.lateness, now - due);
+        }
         run.sent += 1;
         run.outstanding += 1;
-        self.slots[slot].request = Some((Instant::now(), ticket));
+        self.slots[slot].request = Some((due.unwrap_or(now), ticket));
     }
 
     /// Takes in all that connection `i` has received.
@@ -351,12 +369,22 @@ impl<P: Sessions> Load for Mux<P> {
         self.connect_all(rung.in_flight + watch.reserve())?;
         let mut reserve = rung.in_flight..self.slots.len();
         let mut events = Events::with_capacity(1024);
+        let (outcome, started) = (Outcome::default(), Instant::now());
+        let open_loop = match rung.until {
+            Until::OpenLoop { per_second, time } => {
+                let schedule = Schedule::new(started, per_second.into(), Duration::from_secs(1));
+                Some((schedule, schedule.due_within(time)))
+            }
+            Until::Time(_) | Until::Requests(_) => None,
+        };
         let mut run = Run {
             rung,
             ledger,
             watch,
-            outcome: Outcome::default(),
-            started: Instant::now(),
+            outcome,
+            started,
+            open_loop,
+            looked: started,
             sent: 0,
             done: 0,
             outstanding: 0,
@@ -379,7 +407,9 @@ impl<P: Sessions> Load for Mux<P> {
                     break;
                 }
             }
-            self.wait(&mut events)?;
+            let idle = run.next_due().filter(|_| !self.free.is_empty());
+            let idle = idle.and_then(|due| due.checked_duration_since(run.looked));
+            self.wait(&mut events, idle.map_or(TICK, |idle| idle.min(TICK)))?;
             for event in events.iter() {
                 self.handle(event, &mut run);
             }
@@ -397,6 +427,9 @@ impl<P: Sessions> Load for Mux<P> {
             }
         }
         let mut outcome = run.outcome;
+        if let Some((_, count)) = open_loop.filter(|it| run.sent < it.1 && !run.stopping) {
+            (outcome.errors).insert("due and not sent in time".into(), count - run.sent);
+        }
         outcome.elapsed = run.started.elapsed();
         Ok(outcome)
     }
@@ -424,7 +457,16 @@ impl Run<'_> {
             && match self.rung.until {
                 Until::Time(limit) => now - self.started < limit,
                 Until::Requests(n) => self.sent < n,
+                Until::OpenLoop { time, .. } => {
+                    self.next_due().is_some() && now - self.started < time + DRAIN_MAX
+                }
             }
+    }
+
+    /// When the next request of an open loop is due.
+    fn next_due(&self) -> Option<Instant> {
+        let (schedule, count) = self.open_loop?;
+        (self.sent < count).then(|| schedule.due(self.sent))
     }
 
     fn failed(&mut self, reason: &str, ticket: Option<Ticket>) {
@@ -547,18 +589,33 @@ mod tests {
 
     #[test]
     fn requests_wait_until_they_are_due() {
-        struct OneEachMs(Instant);
-        impl Watch for OneEachMs {
-            fn due(&self) -> u64 {
-                self.0.elapsed().as_millis() as u64
-            }
-        }
         let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
-        let mut watch = OneEachMs(Instant::now());
-        let rung = puts(4, Until::Requests(100));
-        let outcome = load.run(&rung, &mut ledger(100, 16), &mut watch).unwrap();
-        assert_eq!(outcome.succeeded(), 100);
-        assert!(watch.0.elapsed() >= Duration::from_millis(100));
+        let outcome = load.run(&one_each_ms(4), &mut ledger(100, 16), &mut Unwatched);
+        let outcome = outcome.unwrap();
+        assert_eq!((outcome.succeeded(), outcome.lateness.len()), (100, 100));
+        assert!(outcome.elapsed >= Duration::from_millis(99));
+    }
+
+    /// A closed loop would show one slow request.
+    #[test]
+    fn a_stall_counts_in_every_request_that_was_due_meanwhile() {
+        let script = |n| {
+            if n == 0 {
+                std::thread::sleep(Duration::from_millis(300));
+            }
+            Some(OK)
+        };
+        let mut load = Mux::new(Http(Plain), vec![server(script)]).unwrap();
+        let outcome = load.run(&one_each_ms(1), &mut ledger(100, 16), &mut Unwatched);
+        let outcome = outcome.unwrap();
+        assert_eq!((outcome.succeeded(), outcome.failed()), (100, 0));
+        assert!(outcome.latency.min() >= 200_000_000);
+        assert!(outcome.lateness.value_at_quantile(0.05) >= 200_000_000);
+    }
+
+    fn one_each_ms(in_flight: usize) -> Rung {
+        let (per_second, time) = (1000, Duration::from_millis(100));
+        puts(in_flight, Until::OpenLoop { per_second, time })
     }
 
     #[test]

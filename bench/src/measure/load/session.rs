@@ -59,6 +59,10 @@ pub trait Session {
     fn greet(&mut self, out: &mut BytesMut) -> bool;
     /// Appends a whole request that writes `value` under `key`.
     fn put(&mut self, slot: u32, key: &[u8], value: &[u8], out: &mut BytesMut);
+    /// The same for the first write of `key`, where the protocol tells the two apart.
+    fn create(&mut self, slot: u32, key: &[u8], value: &[u8], out: &mut BytesMut) {
+        self.put(slot, key, value, out);
+    }
     /// Appends a whole request that reads `key`.
     fn get(&mut self, slot: u32, key: &[u8], consistency: Consistency, out: &mut BytesMut);
     /// Where to receive the next bytes; never empty.

@@ -45,7 +45,6 @@ use crate::{
     },
     reconcile::Reconciler,
     repair_source::Repairs,
-    work::WorkKind,
     snapshots::Snapshots,
     space::LogRoom,
     work::WorkKind,

@@ -282,7 +282,8 @@ impl Segments {
         // Recycling a segment does not grow the log, so it is allowed beyond the limit too.
         let grown = self.disk_bytes() + config.segment_bytes;
         // A log of one segment could never free it.
-        if self.free.is_empty() && !urgent && grown > self.bytes_max(config) && self.live.len() > 1 {
+        if self.free.is_empty() && !urgent && grown > self.bytes_max(config) && self.live.len() > 1
+        {
             let why = match grown > config.log_bytes_max {
                 true => at_bound(config),
                 false => "the disk has no room for another log segment".to_owned(),

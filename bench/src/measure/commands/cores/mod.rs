@@ -5,11 +5,11 @@
 
 mod empty;
 mod overload;
-mod production;
+pub(super) mod production;
 mod responder;
 mod run;
 mod shards;
-mod side;
+pub(super) mod side;
 
 use std::path::PathBuf;
 

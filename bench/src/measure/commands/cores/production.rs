@@ -19,10 +19,12 @@ use crate::{
             pki::Pki,
             wait_until,
         },
+        command::Site,
+        guard::Scratch,
         http::{self, Response},
     },
     measure::{
-        load::{Consistency, Dialect, Op, Verdict},
+        load::{Consistency, Dialect, Op, Shape, Unwatched, Verdict},
         subject::{Protocol, Subject},
     },
 };
@@ -44,9 +46,11 @@ pub(super) fn measure(run: &mut Run<'_>, baseline: &Product, at_follower: bool) 
         )
     };
     let curia = run.curia.clone();
+    run.progress.say("start both builds with TLS and ACLs");
+    let shape = run.options.shape.shape();
     let mut sides = [
-        start(run, 0, "baseline", baseline, at_follower)?,
-        start(run, 1, "new", &curia, at_follower)?,
+        start(&run.site, 0, ("baseline", baseline), shape, at_follower)?,
+        start(&run.site, 1, ("new", &curia), shape, at_follower)?,
     ];
     let [put, get] = [Op::Put, Op::Get].map(|op| run.rung(op, CONNECTIONS));
     run.compare(&row("put"), &mut sides, &put)?;
@@ -58,21 +62,21 @@ pub(super) fn measure(run: &mut Run<'_>, baseline: &Product, at_follower: bool) 
     run.compare(&row("health"), &mut sides, &get)
 }
 
-fn start(
-    run: &mut Run<'_>,
+/// Starts the `nth` of the clusters that run at once, and writes its keys through a client agent.
+pub(crate) fn start(
+    site: &Site,
     nth: usize,
-    build: &str,
-    product: &Product,
+    (build, product): (&str, &Product),
+    shape: Shape,
     at_follower: bool,
 ) -> Result<Side> {
-    run.progress.say(format!("start {build} with TLS and ACLs"));
-    let home = run.scratch()?;
+    let home = Scratch::create(site.data_dir(), "agents", site.keep_data)?;
     let pki = Pki::create(product.binary(), home.path())?;
     let acl =
         |tokens| json!({"acl": {"enabled": true, "default_policy": "deny", "tokens": tokens}});
     let server = acl(json!({"initial_management": MANAGEMENT_TOKEN, "agent": MANAGEMENT_TOKEN}));
     let flags = Flags(vec![pki.config_flag("server", server)?]);
-    let (shape, place) = (run.options.shape.shape(), run.site.place().beside(nth));
+    let place = site.place().beside(nth);
     let (product, protocol) = (product.clone(), Protocol::Http);
     let subject = Subject::start_with(product, &flags, protocol, SERVERS, shape, &place)?;
     let mut side = Side::new(format!("{build}, default flags"), subject, home);
@@ -86,7 +90,7 @@ fn start(
     let client = pki.config_flag("client", acl(json!({"agent": MANAGEMENT_TOKEN})))?;
     side.start_agents(1, at_follower.into(), &[client])?;
     side.aim_at_agents(WithToken { health_bytes: None })?;
-    side.subject.fill(&mut run.progress)?;
+    side.subject.fill(&mut Unwatched)?;
     Ok(side)
 }
 

@@ -213,6 +213,7 @@ impl<'a> Run<'a> {
             self.costs.drop_empty_columns();
             self.report.table(self.costs);
             self.report.table(self.threads);
+            self.report.note(format!("{}.", self.options.shape.shape()));
             self.report.note(
                 "The busiest thread's time bounds the rate that more cores could give. It is not a \
                  measured rate: `curia-bench curve` measures that.",

@@ -81,9 +81,9 @@ pub(super) trait Sampled {
 }
 
 /// A running cluster, and the client agents in front of it if any.
-pub(super) struct Side {
+pub(crate) struct Side {
     pub(super) name: String,
-    pub(super) subject: Subject,
+    pub(crate) subject: Subject,
     agents: Vec<ClientAgent>,
     /// Files of the client agents, removed after they have ended.
     pub(super) home: Scratch,

@@ -24,19 +24,13 @@ const SATURATION: Rung = Rung {
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 const PROBE_MAX: Duration = Duration::from_secs(2);
 
-/// Offers writes at a fixed rate, however fast they are answered.
-struct OpenLoop<'a> {
-    rate: f64,
-    start: Instant,
+/// Notes when writes are acknowledged, until it is told to stop.
+struct Acknowledgements<'a> {
     stop: &'a AtomicBool,
     acknowledged: Vec<Instant>,
 }
 
-impl Watch for OpenLoop<'_> {
-    fn due(&self) -> u64 {
-        (self.start.elapsed().as_secs_f64() * self.rate) as u64
-    }
-
+impl Watch for Acknowledgements<'_> {
     fn tick(&mut self, _: u64) -> Flow {
         match self.stop.load(Ordering::Relaxed) {
             true => Flow::Stop,
@@ -61,12 +55,13 @@ pub fn measure(run: &mut Run<'_>) -> Result<()> {
         let running = StopOnDrop(stop);
         let load = scope.spawn(move || -> Result<Timeline> {
             let rung = Rung {
-                until: Until::Requests(u64::MAX),
+                until: Until::OpenLoop {
+                    per_second: rate.ceil().max(1.0) as u32,
+                    time: 10 * CATCH_UP_MAX,
+                },
                 ..SATURATION
             };
-            let mut watch = OpenLoop {
-                rate,
-                start: Instant::now(),
+            let mut watch = Acknowledgements {
                 stop,
                 acknowledged: Vec::new(),
             };
