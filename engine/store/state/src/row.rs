@@ -248,6 +248,10 @@ impl Keyed for KvRow {
     fn heap_bytes(&self) -> usize {
         block_bytes(RC_HEADER_BYTES + self.0.len())
     }
+    #[inline]
+    fn prefetch_heap(&self) {
+        self.prefetch();
+    }
 }
 
 impl Row for KvRow {

@@ -141,7 +141,7 @@ impl<R: Row> RowSource for Cursor<R> {
         let mut rows = 0;
         let mut more = true;
         while more && out.len() < budget {
-            more = self.scan(|row| {
+            more = self.scan_prefetched(|row| {
                 let start = out.len();
                 out.extend_from_slice(&[0; 4]);
                 row.encode(out);

@@ -64,6 +64,9 @@ pub trait Keyed: Clone {
     fn heap_bytes(&self) -> usize {
         0
     }
+    /// Prefetches that memory.
+    #[doc(hidden)]
+    fn prefetch_heap(&self) {}
 }
 
 /// The persistent ordered map, see the [module](self).

@@ -10,7 +10,7 @@
 use arrayvec::ArrayVec;
 
 use super::{
-    Graveyard, Keyed,
+    Graveyard, Keyed, PREFETCH_ROWS_MIN,
     node::{Fence, Inner, Leaf, Link},
     prefix_successor,
 };
@@ -204,8 +204,22 @@ impl<T: Keyed> Cursor<T> {
 
     /// Calls `each` with the next rows until it returns false, at most to the end of a leaf. The cursor moves
     /// past the last row passed to `each`. Returns false if no row was left.
-    pub fn scan(&mut self, mut each: impl FnMut(&T) -> bool) -> bool {
+    pub fn scan(&mut self, each: impl FnMut(&T) -> bool) -> bool {
+        self.scan_with(false, each)
+    }
+
+    /// [`Self::scan`] for a caller that reads whole rows. Those of a large tree are scattered in memory, and
+    /// their cache misses overlap if a leaf's rows are prefetched together.
+    pub(crate) fn scan_prefetched(&mut self, each: impl FnMut(&T) -> bool) -> bool {
+        self.scan_with(self.view.len >= PREFETCH_ROWS_MIN, each)
+    }
+
+    #[inline]
+    fn scan_with(&mut self, prefetches: bool, mut each: impl FnMut(&T) -> bool) -> bool {
         let rows = self.take(usize::MAX);
+        if prefetches {
+            rows.iter().for_each(T::prefetch_heap);
+        }
         let shown = match rows.iter().position(|row| !each(row)) {
             Some(refused) => refused + 1,
             None => rows.len(),
