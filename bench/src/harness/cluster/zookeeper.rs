@@ -20,7 +20,10 @@ pub const VERSION_CLASS: &str = "org.apache.zookeeper.version.VersionInfoMain";
 
 /// The command that runs `class`. Debian and Apache both keep the libraries beside the jar.
 pub fn program(jar: &Path, class: &str) -> Vec<OsString> {
-    let class_path = format!("{}:{}", jar.display(), jar.with_file_name("*").display());
+    // Debian has several loggers there, of which some lack their libraries.
+    let beside = ["slf4j-simple.jar", "*"].map(|name| jar.with_file_name(name));
+    let [jar, logger, others] = [jar, &beside[0], &beside[1]].map(Path::display);
+    let class_path = format!("{jar}:{logger}:{others}");
     ["java", "-cp", &class_path, class].map(Into::into).into()
 }
 
