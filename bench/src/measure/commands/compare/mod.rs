@@ -142,6 +142,7 @@ pub fn run(options: &Options) -> Result<()> {
         let mut theirs = Subject::start(peer.clone(), peer_protocol, servers, peer_shape, &beside)?;
         for subject in [&mut ours, &mut theirs] {
             progress.say(format!("{servers} servers: fill {}", subject.label()));
+            subject.aim_at_leader()?;
             subject.fill(&mut progress)?;
         }
         notes.push(flushes::verify(&mut ours, &mut theirs, servers)?);

@@ -1,6 +1,6 @@
 //! `curia-bench throughput`: compares two builds on a small and on a large state, in one table.
 //!
-//! Each build has three servers with default flags. Both run at once and take load in alternating slices. A slice's
+//! Each build has a cluster with default flags. Both run at once and take load in alternating slices. A slice's
 //! costs count until its cluster is idle again, so that they include the snapshots that it has begun.
 
 mod restart;
@@ -64,6 +64,9 @@ pub struct Options {
     /// Number of keys in the large state, and of puts in each of its slices.
     #[arg(long, default_value_t = 1_000_000)]
     large_keys: usize,
+    /// Servers of each cluster. Those of the row `agent` always have three.
+    #[arg(long, default_value_t = 3)]
+    servers: usize,
     /// Slices of each build for each figure.
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
     slices: u16,
@@ -158,7 +161,7 @@ fn through_an_agent(run: &mut Run, options: &Options) -> Result<()> {
     for op in [Op::Put, Op::Get] {
         let rung = rung(op, IN_FLIGHT, Until::Time(options.seconds));
         let subjects = [&mut before.subject, &mut after.subject];
-        run.compare("client agent, TLS, ACLs:", subjects, &rung, &[RATE, CPU_US])?;
+        run.compare(run::THROUGH_AN_AGENT, subjects, &rung, &[RATE, CPU_US])?;
     }
     Ok(())
 }

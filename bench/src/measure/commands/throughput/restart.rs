@@ -78,7 +78,6 @@ fn sample(subject: &mut Subject) -> Result<Sample> {
     let cluster = subject.cluster();
     cluster.kill(position);
     // The other servers would take a part of the cores.
-    cluster.wait_ready()?;
     cluster.wait_idle()?;
     let host = cluster.http_addresses()[position];
     let request = http::get(

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{IN_FLIGHT, Options};
 use crate::{
-    Result,
+    Error, Result,
     harness::{
         cluster::{Cluster, Product, curia::Flags},
         command::{Progress, Site, curia_at},
@@ -21,7 +21,8 @@ use crate::{
     },
 };
 
-const SERVERS: usize = 3;
+/// The name of the path through a client agent.
+pub(super) const THROUGH_AN_AGENT: &str = "client agent, TLS, ACLs:";
 pub(super) const BUILDS: [&str; 2] = ["before", "after"];
 
 /// One slice of a closed loop. The costs are those of all servers.
@@ -31,6 +32,7 @@ pub(super) struct Sample {
     written_bytes: u64,
     resident_bytes: u64,
     keys: usize,
+    servers: usize,
 }
 
 impl Sample {
@@ -51,6 +53,7 @@ impl Sample {
             written_bytes: after[1] - before[1],
             resident_bytes: resident.sum::<Result<_>>()?,
             keys: subject.ledger().shape().keys,
+            servers: subject.cluster().nodes().len(),
         })
     }
 
@@ -68,10 +71,10 @@ pub(super) const CPU_US: Figure<Sample> = ("CPU µs of all servers", |it| {
     it.per_request(it.cpu_ns / 1000)
 });
 pub(super) const DISK_BYTES: Figure<Sample> = ("disk bytes per server", |it| {
-    it.per_request(it.written_bytes / SERVERS as u64)
+    it.per_request(it.written_bytes / it.servers as u64)
 });
 pub(super) const RESIDENT: Figure<Sample> = ("resident bytes per key", |it| {
-    Some(it.resident_bytes as f64 / (SERVERS * it.keys) as f64)
+    Some(it.resident_bytes as f64 / (it.servers * it.keys) as f64)
 });
 
 /// One run of the subcommand.
@@ -79,6 +82,7 @@ pub(super) struct Run {
     pub(super) builds: [Product; 2],
     pub(super) site: Site,
     pub(super) progress: Progress,
+    servers: usize,
     slices: usize,
     report: Report,
     table: Table,
@@ -98,8 +102,8 @@ impl Run {
         }
         let shape = options.shape.shape();
         let title = format!(
-            "{SERVERS} servers, default flags, {} + {} bytes: medians of the slices, and their ranges",
-            shape.key_bytes, shape.value_bytes
+            "{} servers, default flags, {} + {} bytes: medians of the slices, and their ranges",
+            options.servers, shape.key_bytes, shape.value_bytes
         );
         let columns = [
             "load",
@@ -115,6 +119,7 @@ impl Run {
             builds,
             site,
             progress: Progress::new(),
+            servers: options.servers,
             slices: options.slices.into(),
             report,
             table: Table::new(title, &columns),
@@ -128,7 +133,7 @@ impl Run {
             let (build, place) = (self.builds[at].clone(), self.site.place().beside(at));
             let flags = Flags(Vec::new());
             let mut subject =
-                Subject::start_with(build, &flags, Protocol::Native, SERVERS, shape, &place)?;
+                Subject::start_with(build, &flags, Protocol::Native, self.servers, shape, &place)?;
             subject.fill_with(IN_FLIGHT, &mut self.progress)?;
             Ok(subject)
         };
@@ -150,7 +155,8 @@ impl Run {
                 self.progress
                     .say(format!("{load}, {}, slice {}", BUILDS[at], round + 1));
                 subjects[1 - at].cluster().wait_idle()?;
-                samples[at].push(slice(at, subjects[at])?);
+                let sample = self.at_most_twice(load, at, subjects[at], |it| slice(at, it))?;
+                samples[at].push(sample);
             }
         }
         let keys = subjects[0].ledger().shape().keys;
@@ -161,6 +167,31 @@ impl Run {
             self.record(load, keys, name, &values);
         }
         Ok(samples)
+    }
+
+    /// Repeats a slice that fails, as after an election, and says so in the report.
+    fn at_most_twice<T>(
+        &mut self,
+        load: &str,
+        at: usize,
+        subject: &mut Subject,
+        mut slice: impl FnMut(&mut Subject) -> Result<T>,
+    ) -> Result<T> {
+        let why = match slice(subject) {
+            Err(Error::Server(why)) => why,
+            result => return result,
+        };
+        let why = why.lines().next().unwrap_or_default();
+        (self.report).note(format!(
+            "REPEATED a slice of {}, {load}: {why}.",
+            BUILDS[at]
+        ));
+        let leader = subject.cluster().wait_ready()?;
+        // A load through a client agent has one address, and the agent finds the leader.
+        if !load.starts_with(THROUGH_AN_AGENT) {
+            subject.aim(&[leader]);
+        }
+        slice(subject)
     }
 
     /// Measures a closed loop after one slice of warm-up. Returns the rate of each build over all slices.
@@ -174,8 +205,8 @@ impl Run {
         let op = format!("{:?}", rung.op).to_lowercase();
         let load = format!("{path} {op}, {} in flight", group(rung.in_flight as i64));
         self.progress.say(format!("{load}: warm up"));
-        for subject in &mut subjects {
-            Sample::take(subject, rung)?;
+        for (at, subject) in subjects.iter_mut().enumerate() {
+            self.at_most_twice(&load, at, subject, |it| Sample::take(it, rung))?;
         }
         let samples = self.in_turns(&load, subjects, figures, |_, it| Sample::take(it, rung))?;
         Ok(samples.map(|samples| {

@@ -96,7 +96,8 @@ fn a_run_of_commands_is_divided_between_turns() {
 
 #[test]
 fn deleted_rows_are_freed_in_slices_within_the_budget() {
-    let (mut world, leader) = World::led(1);
+    let (mut world, leader) = (World::new(1, 1, 0, u64::MAX), 0);
+    world.steps(300);
     for key in 0..5000 {
         world.ask(leader, set(&format!("k/{key}"), b"1"));
     }
