@@ -123,7 +123,8 @@ fn deleted_rows_are_freed_in_slices_within_the_budget() {
         world.perform(leader, effects);
     }
     assert!(world.answer(deletion).is_ok());
-    assert!((4..=6).contains(&slices), "{slices}");
+    // Five slices take the rows out of the hash index, and five free them.
+    assert!((9..=10).contains(&slices), "{slices}");
 }
 
 #[test]
