@@ -4,5 +4,6 @@ mod client_access;
 pub mod client_agents;
 mod client_cached;
 mod client_identity;
+mod client_kv;
 mod datacenters;
 mod routes;

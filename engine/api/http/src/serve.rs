@@ -133,7 +133,7 @@ impl<G: Gateway> HttpService<G> {
         assert!(self.0.wan.set(wan).is_ok(), "the WAN is set once");
     }
 
-    /// Lets hyper parse all requests, for tests that compare it with the parser of plain ones.
+    /// Lets hyper parse all requests, and links carry only HTTP, for tests that compare the ways of plain requests.
     #[doc(hidden)]
     pub fn use_only_hyper(&self) {
         self.0.uses_only_hyper.set(true);
@@ -313,7 +313,8 @@ async fn answer<G: Gateway>(
         && (!forward::is_members(&route)
             || Box::pin(servers.lists_members(context, request.parts)).await)
     {
-        return Box::pin(forward::relay(request, request.parts, body, servers)).await;
+        let op = kv::plain::op_of(context, request.parts, &route);
+        return Box::pin(forward::relay(request, request.parts, body, servers, op)).await;
     }
     match route {
         Route::Kv(key) => kv::answer(request, body, key).await,

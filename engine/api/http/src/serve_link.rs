@@ -3,6 +3,8 @@
 //! A link comes from anyone who reaches the server port. So its requests never get this server's default
 //! token, cannot reach this server's own agent, and pass `http_config` unless the caller is authenticated.
 
+mod kv;
+
 use std::{future::ready, rc::Rc};
 
 use curia_acl::ANONYMOUS_SECRET;
@@ -35,8 +37,9 @@ impl<G: Gateway> HttpService<G> {
     ) -> LocalFuture<'static, ()> {
         let context = Rc::clone(&self.0);
         let closed = peer.closed.clone();
+        let kv_handler = (!context.uses_only_hyper.get()).then(|| kv::handler(&context, &peer));
         let handler: Handler = Rc::new(move |request| start(&context, &peer, &routes, request));
-        curia_link::serve(stream, closed, handler)
+        curia_link::serve(stream, closed, handler, kv_handler)
     }
 }
 

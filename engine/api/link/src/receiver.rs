@@ -7,13 +7,16 @@ use curia_runtime::{
     pacing::{Paced, Work},
     stream::Stream,
 };
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use hyper::{body::Incoming, service::service_fn};
 use wire::{Failure, FailureKind};
 
 use super::{
     body::LinkBody,
-    compact::{FETCH_ROUTE, OPEN_ROUTE, server::Server},
+    compact::{
+        FETCH_ROUTE, OPEN_ROUTE, TAKES_KV,
+        server::{KvHandler, Server},
+    },
     handler::{Handler, RequestBody, is_cancellable},
     io::{LinkIo, server},
     request::LocalFuture,
@@ -21,10 +24,16 @@ use super::{
 };
 
 /// Serves a link whose Hello exchange is complete. `closed` is set when it ends, and setting it ends the link.
-pub fn serve(stream: Stream, closed: Latch, handler: Handler) -> LocalFuture<'static, ()> {
+/// Without a `kv_handler`, the caller sends all requests as HTTP.
+pub fn serve(
+    stream: Stream,
+    closed: Latch,
+    handler: Handler,
+    kv_handler: Option<KvHandler>,
+) -> LocalFuture<'static, ()> {
     let compact = OnceCell::new();
     let service = service_fn(move |request| {
-        let response = answer(&handler, &compact, request);
+        let response = answer(&handler, kv_handler.as_ref(), &compact, request);
         async { Ok::<_, Infallible>(response.await) }
     });
     let io = LinkIo::new(stream, closed);
@@ -38,6 +47,7 @@ pub fn serve(stream: Stream, closed: Latch, handler: Handler) -> LocalFuture<'st
 
 fn answer(
     handler: &Handler,
+    kv_handler: Option<&KvHandler>,
     compact: &OnceCell<Rc<Server>>,
     request: Request<Incoming>,
 ) -> LocalFuture<'static, Response<LinkBody>> {
@@ -46,7 +56,13 @@ fn answer(
         let server = Rc::<Server>::default();
         return Box::pin(ready(match compact.set(Rc::clone(&server)) {
             Ok(()) => {
-                Response::new(server.start(LinkBody::of(request.into_body()), Rc::clone(handler)))
+                let requests = LinkBody::of(request.into_body());
+                let responses = server.start(requests, Rc::clone(handler), kv_handler.cloned());
+                let mut response = Response::new(responses);
+                if kv_handler.is_some() {
+                    (response.headers_mut()).insert(TAKES_KV, HeaderValue::from_static("true"));
+                }
+                response
             }
             Err(_) => failed(FailureKind::Invalid, "a link has only one compact stream"),
         }));

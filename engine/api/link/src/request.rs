@@ -16,7 +16,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header
 use super::{
     body::LinkBody,
     io::STREAM_WINDOW_BYTES,
-    sender::{Link, LinkError},
+    kv::KvRequest,
+    sender::{Answer, Link, LinkError},
 };
 
 /// In a request: the caller's ACL token.
@@ -123,24 +124,36 @@ pub async fn exchange(
     request: &LinkRequest,
     hold: Duration,
 ) -> Result<Response<LinkBody>, LinkError> {
-    exchange_buffering(links, request, hold, BUFFERED_BYTES_MAX).await
+    let answer = exchange_buffering(links, request, None, hold, BUFFERED_BYTES_MAX).await;
+    answer?.into_response()
 }
 
 /// As [`exchange`], but reads no more of the response than the stream's window would hold anyway.
-pub fn relay(
+pub async fn relay(
     links: &dyn Links,
     request: &LinkRequest,
     hold: Duration,
-) -> impl Future<Output = Result<Response<LinkBody>, LinkError>> {
-    exchange_buffering(links, request, hold, STREAM_WINDOW_BYTES as usize)
+) -> Result<Response<LinkBody>, LinkError> {
+    relay_kv(links, request, None, hold).await?.into_response()
+}
+
+/// As [`relay`]. `kv` says the same as `request`, and is sent in its place to the servers that take it.
+pub fn relay_kv(
+    links: &dyn Links,
+    request: &LinkRequest,
+    kv: Option<&KvRequest<'_>>,
+    hold: Duration,
+) -> impl Future<Output = Result<Answer, LinkError>> {
+    exchange_buffering(links, request, kv, hold, STREAM_WINDOW_BYTES as usize)
 }
 
 async fn exchange_buffering(
     links: &dyn Links,
     request: &LinkRequest,
+    kv: Option<&KvRequest<'_>>,
     hold: Duration,
     bytes_max: usize,
-) -> Result<Response<LinkBody>, LinkError> {
+) -> Result<Answer, LinkError> {
     let deadline = request.wait_until.unwrap_or_else(Instant::now) + hold;
     loop {
         let link = links.link(deadline.min(Instant::now() + hold)).await;
@@ -152,8 +165,8 @@ async fn exchange_buffering(
             link.unusable().await;
             Err(link.lost(&"the link was given up"))
         };
-        let error = match attempt(&link, request, bytes_max).or(moved).await {
-            Ok(response) => return Ok(response),
+        let error = match attempt(&link, request, kv, bytes_max).or(moved).await {
+            Ok(answer) => return Ok(answer),
             Err(error @ LinkError::OutcomeUnknown(_)) if !request.is_read => return Err(error),
             Err(error) => error,
         };
@@ -167,15 +180,19 @@ async fn exchange_buffering(
 async fn attempt(
     link: &Link,
     request: &LinkRequest,
+    kv: Option<&KvRequest<'_>>,
     bytes_max: usize,
-) -> Result<Response<LinkBody>, LinkError> {
-    let mut response = link.send(request).await?;
+) -> Result<Answer, LinkError> {
+    let mut response = match link.ask(request, kv).await? {
+        Answer::Response(response) => response,
+        result => return Ok(result),
+    };
     let has_length = || response.headers().contains_key(header::CONTENT_LENGTH);
     if !response.body().is_complete() && (request.wait_until.is_some() || has_length()) {
         let buffered = response.body_mut().buffer(bytes_max).await;
         buffered.map_err(|broken| link.lost(&broken))?;
     }
-    Ok(response)
+    Ok(Answer::Response(response))
 }
 
 #[cfg(test)]

@@ -41,6 +41,22 @@ pub struct LinkPeer {
     pub closed: Latch,
 }
 
+impl LinkPeer {
+    /// Refuses a request of this caller if the server's `rules` apply to it, and forbid the request.
+    pub fn admit(&self, rules: &HttpRules, method: &Method, path: &str) -> Result<(), Failure> {
+        if self.is_authenticated {
+            return Ok(());
+        }
+        let ip = || self.address.map(|address| address.ip().to_canonical());
+        admit(rules, method, path, ip).map_err(|refusal| {
+            Failure::new(
+                FailureKind::Forbidden,
+                explain_refusal(rules, path, ip(), refusal),
+            )
+        })
+    }
+}
+
 /// A request to an internal route.
 pub struct LinkCall {
     /// The route: the path without `/link/`.
@@ -60,16 +76,7 @@ pub struct LinkCall {
 impl LinkCall {
     /// Refuses the call if `http_config` would refuse this equivalent request of the HTTP API.
     pub fn admit_as(&self, method: &Method, path: &str) -> Result<(), Failure> {
-        if self.peer.is_authenticated {
-            return Ok(());
-        }
-        let ip = || self.peer.address.map(|address| address.ip());
-        admit(&self.rules, method, path, ip).map_err(|refusal| {
-            Failure::new(
-                FailureKind::Forbidden,
-                explain_refusal(&self.rules, path, ip(), refusal),
-            )
-        })
+        self.peer.admit(&self.rules, method, path)
     }
 
     /// Reads the whole body, which must not exceed `bytes_max`.

@@ -7,15 +7,16 @@ use curia_runtime::{latch::Latch, owned_task::OwnedTask, stream::Stream};
 use futures_lite::FutureExt;
 use http::Response;
 use hyper::client::conn::http2::SendRequest;
-use wire::{Failure, FailureKind};
+use wire::{Failure, FailureKind, KvRow};
 
 use super::{
     body::LinkBody,
     compact::{
-        FETCH_ROUTE, OPEN_ROUTE,
+        FETCH_ROUTE, OPEN_ROUTE, TAKES_KV,
         client::{Client, Outcome},
     },
     io::{LinkIo, client},
+    kv::{KvRequest, KvResult},
     request::{LinkRequest, X_CURIA_NOT_ACTED_ON},
 };
 
@@ -35,6 +36,26 @@ impl From<LinkError> for Failure {
         match error {
             LinkError::NotActedOn(why) => Self::new(FailureKind::NotMember, why),
             LinkError::OutcomeUnknown(why) => Self::new(FailureKind::OutcomeUnknown, why),
+        }
+    }
+}
+
+/// What a server answers.
+pub enum Answer {
+    /// An HTTP response.
+    Response(Response<LinkBody>),
+    /// The result of a [`KvRequest`], which the caller renders.
+    Kv(KvResult<KvRow>),
+}
+
+impl Answer {
+    /// The answer to a request that was sent as HTTP.
+    pub(super) fn into_response(self) -> Result<Response<LinkBody>, LinkError> {
+        match self {
+            Self::Response(response) => Ok(response),
+            Self::Kv(_) => Err(LinkError::OutcomeUnknown(
+                "the server answered an HTTP request with the result of a KV command".into(),
+            )),
         }
     }
 }
@@ -92,7 +113,9 @@ impl Link {
             OwnedTask::spawn(async move {
                 match opened.await {
                     Ok(response) if response.status().is_success() => {
-                        compact.run(LinkBody::of(response.into_body())).await;
+                        let takes_kv = response.headers().contains_key(TAKES_KV);
+                        let responses = LinkBody::of(response.into_body());
+                        compact.run(responses, takes_kv).await;
                         closed.set();
                     }
                     _ => compact.close(),
@@ -130,18 +153,30 @@ impl Link {
     /// Sends a request once, and returns when the head of its response has arrived. Dropping the future or
     /// the response cancels a read.
     pub async fn send(&self, request: &LinkRequest) -> Result<Response<LinkBody>, LinkError> {
+        self.ask(request, None).await?.into_response()
+    }
+
+    /// As [`send`](Self::send). `kv` says the same as `request`, and is sent in its place if the server takes it.
+    pub async fn ask(
+        &self,
+        request: &LinkRequest,
+        kv: Option<&KvRequest<'_>>,
+    ) -> Result<Answer, LinkError> {
         // Many blocking queries end at once, and streams of their own share a result instead of copying it.
         let is_short = request.wait_until.is_none() && !self.0.closed.is_set();
-        let Some(mut call) = is_short.then(|| self.0.compact.call(request)).flatten() else {
+        let Some(mut call) = is_short.then(|| self.0.compact.call(request, kv)).flatten() else {
             let body = LinkBody::from(Bytes::clone(&request.body));
-            return Box::pin(self.send_streamed(request, body)).await;
+            let sent = Box::pin(self.send_streamed(request, body));
+            return sent.await.map(Answer::Response);
         };
-        self.unless_refused(match call.outcome().await {
+        let response = match call.outcome().await {
+            Outcome::Kv(result) => return Ok(Answer::Kv(result)),
             Outcome::Response(response) => response,
             Outcome::Held => Box::pin(self.fetch(call.id)).await?,
             Outcome::NotSent => return Err(self.closed()),
             Outcome::Lost(why) => return Err(self.lost(&why)),
-        })
+        };
+        self.unless_refused(response).map(Answer::Response)
     }
 
     /// As [`send`](Self::send), with `body` in place of the request's own.

@@ -4,7 +4,7 @@ use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
     rc::Rc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use futures_lite::{FutureExt, future::poll_once, stream};
 use glommio::timer::sleep;
 use http::{Method, Request, Response, StatusCode};
 use socket2::{Domain, Socket, Type};
+use wire::{Index, KvVerb};
 
 use super::{compact::COMPACT_BODY_BYTES_MAX, io::LinkIo, *};
 
@@ -53,6 +54,48 @@ impl Seen {
             _ => body.into(),
         })
     }
+
+    /// Holds back the write of `/wait`, and answers with the length of the value as the index.
+    async fn answer_kv(self: Rc<Self>, call: KvCall) {
+        let (request, _alive) = (call.request().unwrap(), Rc::clone(&self.alive));
+        if request.path == "/wait" {
+            self.release.wait().await;
+        }
+        self.completed.set(self.completed.get() + 1);
+        assert!(call.try_send(&KvResult {
+            index: Index(request.value.len() as u64),
+            denies_by_default: false,
+            outcome: KvOutcome::Written(true),
+        }));
+    }
+}
+
+/// Gives the same link as long as it is usable, and then the next.
+impl Links for Vec<Link> {
+    fn link(&self, _: Instant) -> LocalFuture<'_, Result<Link, String>> {
+        let usable = self.iter().find(|link| link.is_usable());
+        Box::pin(std::future::ready(Ok(usable.unwrap().clone())))
+    }
+}
+
+/// Relays a plain write. The result is whether it came back as a KV result.
+async fn put_kv(links: &dyn Links, path: &str, value_bytes: usize) -> Result<bool, LinkError> {
+    let request = request(Method::PUT, path, value_bytes);
+    let op = KvOp::Write(KvWrite {
+        verb: KvVerb::Set,
+        flags: 0,
+        index: 0,
+        session: String::new(),
+    });
+    let (token, value) = ("", &*request.body);
+    let kv = KvRequest {
+        op,
+        path,
+        token,
+        value,
+    };
+    let answer = relay_kv(links, &request, Some(&kv), Duration::from_secs(60)).await?;
+    Ok(matches!(answer, Answer::Kv(result) if result.index.0 == value_bytes as u64))
 }
 
 fn streams() -> (Stream, Stream) {
@@ -86,10 +129,17 @@ fn run(test: impl Future<Output = ()>) {
 
 /// A link whose compact stream is open.
 async fn linked() -> (Link, Rc<Seen>) {
+    linked_to(true).await
+}
+
+async fn linked_to(takes_kv: bool) -> (Link, Rc<Seen>) {
     let ((near, far), seen) = (streams(), Rc::<Seen>::default());
     let shared = Rc::clone(&seen);
     let handler: Handler = Rc::new(move |request| Box::pin(Rc::clone(&shared).answer(request)));
-    glommio::spawn_local(serve(far, seen.closed.clone(), handler)).detach();
+    let shared = Rc::clone(&seen);
+    let kv_handler: KvHandler = Rc::new(move |call| Box::pin(Rc::clone(&shared).answer_kv(call)));
+    let kv_handler = takes_kv.then_some(kv_handler);
+    glommio::spawn_local(serve(far, seen.closed.clone(), handler, kv_handler)).detach();
     let link = Link::over(near, "s1".into()).await.unwrap();
     link.open_compact_stream();
     while seen.compact.take() != [true] {
@@ -180,6 +230,38 @@ fn a_write_that_the_server_got_has_an_unknown_outcome_when_the_link_breaks() {
             assert!(matches!(unsent, Err(LinkError::NotActedOn(_))));
         });
     }
+}
+
+#[test]
+fn a_kv_request_is_sent_as_http_to_an_older_server_or_if_it_does_not_fit() {
+    for takes_kv in [true, false] {
+        run(async {
+            let (link, seen) = linked_to(takes_kv).await;
+            let (links, max) = (vec![link], COMPACT_BODY_BYTES_MAX);
+            for sent in [0, max, max + 1] {
+                let is_kv = put_kv(&links, "/", sent).await.unwrap();
+                assert_eq!((is_kv, seen.completed.take()), (takes_kv && sent <= max, 1));
+            }
+        });
+    }
+}
+
+#[test]
+fn a_slow_kv_write_holds_up_no_other_and_is_not_repeated_on_the_next_link() {
+    run(async {
+        let ((first, seen), (next, seen_next)) = (linked().await, linked().await);
+        let links = vec![first, next];
+        let mut slow = Box::pin(put_kv(&links, "/wait", 1));
+        assert!(poll_once(&mut slow).await.is_none());
+        assert_eq!(put_kv(&links, "/", 1).await, Ok(true));
+        assert_eq!(seen.alive(), 1);
+        seen.closed.set();
+        assert!(matches!(slow.await, Err(LinkError::OutcomeUnknown(_))));
+        assert_eq!(put_kv(&links, "/", 1).await, Ok(true));
+        assert_eq!((seen_next.completed.get(), seen_next.alive()), (1, 0));
+        seen.release.set();
+        until(|| seen.completed.get() == 2).await;
+    });
 }
 
 #[test]

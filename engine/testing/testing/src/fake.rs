@@ -36,6 +36,8 @@ pub struct State {
     pub connections_shed: usize,
     /// Read when the server starts: hyper parses all requests, also plain ones.
     pub uses_only_hyper: bool,
+    /// Read when the server starts: it gets a client agent.
+    pub has_client_agent: bool,
     pub rows: BTreeMap<Vec<u8>, KvRow>,
     pub index: u64,
     /// Last index that changed anything, deletions included.
@@ -118,6 +120,7 @@ impl Default for State {
             connections_to_shed: 0,
             connections_shed: 0,
             uses_only_hyper: false,
+            has_client_agent: false,
             rows: BTreeMap::new(),
             index: 10,
             table_index: 0,

@@ -7,6 +7,7 @@
 #![allow(missing_docs, reason = "test support")]
 
 pub mod client;
+mod client_agent;
 pub mod differential;
 pub mod fake;
 pub mod membership;
@@ -33,6 +34,8 @@ pub use skip::skip;
 /// A server on a port of its own, on an executor of its own, until it is dropped.
 pub struct Server {
     pub address: SocketAddr,
+    /// That of its client agent, if it has one.
+    pub agent_address: Option<SocketAddr>,
     pub state: Arc<Mutex<State>>,
     stop: Arc<AtomicBool>,
     drain: Arc<AtomicBool>,
@@ -69,12 +72,20 @@ impl Server {
                 let (state, stop, drain) = inside;
                 let listener =
                     bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
-                ready.send(listener.local_addr().unwrap()).unwrap();
+                let address = listener.local_addr().unwrap();
                 let mut acceptor = Acceptor::new(listener).unwrap();
                 let service = HttpService::new(Fake(state.clone()), limits);
                 if state.lock().unwrap().uses_only_hyper {
                     service.use_only_hyper();
                 }
+                let has_agent = state.lock().unwrap().has_client_agent;
+                let agent = match has_agent {
+                    true => Some(client_agent::start(&service).await),
+                    false => None,
+                };
+                ready
+                    .send((address, agent.as_ref().map(|it| it.0)))
+                    .unwrap();
                 loop {
                     let socket = acceptor.accept().await.unwrap();
                     if stop.load(Ordering::Acquire) {
@@ -98,9 +109,10 @@ impl Server {
                 }
             })
             .unwrap();
-        let address = started.recv().unwrap();
+        let (address, agent_address) = started.recv().unwrap();
         Self {
             address,
+            agent_address,
             state,
             stop,
             drain,

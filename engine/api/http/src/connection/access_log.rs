@@ -40,10 +40,27 @@ impl AccessLogLine {
         begun: Instant,
         status: StatusCode,
     ) -> Option<Box<Self>> {
+        Self::of(
+            &parts.method,
+            || shown(&parts.uri),
+            connection,
+            begun,
+            status,
+        )
+    }
+
+    /// The same for a request without an HTTP head. Its `url` must have no token.
+    pub(crate) fn of(
+        method: &Method,
+        url: impl FnOnce() -> String,
+        connection: &Connection,
+        begun: Instant,
+        status: StatusCode,
+    ) -> Option<Box<Self>> {
         log::log_enabled!(target: TARGET, log::Level::Debug).then(|| {
             Box::new(Self {
-                method: parts.method.clone(),
-                url: shown(&parts.uri),
+                method: method.clone(),
+                url: url(),
                 from: connection.client(),
                 begun,
                 status,

@@ -37,6 +37,8 @@ pub(crate) struct Load {
     pub(crate) archives: Cell<usize>,
     pub(crate) requests_total: Cell<u64>,
     pub(crate) requests_refused: Cell<u64>,
+    /// Requests for keys that client agents have sent as commands or queries.
+    pub(crate) kv_commands: Cell<u64>,
     pub(crate) body_bytes: Cell<usize>,
     pub(crate) late: Cell<u64>,
     /// When the next refused connection may be read again.

@@ -163,6 +163,7 @@ impl<G: Gateway> Context<G> {
                 load.connections_refused.get() as f64,
             ),
             ("curia.http.requests", load.requests_total.get() as f64),
+            ("curia.http.kv_commands", load.kv_commands.get() as f64),
             ("curia.http.requests_in_flight", load.requests.get() as f64),
             ("curia.http.requests_waiting", load.waiters.get() as f64),
             ("curia.http.watches", load.watchers.get() as f64),

@@ -49,7 +49,7 @@ pub(crate) fn forward<'a, G: Gateway>(
         parts.uri = target(parts.uri.path(), parts.uri.query())
             .parse()
             .map_err(|error| HttpError::bad(format!("Invalid request path: {error}")))?;
-        relay(request, &parts, body, &destination).await
+        relay(request, &parts, body, &destination, None).await
     })
 }
 

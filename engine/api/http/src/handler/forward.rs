@@ -15,13 +15,16 @@ use std::{
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
-use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links};
+use curia_link::{
+    Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
+};
 use curia_membership::clients::Standing;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts,
 };
+use wire::KvRow;
 
 use super::{
     call::RECORD_BODY_BYTES_MAX,
@@ -42,7 +45,11 @@ use crate::{
         params::Params,
         path::{self, Family, Route},
     },
-    response::reply::{Content, Reply},
+    response::{
+        json::Style,
+        kv_result,
+        reply::{Content, Reply},
+    },
 };
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -99,11 +106,13 @@ pub(super) fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
 }
 
 /// Answers a request with the response of a server of `destination`. `parts` is the head that is sent.
+/// `op` is what a plain request for a key asks for.
 pub(crate) async fn relay<G: Gateway>(
     request: &Request<'_, G>,
     parts: &Parts,
     body: &mut Upload,
     destination: &Destination,
+    op: Option<KvOp>,
 ) -> Outcome<G> {
     let context = request.context;
     let relay = Relay {
@@ -116,7 +125,17 @@ pub(crate) async fn relay<G: Gateway>(
         None => None,
     };
     let sent = replaced.as_deref().unwrap_or(parts);
-    let mut response = relay.run(request, sent, body).await?;
+    let is_raw = matches!(op, Some(KvOp::Get { is_raw: true, .. }));
+    let mut response = match relay.run(request, sent, body, op).await? {
+        Answer::Response(response) => response,
+        Answer::Kv(result) => {
+            return Ok(kv_result::reply(
+                &result.map(KvRow::borrow),
+                is_raw,
+                Style::Compact,
+            ));
+        }
+    };
     if response.status() == StatusCode::FORBIDDEN {
         Box::pin(context.note_unknown_token(parts, response.body_mut())).await?;
     }
@@ -152,7 +171,8 @@ impl Relay<'_> {
         received: &Request<'_, G>,
         parts: &Parts,
         body: &mut Upload,
-    ) -> Result<Response<LinkBody>, HttpError> {
+        op: Option<KvOp>,
+    ) -> Result<Answer, HttpError> {
         let context = received.context;
         let params = Params::parse(parts.uri.query())?.within(&context.limits());
         let route = path::parse(&parts.method, parts.uri.path());
@@ -160,7 +180,8 @@ impl Relay<'_> {
         if matches!(route, Route::Family(Family::Snapshot, _)) {
             received.admit_as(Demand::Archive)?;
             if !request.is_read {
-                return Box::pin(self.upload(request, parts, body)).await;
+                let uploaded = Box::pin(self.upload(request, parts, body)).await;
+                return uploaded.map(Answer::Response);
             }
         } else if !request.is_read {
             let bytes_max = match route {
@@ -198,13 +219,19 @@ impl Relay<'_> {
                 (&request, params.index().unwrap_or(0)),
             );
             Box::pin(last_results.read(context, way, read, forward)).await?
-        } else {
+        } else if request.wait_until.is_some() {
             forward(self.info.hold).await?
+        } else {
+            let kv = op.and_then(|op| kv_request(op, parts, &params, &request));
+            match curia_link::relay_kv(&**links, &request, kv.as_ref(), self.info.hold).await? {
+                Answer::Response(response) => response,
+                result => return Ok(result),
+            }
         };
         if is_client && context.acl_resolver.is_none() {
             last_results.note_response(&request, response.status());
         }
-        Ok(response)
+        Ok(Answer::Response(response))
     }
 
     fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
@@ -315,6 +342,26 @@ impl Relay<'_> {
         self.connection.enter(Phase::Serving);
         response
     }
+}
+
+/// `request` as a command or query; `None` unless its header has the token that a server would take from it.
+fn kv_request<'r>(
+    op: KvOp,
+    parts: &'r Parts,
+    params: &Params<'_>,
+    request: &'r LinkRequest,
+) -> Option<KvRequest<'r>> {
+    let token = match request.headers.get(X_CONSUL_TOKEN) {
+        Some(token) => token.to_str().ok()?,
+        None => "",
+    };
+    let is_only_token = params.all("token").all(|other| other == token);
+    is_only_token.then(|| KvRequest {
+        op,
+        path: parts.uri.path(),
+        token,
+        value: &request.body,
+    })
 }
 
 fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) {

@@ -24,6 +24,21 @@ const RESERVED_REQUESTS: usize = curia_config::http_limits::CONNECTIONS_MAX;
 /// The result of a handler.
 pub(crate) type Outcome<G> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
 
+impl<G: Gateway> Context<G> {
+    /// Admits a request of this class, or refuses it with status 429.
+    pub(crate) fn permit(&self, class: Class, demand: Demand) -> Result<Permit, HttpError> {
+        let mut limits = self.limits();
+        if class.is_essential {
+            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
+        }
+        // A blocking query counts as a request while it is authorized.
+        if class.is_essential || class.work == Work::BlockingQuery {
+            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
+        }
+        Permit::acquire(&self.load, &limits, demand)
+    }
+}
+
 /// A request that is being handled. It holds at most one permit, which passes to its response.
 pub(crate) struct Request<'r, G: Gateway> {
     pub(crate) context: &'r Context<G>,
@@ -53,15 +68,7 @@ impl<'r, G: Gateway> Request<'r, G> {
     /// Acquires a permit for `demand`, in place of any that the request holds.
     pub(crate) fn admit_as(&self, demand: Demand) -> Result<(), HttpError> {
         self.permit.set(None);
-        let mut limits = self.context.limits();
-        if self.class.is_essential {
-            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
-        }
-        // A blocking query counts as a request while it is authorized.
-        if self.class.is_essential || self.class.work == Work::BlockingQuery {
-            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
-        }
-        let permit = Permit::acquire(&self.context.load, &limits, demand)?;
+        let permit = self.context.permit(self.class, demand)?;
         self.permit.set(Some(permit));
         Ok(())
     }

@@ -194,6 +194,12 @@ impl<'q> Params<'q> {
         Ok(())
     }
 
+    /// Whether all parameters have one of these names, spelt without escapes.
+    pub(crate) fn has_only(&self, names: &[&str]) -> bool {
+        let mut pairs = self.query.split('&').filter(|pair| !pair.is_empty());
+        pairs.all(|pair| names.contains(&pair.split_once('=').map_or(pair, |(name, _)| name)))
+    }
+
     /// Whether a switch has a value that means false. Consul ignores the value.
     pub(crate) fn denies(&self, switch: &str) -> bool {
         let mut pairs = self

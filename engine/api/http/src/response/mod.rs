@@ -5,6 +5,7 @@ pub(crate) mod gzip;
 pub(crate) mod head;
 pub(crate) mod json;
 pub(crate) mod json_body;
+pub(crate) mod kv_result;
 pub(crate) mod memo;
 pub(crate) mod reply;
 pub(crate) mod row_text;

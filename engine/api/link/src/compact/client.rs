@@ -9,18 +9,21 @@ use std::{
 use ahash::AHashMap;
 use futures_lite::future::poll_fn;
 use http::Response;
+use wire::KvRow;
 
 use super::{
     COMPACT_REQUESTS_MAX, COMPACT_UNSENT_BYTES_MAX,
     frame_queue::FrameQueue,
-    frames::{self, CANCEL, Decoder, Frames, HELD, RESPONSE},
+    frames::{self, CANCEL, Decoder, Frames, HELD, KV_RESULT, RESPONSE},
+    kv_frames,
     repeats::Received,
 };
-use crate::{Broken, LinkBody, LinkRequest};
+use crate::{Broken, KvRequest, KvResult, LinkBody, LinkRequest};
 
 /// The outcome of a request.
 pub(crate) enum Outcome {
     Response(Response<LinkBody>),
+    Kv(KvResult<KvRow>),
     /// The server holds the response until it is fetched, or the [`Call`] is dropped.
     Held,
     /// The stream has ended before any byte of the request was sent.
@@ -39,6 +42,7 @@ struct Waiter {
 pub(crate) struct Client {
     frame_queue: Rc<FrameQueue>,
     is_open: Cell<bool>,
+    takes_kv: Cell<bool>,
     last_id: Cell<u64>,
     waiters: RefCell<AHashMap<u64, Waiter>>,
     /// Why the stream has ended.
@@ -52,8 +56,9 @@ impl Client {
     }
 
     /// Takes requests, and hands out the responses in `body`, until it ends.
-    pub(crate) async fn run(&self, body: LinkBody) {
+    pub(crate) async fn run(&self, body: LinkBody, takes_kv: bool) {
         self.is_open.set(true);
+        self.takes_kv.set(takes_kv);
         let Err(why) = self.receive(Frames::new(body)).await;
         self.close();
         self.end.replace(Some(why));
@@ -80,6 +85,10 @@ impl Client {
                     let body = bodies.decode(slot, sent).ok_or_else(malformed)?;
                     Outcome::Response(Response::from_parts(head, body.into()))
                 }
+                KV_RESULT => {
+                    let result = kv_frames::result(frame.payload, &mut bodies);
+                    Outcome::Kv(result.ok_or_else(malformed)?)
+                }
                 HELD => Outcome::Held,
                 _ => return Err(malformed()),
             };
@@ -90,14 +99,19 @@ impl Client {
         }
     }
 
-    /// Queues a request. Returns `None` if it needs a stream of its own.
-    pub(crate) fn call(&self, request: &LinkRequest) -> Option<Call<'_>> {
+    /// Queues a request, in the form `kv` if the server takes that. Returns `None` if it needs a stream of its own.
+    pub(crate) fn call(
+        &self,
+        request: &LinkRequest,
+        kv: Option<&KvRequest<'_>>,
+    ) -> Option<Call<'_>> {
+        let kv = kv.filter(|kv| self.takes_kv.get() && kv_frames::request_fits(kv));
         let line_bytes = request.method.as_str().len() + request.target.len();
         let mut waiters = self.waiters.borrow_mut();
         if !self.is_open.get()
             || waiters.len() >= COMPACT_REQUESTS_MAX
             || self.frame_queue.unsent_bytes() > COMPACT_UNSENT_BYTES_MAX
-            || !frames::fits(line_bytes, &request.headers, &request.body)
+            || kv.is_none() && !frames::fits(line_bytes, &request.headers, &request.body)
         {
             return None;
         }
@@ -107,9 +121,10 @@ impl Client {
         Some(Call {
             client: self,
             id,
-            piece: self
-                .frame_queue
-                .push(|out| frames::put_request(out, id, request)),
+            piece: self.frame_queue.push(|out| match kv {
+                Some(kv) => kv_frames::put_request(out, id, kv),
+                None => frames::put_request(out, id, request),
+            }),
             is_answered: false,
         })
     }
@@ -127,7 +142,7 @@ pub(crate) struct Call<'c> {
 impl Call<'_> {
     pub(crate) async fn outcome(&mut self) -> Outcome {
         let outcome = poll_fn(|cx| self.poll(cx)).await;
-        self.is_answered = matches!(outcome, Outcome::Response(_));
+        self.is_answered = matches!(outcome, Outcome::Response(_) | Outcome::Kv(_));
         outcome
     }
 
@@ -180,16 +195,19 @@ mod tests {
     #[test]
     fn only_a_request_that_was_never_taken_counts_as_not_sent() {
         let client = Client::default();
-        assert!(client.call(&put(0)).is_none(), "the stream is not open");
+        assert!(
+            client.call(&put(0), None).is_none(),
+            "the stream is not open"
+        );
         let mut requests = client.requests();
         let ends = stream::once_future(futures_lite::future::yield_now());
         let ends = futures_lite::StreamExt::map(ends, |()| Err(Broken("reset".into())));
-        let mut run = pin!(client.run(LinkBody::streamed(ends)));
+        let mut run = pin!(client.run(LinkBody::streamed(ends), false));
         assert!(block_on(poll_once(&mut run)).is_none());
 
-        let mut taken = client.call(&put(0)).unwrap();
+        let mut taken = client.call(&put(0), None).unwrap();
         assert!(block_on(requests.next()).unwrap().is_some());
-        let mut queued = client.call(&put(0)).unwrap();
+        let mut queued = client.call(&put(0), None).unwrap();
         block_on(run);
         assert!(matches!(block_on(taken.outcome()), Outcome::Lost(_)));
         assert!(matches!(block_on(queued.outcome()), Outcome::NotSent));
@@ -205,7 +223,7 @@ mod tests {
         ] {
             let (client, request) = (Client::default(), put(body_bytes));
             client.is_open.set(true);
-            let calls: Vec<_> = std::iter::from_fn(|| client.call(&request)).collect();
+            let calls: Vec<_> = std::iter::from_fn(|| client.call(&request, None)).collect();
             assert_eq!(calls.len(), fitting);
         }
     }

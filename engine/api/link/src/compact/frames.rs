@@ -1,4 +1,6 @@
-//! The frames of a compact stream. Numbers are big-endian. Another format needs another route.
+//! The frames of a compact stream.
+//!
+//! Numbers are big-endian. A new kind of frame must be announced, and a change of an existing one needs another route.
 //!
 //! ```text
 //! frame     length of the rest: u32 │ kind: u8 │ request id: u64 │ payload
@@ -7,6 +9,7 @@
 //! CANCEL    (empty)
 //! RESPONSE  status: u16 │ headers │ slot: u8 │ body                  see `repeats` for the slot
 //! HELD      (empty)
+//! KV_REQUEST, KV_RESULT                                              see `kv_frames`
 //!
 //! headers   count: u8 │ count × (name: text │ value: text)
 //! text      length: u16 │ bytes
@@ -28,12 +31,16 @@ pub(super) const CANCEL: u8 = 2;
 pub(super) const RESPONSE: u8 = 3;
 /// From the server: the response is ready to be fetched.
 pub(super) const HELD: u8 = 4;
+/// From the dialler: a plain request for a key. Any frame of the server may answer it.
+pub(super) const KV_REQUEST: u8 = 5;
+/// From the server: the result of such a request.
+pub(super) const KV_RESULT: u8 = 6;
 
 const LENGTH_BYTES: usize = 4;
 /// The kind and the id.
 const HEAD_BYTES: usize = 9;
 /// Bytes of a target and headers as they are encoded. Each text in them thus fits its length field.
-const FIELDS_BYTES_MAX: usize = 32 * 1024;
+pub(super) const FIELDS_BYTES_MAX: usize = 32 * 1024;
 const FRAME_BYTES_MAX: usize = COMPACT_BODY_BYTES_MAX + 2 * FIELDS_BYTES_MAX;
 /// Header names that a decoder keeps, so that it need not validate and copy them again.
 const NAMES_MAX: usize = 32;
@@ -90,7 +97,7 @@ pub(super) fn put_response<B>(
     });
 }
 
-fn put_text(out: &mut Vec<u8>, text: &[u8]) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(&(text.len() as u16).to_be_bytes());
     out.extend_from_slice(text);
 }
@@ -207,7 +214,7 @@ impl Decoder {
     }
 }
 
-fn text(payload: &mut Bytes) -> Option<Bytes> {
+pub(super) fn text(payload: &mut Bytes) -> Option<Bytes> {
     let length = payload.try_get_u16().ok()?.into();
     (length <= payload.len()).then(|| payload.split_to(length))
 }

@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use futures_lite::{future::block_on, stream};
+use wire::KvRow;
 
 use super::{
-    frames::{self, Decoder, Frame, Frames, REQUEST, RESPONSE},
-    repeats::Received,
+    frames::{self, Decoder, Frame, Frames, KV_REQUEST, KV_RESULT, REQUEST, RESPONSE},
+    kv_frames,
+    repeats::{Received, Sent},
 };
 use crate::{LinkBody, LinkRequest};
 
@@ -19,6 +21,8 @@ pub fn check_frames(bytes: &[u8], piece_bytes: usize) {
         match kind {
             REQUEST => check_request(&mut decoder, id, payload),
             RESPONSE => check_response(&mut decoder, &mut bodies, id, payload),
+            KV_REQUEST => check_kv_request(id, &payload),
+            KV_RESULT => check_kv_result(&mut bodies, id, payload),
             _ => None,
         };
     }
@@ -51,6 +55,24 @@ fn check_request(decoder: &mut Decoder, id: u64, payload: Bytes) -> Option<()> {
     head.headers.remove(http::header::CONNECTION);
     assert_eq!((again.method(), again.uri()), (&head.method, &head.uri));
     assert_eq!((again.headers(), again.body()), (&head.headers, &body));
+    Some(())
+}
+
+fn check_kv_request(id: u64, payload: &[u8]) -> Option<()> {
+    let request = kv_frames::request(payload)?;
+    kv_frames::request_fits(&request).then_some(())?;
+    let again = payload_of(|out| kv_frames::put_request(out, id, &request));
+    assert_eq!(again, payload);
+    Some(())
+}
+
+fn check_kv_result(bodies: &mut Received, id: u64, payload: Bytes) -> Option<()> {
+    let result = kv_frames::result(payload, bodies)?;
+    let borrowed = result.map(KvRow::borrow);
+    kv_frames::result_fits(&borrowed).then_some(())?;
+    let again = payload_of(|out| kv_frames::put_result(out, id, &borrowed, &mut Sent::default()));
+    let again = kv_frames::result(again, &mut Received::default());
+    assert_eq!(again, Some(result));
     Some(())
 }
 

@@ -4,6 +4,8 @@
 //! end. Here all frames of one round of tasks leave in one write. The dialler opens the stream with a request to
 //! [`OPEN_ROUTE`]. A server of release 0.2 refuses that, and then gets an HTTP/2 stream per request.
 //!
+//! A server that accepts the stream with [`TAKES_KV`] also takes plain requests for keys as commands and queries.
+//!
 //! Invariant: the dialler always reads this stream, so a slow reader stalls no other request. A long or streamed
 //! response is therefore not sent on it. The server holds it, and the dialler fetches it from [`FETCH_ROUTE`], on a
 //! stream with flow control of its own.
@@ -13,13 +15,18 @@ mod frame_queue;
 mod frames;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzz;
+mod kv_frames;
 mod repeats;
 pub(crate) mod server;
+
+use http::HeaderName;
 
 /// The internal route whose request and response bodies are the frames.
 pub(crate) const OPEN_ROUTE: &str = "compact";
 /// The internal route that returns a held response. The request's id follows it.
 pub(crate) const FETCH_ROUTE: &str = "compact/";
+/// In the response that opens the stream: the server takes `KV_REQUEST` frames. Release 0.3 does not.
+pub(crate) const TAKES_KV: HeaderName = HeaderName::from_static("x-curia-kv-frames");
 
 /// Requests in flight on one compact stream, with those whose responses are held.
 pub(crate) const COMPACT_REQUESTS_MAX: usize = 4096;

@@ -10,17 +10,22 @@ use curia_runtime::{
 };
 use http::{Response, StatusCode};
 use hyper::body::Body;
+use wire::KvRowRef;
 
 use super::{
     COMPACT_BODY_BYTES_MAX, COMPACT_REQUESTS_MAX, COMPACT_UNSENT_BYTES_MAX,
     frame_queue::FrameQueue,
-    frames::{self, CANCEL, Decoder, Frames, HELD, REQUEST},
+    frames::{self, CANCEL, Decoder, Frames, HELD, KV_REQUEST, REQUEST},
+    kv_frames,
     repeats::Sent,
 };
 use crate::{
-    Broken, LinkBody,
+    Broken, KvRequest, KvResult, LinkBody, LocalFuture,
     handler::{Handler, RequestBody, is_cancellable},
 };
+
+/// Answers one [`KvCall`]. Its future runs to its end, also if the caller cancels: no such request blocks.
+pub type KvHandler = Rc<dyn Fn(KvCall) -> LocalFuture<'static, ()>>;
 
 /// Unsent bytes that show that the dialler sends requests and reads nothing. Beyond [`COMPACT_UNSENT_BYTES_MAX`], a
 /// response adds only a `HELD` frame.
@@ -41,10 +46,15 @@ pub(crate) struct Server {
 
 impl Server {
     /// Answers the requests in `body` until it ends, and returns the responses.
-    pub(crate) fn start(self: Rc<Self>, body: LinkBody, handler: Handler) -> LinkBody {
+    pub(crate) fn start(
+        self: Rc<Self>,
+        body: LinkBody,
+        handler: Handler,
+        kv_handler: Option<KvHandler>,
+    ) -> LinkBody {
         let responses = Rc::clone(&self.frame_queue).body();
         pacing::spawn(Work::Link, async move {
-            let Err(why) = self.receive(Frames::new(body), handler).await;
+            let Err(why) = self.receive(Frames::new(body), handler, kv_handler).await;
             log::debug!(target: "agent.http", "compact stream ended: error={why}");
             self.frame_queue.close();
             drop(self.requests.take());
@@ -65,34 +75,37 @@ impl Server {
         self: &Rc<Self>,
         mut frames: Frames,
         handler: Handler,
+        kv_handler: Option<KvHandler>,
     ) -> Result<std::convert::Infallible, Broken> {
         let mut decoder = Decoder::default();
         loop {
             let frame = frames.next().await?;
             let id = frame.id;
-            match frame.kind {
-                REQUEST => self.admit(id)?,
-                CANCEL => {
+            match (frame.kind, &kv_handler) {
+                (REQUEST, _) => self.admit(id)?,
+                (KV_REQUEST, Some(kv_handler)) => {
+                    self.admit(id)?;
+                    let call = KvCall {
+                        server: Rc::clone(self),
+                        id,
+                        payload: frame.payload,
+                    };
+                    pacing::spawn(Work::KeyRequest, kv_handler(call));
+                    continue;
+                }
+                (CANCEL, _) => {
                     let _cancelled = self.requests.borrow_mut().remove(&id);
                     continue;
                 }
-                kind => return Err(Broken(format!("a frame has the unknown kind {kind}"))),
+                (kind, _) => return Err(Broken(format!("a frame has the unknown kind {kind}"))),
             }
             let Some(request) = decoder.request(frame.payload) else {
-                let mut refusal = Response::new(Bytes::from("Malformed request").into());
-                *refusal.status_mut() = StatusCode::BAD_REQUEST;
-                self.finish(id, Some(refusal));
+                self.refuse_malformed(id);
                 continue;
             };
             let is_cancellable = is_cancellable(&request);
             let (server, response) = (Rc::clone(self), handler(request.map(RequestBody::Whole)));
-            let answer = async move {
-                let mut response = response.await;
-                let length = response.body().size_hint().exact();
-                let is_intact = length.is_none()
-                    || (response.body_mut().buffer(COMPACT_BODY_BYTES_MAX).await).is_ok();
-                server.finish(id, is_intact.then_some(response));
-            };
+            let answer = async move { server.respond(id, response.await).await };
             if !is_cancellable {
                 pacing::spawn(Work::KeyRequest, answer);
                 continue;
@@ -121,6 +134,20 @@ impl Server {
         Err(Broken(format!("the caller {why}")))
     }
 
+    fn refuse_malformed(&self, id: u64) {
+        let mut refusal = Response::new(Bytes::from("Malformed request").into());
+        *refusal.status_mut() = StatusCode::BAD_REQUEST;
+        self.finish(id, Some(refusal));
+    }
+
+    /// Reads a short body into memory, and [finishes](Self::finish) the request.
+    async fn respond(&self, id: u64, mut response: Response<LinkBody>) {
+        let length = response.body().size_hint().exact();
+        let is_intact =
+            length.is_none() || (response.body_mut().buffer(COMPACT_BODY_BYTES_MAX).await).is_ok();
+        self.finish(id, is_intact.then_some(response));
+    }
+
     /// Sends or holds a response, unless it was cancelled. `None` is one whose body broke: fetching it fails.
     fn finish(&self, id: u64, response: Option<Response<LinkBody>>) {
         if self.requests.borrow_mut().remove(&id).is_none() {
@@ -143,6 +170,43 @@ impl Server {
     }
 }
 
+/// A plain request for a key that has arrived on a compact stream. It must be answered once.
+pub struct KvCall {
+    server: Rc<Server>,
+    id: u64,
+    payload: Bytes,
+}
+
+impl KvCall {
+    /// The request. A malformed one is answered here, and gives `None`.
+    pub fn request(&self) -> Option<KvRequest<'_>> {
+        let request = kv_frames::request(&self.payload);
+        if request.is_none() {
+            self.server.refuse_malformed(self.id);
+        }
+        request
+    }
+
+    /// Answers with a result. Returns `false` if it does not fit the stream now; it then needs a
+    /// [response](Self::respond), which can be held.
+    #[must_use]
+    pub fn try_send(&self, result: &KvResult<KvRowRef<'_>>) -> bool {
+        let (server, id) = (&self.server, self.id);
+        let fits = server.frame_queue.unsent_bytes() <= COMPACT_UNSENT_BYTES_MAX
+            && kv_frames::result_fits(result);
+        if fits && server.requests.borrow_mut().remove(&id).is_some() {
+            let bodies = &mut server.bodies.borrow_mut();
+            (server.frame_queue).push(|out| kv_frames::put_result(out, id, result, bodies));
+        }
+        fits
+    }
+
+    /// Answers with an HTTP response.
+    pub async fn respond(&self, response: Response<LinkBody>) {
+        self.server.respond(self.id, response).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,6 +222,28 @@ mod tests {
         let server = Server::default();
         (server.frame_queue).push(|out| out.resize(UNREAD_BYTES_MAX + 1, 0));
         assert!(server.admit(0).unwrap_err().0.contains("does not read"));
+    }
+
+    #[test]
+    fn no_kv_result_is_sent_beyond_compact_unsent_bytes_max() {
+        let server = Rc::<Server>::default();
+        let result = KvResult {
+            index: wire::Index(1),
+            denies_by_default: false,
+            outcome: crate::KvOutcome::Written(true),
+        };
+        (server.frame_queue).push(|out| out.resize(COMPACT_UNSENT_BYTES_MAX, 0));
+        for (id, is_sent) in [(1, true), (2, false)] {
+            server.admit(id).unwrap();
+            let (server, payload) = (Rc::clone(&server), Bytes::new());
+            let call = KvCall {
+                server,
+                id,
+                payload,
+            };
+            assert_eq!(call.try_send(&result), is_sent);
+            assert_eq!(call.server.requests.borrow().is_empty(), is_sent);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 mod names;
 pub(crate) mod pages;
+pub(crate) mod plain;
 pub(crate) mod watch;
 
 use std::{borrow::Cow, rc::Rc};
@@ -12,7 +13,8 @@ use std::{borrow::Cow, rc::Rc};
 use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_fsm::Refusal;
-use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream, metrics::Timed};
+use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream, Written, metrics::Timed};
+use curia_link::KvWrite;
 use curia_syntax::go_compat::{parse_uint, quote};
 use http::{Method, StatusCode};
 use pages::Page;
@@ -34,7 +36,8 @@ use crate::{
     },
     request::{body::Upload, ids, params, params::Params, reads, reads::ReadOptions},
     response::{
-        json,
+        json::Style,
+        kv_result,
         reply::{Content, Meta, Reply},
         row_text::RowText,
         rows::{Listing, RowFilter, RowsBody},
@@ -76,7 +79,7 @@ pub(crate) async fn answer<G: Gateway>(
     }
     match parts.method {
         Method::PUT => {
-            let put = Put::parse(&key, &params)?;
+            let put = parse_put(&key, &params)?;
             let max = context.limits().value_bytes_max;
             let limited = |refusal: HttpError| refusal.limited_by("kv_max_value_size");
             let announced = body.announced(max).map_err(limited)?;
@@ -87,12 +90,16 @@ pub(crate) async fn answer<G: Gateway>(
                 .read_admitted_body(body, max)
                 .await
                 .map_err(limited)?;
-            write_value(context, &key, &params, put, &value).await
+            let written = write(context, &key, &put, &value).await?;
+            Ok(written_reply(&written, context.style(params.pretty)))
         }
         Method::DELETE => {
             request.admit(false)?;
             let principal = context.principal(parts, &params).await?;
-            delete(context, &principal, &key, &params).await
+            let delete = parse_delete(&key, &params)?;
+            auth::must_change(&principal, delete.verb, &key)?;
+            let written = write(context, &key, &delete, b"").await?;
+            Ok(written_reply(&written, context.style(params.pretty)))
         }
         _ if params.watch => {
             let begin = Begin::parse(&params, &parts.headers)?;
@@ -209,24 +216,7 @@ async fn rows<G: Gateway>(
         return Ok(reply.filtered(seen.reports_filtered()));
     }
     if !params.recurse {
-        let row = first.row(at);
-        return Ok(match (params.raw, row.value.len() > ANSWER_PIECE_BYTES) {
-            (true, true) => Reply::raw(RowText::raw(Rc::new(first), at).into()),
-            (true, false) => Reply::raw(Content::Whole(Bytes::copy_from_slice(row.value))),
-            (false, true) => {
-                let mut text = RowText::from(&b"["[..]);
-                text.push_row(style, &Rc::new(first), at, true);
-                style.end_array(&mut text.tail, false);
-                Reply::json(text.into())
-            }
-            (false, false) => {
-                let mut out = Vec::with_capacity(json::row_size_hint(&row));
-                out.push(b'[');
-                json::row(&mut out, style, &row, true);
-                style.end_array(&mut out, false);
-                Reply::json(Content::Whole(out.into()))
-            }
-        });
+        return Ok(one_row(first, at, params.raw, style));
     }
     let mut listing = Listing::new(stream, first, style, seen.clone());
     let content = match listing.gather().await? {
@@ -238,6 +228,21 @@ async fn rows<G: Gateway>(
         }
     };
     Ok(Reply::json(content).filtered(seen.reports_filtered()))
+}
+
+/// Responds with the row at `at`. A long value is rendered as it is sent.
+fn one_row<R: RowStream>(batch: R::Batch, at: usize, is_raw: bool, style: Style) -> Reply<R> {
+    let row = batch.row(at);
+    if row.value.len() <= ANSWER_PIECE_BYTES {
+        return kv_result::short_row(&row, is_raw, style);
+    }
+    if is_raw {
+        return Reply::raw(RowText::raw(Rc::new(batch), at).into());
+    }
+    let mut text = RowText::from(&b"["[..]);
+    text.push_row(style, &Rc::new(batch), at, true);
+    style.end_array(&mut text.tail, false);
+    Reply::json(text.into())
 }
 
 /// Watches the keys with a prefix.
@@ -300,74 +305,40 @@ fn named_key(query: &QueryBody) -> &[u8] {
 }
 
 /// What a PUT does, decided from its parameters before its body is read.
-struct Put {
-    verb: KvVerb,
-    flags: u64,
-    index: u64,
-    session: String,
-}
-
-impl Put {
-    fn parse(key: &[u8], params: &Params<'_>) -> Result<Self, HttpError> {
-        check_key(key, false)?;
-        Page::refuse(params)?;
-        params.exclusive(&[
-            params.cas.is_some(),
-            params.acquire.is_some(),
-            params.release.is_some(),
-        ])?;
-        let number = |text: &Option<Cow<'_, str>>| match text {
-            Some(text) => parse_uint(text).map_err(HttpError::internal),
-            None => Ok(0),
-        };
-        let flags = number(&params.flags)?;
-        let index = number(&params.cas)?;
-        let (verb, session) = match (&params.cas, &params.acquire, &params.release) {
-            (Some(_), _, _) => (KvVerb::Cas, ""),
-            (_, Some(session), _) => (KvVerb::Lock, &**session),
-            (_, _, Some(session)) => (KvVerb::Unlock, &**session),
-            _ => (KvVerb::Set, ""),
-        };
-        // No session has such an id, and no command can carry it.
-        if session.len() > SESSION_BYTES_MAX {
-            let text = format!(
-                "raft apply failed: {}",
-                Refusal::InvalidSession(&quote(session))
-            );
-            return Err(with_uuid_error(HttpError::internal(text), session));
-        }
-        Ok(Self {
-            verb,
-            flags,
-            index,
-            session: session.to_owned(),
-        })
-    }
-}
-
-async fn write_value<G: Gateway>(
-    context: &Context<G>,
-    key: &[u8],
-    params: &Params<'_>,
-    put: Put,
-    value: &[u8],
-) -> Outcome<G> {
-    let Put {
-        verb,
-        flags,
-        index,
-        session,
-    } = put;
-    let command = KvCommand {
-        verb,
-        key,
-        value,
-        flags,
-        index,
-        session: session.as_bytes(),
+fn parse_put(key: &[u8], params: &Params<'_>) -> Result<KvWrite, HttpError> {
+    check_key(key, false)?;
+    Page::refuse(params)?;
+    params.exclusive(&[
+        params.cas.is_some(),
+        params.acquire.is_some(),
+        params.release.is_some(),
+    ])?;
+    let number = |text: &Option<Cow<'_, str>>| match text {
+        Some(text) => parse_uint(text).map_err(HttpError::internal),
+        None => Ok(0),
     };
-    let written = write(context, params, command).await;
-    written.map_err(|refusal| with_uuid_error(refusal, &session))
+    let flags = number(&params.flags)?;
+    let index = number(&params.cas)?;
+    let (verb, session) = match (&params.cas, &params.acquire, &params.release) {
+        (Some(_), _, _) => (KvVerb::Cas, ""),
+        (_, Some(session), _) => (KvVerb::Lock, &**session),
+        (_, _, Some(session)) => (KvVerb::Unlock, &**session),
+        _ => (KvVerb::Set, ""),
+    };
+    // No session has such an id, and no command can carry it.
+    if session.len() > SESSION_BYTES_MAX {
+        let text = format!(
+            "raft apply failed: {}",
+            Refusal::InvalidSession(&quote(session))
+        );
+        return Err(with_uuid_error(HttpError::internal(text), session));
+    }
+    Ok(KvWrite {
+        verb,
+        flags,
+        index,
+        session: session.to_owned(),
+    })
 }
 
 /// Adds to the error for an unknown session why its id is not a UUID.
@@ -380,12 +351,8 @@ fn with_uuid_error(refusal: HttpError, session: &str) -> HttpError {
     }
 }
 
-async fn delete<G: Gateway>(
-    context: &Context<G>,
-    principal: &Principal,
-    key: &[u8],
-    params: &Params<'_>,
-) -> Outcome<G> {
+/// What a DELETE does.
+fn parse_delete(key: &[u8], params: &Params<'_>) -> Result<KvWrite, HttpError> {
     // `recurse=false`, which rs-consul always sends, deletes one key. Consul would delete the whole prefix.
     let recurse = params.recurse && !params.denies("recurse");
     check_key(key, recurse)?;
@@ -400,36 +367,38 @@ async fn delete<G: Gateway>(
         (_, Some(_)) => KvVerb::DeleteCas,
         _ => KvVerb::Delete,
     };
-    auth::must_change(principal, verb, key)?;
-    write(
-        context,
-        params,
-        KvCommand {
-            verb,
-            key,
-            value: b"",
-            flags: 0,
-            index,
-            session: b"",
-        },
-    )
-    .await
+    Ok(KvWrite {
+        verb,
+        flags: 0,
+        index,
+        session: String::new(),
+    })
 }
 
+/// Commits and applies a write that is authorized.
 async fn write<G: Gateway>(
     context: &Context<G>,
-    params: &Params<'_>,
-    command: KvCommand<'_>,
-) -> Outcome<G> {
+    key: &[u8],
+    write: &KvWrite,
+    value: &[u8],
+) -> Result<Written, HttpError> {
     let _stopwatch = context.meter.begin(Timed::KvsApply);
-    let shard = context.gateway.shard_of(command.key);
-    let command = Command::Kv(command).encode();
-    let written = context.gateway.write(shard, command).await?;
-    Ok(Reply::written(
-        written.ok,
-        written.index.0,
-        context.style(params.pretty),
-    ))
+    let command = Command::Kv(KvCommand {
+        verb: write.verb,
+        key,
+        value,
+        flags: write.flags,
+        index: write.index,
+        session: write.session.as_bytes(),
+    })
+    .encode();
+    let shard = context.gateway.shard_of(key);
+    let written = context.gateway.write(shard, command).await;
+    written.map_err(|failure| with_uuid_error(failure.into(), &write.session))
+}
+
+fn written_reply<R: RowStream>(written: &Written, style: Style) -> Reply<R> {
+    Reply::written(written.ok, written.index.0, style)
 }
 
 impl Meta {

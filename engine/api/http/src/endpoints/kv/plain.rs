@@ -1,0 +1,135 @@
+//! The KV endpoint in two halves, for plain requests: a client agent parses one, and its server runs it.
+//!
+//! Both halves call the functions of the whole endpoint, so a request has the same outcome either way.
+
+use bytes::Bytes;
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
+use curia_gateway::{AnswerBody, Gateway, RowBatch, RowStream};
+use curia_link::{KvOp, KvOutcome, KvRequest, KvResult};
+use http::{Method, request::Parts};
+use wire::QueryBody;
+
+use super::{check_key, must_read, next_with_rows, one_row, parse_delete, parse_put, write};
+use crate::{
+    auth::{self, Principal},
+    error::HttpError,
+    handler::context::Context,
+    request::{
+        params::{self, Freshness, Params},
+        path::Route,
+        reads,
+    },
+    response::{
+        json::Style,
+        kv_result,
+        reply::{Meta, Reply},
+        rows::RowFilter,
+    },
+};
+
+/// The parameters that a plain request may have.
+const PARAMETERS: [&str; 9] = [
+    "acquire",
+    "cas",
+    "consistent",
+    "dc",
+    "flags",
+    "raw",
+    "release",
+    "stale",
+    "token",
+];
+
+/// A result with the batch whose first row was found.
+pub(crate) type Found<R> = KvResult<<R as RowStream>::Batch>;
+
+/// What a request asks for, if it is plain: valid, for one key of this datacenter, and with only [`PARAMETERS`].
+pub(crate) fn op_of<G: Gateway>(
+    context: &Context<G>,
+    parts: &Parts,
+    route: &Route<'_>,
+) -> Option<KvOp> {
+    let Route::Kv(key) = route else {
+        return None;
+    };
+    let params = Params::of(parts, Some(&context.info.datacenter), params::OF_KEYS).ok()?;
+    if params.dc.is_some() || !params.has_only(&PARAMETERS) {
+        return None;
+    }
+    match parts.method {
+        Method::PUT => parse_put(key, &params).ok().map(KvOp::Write),
+        Method::DELETE => parse_delete(key, &params).ok().map(KvOp::Write),
+        Method::GET => check_key(key, false).ok().and(Some(KvOp::Get {
+            mode: params.freshness().ok()?.mode,
+            is_raw: params.raw,
+        })),
+        _ => None,
+    }
+}
+
+/// Authorizes and runs an admitted request for `key`.
+pub(crate) async fn run<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    request: &KvRequest<'_>,
+    key: &[u8],
+) -> Result<Found<G::Rows>, HttpError> {
+    check_key(key, false)?;
+    let (index, outcome) = match &request.op {
+        KvOp::Write(asked) => {
+            auth::must_change(principal, asked.verb, key)?;
+            let written = write(context, key, asked, request.value).await?;
+            (written.index, KvOutcome::Written(written.ok))
+        }
+        KvOp::Get { mode, .. } => {
+            must_read(context, principal, key, false)?;
+            let freshness = Freshness {
+                mode: *mode,
+                max_stale_ms: None,
+            };
+            let key = Bytes::copy_from_slice(key);
+            let answer =
+                reads::fresh(&context.gateway, freshness, QueryBody::KvGet { key }).await?;
+            let AnswerBody::Rows(mut rows) = answer.body else {
+                return Err(HttpError::internal("internal error: no rows for a key"));
+            };
+            let found = next_with_rows(&mut rows, &RowFilter::new(principal, false)).await?;
+            let outcome = KvOutcome::Read {
+                known_leader: answer.known_leader,
+                last_contact_ms: answer.last_contact_ms,
+                row: found.map(|(batch, _)| batch),
+            };
+            (answer.index, outcome)
+        }
+    };
+    let resolver = context.acl_resolver.as_ref();
+    Ok(KvResult {
+        index,
+        denies_by_default: resolver.is_some_and(|it| it.default_policy() == "deny"),
+        outcome,
+    })
+}
+
+/// Whether a client agent may render a result at once.
+pub(crate) fn is_short(found: &KvResult<impl RowBatch>) -> bool {
+    !matches!(
+        &found.outcome,
+        KvOutcome::Read { row: Some(batch), .. } if batch.row(0).value.len() > ANSWER_PIECE_BYTES
+    )
+}
+
+/// Renders a result of any length.
+pub(crate) fn reply<R: RowStream>(found: Found<R>, is_raw: bool, style: Style) -> Reply<R> {
+    match found.outcome {
+        KvOutcome::Read {
+            known_leader,
+            last_contact_ms,
+            row: Some(batch),
+        } => one_row(batch, 0, is_raw, style).meta(Meta {
+            index: found.index.0,
+            known_leader,
+            last_contact_ms,
+        }),
+        _ => kv_result::reply(&found.map(|batch| batch.row(0)), is_raw, style),
+    }
+}
