@@ -94,17 +94,17 @@ impl BackgroundLane {
 
 /// A thread that does one kind of request.
 #[derive(Debug)]
-struct Worker<Op> {
+pub(crate) struct Worker<Op> {
     requests: Option<SyncSender<Op>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl<Op: Send + 'static> Worker<Op> {
-    fn start(
+    pub(crate) fn start<Done: Send + 'static>(
         name: &str,
         event: &Event,
-        outbox: Sender<BackgroundDone>,
-        perform: impl Fn(Op) -> BackgroundDone + Send + 'static,
+        outbox: Sender<Done>,
+        perform: impl Fn(Op) -> Done + Send + 'static,
     ) -> io::Result<Self> {
         let (requests, inbox) = sync_channel(LANE_OPS_MAX);
         let event = event.share()?;
@@ -123,7 +123,7 @@ impl<Op: Send + 'static> Worker<Op> {
         })
     }
 
-    fn send(&self, op: Op) {
+    pub(crate) fn send(&self, op: Op) {
         let requests = self.requests.as_ref();
         let sent = requests.is_some_and(|requests| requests.send(op).is_ok());
         assert!(sent, "the thread lives as long as the lane");

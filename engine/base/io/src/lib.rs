@@ -1,4 +1,4 @@
-//! Disk and socket I/O: traits, the io_uring implementation and an in-memory disk.
+//! Disk and socket I/O: traits, their implementations on io_uring and epoll, and an in-memory disk.
 //!
 //! The main parts are blocking file operations ([`Disk`], at startup and on the background threads),
 //! durable log writes that complete asynchronously ([`LogOp`] → [`LogDone`]), and buffers for direct I/O
@@ -13,6 +13,7 @@ use std::{fmt, io};
 mod aligned;
 mod background;
 mod dir;
+mod epoll;
 pub mod event;
 #[doc(hidden)]
 pub mod large_files;
@@ -25,6 +26,8 @@ mod readiness;
 mod replace;
 mod ring;
 pub mod sector;
+#[cfg(test)]
+mod test_rings;
 mod unreadable;
 
 pub use aligned::AlignedBuf;

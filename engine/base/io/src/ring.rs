@@ -10,6 +10,8 @@
 //! `DEFER_TASKRUN` looks suitable but is not used: some kernels signal the eventfd of such a ring only
 //! after an RCU grace period, which takes 13 ms or more on a mostly idle machine.
 //!
+//! Where io_uring is forbidden, a [`Ring`] has the same interface on [epoll](crate::epoll).
+//!
 //! Invariants: a completion reaches its submitter, identified by the upper bits of its user data; queued
 //! submissions are always handed to the kernel before a wait.
 
@@ -25,7 +27,7 @@ use std::{
 
 use io_uring::{IoUring, Submitter, squeue, types};
 
-use crate::{event::Event, readiness::Watches};
+use crate::{epoll::Epoll, event::Event, readiness::Watches};
 
 /// Submissions gathered between two calls; more cause a call of their own.
 pub(crate) const SUBMISSIONS: u32 = 256;
@@ -62,10 +64,16 @@ impl Owner {
     }
 }
 
+/// The kernel's interface behind a [`Ring`].
+enum Backend {
+    IoUring(RefCell<IoUring>),
+    Epoll(Epoll),
+}
+
 /// An executor's ring. Used on the thread that made it, and dropped there.
 pub struct Ring {
-    uring: RefCell<IoUring>,
-    event: Event,
+    backend: Backend,
+    pub(crate) event: Event,
     /// The kernel has no single-issuer rings (before 6.0).
     plain: bool,
     pub(crate) watches: RefCell<Watches>,
@@ -105,8 +113,21 @@ impl Ring {
         };
         let event = Event::new()?;
         uring.submitter().register_eventfd(event.as_raw_fd())?;
-        Ok(Rc::new(Self {
-            uring: RefCell::new(uring),
+        Ok(Self::on(Backend::IoUring(uring.into()), event, plain))
+    }
+
+    /// A ring of this thread that makes none of io_uring's system calls.
+    ///
+    /// # Errors
+    /// When the process has no descriptor left.
+    pub fn open_epoll() -> io::Result<Rc<Self>> {
+        let event = Event::new()?;
+        Ok(Self::on(Backend::Epoll(Epoll::new(&event)?), event, false))
+    }
+
+    fn on(backend: Backend, event: Event, plain: bool) -> Rc<Self> {
+        Rc::new(Self {
+            backend,
             event,
             plain,
             watches: RefCell::default(),
@@ -119,7 +140,23 @@ impl Ring {
             idler: RefCell::default(),
             rests: Cell::new(0),
             stirred: Cell::new(false),
-        }))
+        })
+    }
+
+    #[inline]
+    pub(crate) fn epoll(&self) -> Option<&Epoll> {
+        match &self.backend {
+            Backend::IoUring(_) => None,
+            Backend::Epoll(epoll) => Some(epoll),
+        }
+    }
+
+    #[inline]
+    fn uring(&self) -> &RefCell<IoUring> {
+        match &self.backend {
+            Backend::IoUring(uring) => uring,
+            Backend::Epoll(_) => unreachable!("nothing is submitted to a ring on epoll"),
+        }
     }
 
     /// Whether the kernel lacks single-issuer rings (Linux 6.0).
@@ -128,7 +165,7 @@ impl Ring {
     }
 
     /// A descriptor that becomes readable (8 bytes) when something has completed, unless
-    /// [quiet](Self::quieten).
+    /// [quiet](Self::quieten). On epoll it announces only the log's operations, and is never quiet.
     ///
     /// # Errors
     /// When the process has no descriptor left.
@@ -138,7 +175,10 @@ impl Ring {
 
     /// Whether the event stays silent: it does while the ring is looked at anyway.
     pub fn quieten(&self, quiet: bool) {
-        let mut uring = self.uring.borrow_mut();
+        if self.epoll().is_some() {
+            return;
+        }
+        let mut uring = self.uring().borrow_mut();
         let completions = uring.completion();
         if quiet {
             completions.disable_eventfd();
@@ -152,7 +192,7 @@ impl Ring {
 
     /// Runs registrations of files and buffers.
     pub(crate) fn with_submitter<T>(&self, act: impl FnOnce(&Submitter<'_>) -> T) -> T {
-        act(&self.uring.borrow().submitter())
+        act(&self.uring().borrow().submitter())
     }
 
     /// Queues an operation, to be handed over with the next [`submit`](Self::submit) or
@@ -164,11 +204,11 @@ impl Ring {
     /// # Safety
     /// What the entry refers to stays valid until its completion.
     pub(crate) unsafe fn queue(&self, entry: &squeue::Entry) -> io::Result<()> {
-        if self.uring.borrow_mut().submission().is_full() {
+        if self.uring().borrow_mut().submission().is_full() {
             self.submit();
         }
         // SAFETY: the caller's promise.
-        let pushed = unsafe { self.uring.borrow_mut().submission().push(entry) };
+        let pushed = unsafe { self.uring().borrow_mut().submission().push(entry) };
         pushed.map_err(|_| io::Error::other("io_uring accepts no submissions"))?;
         self.stir();
         Ok(())
@@ -178,7 +218,10 @@ impl Ring {
     /// stays queued for the next call; if that never succeeds the log's oldest write grows old, and
     /// the server steps down.
     pub fn submit(&self) {
-        let mut uring = self.uring.borrow_mut();
+        if self.epoll().is_some() {
+            return;
+        }
+        let mut uring = self.uring().borrow_mut();
         if !uring.submission().is_empty()
             && let Err(error) = uring.submit()
             && error.kind() != io::ErrorKind::Interrupted
@@ -188,13 +231,16 @@ impl Ring {
     }
 
     /// Takes what has completed, without waiting, and wakes the tasks that wait for it. Makes no system
-    /// call when nothing has. Returns how many completions there were.
+    /// call when nothing has; on epoll, one in 100 µs at most. Returns how many completions there were.
     ///
     /// # Errors
     /// When the kernel refuses to be entered.
     pub fn poll(&self) -> io::Result<usize> {
+        if let Some(epoll) = self.epoll() {
+            return self.route_epoll(epoll, |wakers| epoll.poll(wakers));
+        }
         let due = {
-            let mut uring = self.uring.borrow_mut();
+            let mut uring = self.uring().borrow_mut();
             let submission = uring.submission();
             // A ring without the flag shows its completions as they come.
             submission.taskrun() || submission.cq_overflow()
@@ -211,6 +257,9 @@ impl Ring {
     /// # Errors
     /// When the kernel refuses to be entered.
     pub fn wait(&self, timeout: Option<Duration>) -> io::Result<usize> {
+        if let Some(epoll) = self.epoll() {
+            return self.route_epoll(epoll, |wakers| epoll.wait(timeout, wakers));
+        }
         self.routed_at.set(None);
         self.enter(1, timeout)?;
         Ok(self.route())
@@ -223,7 +272,7 @@ impl Ring {
             args = args.timespec(span);
         }
         match self
-            .uring
+            .uring()
             .borrow()
             .submitter()
             .submit_with_args(want, &args)
@@ -248,7 +297,7 @@ impl Ring {
         let now = Instant::now();
         let before = self.routed_at.replace(Some(now));
         let mut wakers = self.wakers.take();
-        for completion in self.uring.borrow_mut().completion() {
+        for completion in self.uring().borrow_mut().completion() {
             count += 1;
             match Owner::of(completion.user_data()) {
                 (Owner::Log, id) => {
@@ -269,6 +318,26 @@ impl Ring {
             self.wake_log();
         }
         count
+    }
+
+    /// As [`route`](Self::route), for the tasks that `collect` finds and for the results of the log's threads.
+    #[inline(never)]
+    fn route_epoll(
+        &self,
+        epoll: &Epoll,
+        collect: impl FnOnce(&mut Vec<Waker>) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        let mut wakers = self.wakers.take();
+        let mut count = collect(&mut wakers)?;
+        wakers.drain(..).for_each(Waker::wake);
+        self.wakers.set(wakers);
+        for done in epoll.completions.try_iter() {
+            count += 1;
+            self.log_done.borrow_mut().push((done.id, done.result));
+            self.log_done_at.set(done.at);
+            self.wake_log();
+        }
+        Ok(count)
     }
 
     /// The earliest time at which the log's last operation can have completed. Completions carry no time, and what
@@ -340,10 +409,14 @@ mod tests {
     use io_uring::opcode::{Nop, Timeout};
 
     use super::*;
+    use crate::test_rings;
 
     #[test]
     fn an_operation_lasts_through_a_wait_and_not_through_other_work() {
-        let (ring, pause) = (Ring::open().unwrap(), Duration::from_millis(20));
+        let Some(ring) = test_rings::io_uring() else {
+            return;
+        };
+        let pause = Duration::from_millis(20);
         let span = types::Timespec::from(pause);
         let submit = |entry: squeue::Entry| {
             // SAFETY: `span` lives until both operations have completed.

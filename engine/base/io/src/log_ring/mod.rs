@@ -1,7 +1,7 @@
 //! Submits the log's reads and writes through the executor's io_uring.
 //!
 //! Each batch takes one submission and one completion on the [`Ring`]: a direct write with `RWF_DSYNC`
-//! from a registered buffer to a registered file.
+//! from a registered buffer to a registered file. On epoll, [`threads`] make the same write.
 //!
 //! Each feature that the host lacks has a fallback, with one warning and a flag for the metrics
 //! ([`Fallbacks`]). With `require_direct`, a missing `O_DIRECT` or `RWF_DSYNC` is an error instead.
@@ -14,6 +14,8 @@
 //! A short write or read is no failure: the rest is submitted, and the op is answered once, when all of it
 //! is done. Each part of a write has `RWF_DSYNC`, or one flush follows the last part.
 
+mod threads;
+
 use std::{
     collections::VecDeque,
     fs,
@@ -22,10 +24,12 @@ use std::{
     os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
     path::{Path, PathBuf},
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use io_uring::{opcode, squeue, types};
+use threads::{Call, LogThreads};
 
 use crate::{
     AlignedBuf, BLOCK_BYTES, LogDone, LogOp, SegmentNo,
@@ -103,6 +107,14 @@ struct Flight {
 }
 
 impl Flight {
+    /// What is left to transfer: its address, its length, and its offset in the file.
+    fn rest(&self) -> (*const u8, u32, u64) {
+        debug_assert!(self.length <= self.buf.len());
+        let start = self.buf.as_ptr().wrapping_add(self.moved);
+        let length = (self.length - self.moved) as u32;
+        (start, length, self.offset + self.moved as u64)
+    }
+
     /// Takes the result of a submission, and returns whether all bytes are transferred.
     fn advance(&mut self, result: i32) -> io::Result<bool> {
         let count = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
@@ -138,12 +150,14 @@ enum Kind {
 #[derive(Debug)]
 struct Segment {
     no: SegmentNo,
-    file: File,
+    file: Arc<File>,
 }
 
 /// The log's part of an executor's ring. Used on the thread that made it, and dropped there.
 pub struct LogRing {
     ring: Rc<Ring>,
+    /// Only on epoll. Before `flights`, so that the threads end before their buffers.
+    threads: Option<LogThreads>,
     dir: PathBuf,
     path: WritePath,
     fallbacks: Fallbacks,
@@ -210,17 +224,23 @@ impl LogRing {
             warnings.push("this kernel has no single-issuer rings (Linux 6.0): log writes are safe but slower".into());
             fallbacks.plain_ring = true;
         }
-        let registered = ring
-            .with_submitter(|submitter| submitter.register_files_sparse(OPEN_SEGMENTS_MAX as u32));
-        if let Err(error) = registered {
-            warnings.push(format!(
-                "segment files could not be registered ({error}): log writes are safe but slower"
-            ));
-            fallbacks.unregistered_files = true;
-        }
-        let buffers = register_buffers(&ring, &mut fallbacks, &mut warnings);
+        let threads = ring.epoll().map(|it| LogThreads::start(it, &ring.event));
+        let threads = threads.transpose().map_err(|error| RingError::Directory {
+            dir: dir.to_owned(),
+            source: io::Error::other(format!(
+                "cannot start a thread: {error}; raise the limits of threads and open files (ulimit -u, -n)"
+            )),
+        })?;
+        let buffers = if threads.is_some() {
+            (fallbacks.unregistered_files, fallbacks.unregistered_buffers) = (true, true);
+            Vec::new()
+        } else {
+            register_files(&ring, &mut fallbacks, &mut warnings);
+            register_buffers(&ring, &mut fallbacks, &mut warnings)
+        };
         let ring = Self {
             ring,
+            threads,
             dir: dir.to_owned(),
             path,
             fallbacks,
@@ -290,6 +310,7 @@ impl LogRing {
     fn transfer(&mut self, flight: Flight) {
         match self.slot(flight.segment) {
             Err(error) => self.refuse(flight.token, flight.buf, error),
+            Ok(slot) if self.threads.is_some() => self.call(slot, flight),
             Ok(slot) => {
                 let entry = self.entry(slot, &flight);
                 self.push(flight, entry);
@@ -328,7 +349,7 @@ impl LogRing {
         self.reap(done);
         while done.is_empty() && self.in_flight() > 0 {
             if let Err(error) = self.ring.wait(None) {
-                log::error!(target: "agent.io.log_ring", "log: io_uring_enter failed: {error}");
+                log::error!(target: "agent.io.log_ring", "log: cannot wait for the disk: {error}");
                 return;
             }
             self.reap(done);
@@ -397,17 +418,18 @@ impl LogRing {
     }
 
     /// The write is complete but not durable.
-    fn flush_file(&mut self, flight: Flight) {
+    fn flush_file(&mut self, mut flight: Flight) {
+        flight.kind = Kind::Flush;
         match self.slot(flight.segment) {
             Err(error) => self.refuse(flight.token, flight.buf, error),
+            Ok(slot) if self.threads.is_some() => self.call(slot, flight),
             Ok(slot) => {
                 let flags = types::FsyncFlags::DATASYNC;
                 let entry = match self.target(slot) {
                     Target::Fixed(slot) => opcode::Fsync::new(slot).flags(flags).build(),
                     Target::Fd(fd) => opcode::Fsync::new(fd).flags(flags).build(),
                 };
-                let kind = Kind::Flush;
-                self.push(Flight { kind, ..flight }, entry);
+                self.push(flight, entry);
             }
         }
     }
@@ -423,11 +445,8 @@ impl LogRing {
     }
 
     fn entry(&self, slot: usize, flight: &Flight) -> squeue::Entry {
-        let start = flight.buf.as_ptr().wrapping_add(flight.moved);
-        let length = (flight.length - flight.moved) as u32;
-        let offset = flight.offset + flight.moved as u64;
-        debug_assert!(flight.length <= flight.buf.len());
-        let flags = if self.path.dsync { libc::RWF_DSYNC } else { 0 };
+        let (start, length, offset) = flight.rest();
+        let flags = self.write_flags();
         let registered = flight.buf.slot();
         match (flight.kind, self.target(slot), registered) {
             (Kind::Read, Target::Fixed(file), _) => {
@@ -455,6 +474,33 @@ impl LogRing {
                 .rw_flags(flags)
                 .build(),
         }
+    }
+
+    fn write_flags(&self) -> i32 {
+        if self.path.dsync { libc::RWF_DSYNC } else { 0 }
+    }
+
+    /// As [`push`](Self::push), on epoll.
+    #[inline(never)]
+    fn call(&mut self, slot: usize, flight: Flight) {
+        let ((start, length, offset), kind) = (flight.rest(), flight.kind);
+        let id = self.keep(flight);
+        let open = self.segments[slot].as_ref();
+        let call = Call {
+            id,
+            kind,
+            file: Arc::clone(&open.expect("the slot was just filled").file),
+            range: libc::iovec {
+                iov_base: start.cast_mut().cast(),
+                iov_len: length as usize,
+            },
+            offset,
+            write_flags: self.write_flags(),
+        };
+        let threads = self.threads.as_ref().expect("the ring is on epoll");
+        // SAFETY: the range is in a buffer that stays in `flights` until its completion.
+        unsafe { threads.submit(call) };
+        self.ring.stir();
     }
 
     fn keep(&mut self, flight: Flight) -> usize {
@@ -532,6 +578,7 @@ impl LogRing {
                 submitter.register_files_update(slot as u32, &[file.as_raw_fd()])
             })?;
         }
+        let file = Arc::new(file);
         self.segments[slot] = Some(Segment { no: segment, file });
         Ok(slot)
     }
@@ -564,6 +611,17 @@ impl Drop for LogRing {
             }
             done.clear();
         }
+    }
+}
+
+fn register_files(ring: &Ring, fallbacks: &mut Fallbacks, warnings: &mut Vec<String>) {
+    let registered =
+        ring.with_submitter(|submitter| submitter.register_files_sparse(OPEN_SEGMENTS_MAX as u32));
+    if let Err(error) = registered {
+        warnings.push(format!(
+            "segment files could not be registered ({error}): log writes are safe but slower"
+        ));
+        fallbacks.unregistered_files = true;
     }
 }
 

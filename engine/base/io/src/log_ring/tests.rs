@@ -1,9 +1,9 @@
-//! Tests of the log ring on real files: every write path, more files than slots, errors and shutdown.
+//! Tests of the log ring on real files, with io_uring and with threads: every write path, more files than slots, errors and shutdown.
 
 use std::{io::Read, os::unix::fs::FileExt, path::Path};
 
 use super::*;
-use crate::{Dir, SectorKey, prepare_segment, ring::SUBMISSIONS};
+use crate::{Dir, SectorKey, prepare_segment, ring::SUBMISSIONS, test_rings::on_both};
 
 const ALL_PATHS: [WritePath; 4] = [
     WritePath {
@@ -62,209 +62,211 @@ fn drain(ring: &mut LogRing) -> Vec<LogDone> {
 
 #[test]
 fn every_write_path_writes_and_reads_back() {
-    for path in ALL_PATHS {
-        let place = tempfile::tempdir().unwrap();
-        prepare(place.path(), 1, None);
-        let (mut ring, mut buffers) = LogRing::open_with(
-            Ring::open().unwrap(),
-            place.path(),
-            path,
-            RingOptions::default(),
-        )
-        .unwrap();
-        let fallbacks = ring.fallbacks();
-        assert_eq!(
-            (fallbacks.buffered, fallbacks.separate_flush),
-            (!path.direct, !path.dsync)
-        );
-        assert_eq!(
-            ring.warnings()
-                .iter()
-                .filter(|text| text.contains("filesystem"))
-                .count(),
-            usize::from(path.missing().is_some())
-        );
-        // A registered buffer, if there is one, and one that is not.
-        buffers.push(AlignedBuf::new(8192));
-        let count = buffers.len() as u64;
-        for (no, mut buf) in (1..).zip(buffers) {
-            buf.fill(no as u8);
-            ring.submit(write(1, no * 131072, buf, no));
-        }
-        ring.flush();
-        let done = drain(&mut ring);
-        assert_eq!(done.len() as u64, count);
-        for done in done {
-            done.result.unwrap();
-            ring.submit(LogOp::Read {
-                segment: SegmentNo(1),
-                offset: done.token * 131072,
-                buf: AlignedBuf::new(8192),
-                length: 8192,
-                token: done.token,
-            });
-        }
-        for done in drain(&mut ring) {
-            done.result.unwrap();
-            assert!(
-                done.buf
-                    .unwrap()
-                    .iter()
-                    .all(|byte| *byte == done.token as u8)
+    on_both(|open| {
+        for path in ALL_PATHS {
+            let place = tempfile::tempdir().unwrap();
+            prepare(place.path(), 1, None);
+            let (mut ring, mut buffers) =
+                LogRing::open_with(open(), place.path(), path, RingOptions::default()).unwrap();
+            let fallbacks = ring.fallbacks();
+            assert_eq!(
+                (fallbacks.buffered, fallbacks.separate_flush),
+                (!path.direct, !path.dsync)
             );
+            assert_eq!(
+                ring.warnings()
+                    .iter()
+                    .filter(|text| text.contains("filesystem"))
+                    .count(),
+                usize::from(path.missing().is_some())
+            );
+            // A registered buffer, if there is one, and one that is not.
+            buffers.push(AlignedBuf::new(8192));
+            let count = buffers.len() as u64;
+            for (no, mut buf) in (1..).zip(buffers) {
+                buf.fill(no as u8);
+                ring.submit(write(1, no * 131072, buf, no));
+            }
+            ring.flush();
+            let done = drain(&mut ring);
+            assert_eq!(done.len() as u64, count);
+            for done in done {
+                done.result.unwrap();
+                ring.submit(LogOp::Read {
+                    segment: SegmentNo(1),
+                    offset: done.token * 131072,
+                    buf: AlignedBuf::new(8192),
+                    length: 8192,
+                    token: done.token,
+                });
+            }
+            for done in drain(&mut ring) {
+                done.result.unwrap();
+                assert!(
+                    done.buf
+                        .unwrap()
+                        .iter()
+                        .all(|byte| *byte == done.token as u8)
+                );
+            }
         }
-    }
+    });
 }
 
 #[test]
 fn require_direct_refuses_every_path_but_the_fast_one_and_says_what_is_missing() {
-    let place = tempfile::tempdir().unwrap();
-    let options = RingOptions {
-        require_direct: true,
-    };
-    for path in ALL_PATHS {
-        let opened = LogRing::open_with(Ring::open().unwrap(), place.path(), path, options);
-        match path.missing() {
-            None => assert!(opened.is_ok()),
-            Some(missing) => {
-                let text = opened.err().unwrap().to_string();
-                assert!(
-                    text.contains(missing) && text.contains("log.require_direct"),
-                    "{text}"
-                );
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        let options = RingOptions {
+            require_direct: true,
+        };
+        for path in ALL_PATHS {
+            let opened = LogRing::open_with(open(), place.path(), path, options);
+            match path.missing() {
+                None => assert!(opened.is_ok()),
+                Some(missing) => {
+                    let text = opened.err().unwrap().to_string();
+                    assert!(
+                        text.contains(missing) && text.contains("log.require_direct"),
+                        "{text}"
+                    );
+                }
             }
         }
-    }
-    let error = LogRing::open(Ring::open().unwrap(), &place.path().join("none"), options)
-        .err()
-        .unwrap();
-    assert!(matches!(error, RingError::Directory { .. }), "{error}");
+        let error = LogRing::open(open(), &place.path().join("none"), options)
+            .err()
+            .unwrap();
+        assert!(matches!(error, RingError::Directory { .. }), "{error}");
+    });
 }
 
 #[test]
 fn more_segments_than_slots_and_recycled_ones() {
-    let place = tempfile::tempdir().unwrap();
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    let mut buf = AlignedBuf::new(4096);
-    let per_round = OPEN_SEGMENTS_MAX as u64 + 3;
-    for no in 1..=3 * per_round {
-        let before = no.checked_sub(per_round).filter(|before| *before > 0);
-        before
-            .into_iter()
-            .for_each(|before| ring.forget(SegmentNo(before)));
-        prepare(place.path(), no, before);
-        buf.fill(no as u8);
-        ring.submit(write(no, 4096, buf, no));
-        let mut done = drain(&mut ring);
-        let done = done.pop().unwrap();
-        done.result.unwrap();
-        buf = done.buf.unwrap();
-        let bytes = std::fs::read(place.path().join(SegmentNo(no).file_name())).unwrap();
-        assert!(bytes[4096..8192].iter().all(|byte| *byte == no as u8));
-    }
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        let mut buf = AlignedBuf::new(4096);
+        let per_round = OPEN_SEGMENTS_MAX as u64 + 3;
+        for no in 1..=3 * per_round {
+            let before = no.checked_sub(per_round).filter(|before| *before > 0);
+            before
+                .into_iter()
+                .for_each(|before| ring.forget(SegmentNo(before)));
+            prepare(place.path(), no, before);
+            buf.fill(no as u8);
+            ring.submit(write(no, 4096, buf, no));
+            let mut done = drain(&mut ring);
+            let done = done.pop().unwrap();
+            done.result.unwrap();
+            buf = done.buf.unwrap();
+            let bytes = std::fs::read(place.path().join(SegmentNo(no).file_name())).unwrap();
+            assert!(bytes[4096..8192].iter().all(|byte| *byte == no as u8));
+        }
+    });
 }
 
 #[test]
 fn a_forgotten_segment_gives_its_space_back() {
-    // The descriptor of a removed file must be closed. Otherwise, on a full disk, the log would wait for
-    // space that its own ring holds.
-    let place = tempfile::tempdir().unwrap();
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    prepare(place.path(), 1, None);
-    ring.submit(write(1, 0, AlignedBuf::new(4096), 1));
-    drain(&mut ring);
-    let open = || {
-        let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
-        links
-            .filter_map(|link| std::fs::read_link(link.path()).ok())
-            .any(|target| target.starts_with(place.path()))
-    };
-    assert!(open());
-    ring.forget(SegmentNo(1));
-    assert!(!open());
+    on_both(|open| {
+        // The descriptor of a removed file must be closed. Otherwise, on a full disk, the log would wait for
+        // space that its own ring holds.
+        let place = tempfile::tempdir().unwrap();
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        prepare(place.path(), 1, None);
+        ring.submit(write(1, 0, AlignedBuf::new(4096), 1));
+        drain(&mut ring);
+        let is_open = || {
+            let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+            links
+                .filter_map(|link| std::fs::read_link(link.path()).ok())
+                .any(|target| target.starts_with(place.path()))
+        };
+        assert!(is_open());
+        ring.forget(SegmentNo(1));
+        assert!(!is_open());
+    });
 }
 
 /// A segment is opened when it is prepared, not at its first write. If clients had taken all descriptors by
 /// then, that write would fail, which is final and stops the server.
 #[test]
 fn a_prepared_segment_is_open_before_its_first_write_and_stays_so() {
-    let place = tempfile::tempdir().unwrap();
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    let answer = |token| LogDone {
-        token,
-        buf: None,
-        result: Ok(()),
-        formatted_bytes: 0,
-    };
-    let is_open = |ring: &LogRing, no| {
-        let mut open = ring.segments.iter().flatten();
-        open.any(|open| open.no == SegmentNo(no))
-    };
-    let last = OPEN_SEGMENTS_MAX as u64 + 5;
-    ring.preparing(SegmentNo(last), 1);
-    let mut done = answer(1);
-    ring.prepared(&mut done);
-    assert!(done.result.is_err(), "it cannot be opened: it is not there");
-    for no in 1..=last {
-        prepare(place.path(), no, None);
-    }
-    ring.preparing(SegmentNo(last), 2);
-    ring.prepared(&mut answer(7));
-    assert!(!is_open(&ring, last), "that was another's answer");
-    let mut done = answer(2);
-    ring.prepared(&mut done);
-    done.result.unwrap();
-    for no in 1..last {
-        ring.submit(LogOp::Read {
-            segment: SegmentNo(no),
-            offset: 0,
-            buf: AlignedBuf::new(4096),
-            length: 4096,
-            token: no,
-        });
-        drain(&mut ring).pop().unwrap().result.unwrap();
-        assert!(is_open(&ring, last), "closed for segment {no}");
-    }
-    drop(ring);
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        let answer = |token| LogDone {
+            token,
+            buf: None,
+            result: Ok(()),
+            formatted_bytes: 0,
+        };
+        let is_open = |ring: &LogRing, no| {
+            let mut open = ring.segments.iter().flatten();
+            open.any(|open| open.no == SegmentNo(no))
+        };
+        let last = OPEN_SEGMENTS_MAX as u64 + 5;
+        ring.preparing(SegmentNo(last), 1);
+        let mut done = answer(1);
+        ring.prepared(&mut done);
+        assert!(done.result.is_err(), "it cannot be opened: it is not there");
+        for no in 1..=last {
+            prepare(place.path(), no, None);
+        }
+        ring.preparing(SegmentNo(last), 2);
+        ring.prepared(&mut answer(7));
+        assert!(!is_open(&ring, last), "that was another's answer");
+        let mut done = answer(2);
+        ring.prepared(&mut done);
+        done.result.unwrap();
+        for no in 1..last {
+            ring.submit(LogOp::Read {
+                segment: SegmentNo(no),
+                offset: 0,
+                buf: AlignedBuf::new(4096),
+                length: 4096,
+                token: no,
+            });
+            drain(&mut ring).pop().unwrap().result.unwrap();
+            assert!(is_open(&ring, last), "closed for segment {no}");
+        }
+        drop(ring);
 
-    // One that was prepared before a start is no different.
-    let (ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    assert!(is_open(&ring, last) && is_open(&ring, last - 1));
+        // One that was prepared before a start is no different.
+        let (ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        assert!(is_open(&ring, last) && is_open(&ring, last - 1));
+    });
 }
 
 #[test]
 fn errors_and_short_transfers_are_answers() {
-    let place = tempfile::tempdir().unwrap();
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    ring.submit(write(5, 0, AlignedBuf::new(4096), 1));
-    let done = drain(&mut ring).pop().unwrap();
-    assert_eq!(
-        (done.token, done.result.unwrap_err().kind()),
-        (1, io::ErrorKind::NotFound)
-    );
-    assert!(done.buf.is_some());
-    prepare(place.path(), 5, None);
-    let (segment, length) = (SegmentNo(5), 8192);
-    let offset = (1 << 20) - 4096;
-    ring.submit(LogOp::Read {
-        segment,
-        offset,
-        buf: AlignedBuf::new(length),
-        length,
-        token: 2,
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        ring.submit(write(5, 0, AlignedBuf::new(4096), 1));
+        let done = drain(&mut ring).pop().unwrap();
+        assert_eq!(
+            (done.token, done.result.unwrap_err().kind()),
+            (1, io::ErrorKind::NotFound)
+        );
+        assert!(done.buf.is_some());
+        prepare(place.path(), 5, None);
+        let (segment, length) = (SegmentNo(5), 8192);
+        let offset = (1 << 20) - 4096;
+        ring.submit(LogOp::Read {
+            segment,
+            offset,
+            buf: AlignedBuf::new(length),
+            length,
+            token: 2,
+        });
+        let done = drain(&mut ring).pop().unwrap();
+        assert!(
+            done.result
+                .unwrap_err()
+                .to_string()
+                .contains("4096 of 8192")
+        );
     });
-    let done = drain(&mut ring).pop().unwrap();
-    assert!(
-        done.result
-            .unwrap_err()
-            .to_string()
-            .contains("4096 of 8192")
-    );
 }
 
 /// Waits for the one submission in flight, runs `then`, and reports `result` in place of the kernel's.
@@ -281,199 +283,210 @@ fn complete_with(ring: &mut LogRing, result: i32, then: impl FnOnce()) -> Vec<Lo
 
 #[test]
 fn a_short_write_is_completed_from_a_block_boundary_on_every_path() {
-    const OFFSET: u64 = 8192;
-    for path in ALL_PATHS {
-        let place = tempfile::tempdir().unwrap();
-        prepare(place.path(), 1, None);
-        let options = RingOptions::default();
-        let (mut ring, mut buffers) =
-            LogRing::open_with(Ring::open().unwrap(), place.path(), path, options).unwrap();
-        let segment = place.path().join(SegmentNo(1).file_name());
-        let file = File::options().write(true).open(&segment).unwrap();
-        buffers.push(AlignedBuf::new(4 * BLOCK_BYTES));
-        for mut buf in buffers {
-            for (at, byte) in buf.iter_mut().enumerate() {
-                *byte = (at % 251) as u8;
+    on_both(|open| {
+        const OFFSET: u64 = 8192;
+        for path in ALL_PATHS {
+            let place = tempfile::tempdir().unwrap();
+            prepare(place.path(), 1, None);
+            let options = RingOptions::default();
+            let (mut ring, mut buffers) =
+                LogRing::open_with(open(), place.path(), path, options).unwrap();
+            let segment = place.path().join(SegmentNo(1).file_name());
+            let file = File::options().write(true).open(&segment).unwrap();
+            buffers.push(AlignedBuf::new(4 * BLOCK_BYTES));
+            for mut buf in buffers {
+                for (at, byte) in buf.iter_mut().enumerate() {
+                    *byte = (at % 251) as u8;
+                }
+                let expected = buf.to_vec();
+                ring.submit(write(1, OFFSET, buf, 7));
+                let written = BLOCK_BYTES + 100;
+                let done = complete_with(&mut ring, written as i32, || {
+                    // Undoes the end of the write, as if the kernel had stopped there.
+                    let rest = vec![0; expected.len() - written];
+                    file.write_all_at(&rest, OFFSET + written as u64).unwrap();
+                    file.sync_all().unwrap();
+                });
+                assert!(done.is_empty(), "answered before the rest was written");
+                let done = drain(&mut ring);
+                assert!(
+                    matches!(
+                        done[..],
+                        [LogDone {
+                            token: 7,
+                            result: Ok(()),
+                            ..
+                        }]
+                    ),
+                    "{path:?}"
+                );
+                let found = fs::read(&segment).unwrap();
+                assert!(found[OFFSET as usize..].starts_with(&expected), "{path:?}");
             }
-            let expected = buf.to_vec();
-            ring.submit(write(1, OFFSET, buf, 7));
-            let written = BLOCK_BYTES + 100;
-            let done = complete_with(&mut ring, written as i32, || {
-                // Undoes the end of the write, as if the kernel had stopped there.
-                let rest = vec![0; expected.len() - written];
-                file.write_all_at(&rest, OFFSET + written as u64).unwrap();
-                file.sync_all().unwrap();
-            });
-            assert!(done.is_empty(), "answered before the rest was written");
-            let done = drain(&mut ring);
-            assert!(
-                matches!(
-                    done[..],
-                    [LogDone {
-                        token: 7,
-                        result: Ok(()),
-                        ..
-                    }]
-                ),
-                "{path:?}"
-            );
-            let found = fs::read(&segment).unwrap();
-            assert!(found[OFFSET as usize..].starts_with(&expected), "{path:?}");
         }
-    }
+    });
 }
 
 #[test]
 fn a_short_write_fails_if_its_rest_fails_or_gets_no_further() {
-    for (result, kind) in [
-        (-libc::ENOSPC, io::ErrorKind::StorageFull),
-        (0, io::ErrorKind::WriteZero),
-    ] {
-        let place = tempfile::tempdir().unwrap();
-        prepare(place.path(), 1, None);
-        let (mut ring, _) =
-            LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-        ring.submit(write(1, 0, AlignedBuf::new(2 * BLOCK_BYTES), 1));
-        // Less than a block is progress too.
-        assert!(complete_with(&mut ring, 512, || ()).is_empty());
-        let done = complete_with(&mut ring, result, || ()).pop().unwrap();
-        assert_eq!(done.result.unwrap_err().kind(), kind);
-        assert_eq!(ring.in_flight(), 0);
-    }
+    on_both(|open| {
+        for (result, kind) in [
+            (-libc::ENOSPC, io::ErrorKind::StorageFull),
+            (0, io::ErrorKind::WriteZero),
+        ] {
+            let place = tempfile::tempdir().unwrap();
+            prepare(place.path(), 1, None);
+            let (mut ring, _) =
+                LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+            ring.submit(write(1, 0, AlignedBuf::new(2 * BLOCK_BYTES), 1));
+            // Less than a block is progress too.
+            assert!(complete_with(&mut ring, 512, || ()).is_empty());
+            let done = complete_with(&mut ring, result, || ()).pop().unwrap();
+            assert_eq!(done.result.unwrap_err().kind(), kind);
+            assert_eq!(ring.in_flight(), 0);
+        }
+    });
 }
 
 #[test]
 fn completions_ring_the_event() {
-    let place = tempfile::tempdir().unwrap();
-    prepare(place.path(), 1, None);
-    let (mut ring, mut buffers) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    let event = std::fs::File::from(ring.ring.eventfd().unwrap());
-    for token in 0..20 {
-        ring.submit(write(
-            1,
-            0,
-            buffers.pop().unwrap_or_else(|| AlignedBuf::new(4096)),
-            token,
-        ));
-        ring.flush();
-        let mut done = Vec::new();
-        while done.is_empty() {
-            (&event).read_exact(&mut [0; 8]).unwrap();
-            ring.ring.poll().unwrap();
-            ring.reap(&mut done);
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        prepare(place.path(), 1, None);
+        let (mut ring, mut buffers) =
+            LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        let event = std::fs::File::from(ring.ring.eventfd().unwrap());
+        for token in 0..20 {
+            ring.submit(write(
+                1,
+                0,
+                buffers.pop().unwrap_or_else(|| AlignedBuf::new(4096)),
+                token,
+            ));
+            ring.flush();
+            let mut done = Vec::new();
+            while done.is_empty() {
+                (&event).read_exact(&mut [0; 8]).unwrap();
+                ring.ring.poll().unwrap();
+                ring.reap(&mut done);
+            }
+            assert_eq!(done[0].token, token);
         }
-        assert_eq!(done[0].token, token);
-    }
+    });
 }
 
 #[test]
 fn more_ops_than_ring_entries() {
-    let place = tempfile::tempdir().unwrap();
-    prepare(place.path(), 1, None);
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    let count = u64::from(SUBMISSIONS) * 2 + 5;
-    for token in 0..count {
-        ring.submit(write(1, token % 200 * 4096, AlignedBuf::new(4096), token));
-    }
-    let done = drain(&mut ring);
-    assert_eq!(
-        done.iter().map(|done| done.token).collect::<Vec<_>>(),
-        (0..count).collect::<Vec<_>>()
-    );
-    assert!(done.iter().all(|done| done.result.is_ok()));
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        prepare(place.path(), 1, None);
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        let count = u64::from(SUBMISSIONS) * 2 + 5;
+        for token in 0..count {
+            ring.submit(write(1, token % 200 * 4096, AlignedBuf::new(4096), token));
+        }
+        let done = drain(&mut ring);
+        assert_eq!(
+            done.iter().map(|done| done.token).collect::<Vec<_>>(),
+            (0..count).collect::<Vec<_>>()
+        );
+        assert!(done.iter().all(|done| done.result.is_ok()));
+    });
 }
 
 #[test]
 fn dropping_the_ring_waits_for_its_writes() {
-    let place = tempfile::tempdir().unwrap();
-    prepare(place.path(), 1, None);
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    for no in 0..4 {
-        let mut buf = AlignedBuf::new(128 * 1024);
-        buf.fill(9);
-        ring.submit(write(1, no * 131072, buf, no));
-    }
-    drop(ring);
-    let bytes = std::fs::read(place.path().join(SegmentNo(1).file_name())).unwrap();
-    assert!(bytes[..4 * 131072].iter().all(|byte| *byte == 9));
+    on_both(|open| {
+        let place = tempfile::tempdir().unwrap();
+        prepare(place.path(), 1, None);
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        for no in 0..4 {
+            let mut buf = AlignedBuf::new(128 * 1024);
+            buf.fill(9);
+            ring.submit(write(1, no * 131072, buf, no));
+        }
+        drop(ring);
+        let bytes = std::fs::read(place.path().join(SegmentNo(1).file_name())).unwrap();
+        assert!(bytes[..4 * 131072].iter().all(|byte| *byte == 9));
+    });
 }
 
 #[test]
 fn no_completion_is_left_behind() {
-    // Once the event is signalled, the completion must be available and not still wait for the kernel's
-    // deferred work. Otherwise a server on tmpfs stalls.
-    let places = [
-        tempfile::tempdir().unwrap(),
-        tempfile::tempdir_in("/dev/shm").unwrap(),
-    ];
-    let threads = places.map(|place| {
-        std::thread::spawn(move || {
-            prepare(place.path(), 1, None);
-            let (mut ring, _) =
-                LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-            let event = std::fs::File::from(ring.ring.eventfd().unwrap());
-            let mut bufs: Vec<_> = (0..2).map(|_| AlignedBuf::new(4096)).collect();
-            let rounds: u64 = std::env::var("RING_ROUNDS").map_or(3000, |n| n.parse().unwrap());
-            for token in 0..rounds {
-                // One in flight, or two, as the log does.
-                for _ in 0..=token % 2 {
-                    let Some(buf) = bufs.pop() else { continue };
-                    ring.submit(write(1, token % 200 * 4096, buf, token));
-                    ring.flush();
+    on_both(|open| {
+        // Once the event is signalled, the completion must be available and not still wait for the kernel's
+        // deferred work. Otherwise a server on tmpfs stalls.
+        let places = [
+            tempfile::tempdir().unwrap(),
+            tempfile::tempdir_in("/dev/shm").unwrap(),
+        ];
+        let threads = places.map(|place| {
+            std::thread::spawn(move || {
+                prepare(place.path(), 1, None);
+                let (mut ring, _) =
+                    LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+                let event = std::fs::File::from(ring.ring.eventfd().unwrap());
+                let mut bufs: Vec<_> = (0..2).map(|_| AlignedBuf::new(4096)).collect();
+                let rounds: u64 = std::env::var("RING_ROUNDS").map_or(3000, |n| n.parse().unwrap());
+                for token in 0..rounds {
+                    // One in flight, or two, as the log does.
+                    for _ in 0..=token % 2 {
+                        let Some(buf) = bufs.pop() else { continue };
+                        ring.submit(write(1, token % 200 * 4096, buf, token));
+                        ring.flush();
+                    }
+                    let mut done = Vec::new();
+                    while done.is_empty() {
+                        let mut poll = libc::pollfd {
+                            fd: event.as_raw_fd(),
+                            events: libc::POLLIN,
+                            revents: 0,
+                        };
+                        // SAFETY: one pollfd, alive across the call.
+                        let ready = unsafe { libc::poll(&mut poll, 1, 5000) };
+                        assert_eq!(
+                            ready,
+                            1,
+                            "round {token}: {} in flight and no event",
+                            ring.in_flight()
+                        );
+                        (&event).read_exact(&mut [0; 8]).unwrap();
+                        ring.ring.poll().unwrap();
+                        ring.reap(&mut done);
+                    }
+                    bufs.extend(done.into_iter().map(|done| done.buf.unwrap()));
                 }
-                let mut done = Vec::new();
-                while done.is_empty() {
-                    let mut poll = libc::pollfd {
-                        fd: event.as_raw_fd(),
-                        events: libc::POLLIN,
-                        revents: 0,
-                    };
-                    // SAFETY: one pollfd, alive across the call.
-                    let ready = unsafe { libc::poll(&mut poll, 1, 5000) };
-                    assert_eq!(
-                        ready,
-                        1,
-                        "round {token}: {} in flight and no event",
-                        ring.in_flight()
-                    );
-                    (&event).read_exact(&mut [0; 8]).unwrap();
-                    ring.ring.poll().unwrap();
-                    ring.reap(&mut done);
-                }
-                bufs.extend(done.into_iter().map(|done| done.buf.unwrap()));
-            }
-        })
+            })
+        });
+        for thread in threads {
+            thread.join().unwrap();
+        }
     });
-    for thread in threads {
-        thread.join().unwrap();
-    }
 }
 
 /// Otherwise a server whose segment file has vanished would never see the error, and would hang.
 #[test]
 fn a_refused_op_wakes_whoever_waits_for_completions() {
-    struct Flag(std::sync::atomic::AtomicBool);
-    impl std::task::Wake for Flag {
-        fn wake(self: std::sync::Arc<Self>) {
-            self.0.store(true, std::sync::atomic::Ordering::SeqCst);
+    on_both(|open| {
+        struct Flag(std::sync::atomic::AtomicBool);
+        impl std::task::Wake for Flag {
+            fn wake(self: std::sync::Arc<Self>) {
+                self.0.store(true, std::sync::atomic::Ordering::SeqCst);
+            }
         }
-    }
-    let place = tempfile::tempdir().unwrap();
-    let (mut ring, _) =
-        LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
-    let flag = std::sync::Arc::new(Flag(false.into()));
-    let waker = std::sync::Arc::clone(&flag).into();
-    assert!(ring.poll_done(&Context::from_waker(&waker)).is_pending());
-    ring.submit(write(1, 0, AlignedBuf::new(4096), 7));
-    assert!(flag.0.load(std::sync::atomic::Ordering::SeqCst));
-    assert!(ring.poll_done(&Context::from_waker(&waker)).is_ready());
-    let mut done = Vec::new();
-    ring.reap(&mut done);
-    assert_eq!(
-        done[0].result.as_ref().unwrap_err().kind(),
-        io::ErrorKind::NotFound
-    );
+        let place = tempfile::tempdir().unwrap();
+        let (mut ring, _) = LogRing::open(open(), place.path(), RingOptions::default()).unwrap();
+        let flag = std::sync::Arc::new(Flag(false.into()));
+        let waker = std::sync::Arc::clone(&flag).into();
+        assert!(ring.poll_done(&Context::from_waker(&waker)).is_pending());
+        ring.submit(write(1, 0, AlignedBuf::new(4096), 7));
+        assert!(flag.0.load(std::sync::atomic::Ordering::SeqCst));
+        assert!(ring.poll_done(&Context::from_waker(&waker)).is_ready());
+        let mut done = Vec::new();
+        ring.reap(&mut done);
+        assert_eq!(
+            done[0].result.as_ref().unwrap_err().kind(),
+            io::ErrorKind::NotFound
+        );
+    });
 }

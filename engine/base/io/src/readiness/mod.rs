@@ -1,7 +1,8 @@
 //! Waits for a file descriptor to become readable or writable.
 //!
 //! [`Readiness`] watches one direction of one descriptor on the executor's ring. It consists of a
-//! one-shot `IORING_OP_POLL_ADD`, armed when a task waits, and that task's waker.
+//! one-shot `IORING_OP_POLL_ADD`, armed when a task waits, and that task's waker. On
+//! [epoll](crate::epoll) it is a registration that lasts as long as the watch.
 //!
 //! Invariant: a poll that is dropped while armed is cancelled, because the kernel keeps the descriptor's
 //! file open for it. Its slot is reused only after the kernel has released it.
@@ -75,7 +76,7 @@ pub enum Interest {
 }
 
 impl Interest {
-    fn flags(self) -> u32 {
+    pub(crate) fn flags(self) -> u32 {
         let flags = match self {
             Self::Read => libc::POLLIN | libc::POLLRDHUP,
             Self::Write => libc::POLLOUT,
@@ -88,6 +89,7 @@ impl Interest {
 pub struct Readiness {
     ring: Rc<Ring>,
     interest: Interest,
+    drains: bool,
     slot: Option<usize>,
 }
 
@@ -97,13 +99,25 @@ impl Readiness {
         Self {
             ring,
             interest,
+            drains: false,
             slot: None,
         }
+    }
+
+    /// For a reader of one descriptor that waits only after it has read all there was. On epoll that saves a system
+    /// call for each wait.
+    pub fn draining(ring: Rc<Ring>) -> Self {
+        let mut readiness = Self::new(ring, Interest::Read);
+        readiness.drains = true;
+        readiness
     }
 
     /// Whether the kernel is watching and has not answered: an attempt would be in vain.
     pub fn is_armed(&self) -> bool {
         self.slot.is_some_and(|id| {
+            if let Some(epoll) = self.ring.epoll() {
+                return epoll.is_armed(id);
+            }
             let watches = self.ring.watches.borrow();
             matches!(watches.slots[id], Slot::Armed(_))
         })
@@ -112,6 +126,10 @@ impl Readiness {
     /// Ready when the descriptor has become ready since the watch was armed; arms it first if it
     /// is not. `Ready` is no promise: attempt, and ask again when it would block.
     pub fn poll(&mut self, fd: RawFd, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(epoll) = self.ring.epoll() {
+            let wanted = (fd, self.interest, self.drains);
+            return epoll.poll_watch(&mut self.slot, wanted, cx.waker());
+        }
         let Some(id) = self.slot else {
             return self.arm(fd, cx);
         };
@@ -160,6 +178,9 @@ impl Readiness {
 impl Drop for Readiness {
     fn drop(&mut self) {
         let Some(id) = self.slot.take() else { return };
+        if let Some(epoll) = self.ring.epoll() {
+            return epoll.remove(id);
+        }
         let mut watches = self.ring.watches.borrow_mut();
         if !matches!(watches.slots[id], Slot::Armed(_)) {
             return watches.release(id);

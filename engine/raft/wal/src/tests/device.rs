@@ -24,8 +24,8 @@ struct Server {
 
 impl Server {
     fn start(mut log: Log, place: &Path) -> Self {
-        let (ring, buffers) =
-            LogRing::open(Ring::open().unwrap(), place, RingOptions::default()).unwrap();
+        let ring = Ring::open().or_else(|_| Ring::open_epoll()).unwrap();
+        let (ring, buffers) = LogRing::open(ring, place, RingOptions::default()).unwrap();
         let lane = BackgroundLane::start(place, place).unwrap();
         log.give_buffers(buffers);
         Self { log, ring, lane }
