@@ -1,4 +1,4 @@
-//! Executor services: reactor, streams, clocks, worker threads and the log monitor.
+//! Executors and their services: tasks, timers, reactor, streams, clocks, worker threads and the log monitor.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -8,6 +8,7 @@ pub mod cancellation;
 pub mod clock;
 pub mod cpu_usage;
 pub mod dial;
+pub mod executor;
 pub mod fd_limit;
 pub mod inherited;
 pub mod latch;
@@ -23,6 +24,13 @@ pub mod resolve;
 pub mod security;
 mod send_queue;
 pub mod stream;
+pub mod sync;
+pub mod task;
+#[cfg(test)]
+mod test_executors;
+pub mod timer;
 pub mod watchdog;
 pub mod worker_thread;
 pub mod write_buffer;
+
+pub use task::spawn_local;

@@ -38,7 +38,7 @@ impl RawStream {
     pub(crate) fn new(socket: Socket) -> io::Result<Self> {
         let ring = reactor::ring()?;
         Ok(Self {
-            readable: Readiness::new(Rc::clone(&ring), Interest::Read),
+            readable: Readiness::draining(Rc::clone(&ring)),
             writable: Readiness::new(Rc::clone(&ring), Interest::Write),
             ring,
             drained: false,

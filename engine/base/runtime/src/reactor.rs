@@ -15,13 +15,16 @@
 //! (timers, connects) are late while a busy executor sleeps in the ring: by [`LINGER`], or at most by glommio's
 //! preemption interval.
 //!
+//! On epoll the [fallback executor](crate::executor) takes glommio's place, and sleeps in the same ring.
+//!
 //! Invariant: the driver sleeps in the ring only after two rounds in which no task of this executor
 //! touched a socket, the log or a shard, or waited for its turn; and never sleeps anywhere with submissions unsent.
 
 use std::{
     cell::RefCell,
+    fs::File,
     future::poll_fn,
-    io,
+    io::{self, Read},
     os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd},
     rc::Rc,
     sync::{
@@ -33,9 +36,14 @@ use std::{
 };
 
 use curia_io::{Interest, Readiness, Ring, event::Event};
-use glommio::{io::BufferedFile, timer::sleep};
+use glommio::io::BufferedFile;
 
-use crate::{notify::Signal, pacing};
+use crate::{
+    executor::{self, Backend, fallback},
+    notify::Signal,
+    pacing, spawn_local,
+    timer::sleep,
+};
 
 /// How long a busy executor sleeps in its ring before it sleeps in glommio.
 pub const LINGER: Duration = Duration::from_millis(1);
@@ -51,9 +59,11 @@ const ROUNDS_UNSENT: u32 = 8;
 /// After a refusal of the kernel that should not be.
 const RETRY: Duration = Duration::from_millis(10);
 
+type ExecutorId = (Backend, usize);
+
 thread_local! {
     /// The ring of the executor that runs on this thread, by the executor's id.
-    static CURRENT: RefCell<Option<(usize, Rc<Ring>)>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<(ExecutorId, Rc<Ring>)>> = const { RefCell::new(None) };
 }
 
 /// The ring of the executor that this runs on; made, with its driver, at the first call.
@@ -61,7 +71,7 @@ thread_local! {
 /// # Errors
 /// When the kernel gives no ring.
 pub fn ring() -> io::Result<Rc<Ring>> {
-    let executor = glommio::executor().id();
+    let executor = executor::id();
     let known = CURRENT.with_borrow(|current| match current {
         Some((of, ring)) if *of == executor => Some(Rc::clone(ring)),
         _ => None,
@@ -77,19 +87,24 @@ pub fn ring() -> io::Result<Rc<Ring>> {
 /// # Errors
 /// When the kernel gives no ring.
 pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
-    let ring = Ring::open()?;
-    let executor = glommio::executor().id();
+    let ring = match fallback::ring() {
+        Some(ring) => ring,
+        None => {
+            let ring = Ring::open()?;
+            spawn_local(listen(Rc::clone(&ring), ring.eventfd()?)).detach();
+            ring
+        }
+    };
     pacing::reset();
-    CURRENT.set(Some((executor, Rc::clone(&ring))));
-    glommio::spawn_local(listen(Rc::clone(&ring), ring.eventfd()?)).detach();
-    glommio::spawn_local(hear(Rc::clone(&ring), Arc::clone(&bell))).detach();
+    CURRENT.set(Some((executor::id(), Rc::clone(&ring))));
+    spawn_local(hear(Rc::clone(&ring), Arc::clone(&bell))).detach();
     let driver = Driver {
         ring: Rc::clone(&ring),
         bell,
         heard: 0,
         rung,
     };
-    glommio::spawn_local(driver.run()).detach();
+    spawn_local(driver.run()).detach();
     Ok(ring)
 }
 
@@ -144,12 +159,12 @@ impl Driver {
         loop {
             self.settle().await;
             self.bell.asleep.store(true, Ordering::SeqCst);
-            if !self.hear_bell() {
+            if !self.hear_bell() && !fallback::has_ready_tasks() {
                 match self.ring.wait(Some(LINGER)) {
                     Ok(0) => rest(&self.ring).await,
                     Ok(_) => {}
                     Err(error) => {
-                        log::error!(target: "agent.server", "io_uring_enter failed: {error}");
+                        log::error!(target: "agent.server", "cannot wait for I/O: {error}");
                         sleep(RETRY).await;
                     }
                 }
@@ -257,9 +272,29 @@ fn signal_file(fd: OwnedFd) -> BufferedFile {
     unsafe { BufferedFile::from_raw_fd(fd.into_raw_fd()) }
 }
 
+/// Waits until the blocking eventfd `event`, which has no other reader, is signalled, and resets it.
+///
+/// # Errors
+/// When the kernel gives no ring, or the descriptor cannot be read.
+pub async fn signalled(event: OwnedFd) -> io::Result<()> {
+    let mut readable = Readiness::new(ring()?, Interest::Read);
+    let mut asked = libc::pollfd {
+        fd: event.as_raw_fd(),
+        events: libc::POLLIN,
+        revents: 0,
+    };
+    // Readiness is no promise, and the read must not block.
+    // SAFETY: one pollfd, alive across the call.
+    while unsafe { libc::poll(&raw mut asked, 1, 0) } != 1 {
+        readable.ready(asked.fd).await;
+    }
+    drop(readable);
+    File::from(event).read_exact(&mut [0; 8])
+}
+
 /// Silences the bell. That it rang has ended the sleep in the ring.
 async fn hear(ring: Rc<Ring>, bell: Arc<Bell>) {
-    let mut readiness = Readiness::new(ring, Interest::Read);
+    let mut readiness = Readiness::draining(ring);
     loop {
         readiness.ready(bell.event.as_raw_fd()).await;
         bell.event.silence();
@@ -271,21 +306,10 @@ mod tests {
     use std::{cell::Cell, os::unix::net::UnixStream};
 
     use futures_lite::{AsyncReadExt, AsyncWriteExt};
-    use glommio::{LocalExecutorBuilder, Placement};
     use socket2::{Domain, Socket, Type};
 
     use super::*;
-    use crate::stream::Stream;
-
-    fn on_executor<T: Send + 'static, F: Future<Output = T> + 'static>(
-        run: impl FnOnce() -> F + Send + 'static,
-    ) -> T {
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(run)
-            .unwrap()
-            .join()
-            .unwrap()
-    }
+    use crate::{stream::Stream, test_executors::on_both};
 
     fn streams() -> (Stream, Stream) {
         let (near, far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
@@ -303,9 +327,9 @@ mod tests {
 
     #[test]
     fn tasks_talk_through_streams_until_one_ends() {
-        on_executor(|| async {
+        on_both(async || {
             let (mut near, far) = streams();
-            let echo = glommio::spawn_local(echo(far));
+            let echo = spawn_local(echo(far));
             for round in 0..1000u32 {
                 near.write_all(&round.to_ne_bytes()).await.unwrap();
                 let mut back = [0; 4];
@@ -320,12 +344,12 @@ mod tests {
     /// A task that only computes and yields in between must not keep the sockets waiting.
     #[test]
     fn a_task_with_much_to_do_lets_the_sockets_in() {
-        on_executor(|| async {
+        on_both(async || {
             let (mut near, far) = streams();
-            glommio::spawn_local(echo(far)).detach();
+            spawn_local(echo(far)).detach();
             let over = Rc::new(Cell::new(false));
             let worker = Rc::clone(&over);
-            let worker = glommio::spawn_local(async move {
+            let worker = spawn_local(async move {
                 // Ends only by the echo.
                 while !worker.get() {
                     let_others_run().await;
@@ -341,11 +365,11 @@ mod tests {
     /// More than a socket's buffer holds: the writer waits for the reader.
     #[test]
     fn a_writer_waits_for_room() {
-        on_executor(|| async {
+        on_both(async || {
             let (mut near, mut far) = streams();
             let bytes: Vec<u8> = (0..8u32 << 20).map(|at| (at % 251) as u8).collect();
             let sent = bytes.clone();
-            let writer = glommio::spawn_local(async move { near.write_all(&sent).await.unwrap() });
+            let writer = spawn_local(async move { near.write_all(&sent).await.unwrap() });
             let mut received = Vec::new();
             far.read_to_end(&mut received).await.unwrap();
             writer.await;
@@ -356,12 +380,12 @@ mod tests {
     /// The sleep in the ring must not keep glommio from its timers, however busy the sockets are.
     #[test]
     fn timers_fire_while_sockets_are_busy() {
-        on_executor(|| async {
+        on_both(async || {
             let (mut near, far) = streams();
-            glommio::spawn_local(echo(far)).detach();
+            spawn_local(echo(far)).detach();
             let over = Rc::new(Cell::new(false));
             let timer = Rc::clone(&over);
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 for _ in 0..5 {
                     sleep(Duration::from_millis(2)).await;
                 }
@@ -380,9 +404,7 @@ mod tests {
     #[test]
     fn a_resting_executor_hears_its_sockets() {
         let (near, far) = UnixStream::pair().unwrap();
-        let echoing = LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(move || async move { echo(Stream::new(far.into()).unwrap()).await })
-            .unwrap();
+        let echoing = executor::spawn_thread(|| echo(Stream::new(far.into()).unwrap()));
         let mut near = near;
         near.set_read_timeout(Some(Duration::from_secs(10)))
             .unwrap();

@@ -183,6 +183,7 @@ mod tests {
     use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, timer::sleep};
 
     use super::*;
+    use crate::test_executors::lacks_io_uring;
 
     thread_local! {
         /// Signals that this thread took.
@@ -218,6 +219,9 @@ mod tests {
     /// would have hung without the watchdog.
     #[test]
     fn an_executor_whose_start_is_preempted_starts() {
+        if lacks_io_uring() {
+            return;
+        }
         count_signals();
         let mut preempt_after = Duration::from_micros(300);
         let mut rescued = 0;
@@ -245,6 +249,9 @@ mod tests {
     fn an_executor_that_loses_the_cpu_anywhere_goes_on() {
         static ROUNDS: AtomicU32 = AtomicU32::new(0);
         static IS_OVER: AtomicBool = AtomicBool::new(false);
+        if lacks_io_uring() {
+            return;
+        }
         extern "C" fn pause(_: i32) {
             thread::sleep(Duration::from_millis(2));
             ROUNDS.store(0, Relaxed);
@@ -280,6 +287,9 @@ mod tests {
     /// What is relied upon: an interrupted sleep is an ordinary one to glommio.
     #[test]
     fn an_executor_can_be_interrupted_wherever_it_is() {
+        if lacks_io_uring() {
+            return;
+        }
         count_signals();
         let sleeping = thread::spawn(|| {
             executor(Duration::from_millis(1)).run(async {
@@ -299,6 +309,9 @@ mod tests {
 
     #[test]
     fn no_signal_is_sent_once_the_main_task_runs() {
+        if lacks_io_uring() {
+            return;
+        }
         count_signals();
         executor(Duration::from_millis(10)).run(async {
             let awake = Watchdog::new().unwrap();

@@ -2,11 +2,18 @@
 
 #[path = "../../../../wire/tests/counting/mod.rs"]
 mod counting;
+#[path = "../../../testing/testing/src/skip.rs"]
+mod skip;
 
 use std::{cell::Cell, rc::Rc};
 
 use counting::COUNT;
-use curia_runtime::{latch::Latch, owned_task::OwnedTask, reactor::let_others_run};
+use curia_runtime::{
+    executor::{block_on, try_io_uring},
+    latch::Latch,
+    owned_task::OwnedTask,
+    reactor::let_others_run,
+};
 use glommio::LocalExecutor;
 
 const TASKS: isize = 1000;
@@ -24,6 +31,10 @@ async fn blocks_left<T>(spawn: impl Fn(Latch) -> T) -> isize {
 
 #[test]
 fn a_dropped_task_is_freed_unlike_one_of_glommio() {
+    if let Err(error) = try_io_uring() {
+        return skip::skip(format_args!("io_uring is not available: {error}"));
+    }
+    // Without a watchdog, whose wake-ups would be counted.
     LocalExecutor::default().run(async {
         let cancelled = blocks_left(|never| glommio::spawn_local(never.wait())).await;
         assert!(
@@ -37,7 +48,7 @@ fn a_dropped_task_is_freed_unlike_one_of_glommio() {
 
 #[test]
 fn a_task_runs_while_it_is_owned_and_not_after() {
-    LocalExecutor::default().run(async {
+    block_on(async {
         let (go, finished) = (Latch::default(), Rc::new(Cell::new(0)));
         let [_kept, dropped] = [(); 2].map(|()| {
             let (go, finished) = (go.clone(), Rc::clone(&finished));

@@ -1,0 +1,138 @@
+//! Creates and runs executors: glommio's on io_uring, or the fallback on epoll.
+//!
+//! Code on an executor uses [`spawn_local`](crate::spawn_local), [`sleep`](crate::timer::sleep) and the
+//! [reactor](crate::reactor), and need not know which kind it runs on. Each of those calls reads one thread-local
+//! number, and goes to glommio unless a [`fallback`] executor owns the thread. So they also work on a glommio executor
+//! that another program has made.
+
+mod backend;
+pub(crate) mod fallback;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    cell::Cell,
+    io,
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+pub use backend::{BACKEND_VARIABLE, Backend, MEMLOCK_BYTES_MIN, try_io_uring};
+pub use glommio::Placement;
+use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
+
+use crate::watchdog::Watchdog;
+
+/// Memory each executor registers with glommio's rings, bytes: its smallest. Our files do not use it.
+const GLOMMIO_IO_MEMORY: usize = 64 << 10;
+/// Submissions that glommio's rings hold.
+const GLOMMIO_RING_DEPTH: usize = 128;
+
+/// How an executor is made.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Its kind.
+    pub backend: Backend,
+    /// Its processor. Ignored on epoll, where the log's threads would inherit it and wait for their busy executor.
+    pub placement: Placement,
+    /// How often a busy glommio executor looks at its timers. The fallback does so after each round.
+    pub preempt_after: Duration,
+}
+
+impl Default for Options {
+    /// For tests and tools: unpinned, on the backend that [`BACKEND_VARIABLE`] names, or else the best one.
+    fn default() -> Self {
+        let forced = Backend::from_environment().unwrap_or_else(|why| panic!("{why}"));
+        Self {
+            backend: forced.unwrap_or_else(Backend::best),
+            placement: Placement::Unbound,
+            preempt_after: Duration::from_millis(100),
+        }
+    }
+}
+
+/// Why no executor was made.
+#[derive(Debug, thiserror::Error)]
+pub enum ExecutorError {
+    /// The kernel has refused glommio's rings.
+    #[error("{0}")]
+    IoUring(io::Error),
+    /// The process is out of threads, timers or descriptors, or may not use the processor.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The executor of this thread. A thread has one at a time.
+pub struct Executor(Kind);
+
+enum Kind {
+    /// With the watchdog for its first run.
+    Glommio(Box<LocalExecutor>, Cell<Option<Watchdog>>),
+    Fallback(fallback::Executor),
+}
+
+impl Executor {
+    /// An executor on this thread.
+    ///
+    /// # Errors
+    /// When the kernel refuses what it needs.
+    ///
+    /// # Panics
+    /// With [`Backend::IoUring`] where [`try_io_uring`] fails.
+    pub fn new(options: Options) -> Result<Self, ExecutorError> {
+        let other = |error: io::Error| ExecutorError::Other(error.to_string());
+        if options.backend == Backend::Epoll {
+            let executor = fallback::Executor::new().map_err(other)?;
+            return Ok(Self(Kind::Fallback(executor)));
+        }
+        let executor = LocalExecutorBuilder::new(options.placement)
+            .name("curia")
+            .io_memory(GLOMMIO_IO_MEMORY)
+            .ring_depth(GLOMMIO_RING_DEPTH)
+            .preempt_timer(options.preempt_after)
+            .make()
+            .map_err(|error| match error {
+                GlommioError::IoError(error) => ExecutorError::IoUring(error),
+                error => ExecutorError::Other(error.to_string()),
+            })?;
+        let watchdog = Watchdog::new().map_err(other)?;
+        Ok(Self(Kind::Glommio(executor.into(), Some(watchdog).into())))
+    }
+
+    /// Runs `main`, and the tasks that it spawns, until `main` ends.
+    pub fn run<T>(&self, main: impl Future<Output = T>) -> T {
+        // One copy of the code for both kinds, and none of a large future on the stack.
+        let main: std::pin::Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(main);
+        match &self.0 {
+            Kind::Glommio(executor, watchdog) => match watchdog.take() {
+                Some(watchdog) => executor.run(watchdog.watch(main)),
+                None => executor.run(main),
+            },
+            Kind::Fallback(executor) => executor.run(main),
+        }
+    }
+}
+
+/// Runs `main` on an executor with the default [`Options`], for tests and tools.
+///
+/// # Panics
+/// If no executor can be made.
+pub fn block_on<T>(main: impl Future<Output = T>) -> T {
+    let executor = Executor::new(Options::default());
+    executor.expect("an executor can be made").run(main)
+}
+
+/// As [`block_on`], on a new thread.
+pub fn spawn_thread<F: Future<Output: Send + 'static>>(
+    main: impl FnOnce() -> F + Send + 'static,
+) -> JoinHandle<F::Output> {
+    thread::spawn(|| block_on(async { main().await }))
+}
+
+/// Tells the executor that this runs on from the earlier ones of its thread.
+pub(crate) fn id() -> (Backend, usize) {
+    match fallback::id() {
+        0 => (Backend::IoUring, glommio::executor().id()),
+        id => (Backend::Epoll, id),
+    }
+}

@@ -1,0 +1,25 @@
+//! Executors of both kinds for this crate's tests, on a host that may lack io_uring.
+
+#[path = "../../../testing/testing/src/skip.rs"]
+mod skip;
+
+use crate::executor::{Backend, Executor, Options, try_io_uring};
+
+/// Whether glommio cannot run here. The calling test is then reported as skipped.
+pub(crate) fn lacks_io_uring() -> bool {
+    let skip = |error| skip::skip(format_args!("io_uring is not available: {error}"));
+    try_io_uring().map_err(skip).is_err()
+}
+
+/// Runs `test` on epoll, and then on io_uring.
+pub(crate) fn on_both(test: impl AsyncFn()) {
+    let run = |backend| {
+        let mut options = Options::default();
+        options.backend = backend;
+        Executor::new(options).unwrap().run(test());
+    };
+    run(Backend::Epoll);
+    if !lacks_io_uring() {
+        run(Backend::IoUring);
+    }
+}
