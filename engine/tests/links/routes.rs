@@ -113,7 +113,7 @@ fn a_link_serves_the_api_with_the_callers_rights_only() {
         security: Security::new(&Default::default()),
         hello: Rc::new(Hello::default),
     };
-    glommio::LocalExecutor::default().run(async {
+    curia_runtime::executor::block_on(async {
         let dialled = dial(&greeter, group[0].server_address(), LinkDetails::default());
         let (link, theirs) = dialled.await.unwrap();
         assert_eq!(theirs.hello.members.len(), 1);

@@ -88,7 +88,7 @@ fn client_agents_need_a_certificate_and_the_key_and_serve_https() {
 
 /// Why a server refuses the probe of a datacenter, sent on a link with this configuration and claim.
 fn probe_refusal(server: &Server, config: &Value, is_server: bool, datacenter: &str) -> String {
-    glommio::LocalExecutor::default().run(async {
+    curia_runtime::executor::block_on(async {
         let greeter = Greeter {
             directory: SharedDirectory::new(Directory::default()),
             bind: Ipv4Addr::UNSPECIFIED.into(),

@@ -6,6 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use curia_runtime::{
     dial::{frame, next_frame},
+    executor::{Executor, Options},
     security::{Claim, Security},
     stream::Stream,
 };
@@ -14,7 +15,6 @@ use curia_tls::{
     cluster_key::{ClusterKey, Nonce, Transcript},
 };
 use futures_lite::{AsyncWriteExt, future::zip};
-use glommio::LocalExecutor;
 use socket2::{Domain, Socket, Type};
 use wire::{Frame, FrameDecoder, FrameKind};
 
@@ -30,7 +30,7 @@ const FLAG_CHALLENGE: u32 = 1 << 31;
 
 thread_local! {
     /// Never dropped: an executor cannot end while its thread's other locals do.
-    static EXECUTOR: &'static LocalExecutor = Box::leak(Box::default());
+    static EXECUTOR: &'static Executor = Box::leak(Box::new(Executor::new(Options::default()).expect("an executor can be made")));
 }
 
 /// Connects.

@@ -22,8 +22,8 @@ use curia_gateway::{
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_registry::local::{Item, Origin};
+use curia_runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
 use crate::{
@@ -189,7 +189,7 @@ impl<G: Gateway> AntiEntropy<G> {
             .with_local(|local| portions(local, items, COMPARED_AT_ONCE));
         for portion in all {
             self.tell_all(portion).await?;
-            glommio::executor().yield_task_queue_now().await;
+            curia_runtime::task::yield_now().await;
         }
         Ok(())
     }

@@ -21,10 +21,10 @@ use curia_runtime::{
     dial::{DialError, connect},
     owned_task::OwnedTask,
     stream::Stream,
+    timer::sleep,
 };
 use curia_syntax::go_compat::quote;
 use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
-use glommio::timer::sleep;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::{
@@ -311,17 +311,16 @@ mod tests {
     };
 
     use curia_runtime::worker_thread::WorkerThread;
-    use glommio::{LocalExecutorBuilder, Placement};
 
     use super::*;
 
     fn with_reach<T: Send + 'static>(run: impl AsyncFnOnce(Reach) -> T + Send + 'static) -> T {
-        let executor = LocalExecutorBuilder::new(Placement::Unbound).spawn(move || async move {
+        let executor = curia_runtime::executor::spawn_thread(move || async move {
             let names = Resolver::new();
             let trust = Trust::new(WorkerThread::new("curia-test"));
             run(Reach { names, trust }).await
         });
-        executor.unwrap().join().unwrap()
+        executor.join().unwrap()
     }
 
     /// Answers each request by its target, and leaves the connection open.

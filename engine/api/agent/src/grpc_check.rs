@@ -21,9 +21,8 @@ use curia_registry::{
     local::{GrpcCheck, Status},
     target::split_host_port,
 };
-use curia_runtime::owned_task::OwnedTask;
+use curia_runtime::{owned_task::OwnedTask, timer::sleep};
 use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
-use glommio::timer::sleep;
 use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Body, client::conn::http2, rt::Executor};

@@ -90,7 +90,7 @@ impl Resolver {
                 lookup.found.get_or_init(|| found);
                 lookup.ended.tell();
             };
-            glommio::spawn_local(run).detach();
+            curia_runtime::spawn_local(run).detach();
         }
         loop {
             match lookup.found.get() {
@@ -163,7 +163,7 @@ mod tests {
             let resolver = Resolver::new();
             let ask = |number: usize| {
                 let (resolver, name) = (Rc::clone(&resolver), format!("n{}", number % 20));
-                glommio::spawn_local(async move { resolver.look_up(&name, slow).await })
+                curia_runtime::spawn_local(async move { resolver.look_up(&name, slow).await })
             };
             let waiting: Vec<_> = (0..60).map(ask).collect();
             resolver
@@ -177,10 +177,6 @@ mod tests {
             assert_eq!(ENDED.load(Relaxed), 20);
             assert_eq!(resolver.idle.borrow().len(), IDLE_THREADS_MAX);
         };
-        glommio::LocalExecutorBuilder::default()
-            .spawn(run)
-            .unwrap()
-            .join()
-            .unwrap();
+        curia_runtime::executor::spawn_thread(run).join().unwrap();
     }
 }

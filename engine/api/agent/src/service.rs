@@ -26,10 +26,11 @@ use curia_registry::{
 use curia_runtime::{
     notify::{News, Signal},
     pacing::{self, Work},
+    sync::Semaphore,
+    timer::sleep,
     worker_thread::WorkerThread,
 };
 use futures_lite::FutureExt;
-use glommio::{sync::Semaphore, timer::sleep};
 
 pub use crate::slots::RUNS_IN_FLIGHT_MAX;
 use crate::{
@@ -160,9 +161,9 @@ impl Agent {
             event_news: News::default(),
             tell_peers,
         });
-        glommio::spawn_local(Rc::clone(&agent).expire()).detach();
-        glommio::spawn_local(Rc::clone(&agent).reap()).detach();
-        glommio::spawn_local(Rc::clone(&agent).write_statuses()).detach();
+        curia_runtime::spawn_local(Rc::clone(&agent).expire()).detach();
+        curia_runtime::spawn_local(Rc::clone(&agent).reap()).detach();
+        curia_runtime::spawn_local(Rc::clone(&agent).write_statuses()).detach();
         agent.after_change();
         // Files that have become needless go.
         agent.status_files.ring();
@@ -304,7 +305,7 @@ impl Agent {
             log::info!(target: "agent", "Updated agent's ACL token: token={}", kind.name());
             AgentReply::Done
         };
-        let set = glommio::spawn_local(setting).detach().await;
+        let set = curia_runtime::spawn_local(setting).detach().await;
         set.unwrap_or(AgentReply::Gone)
     }
 
@@ -367,7 +368,7 @@ impl Agent {
     async fn flush(self: &Rc<Self>) -> Result<(), String> {
         let agent = Rc::clone(self);
         let writing = async move { agent.write().await };
-        let written = glommio::spawn_local(writing).detach().await;
+        let written = curia_runtime::spawn_local(writing).detach().await;
         written.unwrap_or_else(|| Err("the agent is stopping".to_owned()))
     }
 

@@ -4,8 +4,10 @@
 
 use std::os::{fd::OwnedFd, unix::net::UnixDatagram};
 
-use curia_runtime::fd_limit::suffice_for_client;
-use glommio::sync::{Permit, Semaphore};
+use curia_runtime::{
+    fd_limit::suffice_for_client,
+    sync::{Permit, Semaphore},
+};
 use rustix::process::{Resource, getrlimit};
 
 /// Runs of checks that are under way at once while file descriptors are short.

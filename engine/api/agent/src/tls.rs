@@ -7,10 +7,9 @@
 
 use std::{cell::RefCell, io, net::IpAddr, rc::Rc, sync::Arc};
 
-use curia_runtime::{stream::Stream, worker_thread::WorkerThread};
+use curia_runtime::{stream::Stream, sync::Semaphore, worker_thread::WorkerThread};
 use curia_tls::{Connector, TlsError, TlsErrorKind};
 use futures_rustls::{TlsConnector, client::TlsStream};
-use glommio::sync::Semaphore;
 use rustls::pki_types::ServerName;
 
 /// The TLS configurations of checks.

@@ -11,9 +11,8 @@ use std::{
 
 use curia_config::dns::DnsOptions;
 use curia_io::random::random_u64;
-use curia_runtime::{dial::connect, fd_limit, stream::Stream};
+use curia_runtime::{dial::connect, fd_limit, stream::Stream, timer::sleep};
 use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt};
-use glommio::timer::sleep;
 use hickory_proto::{
     op::{Header, MessageType, ResponseCode},
     serialize::binary::BinDecodable,

@@ -16,9 +16,11 @@ use curia_gateway::{
     metrics::{Counted, Meter, Timed},
 };
 use curia_registry::tokens::{Tokens, View};
-use curia_runtime::log_throttle::{LogThrottle, left_out};
+use curia_runtime::{
+    log_throttle::{LogThrottle, left_out},
+    timer::sleep,
+};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{DNSClass, Name, RecordType},

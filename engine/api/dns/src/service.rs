@@ -12,9 +12,9 @@ use curia_runtime::{
     pacing::{self, Work},
     reactor,
     stream::Stream,
+    timer::sleep,
 };
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use socket2::Socket;
 
 use crate::{
@@ -99,7 +99,7 @@ impl DnsService {
             );
             let service = Rc::clone(&service);
             let serve = move |socket| service.accept(socket);
-            glommio::spawn_local(accept_clients(Acceptor::new(tcp)?, serve, |_| {})).detach();
+            curia_runtime::spawn_local(accept_clients(Acceptor::new(tcp)?, serve, |_| {})).detach();
         }
         Ok(service)
     }

@@ -13,8 +13,8 @@ use std::{
 use curia_config::dns::DnsOptions;
 use curia_query::shared::Version;
 use curia_registry::tokens::Tokens;
+use curia_runtime::timer::sleep;
 use futures_lite::future::poll_once;
-use glommio::{LocalExecutorBuilder, Placement, timer::sleep};
 use hickory_proto::{
     op::{Edns, Message, Query, ResponseCode},
     rr::{Name, RecordType},
@@ -122,8 +122,8 @@ fn instance(number: u32, address: &str) -> Value {
 }
 
 fn on_executor(test: impl AsyncFnOnce() + Send + 'static) {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound).spawn(move || test());
-    executor.unwrap().join().unwrap();
+    let executor = curia_runtime::executor::spawn_thread(move || test());
+    executor.join().unwrap();
 }
 
 fn question(name: &str, kind: RecordType, edns_bytes: Option<u16>) -> Vec<u8> {

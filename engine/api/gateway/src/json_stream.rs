@@ -228,7 +228,6 @@ mod tests {
         records::{ConfigEntry, JsonText, RecordRow},
         schema::ConfigEntries,
     };
-    use glommio::{LocalExecutorBuilder, Placement};
     use serde_json::{Value, value::RawValue};
 
     use super::*;
@@ -279,7 +278,7 @@ mod tests {
         let run = || async {
             let (turns, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
             let (counted, ends) = (Rc::clone(&turns), Rc::clone(&over));
-            let other = glommio::spawn_local(async move {
+            let other = curia_runtime::spawn_local(async move {
                 while !ends.get() {
                     counted.set(counted.get() + 1);
                     let_others_run().await;
@@ -311,10 +310,6 @@ mod tests {
             over.set(true);
             other.await;
         };
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(run)
-            .unwrap()
-            .join()
-            .unwrap();
+        curia_runtime::executor::spawn_thread(run).join().unwrap();
     }
 }

@@ -135,7 +135,6 @@ mod tests {
 
     use curia_runtime::reactor::let_others_run;
     use curia_state::{KvRow, Store, schema::Kvs};
-    use glommio::{LocalExecutorBuilder, Placement};
     use wire::{Index, KvRowRef};
 
     use super::*;
@@ -169,7 +168,7 @@ mod tests {
         let run = || async {
             let (turns, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
             let (counted, ends) = (Rc::clone(&turns), Rc::clone(&over));
-            let other = glommio::spawn_local(async move {
+            let other = curia_runtime::spawn_local(async move {
                 while !ends.get() {
                     counted.set(counted.get() + 1);
                     let_others_run().await;
@@ -195,10 +194,6 @@ mod tests {
             over.set(true);
             other.await;
         };
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(run)
-            .unwrap()
-            .join()
-            .unwrap();
+        curia_runtime::executor::spawn_thread(run).join().unwrap();
     }
 }

@@ -24,8 +24,8 @@ use curia_runtime::{
     pacing::{self, Work},
     reactor::yield_round,
     stream::{Detached, Stream},
+    timer::sleep,
 };
-use glommio::timer::sleep;
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use socket2::Socket;

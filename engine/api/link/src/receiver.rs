@@ -82,7 +82,7 @@ fn answer(
     let response = handler(request.map(RequestBody::Streamed));
     Box::pin(async {
         let response = Paced::new(Work::Link, response);
-        let response = glommio::spawn_local(response).detach().await;
+        let response = curia_runtime::spawn_local(response).detach().await;
         let why = "the server stopped during the request";
         response.unwrap_or_else(|| failed(FailureKind::OutcomeUnknown, why))
     })

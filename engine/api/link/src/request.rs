@@ -9,8 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 
 use super::{

@@ -90,7 +90,7 @@ impl LinkCall {
     pub fn late<T>(&self) -> impl Future<Output = Result<T, Broken>> + use<T> {
         let timeout = self.body_timeout;
         async move {
-            glommio::timer::sleep(timeout).await;
+            curia_runtime::timer::sleep(timeout).await;
             let why = format!("the body was not received within {timeout:?}");
             Err(Broken(why))
         }
@@ -190,7 +190,7 @@ mod tests {
             rules: Rc::default(),
             body_timeout: Duration::from_millis(5),
         };
-        let failure = glommio::LocalExecutor::default().run(call.payload(1));
+        let failure = curia_runtime::executor::block_on(call.payload(1));
         let why = failure.unwrap_err().message;
         assert_eq!(why, "the body was not received within 5ms");
     }

@@ -91,7 +91,7 @@ impl Link {
         let handshake = client().handshake(LinkIo::new(stream, closed.clone()));
         let (sender, connection) = handshake.await.map_err(|error| error.to_string())?;
         // Each request reports the connection's error itself.
-        glommio::spawn_local(connection).detach();
+        curia_runtime::spawn_local(connection).detach();
         Ok(Self(Rc::new(Inner {
             sender,
             server,

@@ -8,9 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_runtime::{latch::Latch, stream::Stream};
+use curia_runtime::{latch::Latch, stream::Stream, timer::sleep};
 use futures_lite::{FutureExt, future::poll_once, stream};
-use glommio::timer::sleep;
 use http::{Method, Request, Response, StatusCode};
 use socket2::{Domain, Socket, Type};
 use wire::{Index, KvVerb};
@@ -121,7 +120,7 @@ async fn until(is_done: impl Fn() -> bool) {
 }
 
 fn run(test: impl Future<Output = ()>) {
-    glommio::LocalExecutor::default().run(test.or(async {
+    curia_runtime::executor::block_on(test.or(async {
         sleep(Duration::from_secs(60)).await;
         panic!("the test did not end");
     }));
@@ -139,7 +138,7 @@ async fn linked_to(takes_kv: bool) -> (Link, Rc<Seen>) {
     let shared = Rc::clone(&seen);
     let kv_handler: KvHandler = Rc::new(move |call| Box::pin(Rc::clone(&shared).answer_kv(call)));
     let kv_handler = takes_kv.then_some(kv_handler);
-    glommio::spawn_local(serve(far, seen.closed.clone(), handler, kv_handler)).detach();
+    curia_runtime::spawn_local(serve(far, seen.closed.clone(), handler, kv_handler)).detach();
     let link = Link::over(near, "s1".into()).await.unwrap();
     link.open_compact_stream();
     while seen.compact.take() != [true] {
@@ -276,7 +275,7 @@ fn a_server_without_compact_streams_gets_a_stream_per_request() {
             })
         });
         let served = io::server().serve_connection(LinkIo::new(far, Latch::default()), service);
-        glommio::spawn_local(served).detach();
+        curia_runtime::spawn_local(served).detach();
         let link = Link::over(near, "s1".into()).await.unwrap();
         link.open_compact_stream();
         for sent in 0..10 {

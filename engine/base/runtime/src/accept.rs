@@ -16,13 +16,13 @@ use std::{
 
 use curia_io::{Interest, Readiness};
 use futures_lite::future::poll_fn;
-use glommio::timer::sleep;
 use socket2::Socket;
 
 use crate::{
     fd_limit,
     log_throttle::{LogThrottle, left_out},
     reactor,
+    timer::sleep,
 };
 
 /// Connections that are accepted one after the other before everything else has its turn.
@@ -137,8 +137,6 @@ mod tests {
         rc::Rc,
     };
 
-    use glommio::{LocalExecutorBuilder, Placement};
-
     use super::*;
 
     /// A burst of connections is not accepted in one go: a leader would send nothing to its followers
@@ -152,31 +150,29 @@ mod tests {
         let clients: Vec<_> = (0..waiting)
             .map(|_| TcpStream::connect(address).unwrap())
             .collect();
-        let most_at_once = LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(move || async move {
-                let (accepted, since, most) = (
-                    Rc::new(Cell::new(0)),
-                    Rc::new(Cell::new(0)),
-                    Rc::new(Cell::new(0)),
-                );
-                let seen = (Rc::clone(&accepted), Rc::clone(&since), Rc::clone(&most));
-                let acceptor = Acceptor::new(listener).unwrap();
-                let accepting = glommio::spawn_local(accept(acceptor, move |_| {
-                    let (accepted, since, most) = &seen;
-                    accepted.set(accepted.get() + 1);
-                    since.set(since.get() + 1);
-                    most.set(since.get().max(most.get()));
-                }));
-                while accepted.get() < waiting {
-                    reactor::let_others_run().await;
-                    since.set(0);
-                }
-                accepting.cancel().await;
-                most.get()
-            })
-            .unwrap()
-            .join()
-            .unwrap();
+        let most_at_once = crate::executor::spawn_thread(move || async move {
+            let (accepted, since, most) = (
+                Rc::new(Cell::new(0)),
+                Rc::new(Cell::new(0)),
+                Rc::new(Cell::new(0)),
+            );
+            let seen = (Rc::clone(&accepted), Rc::clone(&since), Rc::clone(&most));
+            let acceptor = Acceptor::new(listener).unwrap();
+            let accepting = crate::spawn_local(accept(acceptor, move |_| {
+                let (accepted, since, most) = &seen;
+                accepted.set(accepted.get() + 1);
+                since.set(since.get() + 1);
+                most.set(since.get().max(most.get()));
+            }));
+            while accepted.get() < waiting {
+                reactor::let_others_run().await;
+                since.set(0);
+            }
+            accepting.cancel().await;
+            most.get()
+        })
+        .join()
+        .unwrap();
         // A task that was just spawned may have two turns before the others have one.
         assert!(
             most_at_once <= 2 * ACCEPTS_AT_ONCE,

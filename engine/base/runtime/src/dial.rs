@@ -13,11 +13,10 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use curia_io::{Interest, Readiness};
 use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt};
-use glommio::timer::sleep;
 use socket2::{Domain, Protocol, Socket, Type};
 use wire::{Frame, FrameDecoder, FrameKind, Hello, RequestId, ShardId, WireError};
 
-use crate::{reactor, stream::Stream};
+use crate::{reactor, stream::Stream, timer::sleep};
 
 /// How long connecting and the first exchange may take.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -93,7 +93,7 @@ impl WorkerThread {
                 ring.ring();
             })?;
         let readable = Readiness::new(reactor::ring()?, Interest::Read);
-        glommio::spawn_local(tell(Rc::downgrade(self), event, readable)).detach();
+        crate::spawn_local(tell(Rc::downgrade(self), event, readable)).detach();
         Ok(Lane { jobs, done })
     }
 

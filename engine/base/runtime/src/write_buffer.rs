@@ -19,7 +19,6 @@ use std::{
 
 use bytes::{Buf, BytesMut};
 use futures_lite::AsyncWriteExt;
-use glommio::timer::sleep;
 use socket2::Socket;
 
 use crate::{
@@ -27,6 +26,7 @@ use crate::{
     reactor::yield_round,
     send_queue::{Position, SendQueue},
     stream::{SharedSession, Stream},
+    timer::sleep,
 };
 
 /// Unsent bytes below which a long frame is taken.
@@ -156,7 +156,7 @@ impl WriteBuffer {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 self.waiting.set(true);
-                glommio::spawn_local(Rc::clone(self).wait()).detach();
+                crate::spawn_local(Rc::clone(self).wait()).detach();
             }
             Err(_) => self.close(),
         }
@@ -169,7 +169,7 @@ impl WriteBuffer {
             return;
         }
         let write_buffer = Rc::clone(self);
-        glommio::spawn_local(async move {
+        crate::spawn_local(async move {
             yield_round().await;
             write_buffer.flush_scheduled.set(false);
             write_buffer.flush();
@@ -258,7 +258,6 @@ const BUFFER_KEPT_BYTES_MAX: usize = 4 << 20;
 #[cfg(test)]
 mod tests {
     use futures_lite::{AsyncReadExt, future::poll_once};
-    use glommio::LocalExecutor;
     use socket2::{Domain, Type};
 
     use super::*;
@@ -273,7 +272,7 @@ mod tests {
 
     #[test]
     fn long_frames_are_written_as_fast_as_they_are_read_and_short_ones_pass() {
-        LocalExecutor::default().run(async {
+        crate::executor::block_on(async {
             let (write_buffer, mut far) = connection();
             for number in 1..=40 {
                 let write_buffer = Rc::clone(&write_buffer);
@@ -283,7 +282,7 @@ mod tests {
                     write_buffer.push(|out| out.resize(out.len() + FRAME_BYTES, number));
                     write_buffer.flush();
                 };
-                glommio::spawn_local(write).detach();
+                crate::spawn_local(write).detach();
             }
             yield_round().await;
             assert!(
@@ -301,7 +300,7 @@ mod tests {
 
     #[test]
     fn short_frames_wait_too_and_closing_ends_all_waits() {
-        LocalExecutor::default().run(async {
+        crate::executor::block_on(async {
             let (write_buffer, _far) = connection();
             write_buffer.push(|out| out.resize(SHORT_ROOM_BYTES, 0));
             let mut waits = [1, 1, FRAME_BYTES].map(|bytes| Box::pin(write_buffer.room(bytes)));

@@ -5,9 +5,7 @@ use std::{sync::Mutex, time::Duration};
 use curia_runtime::{
     clock::thread_cpu_ns,
     pacing::{Paced, Work, longest_round, spawn},
-    watchdog::Watchdog,
 };
-use glommio::LocalExecutor;
 
 #[test]
 fn a_long_round_is_in_the_gauge_and_in_the_log() {
@@ -24,14 +22,14 @@ fn a_long_round_is_in_the_gauge_and_in_the_log() {
     static LINES: Lines = Lines(Mutex::new(String::new()));
     log::set_logger(&LINES).unwrap();
     log::set_max_level(log::LevelFilter::Warn);
-    LocalExecutor::default().run(Watchdog::new().unwrap().watch(async {
+    curia_runtime::executor::block_on(async {
         let end_ns = thread_cpu_ns() + 110_000_000;
         spawn(
             Work::Check,
             async move { while thread_cpu_ns() < end_ns {} },
         );
-        glommio::spawn_local(Paced::new(Work::Check, async {})).await;
-    }));
+        curia_runtime::spawn_local(Paced::new(Work::Check, async {})).await;
+    });
     assert!(longest_round() >= Duration::from_millis(100));
     assert!(LINES.0.lock().unwrap().contains("work=\"health checks\""));
 }

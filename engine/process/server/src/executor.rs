@@ -57,12 +57,12 @@ use curia_runtime::{
     notify::Signal,
     reactor,
     security::{Security, auto_encrypt::AutoEncrypt},
+    timer::sleep,
     worker_thread::WorkerThread,
 };
 use curia_shard::{CompactionBounds, Event};
 use curia_state::records::ConfigEntry;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use socket2::Socket;
 use wire::{FrameKind, Hello, Member, PeerSet, ShardId, limits};
 
@@ -138,6 +138,8 @@ pub struct Executor {
     /// What `auto_reload_config` watches; `reconfigured` rings when it is set.
     watched_paths: RefCell<Vec<std::path::PathBuf>>,
     reconfigured: Signal,
+    /// Reads the configuration's files.
+    reloader: Rc<WorkerThread>,
     stopping: Latch,
     /// Only on a client agent.
     connector: OnceCell<Connector>,
@@ -209,6 +211,7 @@ impl Executor {
             clients: Clients::new(config.http.client_connections_max),
             entries: Rc::new(RefCell::new(config.config_entries.clone())),
             watched_paths: RefCell::new(config.watched_paths.clone()),
+            reloader: WorkerThread::new("curia-reload"),
             reconfigured: Signal::default(),
             config,
             reload,
@@ -249,7 +252,7 @@ impl Executor {
         signals: Signals,
     ) -> Result<(), String> {
         self.greet();
-        glommio::spawn_local(Arc::clone(self.event_loop.status_cache.meter().meters()).run())
+        curia_runtime::spawn_local(Arc::clone(self.event_loop.status_cache.meter().meters()).run())
             .detach();
         if !self.config.is_client() {
             self.event_loop.status_cache.record_activity();
@@ -264,7 +267,7 @@ impl Executor {
             let server_port = Rc::clone(&self.port);
             let server = Acceptor::new(server).map_err(|error| error.to_string())?;
             let meter = self.event_loop.status_cache.meter().clone();
-            glommio::spawn_local(accept(server, move |socket| {
+            curia_runtime::spawn_local(accept(server, move |socket| {
                 meter.count(Counted::Connection);
                 Rc::clone(&server_port).spawn(socket);
             }))
@@ -276,22 +279,22 @@ impl Executor {
             let refuse = move |socket: &Socket| service.refuse_at_once(socket);
             let executor = Rc::clone(&self);
             let serve = move |socket| executor.accept_http(socket);
-            glommio::spawn_local(accept_clients(listener, serve, refuse)).detach();
+            curia_runtime::spawn_local(accept_clients(listener, serve, refuse)).detach();
         }
         for listener in listeners.https {
             let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
             let executor = Rc::clone(&self);
             let serve = move |socket| executor.accept_https(socket);
-            glommio::spawn_local(accept_clients(listener, serve, |_| {})).detach();
+            curia_runtime::spawn_local(accept_clients(listener, serve, |_| {})).detach();
         }
-        glommio::spawn_local(Rc::clone(&self.greeter.security).warn_of_expiry()).detach();
-        glommio::spawn_local(Rc::clone(&self).stop_on(signals.stop, signals.was_interrupted))
+        curia_runtime::spawn_local(Rc::clone(&self.greeter.security).warn_of_expiry()).detach();
+        curia_runtime::spawn_local(Rc::clone(&self).stop_on(signals.stop, signals.was_interrupted))
             .detach();
-        let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
-        let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
-        let _watching = glommio::spawn_local(Rc::clone(&self).reload_on_change());
-        let _sending = glommio::spawn_local(self.service.clone().send_metrics());
-        let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
+        let _reloading = curia_runtime::spawn_local(Rc::clone(&self).reload_on(signals.reload));
+        let _balancing = curia_runtime::spawn_local(Rc::clone(&self).balance_http());
+        let _watching = curia_runtime::spawn_local(Rc::clone(&self).reload_on_change());
+        let _sending = curia_runtime::spawn_local(self.service.clone().send_metrics());
+        let _reporting = curia_runtime::spawn_local(Rc::clone(&self).report_ready());
         let result = match &self.gateway {
             AnyRouter::Client(router) => self.serve_as_client(router).await,
             AnyRouter::Server(_) => self.join_and_serve(data).or(self.stopped()).await,
@@ -330,13 +333,13 @@ impl Executor {
             self.gateway.clone(),
             self.service.sync_authorizer(),
         );
-        glommio::spawn_local(anti_entropy.run()).detach();
+        curia_runtime::spawn_local(anti_entropy.run()).detach();
         self.calls.settle(agent);
     }
 
     /// Runs another executor until the first one stops it.
     pub async fn run_worker(self: Rc<Self>) {
-        let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
+        let _balancing = curia_runtime::spawn_local(Rc::clone(&self).balance_http());
         let serving = async {
             let index = self.core_channels.index();
             if index < self.place.logs() {
@@ -392,7 +395,7 @@ impl Executor {
         let event_loop = Rc::clone(&self.event_loop);
         let has_leader = move || event_loop.leader(ShardId(0)).server.is_some();
         let search = discovery::find_members(self.config.clone(), self.greeter.clone(), has_leader);
-        let _searching = glommio::spawn_local(search);
+        let _searching = curia_runtime::spawn_local(search);
         self.serve_shards(opened, &system, restarted).await
     }
 
@@ -448,8 +451,8 @@ impl Executor {
             self.keep_clients();
             self.issue_certificates();
             self.federate();
-            glommio::spawn_local(self.router.clone().send_session_outbox()).detach();
-            glommio::spawn_local(self.router.clone().start_watermark()).detach();
+            curia_runtime::spawn_local(self.router.clone().send_session_outbox()).detach();
+            curia_runtime::spawn_local(self.router.clone().start_watermark()).detach();
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",
@@ -473,7 +476,7 @@ impl Executor {
         let event_loop = Rc::clone(&self.event_loop);
         let leads = move || event_loop.leader(ShardId(0)).here;
         let options = self.config.acl.clone();
-        glommio::spawn_local(acl::keep(self.router.clone(), options, leads)).detach();
+        curia_runtime::spawn_local(acl::keep(self.router.clone(), options, leads)).detach();
     }
 
     /// Starts the leader task that creates the configured config entries.
@@ -481,7 +484,8 @@ impl Executor {
         let event_loop = Rc::clone(&self.event_loop);
         let leads = move || event_loop.leader(ShardId(0)).here;
         let wanted = Rc::clone(&self.entries);
-        glommio::spawn_local(config_entries::keep(self.router.clone(), wanted, leads)).detach();
+        curia_runtime::spawn_local(config_entries::keep(self.router.clone(), wanted, leads))
+            .detach();
     }
 
     /// Tracks the liveness of client agents, and has agents sync after a restore.
@@ -491,11 +495,14 @@ impl Executor {
             failed_after: options.client_failure_timeout.unwrap_or(FAILED_AFTER),
             reaped_after: options.reconnect_timeout,
         };
-        glommio::spawn_local(async move { router.client_agents().run(timeouts).await }).detach();
+        curia_runtime::spawn_local(async move { router.client_agents().run(timeouts).await })
+            .detach();
         let agent = Rc::clone(self.calls.agent().expect("the agent starts first"));
         let (router, sync_own) = (self.router.clone(), move || agent.resync_now());
-        glommio::spawn_local(async move { router.client_agents().follow_restores(sync_own).await })
-            .detach();
+        curia_runtime::spawn_local(async move {
+            router.client_agents().follow_restores(sync_own).await
+        })
+        .detach();
     }
 
     /// Answers client agents that ask for a certificate, with `auto_encrypt.allow_tls`.
@@ -513,15 +520,15 @@ impl Executor {
             worker: WorkerThread::new("curia-ca"),
         });
         self.port.set_issuer(issuer.clone());
-        glommio::spawn_local(issuer.load(Rc::clone(&self.event_loop))).detach();
+        curia_runtime::spawn_local(issuer.load(Rc::clone(&self.event_loop))).detach();
     }
 
     /// Takes part in the WAN pool, and replicates from the primary datacenter while this server leads.
     fn federate(&self) {
-        glommio::spawn_local(Rc::clone(&self.prober).run(self.place.path.clone())).detach();
+        curia_runtime::spawn_local(Rc::clone(&self.prober).run(self.place.path.clone())).detach();
         let event_loop = Rc::clone(&self.event_loop);
         let leads = move || event_loop.leader(ShardId(0)).here;
-        glommio::spawn_local(replication::keep(self.router.clone(), leads)).detach();
+        curia_runtime::spawn_local(replication::keep(self.router.clone(), leads)).detach();
     }
 
     /// Waits until the answers to the blocking queries that the shards' last turn ended have left.
@@ -585,8 +592,9 @@ impl Executor {
     /// Reloads the configuration, and applies it on every executor.
     async fn read_configuration_again(self: Rc<Self>) -> Result<(), String> {
         let reload = Arc::clone(&self.reload);
-        let read = glommio::executor().spawn_blocking(move || reload.read_again());
-        let in_force = read.await?;
+        let read = self.reloader.run(move || reload.read_again()).await;
+        let in_force =
+            read.map_err(|error| format!("cannot read the configuration: {error}"))??;
         self.configure(&in_force);
         (self.core_channels).tell_others(move |other: Rc<Self>| other.configure(&in_force));
         Ok(())
@@ -613,7 +621,7 @@ impl Executor {
             self.place.tokens.reconfigure(tokens);
             let meta = in_force.config.node_meta.clone();
             let all = Configured::of(&in_force.config);
-            glommio::spawn_local(async move { agent.configure(&meta, all).await }).detach();
+            curia_runtime::spawn_local(async move { agent.configure(&meta, all).await }).detach();
         }
         if self.core_channels.index() >= self.place.logs() || self.config.is_client() {
             return;

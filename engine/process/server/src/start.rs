@@ -40,8 +40,10 @@ use curia_http::{
 use curia_io::{private, random::random_u64};
 use curia_membership::{Directory, clients::KNOWN_SERVERS_FILE};
 use curia_registry::tokens::Tokens;
-use curia_runtime::{affinity, watchdog::Watchdog};
-use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
+use curia_runtime::{
+    affinity,
+    executor::{self, Backend, ExecutorError},
+};
 use rustix::process::{Resource, getrlimit};
 
 use crate::{
@@ -57,10 +59,6 @@ use crate::{
     watch_handlers::Watches,
 };
 
-/// Memory each executor registers with glommio's rings, bytes: its smallest. Our files do not use it.
-const GLOMMIO_IO_MEMORY: usize = 64 << 10;
-/// Submissions that glommio's rings hold.
-const GLOMMIO_RING_DEPTH: usize = 128;
 /// After this time a running task is asked to yield. Our tasks bound their own slices, and a task that is
 /// preempted before it began starts late (see [`curia_runtime::watchdog`]).
 const PREEMPT_AFTER: Duration = Duration::from_millis(10);
@@ -146,12 +144,12 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends))
         .collect::<Result<Vec<_>, String>>()?;
     watches.run(config.watches.clone());
-    let (executor, watchdog) = make_executor(&config, &place, 0)?;
+    let executor = make_executor(&config, &place, 0)?;
     let main_config = config.clone();
-    let result = executor.run(watchdog.watch(async move {
+    let result = executor.run(async move {
         let executor = Executor::new(main_config, reload, place, &status_cache, first)?;
         executor.run_first(data, listeners, signals).await
-    }));
+    });
     if result.is_ok() {
         for worker in workers {
             // A worker's failure has been logged, and has ended the first executor.
@@ -301,13 +299,13 @@ fn start_worker(
     let status_cache = status_cache.for_executor(index);
     let (sender, receiver) = mpsc::channel();
     let run = move || {
-        let (executor, watchdog) = match make_executor(&config, &place, usize::from(index)) {
+        let executor = match make_executor(&config, &place, usize::from(index)) {
             Ok(made) => made,
             // The thread's starter waits for this result.
             Err(why) => return sender.send(Err(why)).unwrap_or_default(),
         };
         sender.send(Ok(())).unwrap_or_default();
-        executor.run(watchdog.watch(async move {
+        executor.run(async move {
             match Executor::new(config, reload, place, &status_cache, ends) {
                 Ok(executor) => executor.run_worker().await,
                 Err(why) => {
@@ -317,7 +315,7 @@ fn start_worker(
                     std::process::exit(1);
                 }
             }
-        }));
+        });
     };
     let worker = thread::Builder::new()
         .name(format!("curia-{index}"))
@@ -329,31 +327,23 @@ fn start_worker(
     Ok(worker)
 }
 
-/// Creates this thread's executor, and its watchdog.
+/// Creates this thread's executor. It is pinned to a processor if every executor has shards ([`affinity`]).
 fn make_executor(
     config: &AgentConfig,
     place: &ExecutorSpec,
     index: usize,
-) -> Result<(LocalExecutor, Watchdog), String> {
-    let executor = builder(config, place, index)
-        .make()
-        .map_err(|error| match error {
-            GlommioError::IoError(error) => host::io_uring_error(&error),
-            error => executor_error(error),
-        })?;
-    let watchdog = Watchdog::new().map_err(executor_error)?;
-    Ok((executor, watchdog))
-}
-
-/// The executor's builder. It is pinned to a processor if every executor has shards ([`affinity`]).
-fn builder(config: &AgentConfig, place: &ExecutorSpec, index: usize) -> LocalExecutorBuilder {
+) -> Result<executor::Executor, String> {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
     let unpinned = config.executors_chosen || config.is_client() || place.logs() < config.executors;
-    LocalExecutorBuilder::new(affinity::placement(index, unpinned))
-        .name("curia")
-        .io_memory(GLOMMIO_IO_MEMORY)
-        .ring_depth(GLOMMIO_RING_DEPTH)
-        .preempt_timer(PREEMPT_AFTER)
+    let options = executor::Options {
+        backend: Backend::IoUring,
+        placement: affinity::placement(index, unpinned),
+        preempt_after: PREEMPT_AFTER,
+    };
+    executor::Executor::new(options).map_err(|error| match error {
+        ExecutorError::IoUring(error) => host::io_uring_error(&error),
+        ExecutorError::Other(error) => executor_error(error),
+    })
 }
 
 fn executor_error(error: impl std::fmt::Display) -> String {

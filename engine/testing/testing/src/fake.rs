@@ -428,7 +428,7 @@ impl Fake {
         while !self.0.lock().unwrap().has_news(query)
             && begun.elapsed() < Duration::from_millis(wait.ms.into())
         {
-            glommio::timer::sleep(Duration::from_millis(1)).await;
+            curia_runtime::timer::sleep(Duration::from_millis(1)).await;
         }
     }
 }
@@ -456,7 +456,7 @@ impl RowStream for FakeRows {
 
     async fn next_batch(&mut self) -> Option<Result<Vec<KvRow>, Failure>> {
         // A real stream crosses executors; this one at least lets others run.
-        glommio::executor().yield_task_queue_now().await;
+        curia_runtime::task::yield_now().await;
         let mut state = self.state.lock().unwrap();
         if state.fail_after_batches == Some(self.read) {
             return Some(Err(failure(FailureKind::Internal, "the store went away")));
@@ -478,7 +478,7 @@ impl ClusterRequests for Fake {
         }
         self.0.lock().unwrap().held += 1;
         while self.0.lock().unwrap().hold {
-            glommio::timer::sleep(Duration::from_millis(1)).await;
+            curia_runtime::timer::sleep(Duration::from_millis(1)).await;
         }
         let mut state = self.0.lock().unwrap();
         state.held -= 1;
@@ -689,7 +689,7 @@ impl AgentProcess for Fake {
                 (Some((known, wait_ms)), AgentReply::Document { hash, .. })
                     if known == hash && begun.elapsed() < Duration::from_millis(*wait_ms) =>
                 {
-                    glommio::timer::sleep(Duration::from_millis(1)).await;
+                    curia_runtime::timer::sleep(Duration::from_millis(1)).await;
                 }
                 _ => return reply,
             }

@@ -20,15 +20,19 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
+    thread,
     time::Duration,
 };
 
 pub use client::{Client, Event, Response, get, put, request};
 use curia_config::http_limits::HttpLimits;
 use curia_http::{HttpService, bind_exclusive};
-use curia_runtime::{accept::Acceptor, stream::Detached};
+use curia_runtime::{
+    accept::Acceptor,
+    executor::{Executor, Options},
+    stream::Detached,
+};
 pub use fake::{Fake, State};
-use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
 pub use skip::skip;
 
 /// A server on a port of its own, on an executor of its own, until it is dropped.
@@ -39,7 +43,7 @@ pub struct Server {
     pub state: Arc<Mutex<State>>,
     stop: Arc<AtomicBool>,
     drain: Arc<AtomicBool>,
-    executor: Option<ExecutorJoinHandle<()>>,
+    executor: Option<thread::JoinHandle<()>>,
 }
 
 impl Server {
@@ -62,53 +66,52 @@ impl Server {
         );
         let (ready, started) = mpsc::channel();
         let inside = (state.clone(), stop.clone(), drain.clone());
-        let executor = LocalExecutorBuilder::new(Placement::Unbound)
-            .io_memory(64 << 10)
-            .ring_depth(128)
+        let options = Options {
             // glommio 0.9 may park for ever with runnable tasks when this expires before any ran
             // (glommio/glommio#53). A short one can do so on a busy machine.
-            .preempt_timer(Duration::from_secs(60))
-            .spawn(move || async move {
-                let (state, stop, drain) = inside;
-                let listener =
-                    bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
-                let address = listener.local_addr().unwrap();
-                let mut acceptor = Acceptor::new(listener).unwrap();
-                let service = HttpService::new(Fake(state.clone()), limits);
-                if state.lock().unwrap().uses_only_hyper {
-                    service.use_only_hyper();
+            preempt_after: Duration::from_secs(60),
+            ..Options::default()
+        };
+        let serve = move || async move {
+            let (state, stop, drain) = inside;
+            let listener = bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
+            let address = listener.local_addr().unwrap();
+            let mut acceptor = Acceptor::new(listener).unwrap();
+            let service = HttpService::new(Fake(state.clone()), limits);
+            if state.lock().unwrap().uses_only_hyper {
+                service.use_only_hyper();
+            }
+            let has_agent = state.lock().unwrap().has_client_agent;
+            let agent = match has_agent {
+                true => Some(client_agent::start(&service).await),
+                false => None,
+            };
+            ready
+                .send((address, agent.as_ref().map(|it| it.0)))
+                .unwrap();
+            loop {
+                let socket = acceptor.accept().await.unwrap();
+                if stop.load(Ordering::Acquire) {
+                    break;
                 }
-                let has_agent = state.lock().unwrap().has_client_agent;
-                let agent = match has_agent {
-                    true => Some(client_agent::start(&service).await),
-                    false => None,
-                };
-                ready
-                    .send((address, agent.as_ref().map(|it| it.0)))
-                    .unwrap();
-                loop {
-                    let socket = acceptor.accept().await.unwrap();
-                    if stop.load(Ordering::Acquire) {
-                        break;
-                    }
-                    if drain.load(Ordering::Acquire) {
-                        service.stop();
-                    }
-                    service.shed(state.lock().unwrap().connections_to_shed);
-                    let (service, state) = (service.clone(), state.clone());
-                    glommio::spawn_local(async move {
-                        let mut connection = Detached::from(socket);
-                        while let Some(shed) =
-                            service.serve_connection(connection.attach().unwrap()).await
-                        {
-                            state.lock().unwrap().connections_shed += 1;
-                            connection = shed;
-                        }
-                    })
-                    .detach();
+                if drain.load(Ordering::Acquire) {
+                    service.stop();
                 }
-            })
-            .unwrap();
+                service.shed(state.lock().unwrap().connections_to_shed);
+                let (service, state) = (service.clone(), state.clone());
+                curia_runtime::spawn_local(async move {
+                    let mut connection = Detached::from(socket);
+                    while let Some(shed) =
+                        service.serve_connection(connection.attach().unwrap()).await
+                    {
+                        state.lock().unwrap().connections_shed += 1;
+                        connection = shed;
+                    }
+                })
+                .detach();
+            }
+        };
+        let executor = thread::spawn(|| Executor::new(options).unwrap().run(serve()));
         let (address, agent_address) = started.recv().unwrap();
         Self {
             address,

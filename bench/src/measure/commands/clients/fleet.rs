@@ -23,14 +23,13 @@ use curia_membership::{
     clients::{KnownServers, advice::AclMode},
 };
 use curia_registry::tokens::Tokens;
-use curia_runtime::{security::Security, watchdog::Watchdog};
+use curia_runtime::{executor::block_on, security::Security, timer::sleep};
 use curia_server::startup::{
     connector::{Connector, LocalAgent},
     retry_join::seed,
     server_search::ServerSearch,
 };
 use curia_state::records::Node;
-use glommio::{LocalExecutorBuilder, timer::sleep};
 use wire::{Hello, ServerId, Uuid};
 
 use crate::{Context, Result};
@@ -56,16 +55,15 @@ impl Fleet {
         let stop = Arc::<AtomicBool>::default();
         let is_stopped = Arc::clone(&stop);
         let run = move || {
-            let executor = LocalExecutorBuilder::default().make();
-            let executor = executor.expect("the servers run on io_uring too");
-            let watchdog = Watchdog::new().expect("a timer can be made");
-            executor.run(watchdog.watch(async {
+            block_on(async {
                 let mut clients = Vec::new();
                 while !is_stopped.load(Ordering::Relaxed) {
                     let number = clients.len() as u32;
                     if number < count {
                         let client = connector(number, first);
-                        clients.push(glommio::spawn_local(async move { client.run().await }));
+                        clients.push(curia_runtime::spawn_local(
+                            async move { client.run().await },
+                        ));
                     }
                     sleep(if number < count {
                         START_INTERVAL
@@ -74,7 +72,7 @@ impl Fleet {
                     })
                     .await;
                 }
-            }));
+            });
         };
         let thread = thread::Builder::new().name("clients".into()).spawn(run);
         let thread = Some(thread.context(|| "start the simulated clients".into())?);

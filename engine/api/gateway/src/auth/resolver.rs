@@ -37,12 +37,10 @@ use curia_runtime::{
     clock::unix_time,
     pacing::{self, Work},
     reactor::yield_round,
-};
-use futures_lite::FutureExt;
-use glommio::{
     sync::{Permit, Semaphore},
     timer::sleep,
 };
+use futures_lite::FutureExt;
 use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 

@@ -9,8 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_runtime::clock::unix_time;
-use glommio::timer::sleep;
+use curia_runtime::{clock::unix_time, timer::sleep};
 use serde_json::{Value, json};
 
 use super::{

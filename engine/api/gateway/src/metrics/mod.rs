@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use glommio::timer::sleep;
+use curia_runtime::timer::sleep;
 use histogram::BUCKETS;
 
 use crate::route_table::TIMED_ROUTES;

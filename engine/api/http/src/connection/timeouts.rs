@@ -85,9 +85,9 @@ impl Connections {
         self.load.connections.set(self.load.connections.get() + 1);
         if !self.sweeping.replace(true) {
             let connections = self.clone();
-            glommio::spawn_local(async move {
+            curia_runtime::spawn_local(async move {
                 loop {
-                    glommio::timer::sleep(connections.deadlines.tick).await;
+                    curia_runtime::timer::sleep(connections.deadlines.tick).await;
                     if !connections.sweep() {
                         break connections.sweeping.set(false);
                     }

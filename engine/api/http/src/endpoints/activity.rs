@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use curia_gateway::Gateway;
 use curia_membership::operator::Operation;
+use curia_runtime::timer::sleep;
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use serde_json::{Value, json};
 use wire::ShardId;
 

@@ -12,8 +12,8 @@ use curia_gateway::{
     AnswerBody, Gateway, Written, auth::sees_all, json_stream::JsonStream, metrics::Timed,
 };
 use curia_query::{RecordQuery, shared::Listing};
+use curia_runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use http::Method;
 use wire::{FailureKind, QueryBody};
 

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::{Gateway, auth::Principal};
 use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN};
+use curia_runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::{

@@ -201,7 +201,7 @@ async fn next_within(
     timeout: Duration,
 ) -> Result<Option<hyper::Result<Frame<Bytes>>>, HttpError> {
     let late = async {
-        glommio::timer::sleep(timeout).await;
+        curia_runtime::timer::sleep(timeout).await;
         Err(HttpError::timeout(LATE))
     };
     let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx).map(Ok));

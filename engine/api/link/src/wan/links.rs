@@ -20,9 +20,8 @@ use curia_gateway::{
 };
 use curia_membership::wan::{NoRoute, WanStatus};
 use curia_query::{AclQuery, acl::View};
-use curia_runtime::worker_thread::WorkerThread;
+use curia_runtime::{sync::Semaphore, timer::sleep, worker_thread::WorkerThread};
 use futures_lite::FutureExt;
-use glommio::{sync::Semaphore, timer::sleep};
 use http::{Method, Response};
 use wire::{Failure, FailureKind, ReadMode};
 
@@ -200,7 +199,7 @@ impl Remote {
             match self.control.dial(address, &self.datacenter, &cluster).await {
                 Ok(link) => {
                     let watch = watch(Arc::clone(&self.state), address, link.clone());
-                    glommio::spawn_local(watch).detach();
+                    curia_runtime::spawn_local(watch).detach();
                     *self.link.borrow_mut() = Some(link);
                 }
                 Err(why) => {

@@ -166,7 +166,7 @@ impl Drop for ShardTurn {
 
 /// Starts a detached, paced task.
 pub fn spawn(work: Work, task: impl Future + 'static) {
-    glommio::spawn_local(Paced::new(work, task)).detach();
+    crate::spawn_local(Paced::new(work, task)).detach();
 }
 
 pin_project! {

@@ -30,7 +30,7 @@ pub async fn slice_turn() {
             let waiting = Rc::new(RefCell::new(VecDeque::from([sender])));
             WAITING.set(Rc::downgrade(&waiting));
             // A task of its own, so that a caller that is no longer polled holds up no other.
-            glommio::spawn_local(serve(waiting)).detach();
+            crate::spawn_local(serve(waiting)).detach();
         }
     }
     // The sender is dropped only with the executor.
@@ -53,13 +53,12 @@ mod tests {
     use std::cell::Cell;
 
     use futures_lite::future::poll_once;
-    use glommio::LocalExecutor;
 
     use super::*;
 
     #[test]
     fn other_tasks_run_after_each_slice_however_many_results_are_rendered() {
-        LocalExecutor::default().run(async {
+        crate::executor::block_on(async {
             let mut forgotten = Box::pin(slice_turn());
             assert!(poll_once(&mut forgotten).await.is_none());
             let slices = Rc::new(Cell::new(0));
@@ -71,7 +70,7 @@ mod tests {
                         slices.set(slices.get() + 1);
                     }
                 };
-                glommio::spawn_local(render).detach();
+                crate::spawn_local(render).detach();
             }
             while slices.get() < 200 {
                 let before = slices.get();

@@ -2,18 +2,13 @@
 
 use std::rc::Rc;
 
-use glommio::LocalExecutor;
-
 use super::{queue::DEBT_ROUNDS_MAX, *};
-use crate::{
-    clock::thread_cpu_ns, notify::Signal, owned_task::OwnedTask, reactor::let_others_run,
-    watchdog::Watchdog,
-};
+use crate::{clock::thread_cpu_ns, notify::Signal, owned_task::OwnedTask, reactor::let_others_run};
 
 type Done = Rc<RefCell<Vec<usize>>>;
 
 fn run(test: impl Future<Output = ()>) {
-    LocalExecutor::default().run(Watchdog::new().unwrap().watch(test));
+    crate::executor::block_on(test);
 }
 
 fn compute(ns: u64) {
@@ -64,7 +59,7 @@ fn no_kind_waits_for_the_queue_of_another() {
     for (crowd, single) in [(Work::Read, Work::Renewal), (Work::Renewal, Work::Read)] {
         run(async {
             let done = woken_crowd(crowd, 500).await;
-            glommio::spawn_local(Paced::new(single, let_others_run())).await;
+            crate::spawn_local(Paced::new(single, let_others_run())).await;
             assert!(done.borrow().len() < 100);
         });
     }
@@ -92,7 +87,7 @@ fn a_cancelled_task_gives_up_its_place() {
     run(async {
         spawn(Work::Dns, async { compute(4 * Work::Dns.share_ns()) });
         let cancelled = OwnedTask::spawn(Paced::new(Work::Dns, async { panic!("it has run") }));
-        let last = glommio::spawn_local(Paced::new(Work::Dns, async {}));
+        let last = crate::spawn_local(Paced::new(Work::Dns, async {}));
         drop(cancelled);
         last.await;
     });

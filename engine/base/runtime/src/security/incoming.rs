@@ -14,7 +14,6 @@ use curia_tls::{
     cluster_key::{ClusterKey, Nonce, Transcript, nonce},
 };
 use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt, io};
-use glommio::timer::sleep;
 use socket2::Socket;
 use wire::{Frame, FrameDecoder};
 
@@ -25,6 +24,7 @@ use super::{
 use crate::{
     dial::{DialError, read_frame},
     stream::{Detached, Stream},
+    timer::sleep,
 };
 
 /// How long a refused connection stays open, and how many bytes it may still send. Closing a socket with

@@ -22,10 +22,10 @@ use std::{
     time::Duration,
 };
 
+use crate::timer::sleep;
 pub use curia_tls::{Claim, auto_encrypt};
 use curia_tls::{Policy, Settings, expiry::validities, pem::Identity};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 pub use handshake::HANDSHAKES_MAX;
 use handshake::Handshakes;
 pub use incoming::Caller;

@@ -12,7 +12,6 @@ use curia_tls::{
     cluster_key::{ClusterKey, Transcript, nonce},
 };
 use futures_lite::{AsyncWriteExt, FutureExt};
-use glommio::timer::sleep;
 use wire::{Frame, FrameDecoder, FrameKind, Hello, limits};
 
 use super::{
@@ -23,6 +22,7 @@ use super::{
 use crate::{
     dial::{DIAL_TIMEOUT, DialError, dial, next_frame},
     stream::Stream,
+    timer::sleep,
 };
 
 /// A connection to a server that has shown its credentials.

@@ -56,8 +56,8 @@ impl SignalFd {
         })
     }
 
-    /// A descriptor of its own for one reader: 8 bytes, blocking until a signal has come. For
-    /// glommio: `BufferedFile::from_raw_fd(fd.into_raw_fd())` and `read_at(0, 8)`.
+    /// A descriptor of its own for one reader: 8 bytes, blocking until a signal has come. An
+    /// executor waits for it with [`curia_runtime::reactor::signalled`].
     pub fn reader(&self) -> io::Result<OwnedFd> {
         self.eventfd.try_clone()
     }

@@ -206,8 +206,8 @@ impl EventLoop {
                 }
             }
         };
-        glommio::spawn_local(send).detach();
-        glommio::spawn_local(Rc::clone(self).receive(rung)).detach();
+        curia_runtime::spawn_local(send).detach();
+        curia_runtime::spawn_local(Rc::clone(self).receive(rung)).detach();
     }
 
     async fn receive(self: Rc<Self>, rung: Signal) {

@@ -24,11 +24,11 @@ use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_
 use curia_runtime::{
     latch::Latch,
     log_throttle::{LogThrottle, left_out},
+    timer::sleep,
 };
 use curia_shard::Request;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{FutureExt, future::zip};
-use glommio::timer::sleep;
 use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
 
 use super::event_loop::EventLoop;
@@ -346,7 +346,7 @@ impl ClientAgents {
     async fn commit(&self, verdicts: Vec<Verdict>) {
         let propose = |verdict: Verdict| {
             let event_loop = Rc::clone(&self.event_loop);
-            glommio::spawn_local(async move {
+            curia_runtime::spawn_local(async move {
                 // Not through the router: a deposed leader must not forward its verdict to the next one.
                 let write = Request::Write(verdict.command().encode());
                 let (what, client) = match &verdict {

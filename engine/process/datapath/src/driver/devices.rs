@@ -57,12 +57,12 @@ impl RealDevices {
         };
         let (watched, watcher) = (Rc::clone(&devices.ring), Rc::clone(event_loop));
         let writes = Rc::clone(&devices.writes);
-        glommio::spawn_local(watch_ring(watcher, watched, writes)).detach();
+        curia_runtime::spawn_local(watch_ring(watcher, watched, writes)).detach();
         if completion == LogCompletion::Poll {
             let (watched, poller) = (Rc::clone(&devices.ring), Rc::clone(&devices.poller));
-            glommio::spawn_local(stay_awake(Rc::clone(event_loop), watched, poller)).detach();
+            curia_runtime::spawn_local(stay_awake(Rc::clone(event_loop), watched, poller)).detach();
         }
-        glommio::spawn_local(watch_lane(
+        curia_runtime::spawn_local(watch_lane(
             Rc::clone(event_loop),
             Rc::clone(&devices.lane),
             Rc::clone(&devices.ring),

@@ -6,10 +6,9 @@
 use std::{io, path::PathBuf, rc::Rc, time::Duration};
 
 use curia_io::{Dir, Disk};
-use curia_runtime::worker_thread::WorkerThread;
+use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
 use curia_shard::Event;
 use curia_snapshot::names::{SnapshotName, TEMPORARY_SUFFIX};
-use glommio::timer::sleep;
 use wire::ShardId;
 
 use super::event_loop::EventLoop;
@@ -56,7 +55,7 @@ impl DiskSpace {
                 }
             }
         };
-        glommio::spawn_local(watch).detach();
+        curia_runtime::spawn_local(watch).detach();
     }
 
     /// The free and the usable space, bytes. The latter is `None` on a file system that reports no size.

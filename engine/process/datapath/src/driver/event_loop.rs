@@ -20,11 +20,11 @@ use curia_link::LocalFuture;
 use curia_runtime::{
     clock::boottime_ns,
     pacing::{ShardTurn, describe_shard_work},
+    timer::sleep,
 };
 use curia_shard::{Core, Effects, Event, Notice, Transfer};
 use futures_channel::oneshot;
 use futures_lite::{FutureExt, future::yield_now};
-use glommio::timer::sleep;
 use wire::{ServerId, ShardId};
 
 use super::{
@@ -263,8 +263,8 @@ async fn turns(
     tick: Duration,
     data_dir: &Path,
 ) -> Result<(), String> {
-    let ticker = glommio::spawn_local(tick_forever(Rc::clone(&event_loop), tick));
-    let at_rest = glommio::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
+    let ticker = curia_runtime::spawn_local(tick_forever(Rc::clone(&event_loop), tick));
+    let at_rest = curia_runtime::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
     let mut raft_frames = RaftFrames::default();
     let mut events = Vec::new();
     let mut effects = Effects::default();

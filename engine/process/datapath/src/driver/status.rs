@@ -365,7 +365,7 @@ impl StatusCache {
         let cache = self.for_executor(self.executor);
         let commit_index = move || cache.status(ShardId(0)).commit.0;
         let meters = Arc::clone(self.meter.meters());
-        glommio::spawn_local(meters.record_activity(commit_index)).detach();
+        curia_runtime::spawn_local(meters.record_activity(commit_index)).detach();
     }
 
     /// This executor's timers and counters.

@@ -13,7 +13,7 @@ use curia_gateway::{
     key_stream::{self, KeyStream},
     txn_answer::TxnAnswer,
 };
-use glommio::timer::sleep;
+use curia_runtime::timer::sleep;
 use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 
 use super::rows::{PIECE_BYTES, Rows};
@@ -369,7 +369,6 @@ mod tests {
         records::{ConfigEntry, JsonText, RecordRow},
         schema::ConfigEntries,
     };
-    use glommio::{LocalExecutorBuilder, Placement};
 
     use super::*;
 
@@ -442,10 +441,6 @@ mod tests {
                 assert_eq!(looks.get() > 1, stays, "{} looks", looks.get());
             }
         };
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(run)
-            .unwrap()
-            .join()
-            .unwrap();
+        curia_runtime::executor::spawn_thread(run).join().unwrap();
     }
 }

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use futures_lite::FutureExt;
-use glommio::{
+use curia_runtime::{
     sync::{Permit, Semaphore},
     timer::sleep,
 };
+use futures_lite::FutureExt;
 use wire::{Command, RecordKind};
 
 /// Most costly commands in flight, divided between a server's executors. One counts once more for each KiB.
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn only_a_costly_command_waits_beyond_costly_writes_max() {
-        glommio::LocalExecutor::default().run(async {
+        curia_runtime::executor::block_on(async {
             assert_eq!(CostlyWrites::new(64).part, PART_MIN);
             let (writes, long) = (CostlyWrites::new(2), Duration::from_secs(60));
             let costly = RecordOp::Deregister(Default::default()).encode();

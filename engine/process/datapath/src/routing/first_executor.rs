@@ -58,7 +58,7 @@ impl Router {
             };
             let routes = channels.service::<R>().ok_or_else(stopping)?;
             let body = routes.answer(call).await?;
-            glommio::spawn_local(async move {
+            curia_runtime::spawn_local(async move {
                 let close_link = async {
                     link_closed.wait().await;
                     // The link may have closed already.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use curia_gateway::ClusterRequests;
 use curia_io::random::random_u64;
 use curia_membership::clients::{FAILED_AFTER, TICK, Verdict, admission::removal_claim};
-use glommio::timer::sleep;
+use curia_runtime::timer::sleep;
 use wire::{Failure, FailureKind};
 
 use super::router::Router;

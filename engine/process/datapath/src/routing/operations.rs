@@ -48,9 +48,9 @@ impl Router {
         }
         let carry = |shard| {
             let (router, operation) = (self.clone(), operation.clone());
-            glommio::spawn_local(
-                async move { router.run_operation(ShardId(shard), &operation).await },
-            )
+            curia_runtime::spawn_local(async move {
+                router.run_operation(ShardId(shard), &operation).await
+            })
         };
         let mut result = Ok(());
         for (shard, task) in (1..).zip((1..self.shards()).map(carry).collect::<Vec<_>>()) {

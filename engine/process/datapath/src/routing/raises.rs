@@ -7,7 +7,7 @@ use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 use curia_fsm::{Feature, watermark::IndexRaise};
 use curia_gateway::{ClusterRequests, ClusterView, Written, watermark::position};
 use curia_query::spanning::start_raises;
-use glommio::timer::sleep;
+use curia_runtime::timer::sleep;
 use wire::{Failure, ReadMode, ShardId};
 
 use super::router::Router;
@@ -51,7 +51,7 @@ impl Router {
         self.channels().tell(executor, move |inner| {
             let router = Self(inner);
             if router.raise_queue(shard, |queue| queue.push(raise)) {
-                glommio::spawn_local(router.propose_raises(shard)).detach();
+                curia_runtime::spawn_local(router.propose_raises(shard)).detach();
             }
         });
     }

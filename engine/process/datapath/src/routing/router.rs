@@ -24,10 +24,12 @@ use curia_membership::{
 };
 use curia_query::{acl::Resolved, spanning::prefix_of};
 use curia_registry::events::UserEvent;
-use curia_runtime::pacing::{self, Work};
+use curia_runtime::{
+    pacing::{self, Work},
+    timer::sleep,
+};
 use curia_shard::{Event, Request, follower_may_answer};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{
     ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode, ReplyBody,
     ShardId, Wait, shard_of,

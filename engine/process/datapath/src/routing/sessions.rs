@@ -19,11 +19,11 @@ use curia_fsm::{
 };
 use curia_gateway::{AnswerBody, ClusterRequests, ClusterView, session_outbox::delivered};
 use curia_query::outbox::OUTBOX_MARKER;
+use curia_runtime::timer::sleep;
 use curia_shard::{
     Request,
     leader_tasks::outbox::{Call, CallOutcome, OutboxSender},
 };
-use glommio::timer::sleep;
 use wire::{
     Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, RecordKind, ShardId, Wait,
 };
@@ -159,7 +159,7 @@ impl Router {
                 }
                 router.start_calls(&sender);
             };
-            glommio::spawn_local(call).detach();
+            curia_runtime::spawn_local(call).detach();
         }
     }
 

@@ -15,9 +15,9 @@ use curia_gateway::{
     Answer, AnswerBody, ClusterView, Written, key_stream::KeyStream, watermark::position_in,
 };
 use curia_query::spanning::{Call, Next, Part, Rounds, Until, below_level, prefix_of, probe};
+use curia_runtime::timer::sleep;
 use curia_shard::Request;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{
     Command, Failure, FailureKind, Index, KvVerb, Query, ReadMode, ReplyBody, ShardId, Wait,
     spans_shards,
@@ -251,7 +251,7 @@ impl Router {
 
         // In a task, so that a client that disconnects does not stop the delete between two shards.
         let router = self.clone();
-        let deletes = glommio::spawn_local(async move {
+        let deletes = curia_runtime::spawn_local(async move {
             let shards = (0..router.shards()).map(ShardId);
             let deletes = shards.map(|shard| router.commit(shard, command.clone()));
             finish(deletes, |_| false, pending()).await

@@ -12,8 +12,8 @@ use curia_gateway::{
     ClusterView,
     auth::{AccessState, AclResolver},
 };
+use curia_runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::FailureKind;
 
 use super::client_router::ClientRouter;

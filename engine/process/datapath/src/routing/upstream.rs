@@ -18,9 +18,8 @@ use curia_link::{Link, LinkRequest, Links, LocalFuture, call};
 use curia_membership::clients::{CatalogWrite, ClusterNews, Standing, advice::AclMode};
 use curia_query::RecordQuery;
 use curia_registry::tokens::Tokens;
-use curia_runtime::latch::Latch;
+use curia_runtime::{latch::Latch, timer::sleep};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Index, Query, QueryBody};
 
 use crate::reply::rows::Rows;

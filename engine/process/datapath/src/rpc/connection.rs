@@ -9,10 +9,9 @@ use std::{
 use curia_gateway::flow_control::Windows;
 use curia_link::LinkPeer;
 use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
-use curia_runtime::{stream::Stream, write_buffer::WriteBuffer};
+use curia_runtime::{stream::Stream, timer::sleep, write_buffer::WriteBuffer};
 use curia_shard::{Event, Transfer};
 use futures_lite::{FutureExt, future::yield_now};
-use glommio::timer::sleep;
 use wire::{
     Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, ServerId,
     Token, decode_raft_frame, limits,

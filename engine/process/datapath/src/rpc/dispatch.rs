@@ -18,6 +18,7 @@ use curia_query::RecordQuery;
 use curia_runtime::{
     cancellation::{Cancels, Entered},
     pacing::{Paced, Work},
+    timer::sleep,
     write_buffer::WriteBuffer,
 };
 use curia_shard::Request;
@@ -26,7 +27,6 @@ use futures_channel::{
     oneshot,
 };
 use futures_lite::{FutureExt, StreamExt};
-use glommio::timer::sleep;
 use wire::{
     Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
     ReplyBody, RequestId, Token, limits,
@@ -333,7 +333,7 @@ impl Dispatcher {
 fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
     // At once, so that the request reaches its shard before the connection's next one.
     fn start(work: Work, task: impl Future<Output = ()> + 'static) {
-        glommio::spawn_local(Paced::new(work, task).starting_at_once()).detach();
+        curia_runtime::spawn_local(Paced::new(work, task).starting_at_once()).detach();
     }
     match waiting {
         Some(waiting) => start(Work::BlockingQuery, waiting.or_cancelled(answer)),

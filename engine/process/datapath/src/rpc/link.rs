@@ -3,9 +3,8 @@
 use std::io;
 
 use curia_link::LinkPeer;
-use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream};
+use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream, timer::sleep};
 use futures_lite::{AsyncReadExt, FutureExt};
-use glommio::timer::sleep;
 
 use super::dispatch::Serving;
 use crate::transport::link::START;

@@ -325,7 +325,7 @@ impl RpcListener {
             match work {
                 Some(work) => pacing::spawn(work, serve),
                 // Raft's connection waits for no share.
-                None => drop(glommio::spawn_local(serve).detach()),
+                None => drop(curia_runtime::spawn_local(serve).detach()),
             }
         });
         Ok(())

@@ -4,9 +4,8 @@ use std::rc::Rc;
 
 use curia_gateway::ClusterRequests;
 use curia_membership::operator::Operation;
-use curia_runtime::{stream::Stream, write_buffer::WriteBuffer};
+use curia_runtime::{stream::Stream, timer::sleep, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use socket2::Socket;
 use wire::{
     Bootstrap, BootstrapAnswer, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder,

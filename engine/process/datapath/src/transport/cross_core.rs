@@ -309,8 +309,7 @@ impl Wake for InboxWaker {
 mod tests {
     use std::time::Duration;
 
-    use curia_runtime::{latch::Latch, notify::Signal, reactor};
-    use glommio::{LocalExecutorBuilder, Placement, timer::sleep};
+    use curia_runtime::{latch::Latch, notify::Signal, reactor, timer::sleep};
 
     use super::*;
 
@@ -340,7 +339,7 @@ mod tests {
                 channels.provide(&counter);
                 channels.provide(&ended);
                 let inbox = Rc::clone(&channels);
-                let _receiving = glommio::spawn_local(async move {
+                let _receiving = curia_runtime::spawn_local(async move {
                     loop {
                         while let Some(CoreMessage::Run(task)) = inbox.receive() {
                             task(&inbox);
@@ -354,11 +353,11 @@ mod tests {
                 }
                 channels.tell_others(|ended: Rc<Latch>| ended.set());
             };
-            LocalExecutorBuilder::new(Placement::Unbound).spawn(run)
+            curia_runtime::executor::spawn_thread(run)
         };
         let executors: Vec<_> = mesh(2).unwrap().into_iter().map(spawn).collect();
         for executor in executors {
-            executor.unwrap().join().unwrap();
+            executor.join().unwrap();
         }
     }
 

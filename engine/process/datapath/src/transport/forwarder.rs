@@ -13,9 +13,8 @@ use std::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
-use curia_runtime::{latch::Latch, write_buffer::WriteBuffer};
+use curia_runtime::{latch::Latch, timer::sleep, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{
     Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameKind, Reply, RequestId, ShardId, limits,
 };
@@ -173,7 +172,7 @@ impl Forwarder {
             sleep(FORMER_LEADER_GRACE).await;
             abandon(writes);
         };
-        glommio::spawn_local(later).detach();
+        curia_runtime::spawn_local(later).detach();
     }
 
     /// Passes a piece of an answer to its requester.
@@ -241,7 +240,6 @@ impl Producer for Forwarder {
 mod tests {
     use curia_runtime::stream::Stream;
     use futures_lite::future::poll_once;
-    use glommio::LocalExecutor;
     use socket2::{Domain, Socket, Type};
 
     use super::*;
@@ -262,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_long_write_waits_for_a_leader_that_does_not_read_until_it_is_deposed() {
-        LocalExecutor::default().run(async {
+        curia_runtime::executor::block_on(async {
             let (near, _far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
             let forwarder = Rc::new(Forwarder::default());
             forwarder.connect(WriteBuffer::new(&Stream::new(near).unwrap()).unwrap());

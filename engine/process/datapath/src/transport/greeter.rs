@@ -11,9 +11,8 @@ use std::{
 };
 
 use curia_membership::{Admission, Directory, Greeting};
-use curia_runtime::{dial::DialError, security::Security, stream::Stream};
+use curia_runtime::{dial::DialError, security::Security, stream::Stream, timer::sleep};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{FrameDecoder, Hello, Role};
 
 /// The error for the clients of a removed server.

@@ -17,10 +17,9 @@ use bytes::{Bytes, BytesMut};
 use curia_gateway::flow_control::ReplyStream;
 use curia_runtime::{
     latch::Latch, log_throttle::LogThrottle, notify::Signal, reactor::let_others_run,
-    stream::Stream, write_buffer::WriteBuffer,
+    stream::Stream, timer::sleep, write_buffer::WriteBuffer,
 };
 use futures_lite::{AsyncReadExt, FutureExt};
-use glommio::timer::sleep;
 use socket2::TcpKeepalive;
 use wire::{Frame, FrameDecoder, FrameKind, Role, ServerId, ShardId};
 
@@ -113,7 +112,8 @@ impl PeerPool {
         let mut peers = self.0.peers.borrow_mut();
         for (id, peer) in peers.iter().filter(|(id, _)| !addresses.contains_key(id)) {
             if !peer.retired.replace(true) {
-                glommio::spawn_local(retire(Rc::clone(&self.0), *id, Rc::clone(peer))).detach();
+                curia_runtime::spawn_local(retire(Rc::clone(&self.0), *id, Rc::clone(peer)))
+                    .detach();
             }
         }
         for (id, address) in addresses {
@@ -130,7 +130,7 @@ impl PeerPool {
                     let purposes = [Purpose::Raft, Purpose::Forwarding].into_iter();
                     for purpose in purposes.filter(|_| self.0.has_shards) {
                         let (inner, peer) = (Rc::clone(&self.0), Rc::clone(&peer));
-                        glommio::spawn_local(keep(inner, id, peer, purpose)).detach();
+                        curia_runtime::spawn_local(keep(inner, id, peer, purpose)).detach();
                     }
                 }
             }
@@ -215,7 +215,7 @@ impl PeerPool {
             let (inner, dialled) = (Rc::clone(&self.0), Latch::default());
             peer.dialled.replace(Some(dialled.clone()));
             let result = dialled.clone();
-            glommio::spawn_local(async move {
+            curia_runtime::spawn_local(async move {
                 let connected = connect(&inner, server, &peer, Purpose::Forwarding).await;
                 dialled.set();
                 if let (Ok(connection), false) = (connected, peer.retired.get()) {

@@ -12,8 +12,7 @@ use std::{
 };
 
 use curia_config::watched::files_at;
-use curia_runtime::worker_thread::WorkerThread;
-use glommio::timer::sleep;
+use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
 
 use super::Executor;
 

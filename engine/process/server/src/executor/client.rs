@@ -23,10 +23,11 @@ use curia_membership::{
     clients::{KNOWN_SERVERS_FILE, KnownServers, TokenChanges, advice::AclMode},
 };
 use curia_registry::events::UserEvent;
-use curia_runtime::{security::auto_encrypt::AutoEncrypt, worker_thread::WorkerThread};
+use curia_runtime::{
+    security::auto_encrypt::AutoEncrypt, timer::sleep, worker_thread::WorkerThread,
+};
 use curia_state::records::Node;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 
 use super::{Executor, STOP_POLL, STOP_TIMEOUT};
 use crate::startup::{
@@ -90,7 +91,7 @@ impl LocalAgent for ClientAgent {
                 ),
             }
         };
-        let written = glommio::spawn_local(write).detach();
+        let written = curia_runtime::spawn_local(write).detach();
         Box::pin(async { written.await.unwrap_or_default() })
     }
 
@@ -157,10 +158,9 @@ impl Executor {
             connector.run().await;
             std::future::pending().await
         };
-        let refresh = self
-            .service
-            .acl_resolver()
-            .map(|resolver| glommio::spawn_local(token_refresh::keep(router.clone(), resolver)));
+        let refresh = self.service.acl_resolver().map(|resolver| {
+            curia_runtime::spawn_local(token_refresh::keep(router.clone(), resolver))
+        });
         self.stopping.wait().or(attached).await;
         drop(refresh);
         self.service.stop();

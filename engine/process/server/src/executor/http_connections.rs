@@ -14,8 +14,8 @@ use curia_runtime::{
     cpu_usage::Sample,
     pacing::{self, Work},
     stream::{Detached, Stream},
+    timer::sleep,
 };
-use glommio::timer::sleep;
 use socket2::Socket;
 
 use super::Executor;

@@ -1,7 +1,7 @@
 //! Joining and leaving the cluster, and the leadership transfer before a stop.
 
 use std::{
-    os::fd::{FromRawFd, IntoRawFd, OwnedFd},
+    os::fd::OwnedFd,
     rc::{Rc, Weak},
     time::{Duration, Instant},
 };
@@ -19,8 +19,8 @@ use curia_membership::{
     Greeting,
     operator::{Operation, Selector},
 };
+use curia_runtime::{reactor, timer::sleep};
 use futures_lite::FutureExt;
-use glommio::{io::BufferedFile, timer::sleep};
 use wire::{Failure, FailureKind, PeerSet, Role, ShardId};
 
 use super::{Executor, STOP_POLL};
@@ -77,12 +77,12 @@ impl Control for WeakExecutor {
             let result = executor.leave(false).await;
             if result.is_ok() {
                 executor.core_channels.tell(0, |first: Rc<Executor>| {
-                    glommio::spawn_local(first.stop_after_leave()).detach();
+                    curia_runtime::spawn_local(first.stop_after_leave()).detach();
                 });
             }
             answer.send(result).ok()
         };
-        glommio::spawn_local(leave).detach();
+        curia_runtime::spawn_local(leave).detach();
         let stopping = |_| Err(Failure::new(FailureKind::ShuttingDown, STOPPING));
         Box::pin(async move { answered.await.unwrap_or_else(stopping) })
     }
@@ -286,9 +286,7 @@ impl Executor {
         stop: OwnedFd,
         was_interrupted: Box<dyn Fn() -> bool>,
     ) {
-        // SAFETY: the descriptor is an open eventfd, and its ownership passes to the file.
-        let file = unsafe { BufferedFile::from_raw_fd(stop.into_raw_fd()) };
-        if let Err(error) = file.read_at(0, 8).await {
+        if let Err(error) = reactor::signalled(stop).await {
             // Signals can no longer be received, so stopping is the safe choice.
             log::error!(target: "agent", "cannot wait for signals, so stopping: {error}");
         }
@@ -330,9 +328,9 @@ impl Executor {
         let led_before = led();
         let step_down = |shard| {
             let router = self.router.clone();
-            glommio::spawn_local(
-                async move { router.run_operation(shard, &Operation::StepDown).await },
-            )
+            curia_runtime::spawn_local(async move {
+                router.run_operation(shard, &Operation::StepDown).await
+            })
         };
         for task in shards().map(step_down).collect::<Vec<_>>() {
             // The shard has logged a failed transfer, and an election follows the stop.

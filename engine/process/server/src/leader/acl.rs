@@ -21,8 +21,8 @@ use curia_gateway::{
 };
 use curia_http::management_token;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
+use curia_runtime::timer::sleep;
 use curia_state::records::{AclPolicy, AclToken};
-use glommio::timer::sleep;
 use wire::ReadMode;
 
 /// Polling interval until all built-in records exist, so that a server serves within a second of its start.

@@ -14,9 +14,8 @@ use curia_gateway::{AgentProcess, ClusterRequests, ClusterView, auth::AclResolve
 use curia_link::LocalFuture;
 use curia_membership::CertificateRequest;
 use curia_runtime::{
-    clock::unix_time, security::auto_encrypt::Authority, worker_thread::WorkerThread,
+    clock::unix_time, security::auto_encrypt::Authority, timer::sleep, worker_thread::WorkerThread,
 };
-use glommio::timer::sleep;
 use wire::{Failure, ShardId};
 
 /// How often the state is polled for the CA.

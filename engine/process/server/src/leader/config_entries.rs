@@ -14,8 +14,8 @@ use curia_fsm::{
 };
 use curia_gateway::{ClusterRequests, auth::ask};
 use curia_query::{ConfigQuery, RecordQuery};
+use curia_runtime::timer::sleep;
 use curia_state::records::ConfigEntry;
-use glommio::timer::sleep;
 use serde_json::Value;
 use wire::{Failure, FailureKind, ReadMode};
 

@@ -21,11 +21,13 @@ use curia_membership::clients::{
     admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
-use curia_runtime::pacing::{self, Work};
+use curia_runtime::{
+    pacing::{self, Work},
+    timer::sleep,
+};
 use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
-use glommio::timer::sleep;
 use http::Method;
 use wire::{Failure, FailureKind, NodeId, ReadMode, Uuid};
 

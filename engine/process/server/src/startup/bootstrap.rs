@@ -28,8 +28,8 @@ use curia_runtime::{
     dial::{DIAL_TIMEOUT, DialError, exchange, frame},
     log_throttle::{LogThrottle, left_out},
     stream::Stream,
+    timer::sleep,
 };
-use glommio::timer::sleep;
 use wire::{Bootstrap, BootstrapAnswer, FrameKind, Hello, Member, PeerSet, Role};
 
 use super::{
@@ -374,7 +374,7 @@ async fn probe_all<'s>(
     let ask = |address: SocketAddr| {
         let (bootstrap_state, greeter) = (Rc::clone(bootstrap_state), greeter.clone());
         let own_port = config.server_bind.port();
-        glommio::spawn_local(async move {
+        curia_runtime::spawn_local(async move {
             let own = bootstrap_state.greeting(&greeter);
             let theirs = probe(&greeter, address, own_port, &own).await?.theirs;
             bootstrap_state.seen(&theirs);
@@ -526,7 +526,6 @@ mod tests {
         dial::exchange_hello,
         security::Security,
     };
-    use glommio::{LocalExecutorBuilder, Placement};
     use socket2::Socket;
     use wire::{FrameDecoder, ServerId, Uuid, limits};
 
@@ -607,7 +606,7 @@ mod tests {
             let port = server_port(Phase::Forming(state.clone()), greeter(Hello::default));
             let mut acceptor = Acceptor::new(listener).unwrap();
             let serve = async move { port.spawn(acceptor.accept().await.unwrap()) };
-            glommio::spawn_local(serve).detach();
+            curia_runtime::spawn_local(serve).detach();
             let sender = member(1);
             let greeting = Greeting {
                 hello: Hello {
@@ -630,7 +629,7 @@ mod tests {
             dialler.greet(address, &greeting).await.unwrap();
             !state.seen.borrow().known(boottime_ns()).is_empty()
         };
-        glommio::LocalExecutor::default().run(async {
+        curia_runtime::executor::block_on(async {
             assert!(is_heard(None).await);
             assert!(!is_heard(Some(Default::default())).await);
         });
@@ -666,9 +665,7 @@ mod tests {
             let timeout = seen.tcp_user_timeout().unwrap();
             assert!(timeout.is_some(), "when the answer is");
         };
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(connection)
-            .unwrap()
+        curia_runtime::executor::spawn_thread(connection)
             .join()
             .unwrap();
     }
@@ -689,7 +686,7 @@ mod tests {
             let serving = accept(Acceptor::new(listener).unwrap(), move |socket| {
                 Rc::clone(&port).spawn(socket);
             });
-            glommio::spawn_local(serving).detach();
+            curia_runtime::spawn_local(serving).detach();
 
             let greeter = greeter(|| Hello {
                 protocol: limits::PROTOCOL_VERSION,
@@ -704,9 +701,7 @@ mod tests {
             };
             assert!(why.contains("raft id 4 instead of 3"), "{why}");
         };
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .spawn(proposing)
-            .unwrap()
+        curia_runtime::executor::spawn_thread(proposing)
             .join()
             .unwrap();
     }

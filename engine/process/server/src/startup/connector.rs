@@ -22,11 +22,10 @@ use curia_membership::clients::{
     advice::{self, AclMode},
 };
 use curia_runtime::latch::Latch;
-use curia_runtime::{clock::unix_time, log_throttle::LogThrottle, notify::Signal};
+use curia_runtime::{clock::unix_time, log_throttle::LogThrottle, notify::Signal, timer::sleep};
 use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
-use glommio::timer::sleep;
 
 use super::{
     retry_join::Seed,
@@ -220,7 +219,7 @@ impl Connector {
                 sleep(RETIRED_LINK_GRACE).await;
                 retired.close();
             };
-            glommio::spawn_local(close).detach();
+            curia_runtime::spawn_local(close).detach();
         }
     }
 

@@ -7,9 +7,11 @@ use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
 use curia_datapath::transport::greeter::{Greeted, Greeter};
 use curia_membership::Greeting;
 use curia_membership::operator::Operation;
-use curia_runtime::dial::{DIAL_TIMEOUT, DialError, frame, next_frame};
+use curia_runtime::{
+    dial::{DIAL_TIMEOUT, DialError, frame, next_frame},
+    timer::sleep,
+};
 use futures_lite::{AsyncWriteExt, FutureExt, StreamExt};
-use glommio::timer::sleep;
 use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
 
 use super::retry_join::{look_up, seed, seeds};
@@ -166,7 +168,7 @@ async fn duplicate_among_seeds(
             let greeted = probe(&greeter, address, own_port, &Greeting::anonymous()).await;
             answer.unbounded_send(greeted.ok()?.theirs).ok()
         };
-        glommio::spawn_local(ask).detach();
+        curia_runtime::spawn_local(ask).detach();
     }
     drop(answer);
     answers
@@ -180,7 +182,7 @@ pub async fn find_members(config: AgentConfig, greeter: Greeter, has_leader: imp
     let (seeds, own_port) = (seeds(&config), config.server_bind.port());
     let meet = |address: SocketAddr| {
         let greeter = greeter.clone();
-        glommio::spawn_local(async move {
+        curia_runtime::spawn_local(async move {
             let own = greeter.greeting(Role::Probe);
             let theirs = probe(&greeter, address, own_port, &own).await.ok()?.theirs;
             greeter.admit(&theirs).await.ok()?;

@@ -8,9 +8,8 @@ use std::{
 };
 
 use curia_config::AgentConfig;
-use curia_runtime::{memory::limit_bytes, worker_thread::WorkerThread};
+use curia_runtime::{memory::limit_bytes, timer::sleep, worker_thread::WorkerThread};
 use curia_shard::{Core, Enforcement, ServerMemory};
-use glommio::timer::sleep;
 
 /// The empty file that marks a data directory whose state was too large for its memory before the upgrade.
 const ONLY_WARNS_FILE: &str = "memory-only-warns";
@@ -90,7 +89,8 @@ impl MemoryLimit {
             let (limit, capacity) = (self.bytes >> 20, memory.capacity_bytes() >> 20);
             log::info!(target: "agent.server", "memory: limit_mb={limit} capacity_mb={capacity}");
             if self.enforcement != Enforcement::Always {
-                glommio::spawn_local(follow(Arc::clone(&memory), self.marker.clone())).detach();
+                curia_runtime::spawn_local(follow(Arc::clone(&memory), self.marker.clone()))
+                    .detach();
             }
             memory
         })

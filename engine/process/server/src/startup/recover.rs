@@ -21,7 +21,7 @@ use curia_link::wan::WanState;
 use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
-use curia_runtime::latch::Latch;
+use curia_runtime::{latch::Latch, timer::sleep};
 use curia_shard::{
     Core, CoreConfig, Effects, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
     bootstrap_log,
@@ -31,7 +31,6 @@ use curia_shard::{
 use curia_state::{locality, records::catalog::SILENCE_NS_MAX};
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{PeerSet, ServerId, ShardId};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.

@@ -17,9 +17,10 @@ use std::{
 };
 
 use curia_config::{AgentConfig, join_program::JoinProgram};
-use curia_runtime::{log_throttle::LogThrottle, resolve::resolve, worker_thread::WorkerThread};
+use curia_runtime::{
+    log_throttle::LogThrottle, resolve::resolve, timer::sleep, worker_thread::WorkerThread,
+};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 
 use super::join_program;
 
@@ -193,7 +194,7 @@ pub async fn look_up(seeds: &[Rc<Seed>], patience: Duration) {
     let mut asked = Vec::new();
     for seed in seeds {
         if !seed.is_asked.replace(true) {
-            asked.push(glommio::spawn_local(Rc::clone(seed).look_up()).detach());
+            asked.push(curia_runtime::spawn_local(Rc::clone(seed).look_up()).detach());
         }
     }
     let all = async {
@@ -210,8 +211,6 @@ mod tests {
         sync::atomic::{AtomicBool, Ordering},
         thread,
     };
-
-    use glommio::{LocalExecutorBuilder, Placement};
 
     use super::*;
 
@@ -245,8 +244,8 @@ mod tests {
     }
 
     fn run<F: Future<Output = ()> + 'static>(look_ups: impl FnOnce() -> F + Send + 'static) {
-        let executor = LocalExecutorBuilder::new(Placement::Unbound).spawn(look_ups);
-        executor.unwrap().join().unwrap();
+        let executor = curia_runtime::executor::spawn_thread(look_ups);
+        executor.join().unwrap();
     }
 
     async fn until_known(seed: &Seed, seeds: &[Rc<Seed>]) {

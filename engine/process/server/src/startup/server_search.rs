@@ -14,10 +14,9 @@ use curia_membership::{
     LinkDetails,
     clients::{Choice, KnownServers, ServerAnswer},
 };
-use curia_runtime::{dial::DIAL_TIMEOUT, owned_task::OwnedTask};
+use curia_runtime::{dial::DIAL_TIMEOUT, owned_task::OwnedTask, timer::sleep};
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
-use glommio::timer::sleep;
 
 use super::{
     discovery::ONLY_SERVERS,

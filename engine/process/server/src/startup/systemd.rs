@@ -16,8 +16,7 @@ use std::{
     time::Duration,
 };
 
-use curia_runtime::inherited::NOTIFY_SOCKET;
-use glommio::timer::sleep;
+use curia_runtime::{inherited::NOTIFY_SOCKET, timer::sleep};
 use sd_notify::NotifyState;
 
 /// How long a server without a leader delays `READY=1`.

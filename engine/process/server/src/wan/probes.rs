@@ -25,8 +25,9 @@ use curia_membership::{
     LinkDetails,
     wan::{HINTS_MAX, WanReport, WanServer},
 };
-use curia_runtime::{log_throttle::LogThrottle, resolve::resolve, worker_thread::WorkerThread};
-use glommio::timer::sleep;
+use curia_runtime::{
+    log_throttle::LogThrottle, resolve::resolve, timer::sleep, worker_thread::WorkerThread,
+};
 use wire::{Failure, FailureKind, Hello, limits};
 
 use super::pool_file;
@@ -75,10 +76,10 @@ impl Prober {
     /// Joins the servers of `retry_join_wan` and probes the pool, for ever.
     pub(crate) async fn run(self: Rc<Self>, data_dir: PathBuf) {
         for seed in &self.state.options.retry_join {
-            glommio::spawn_local(Rc::clone(&self).retry_join(seed.clone(), None)).detach();
+            curia_runtime::spawn_local(Rc::clone(&self).retry_join(seed.clone(), None)).detach();
         }
         for program in &self.state.options.join_programs {
-            glommio::spawn_local(
+            curia_runtime::spawn_local(
                 Rc::clone(&self).retry_join(program.name.clone(), Some(program.clone())),
             )
             .detach();
@@ -103,7 +104,7 @@ impl Prober {
                         log::warn!(target: LOG, "{why}; after a restart, this server may need `curia join -wan`");
                     }
                 };
-                glommio::spawn_local(save).detach();
+                curia_runtime::spawn_local(save).detach();
             }
         }
     }
@@ -278,7 +279,7 @@ impl Prober {
         // A task may start at once.
         drop(targets);
         for (address, datacenter, link) in due {
-            glommio::spawn_local(Rc::clone(self).probe(address, datacenter, link)).detach();
+            curia_runtime::spawn_local(Rc::clone(self).probe(address, datacenter, link)).detach();
         }
     }
 

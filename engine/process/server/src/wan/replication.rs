@@ -15,9 +15,8 @@ use curia_datapath::routing::router::Router;
 use curia_fsm::replication::{Kind, Replication, Source, plan};
 use curia_gateway::{ClusterRequests, auth::AccessState};
 use curia_link::wan::{ReplicationStatus, Wan};
-use curia_runtime::{log_throttle::LogThrottle, owned_task::OwnedTask};
+use curia_runtime::{log_throttle::LogThrottle, owned_task::OwnedTask, timer::sleep};
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use wire::{Failure, FailureKind, ReadMode};
 
 /// Between two checks of leadership and of the source, and the least time between two rounds of a kind.

@@ -400,11 +400,7 @@ fn a_long_list_says_in_advance_that_something_may_be_hidden() {
             assert_eq!((list.len(), filtered), (seen, is_filtered), "{rules}");
         }
     };
-    LocalExecutorBuilder::new(Placement::Unbound)
-        .spawn(run)
-        .unwrap()
-        .join()
-        .unwrap();
+    curia_runtime::executor::spawn_thread(run).join().unwrap();
 }
 
 /// A long list is not marked as filtered if the token may read all of it: the rows of one readable service

@@ -24,7 +24,6 @@ use curia_registry::request::{AgentReply, AgentRequest};
 use curia_runtime::{
     latch::Latch,
     pacing::{Paced, Work},
-    watchdog::Watchdog,
 };
 use curia_state::{
     Store,
@@ -32,7 +31,6 @@ use curia_state::{
     schema::Nodes,
 };
 use futures_lite::future::block_on;
-use glommio::{LocalExecutorBuilder, Placement};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use wire::{
@@ -548,15 +546,15 @@ fn woken_queries_make_watcher_lookups_max_at_once_and_share_the_result() {
     let watcher = |_| {
         let (fake, resolver) = (fake.clone(), Rc::clone(&resolver));
         let lookup = async move { resolver.bearer_of(&fake, &uuid(101)).await.is_ok() };
-        glommio::spawn_local(Paced::new(Work::BlockingQuery, lookup).starting_at_once())
+        curia_runtime::spawn_local(Paced::new(Work::BlockingQuery, lookup).starting_at_once())
     };
-    glommio::LocalExecutor::default().run(Watchdog::new().unwrap().watch(async {
+    curia_runtime::executor::block_on(async {
         let watchers = Vec::from_iter((0..500).map(watcher));
         gate.set();
         for watcher in watchers {
             assert!(watcher.await);
         }
-    }));
+    });
     assert_eq!(fake.asked().0 as u64, super::resolver::WATCHER_LOOKUPS_MAX);
 }
 

@@ -6,7 +6,6 @@ use curia_query::{
     prepared::{Definition, Execution},
     wan::ShardQuery,
 };
-use glommio::LocalExecutor;
 
 use super::*;
 
@@ -134,7 +133,7 @@ async fn compare(state: &State, policies: &[String], questions: &[(AclFilter, Re
 #[test]
 fn every_catalog_result_is_filtered_as_its_text_is() {
     let questions = ["a", "ασ"].map(questions).concat();
-    LocalExecutor::default().run(compare(&catalog(1000), &policies(), &questions));
+    curia_runtime::executor::block_on(compare(&catalog(1000), &policies(), &questions));
 }
 
 #[test]
@@ -142,7 +141,7 @@ fn a_node_whose_services_exceed_a_reply_is_filtered_as_its_text_is() {
     let policies = ["a", "ab"].map(|node| {
         format!(r#"node "{node}" {{ policy = "read" }} service "a" {{ policy = "read" }}"#)
     });
-    LocalExecutor::default().run(compare(&catalog(300_000), &policies, &questions("a")[..2]));
+    curia_runtime::executor::block_on(compare(&catalog(300_000), &policies, &questions("a")[..2]));
 }
 
 #[test]

@@ -210,7 +210,7 @@ pub(super) async fn list<G: Gateway>(
 pub(super) async fn await_pending_scan<G: Gateway>(gateway: &G) {
     let scanned = gateway.client_nodes();
     while gateway.contacts().is_scan_pending && Arc::ptr_eq(&scanned, &gateway.client_nodes()) {
-        glommio::timer::sleep(SCAN_POLL).await;
+        curia_runtime::timer::sleep(SCAN_POLL).await;
     }
 }
 
@@ -263,7 +263,7 @@ async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus)
         serde_json::from_slice::<ClusterState>(&json).ok()
     };
     let timeout = async {
-        glommio::timer::sleep(LEADER_TIMEOUT).await;
+        curia_runtime::timer::sleep(LEADER_TIMEOUT).await;
         None
     };
     let servers = state.or(timeout).await.unwrap_or_default().servers;

@@ -25,9 +25,8 @@ use curia_gateway::{
     Gateway,
     metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times, timers},
 };
-use curia_runtime::monitor::line::escape_controls;
+use curia_runtime::{monitor::line::escape_controls, timer::sleep};
 use futures_lite::stream;
-use glommio::timer::sleep;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::Serialize;
 

@@ -17,8 +17,9 @@ use curia_gateway::{
     Gateway,
     metrics::{COUNTED, Figures, timers},
 };
-use curia_runtime::{log_throttle::LogThrottle, resolve::resolve, worker_thread::WorkerThread};
-use glommio::timer::sleep;
+use curia_runtime::{
+    log_throttle::LogThrottle, resolve::resolve, timer::sleep, worker_thread::WorkerThread,
+};
 
 use super::metrics::{Names, Source};
 use crate::HttpService;

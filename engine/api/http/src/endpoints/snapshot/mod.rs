@@ -267,7 +267,7 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let notes = warnings::logged(&staged.notes);
     let sessions = mem::take(&mut staged.sessions);
     let gateway = call.context.gateway.clone();
-    let task = glommio::spawn_local(async move {
+    let task = curia_runtime::spawn_local(async move {
         let steps = Steps {
             gateway: gateway.clone(),
             worker: workshop,

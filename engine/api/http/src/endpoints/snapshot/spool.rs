@@ -388,7 +388,7 @@ pub fn read_on(file: &mut SpoolFile) -> io::Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use glommio::{LocalExecutorBuilder, Placement};
+    use curia_runtime::executor::{Executor, Options, Placement};
 
     use super::*;
 
@@ -397,15 +397,15 @@ mod tests {
     #[test]
     fn an_archive_is_made_on_any_processor() {
         let given = affinity::given();
-        let count = LocalExecutorBuilder::new(Placement::Fixed(given[0]))
-            .spawn(|| async {
-                let workshop = ArchiveWorker::open().await.expect("a thread");
-                let allowed = workshop.run(|| rustix::thread::sched_getaffinity(None));
-                allowed.await.expect("it runs").expect("its own").count()
-            })
-            .expect("an executor")
-            .join()
-            .expect("it ends");
+        let options = Options {
+            placement: Placement::Fixed(given[0]),
+            ..Options::default()
+        };
+        let count = Executor::new(options).expect("an executor").run(async {
+            let workshop = ArchiveWorker::open().await.expect("a thread");
+            let allowed = workshop.run(|| rustix::thread::sched_getaffinity(None));
+            allowed.await.expect("it runs").expect("its own").count()
+        });
         assert_eq!(count as usize, given.len());
     }
 

@@ -15,7 +15,7 @@ use curia_fsm::{
     },
 };
 use curia_gateway::{Gateway, Written, session_outbox, watermark::position};
-use glommio::timer::sleep;
+use curia_runtime::timer::sleep;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -90,7 +90,7 @@ impl<G: Gateway> Steps<G> {
                     let _ = self.propose(shard, abort.encode()).await;
                 }
             };
-            glommio::spawn_local(aborts).detach();
+            curia_runtime::spawn_local(aborts).detach();
         }
         written
     }
