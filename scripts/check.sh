@@ -65,7 +65,7 @@ fi
 stage format cargo fmt --all -- --check
 stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,lint-rustc,quick,campaign} \
   scripts/{package,test-package,track,build-release,record-data} \
-  scripts/{install-seaweedfs,test-ui,test-move,test-manual} scripts/packaging/{postinst,prerm,postrm}
+  scripts/{install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 stage install-seaweedfs scripts/install-seaweedfs
 background install-ui scripts/test-ui --install
 # A target folder of its own, or its build would block the other stages' calls of cargo.
@@ -95,6 +95,7 @@ stage nemesis-membership noting_skips "$bench" nemesis --servers 3 --kills 14 --
 stage nemesis-production noting_skips "$bench" nemesis --production --servers 3 --kills 6 --no-report \
   --faults kill,pause,cut,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore
 stage manual noting_skips scripts/test-manual "$curia"
+stage fallback scripts/test-fallback
 stage ui scripts/test-ui "$curia"
 finish benches
 finish install-clients

@@ -79,6 +79,8 @@ enum Mode {
     Simulate(bench::verify::commands::simulate::Options),
     /// Verify: that the simulator and the crash images detect every planted fault.
     Mutants(bench::verify::commands::mutants::Options),
+    /// Verify: run a program under a seccomp filter that forbids io_uring.
+    WithoutIoUring(bench::verify::commands::without_io_uring::Options),
     /// Measure: one server of the floor; started by `floor`.
     #[command(hide = true)]
     FloorServer(floor::ServerOptions),
@@ -86,7 +88,10 @@ enum Mode {
 
 fn main() -> ExitCode {
     let mode = Cli::parse().mode;
-    guard::install();
+    // That program would inherit the blocked signals.
+    if !matches!(mode, Mode::WithoutIoUring(_)) {
+        guard::install();
+    }
     let result = match &mode {
         Mode::CommitLatency(options) => bench::measure::commands::latency::run(options),
         Mode::Floor(options) => bench::measure::commands::floor::run(options),
@@ -118,6 +123,7 @@ fn main() -> ExitCode {
         Mode::Smoke(options) => bench::measure::commands::smoke::run(options),
         Mode::Simulate(options) => bench::verify::commands::simulate::run(options),
         Mode::Mutants(options) => bench::verify::commands::mutants::run(options),
+        Mode::WithoutIoUring(options) => bench::verify::commands::without_io_uring::run(options),
         Mode::FloorServer(options) => floor::serve(options),
     };
     match result {

@@ -195,6 +195,26 @@ fn the_core_names_no_runtime() {
     assert!(wrong.is_empty(), "sans-io code names {wrong:#?}");
 }
 
+/// Code that calls an executor itself panics on the other one.
+#[test]
+fn only_the_runtime_names_an_executor() {
+    // The asynchronous client runs on its caller's glommio executor, as do its tests.
+    let may_name = |path: &Path, text: &str| {
+        let is_in = |folder| path.starts_with(root().join(folder));
+        is_in("engine/base/runtime")
+            || is_in("engine/client")
+            || is_in("engine/tests") && (text.contains("client::") || is_in(CLIENT_TESTS))
+    };
+    const CLIENT_TESTS: &str = "engine/tests/without_cluster";
+    let paths = ["glommio", "async_task"].map(|name| format!("{name}::"));
+    let mut wrong = rust_files();
+    wrong.retain(|path| {
+        let text = read(path);
+        paths.iter().any(|it| text.contains(it)) && !may_name(path, &text)
+    });
+    assert!(wrong.is_empty(), "use curia_runtime instead: {wrong:#?}");
+}
+
 #[test]
 fn every_file_opens_with_a_statement() {
     let mut wrong = rust_files();

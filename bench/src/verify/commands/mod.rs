@@ -13,6 +13,7 @@ pub mod simulate;
 #[cfg(not(feature = "simulation"))]
 pub mod simulation_build;
 pub mod soak;
+pub mod without_io_uring;
 
 #[cfg(not(feature = "simulation"))]
 pub use self::{

@@ -1,6 +1,7 @@
 //! The servers of a nemesis run, while they are added, removed and moved.
 //!
-//! Their limits are so small that snapshots, compaction and new segments occur constantly.
+//! Their limits are so small that snapshots, compaction and new segments occur constantly. They run on both I/O
+//! backends, and each restart changes a server's.
 
 use std::{
     fs,
@@ -12,6 +13,7 @@ use std::{
 };
 
 use curia_harness::{Agent, HTTP_PORT, acl::ROOT, agent::agreed_leader, flags, poll};
+use curia_runtime::executor::{BACKEND_VARIABLE, Backend};
 
 use super::{
     disk::Disk,
@@ -71,6 +73,12 @@ pub struct Servers {
     /// A place without data, outside the cluster.
     spare: Option<Server>,
     endpoints: Endpoints,
+}
+
+/// The variable that puts every other agent on epoll. Earlier releases ignore it.
+pub(super) fn epoll_if_even(number: u64) -> Option<(String, String)> {
+    let variable = (BACKEND_VARIABLE.to_owned(), Backend::Epoll.to_string());
+    number.is_multiple_of(2).then_some(variable)
 }
 
 impl Servers {
@@ -234,13 +242,19 @@ impl Servers {
             .previous_of(&self.all[position])
             .unwrap_or(&self.binary)
             .clone();
-        let Server { agent, ahead_s, .. } = &mut self.all[position];
+        let Server {
+            agent,
+            ahead_s,
+            starts,
+            ..
+        } = &mut self.all[position];
         let seeds = self.nodes[..self.size].iter().map(|node| node.ip);
         agent.place(flags::server(self.size, seeds));
         agent.flags.extend(SMALL_LIMITS.map(String::from));
         agent.flags.extend_from_slice(&self.flags);
         agent.program = vec![binary.into(), "agent".into()];
         agent.env.clone_from(&self.env);
+        agent.env.extend(epoll_if_even(position as u64 + *starts));
         if *ahead_s > 0 {
             // `unshare` becomes the server, so the process stays the one that is watched and killed.
             let shift = format!("unshare --time --boottime {ahead_s} --monotonic {ahead_s}");

@@ -120,6 +120,9 @@ impl AgentConfig {
         let (mut log, memory_bytes) = (log, self.log.maintenance.memory_bytes);
         let wanted = std::mem::replace(&mut log.maintenance.memory_bytes, memory_bytes);
         changes.restart("limits.memory_mb", wanted != memory_bytes);
+        let io_backend = self.log.maintenance.io_backend;
+        let wanted = std::mem::replace(&mut log.maintenance.io_backend, io_backend);
+        changes.restart("io_backend", wanted != io_backend);
         changes.restart("log", self.log != log);
         changes.restart(
             "performance.raft_multiplier",

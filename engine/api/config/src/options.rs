@@ -96,7 +96,19 @@ impl Default for MembershipOptions {
     }
 }
 
-/// The pace of the background work on the log and the Raft snapshots, and the limit of memory.
+/// `io_backend`: how executors wait for sockets and write the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum IoBackend {
+    /// io_uring where the host allows it, and otherwise epoll.
+    #[default]
+    Auto,
+    /// io_uring, or the agent does not start.
+    IoUring,
+    /// epoll, without trying io_uring.
+    Epoll,
+}
+
+/// The use of the host: the pace of background work on the log and the Raft snapshots, memory, and the I/O backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaintenanceOptions {
     /// `log.scrub_interval`: the pause before each pass of the scrub; 0 for no scrub.
@@ -107,6 +119,8 @@ pub struct MaintenanceOptions {
     pub transfer_bytes_per_second: u64,
     /// `limits.memory_mb`, in bytes; 0 for no limit, and `None` to detect it.
     pub memory_bytes: Option<u64>,
+    /// `io_backend`, or else `CURIA_IO_BACKEND`.
+    pub io_backend: IoBackend,
 }
 
 impl Default for MaintenanceOptions {
@@ -116,6 +130,7 @@ impl Default for MaintenanceOptions {
             scrub_bytes_per_second: 4 << 20,
             transfer_bytes_per_second: 256 << 20,
             memory_bytes: None,
+            io_backend: IoBackend::Auto,
         }
     }
 }

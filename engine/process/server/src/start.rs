@@ -67,7 +67,8 @@ const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 /// sentence for the operator.
 pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
     let descriptors = getrlimit(Resource::Nofile);
-    host::prepare(config.executors)?;
+    let choice = host::prepare(config.executors, config.log.maintenance.io_backend)?;
+    let backend = choice.backend;
     let as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
     let path = match (&config.data_dir, &temporary) {
@@ -140,11 +141,12 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     if !config.is_client() {
         apply_peers_file(&config, &place)?;
     }
+    choice.log();
     let workers = ends
-        .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends))
+        .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends, backend))
         .collect::<Result<Vec<_>, String>>()?;
     watches.run(config.watches.clone());
-    let executor = make_executor(&config, &place, 0)?;
+    let executor = make_executor(&config, &place, 0, backend)?;
     let main_config = config.clone();
     let result = executor.run(async move {
         let executor = Executor::new(main_config, reload, place, &status_cache, first)?;
@@ -293,13 +295,14 @@ fn start_worker(
     place: &ExecutorSpec,
     status_cache: &StatusCache,
     ends: ChannelEnds,
+    backend: Backend,
 ) -> Result<Worker, String> {
     let (config, reload, place) = (config.clone(), Arc::clone(reload), place.clone());
     let index = ends.index();
     let status_cache = status_cache.for_executor(index);
     let (sender, receiver) = mpsc::channel();
     let run = move || {
-        let executor = match make_executor(&config, &place, usize::from(index)) {
+        let executor = match make_executor(&config, &place, usize::from(index), backend) {
             Ok(made) => made,
             // The thread's starter waits for this result.
             Err(why) => return sender.send(Err(why)).unwrap_or_default(),
@@ -332,16 +335,19 @@ fn make_executor(
     config: &AgentConfig,
     place: &ExecutorSpec,
     index: usize,
+    backend: Backend,
 ) -> Result<executor::Executor, String> {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
     let unpinned = config.executors_chosen || config.is_client() || place.logs() < config.executors;
     let options = executor::Options {
-        backend: Backend::IoUring,
+        backend,
         placement: affinity::placement(index, unpinned),
         preempt_after: PREEMPT_AFTER,
     };
     executor::Executor::new(options).map_err(|error| match error {
-        ExecutorError::IoUring(error) => host::io_uring_error(&error),
+        ExecutorError::IoUring(error) => {
+            format!("{}; {}", host::io_uring_error(&error), host::EPOLL_REMEDY)
+        }
         ExecutorError::Other(error) => executor_error(error),
     })
 }

@@ -13,6 +13,7 @@ pub mod guard;
 pub mod http;
 pub mod network;
 pub mod pki;
+pub mod seccomp;
 
 use std::{
     io,

@@ -35,6 +35,14 @@ use curia_runtime::{
 pub use fake::{Fake, State};
 pub use skip::skip;
 
+/// Whether glommio cannot run on this host. The calling test is then reported as skipped, and returns.
+pub fn lacks_io_uring() -> bool {
+    let skip = |error| skip(format_args!("io_uring is not available: {error}"));
+    curia_runtime::executor::try_io_uring()
+        .map_err(skip)
+        .is_err()
+}
+
 /// A server on a port of its own, on an executor of its own, until it is dropped.
 pub struct Server {
     pub address: SocketAddr,

@@ -8,6 +8,9 @@ use std::{
     },
 };
 
+use curia_harness::seccomp::{IO_URING_CALLS, forbid};
+use curia_runtime::executor::BACKEND_VARIABLE;
+
 use super::*;
 
 /// Starts a server with its data in `data`; returns it and its HTTP port.
@@ -45,47 +48,6 @@ fn refusal(mut agent: Agent) -> String {
     agent.output()
 }
 
-/// Makes one system call of the child fail with `errno`, or only its calls with this first argument.
-fn forbid(command: &mut Command, call: libc::c_long, argument: Option<i32>, errno: i32) {
-    // Offsets in `seccomp_data`, on a little-endian machine.
-    const NUMBER: u32 = 0;
-    const FIRST_ARGUMENT: u32 = 16;
-    let op = |code: u32, k, jf| libc::sock_filter {
-        code: code as u16,
-        jt: 0,
-        jf,
-        k,
-    };
-    let load = |offset| op(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset, 0);
-    let skip_unless = |value, skip| op(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, value, skip);
-    let mut filter = [
-        load(NUMBER),
-        skip_unless(call as u32, 3),
-        load(FIRST_ARGUMENT),
-        skip_unless(argument.unwrap_or(0) as u32, argument.is_some().into()),
-        op(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | errno as u32, 0),
-        op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
-    ];
-    // SAFETY: between fork and exec only prctl is called, with a program that outlives the call.
-    unsafe {
-        command.pre_exec(move || {
-            let program = libc::sock_fprog {
-                len: filter.len() as u16,
-                filter: filter.as_mut_ptr(),
-            };
-            let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
-            succeeded(libc::prctl(
-                libc::PR_SET_NO_NEW_PRIVS,
-                1u64,
-                0u64,
-                0u64,
-                0u64,
-            ))?;
-            succeeded(libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program))
-        });
-    }
-}
-
 /// Lowers the child's soft limit of locked memory to 64 KiB, and if `hard` its hard limit too.
 fn limit_memlock(command: &mut Command, hard: bool) {
     // SAFETY: between fork and exec only getrlimit and setrlimit are called, on a local.
@@ -120,18 +82,109 @@ fn succeeded(code: i32) -> io::Result<()> {
     }
 }
 
+/// Filters that leave no usable io_uring.
+const REFUSALS: [(libc::c_long, i32); 4] = [
+    (libc::SYS_io_uring_setup, libc::EPERM),
+    (libc::SYS_io_uring_setup, libc::ENOSYS),
+    (libc::SYS_io_uring_register, libc::EPERM),
+    (libc::SYS_io_uring_enter, libc::EPERM),
+];
+
+/// As [`single`], with this `io_backend`.
+fn single_on(dir: &Path, backend: &str, prepare: impl FnOnce(&mut Command)) -> (Agent, u16) {
+    let flags = ["-bootstrap", &format!("-set=io_backend={backend}")];
+    server(dir, &dir.join("data"), &flags, prepare)
+}
+
+/// Checks that the server works, and that its log, `/v1/agent/self` and its metric name `backend`.
+fn assert_runs_on(agent: &Agent, port: u16, backend: &str) {
+    let http = http(port);
+    wait_for_leader(&http);
+    writes_and_reads(&http);
+    agent.wait_for_output(&format!("I/O backend: {backend}"));
+    let own = http.get("/v1/agent/self").unwrap().json();
+    assert_eq!(own["Stats"]["runtime"]["io_backend"], backend);
+    let metrics = http.get("/v1/agent/metrics").unwrap().json();
+    let mut gauges = metrics["Gauges"].as_array().unwrap().iter();
+    let gauge = gauges.find(|gauge| gauge["Name"] == "curia.executor.io_uring");
+    let expected = f64::from(backend == "io_uring");
+    assert_eq!(gauge.unwrap()["Value"].as_f64(), Some(expected));
+}
+
 #[test]
-fn forbidden_io_uring_is_an_error_with_cause_and_remedy() {
-    for (call, errno) in [
-        (libc::SYS_io_uring_setup, libc::EPERM),
-        (libc::SYS_io_uring_setup, libc::ENOSYS),
-        (libc::SYS_io_uring_register, libc::EPERM),
-        (libc::SYS_io_uring_enter, libc::EPERM),
-    ] {
+fn a_server_falls_back_to_epoll_and_says_why() {
+    for (call, errno) in REFUSALS {
         let dir = dir();
-        let (agent, _) = single(dir.path(), |command| forbid(command, call, None, errno));
+        let (agent, port) = single_on(dir.path(), "auto", |it| forbid(it, call, None, errno));
+        assert_runs_on(&agent, port, "epoll");
+        agent.wait_for_output("seccomp");
+        agent.end(libc::SIGTERM);
+    }
+    let dir = dir();
+    let (agent, port) = single_on(dir.path(), "auto", |it| limit_memlock(it, true));
+    assert_runs_on(&agent, port, "epoll");
+    agent.wait_for_output("RLIMIT_MEMLOCK");
+}
+
+#[test]
+fn the_setting_overrides_the_environment_and_a_data_directory_changes_backends() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
+    let dir = dir();
+    let runs = [("epoll", "epoll"), ("auto", "io_uring"), ("epoll", "epoll")];
+    for (number, (setting, backend)) in runs.into_iter().enumerate() {
+        let (agent, port) = single_on(dir.path(), setting, |command| {
+            let other = if backend == "epoll" {
+                "io_uring"
+            } else {
+                "epoll"
+            };
+            command.env(BACKEND_VARIABLE, other);
+        });
+        assert_runs_on(&agent, port, backend);
+        let http = http(port);
+        let written = http.put(&format!("/v1/kv/run/{number}"), b"").unwrap();
+        assert_eq!(written.status, 200);
+        let keys = http.get("/v1/kv/run/?keys").unwrap().json();
+        assert_eq!(keys.as_array().unwrap().len(), number + 1);
+        // Dropping it kills it.
+        drop(agent);
+    }
+}
+
+#[test]
+fn the_environment_forces_a_backend_and_an_unknown_one_is_refused() {
+    let dir = dir();
+    let (agent, _) = single(dir.path(), |command| {
+        command.env(BACKEND_VARIABLE, "kqueue");
+    });
+    let why = "CURIA_IO_BACKEND: \"kqueue\" is not known: use auto, io_uring or epoll";
+    assert!(refusal(agent).contains(why));
+    let (agent, _) = single_on(dir.path(), "uring", |_| {});
+    assert!(refusal(agent).contains("io_backend: \"uring\" is not known"));
+    let (agent, port) = single(dir.path(), |command| {
+        command.env(BACKEND_VARIABLE, "epoll");
+        for call in IO_URING_CALLS {
+            forbid(command, call, None, libc::EPERM);
+        }
+    });
+    assert_runs_on(&agent, port, "epoll");
+    agent.wait_for_output("I/O backend: epoll, as configured");
+}
+
+#[test]
+fn forbidden_io_uring_is_an_error_with_cause_and_remedy_where_it_is_required() {
+    for (call, errno) in REFUSALS {
+        let dir = dir();
+        let (agent, _) = single_on(dir.path(), "io_uring", |it| forbid(it, call, None, errno));
         let output = refusal(agent);
-        for part in ["cannot set up io_uring", "seccomp", "io_uring_disabled"] {
+        for part in [
+            "cannot set up io_uring",
+            "seccomp",
+            "io_uring_disabled",
+            "io_backend",
+        ] {
             assert!(output.contains(part), "{output}");
         }
         assert!(!dir.path().join("data").exists());
@@ -141,12 +194,15 @@ fn forbidden_io_uring_is_an_error_with_cause_and_remedy() {
 #[test]
 fn a_soft_limit_of_locked_memory_is_raised_and_a_hard_one_is_named() {
     let dir = dir();
-    let (agent, _) = single(dir.path(), |command| limit_memlock(command, true));
+    let (agent, _) = single_on(dir.path(), "io_uring", |it| limit_memlock(it, true));
     let output = refusal(agent);
     for part in ["is 64 KiB", "512 KiB", "ulimit -l", "LimitMEMLOCK"] {
         assert!(output.contains(part), "{output}");
     }
-    let (agent, port) = single(dir.path(), |command| limit_memlock(command, false));
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
+    let (agent, port) = single_on(dir.path(), "io_uring", |it| limit_memlock(it, false));
     wait_for_leader(&http(port));
     agent.end(libc::SIGTERM);
 }

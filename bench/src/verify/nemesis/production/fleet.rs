@@ -25,7 +25,7 @@ use crate::{
         http::APPLICATION_TOKEN,
         random::Dice,
         schedule::Done,
-        servers::{SMALL_LIMITS, Servers},
+        servers::{SMALL_LIMITS, Servers, epoll_if_even},
     },
 };
 
@@ -104,6 +104,7 @@ impl Fleet {
             let binary = previous.unwrap_or(&servers.binary);
             let mut agent = Agent::new(binary, home, name, ip(at).into(), Vec::new());
             agent.env.extend_from_slice(&servers.env);
+            agent.env.extend(epoll_if_even(at as u64));
             let file = if endpoint.is_client {
                 let (datacenter, seeds) = match endpoint.is_secondary {
                     true => ("dc2", secondary.clone().collect()),

@@ -84,6 +84,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("syslog_socket", Text),
     ("auto_reload_config", Flag),
     ("executors", Number),
+    ("io_backend", Text),
     ("crossing_batch_max", Number),
     ("shards", Number),
     // Addresses.

@@ -1,10 +1,12 @@
-//! Validates the keys of the background scrub, of the rate of snapshot transfers and of the memory limit.
+//! Validates the keys of the background scrub, of the rate of snapshot transfers, of the memory limit and of the I/O backend.
 
 use std::time::Duration;
 
-use curia_config::options::MaintenanceOptions;
+use curia_config::options::{IoBackend, MaintenanceOptions};
+use curia_runtime::executor::Backend;
 
 use super::{
+    ConfigError,
     check::{duration, range},
     definitions::Findings,
     layer::Layer,
@@ -35,8 +37,21 @@ pub(super) fn maintenance(layer: &Layer, out: &mut Findings) -> MaintenanceOptio
     );
     MaintenanceOptions {
         memory_bytes: memory_mb.map(|mb| (mb as u64) << 20),
+        io_backend: out.or(io_backend(layer), default.io_backend),
         scrub_interval: out.or(interval, default.scrub_interval),
         scrub_bytes_per_second: scrub,
         transfer_bytes_per_second: transfer,
     }
+}
+
+fn io_backend(layer: &Layer) -> Result<IoBackend, ConfigError> {
+    let forced = match layer.text("io_backend") {
+        Some(it) => Backend::from_setting(it.value).map_err(|why| format!("{}: {why}", it.origin)),
+        None => Backend::from_environment(),
+    };
+    Ok(match forced.map_err(ConfigError)? {
+        None => IoBackend::Auto,
+        Some(Backend::IoUring) => IoBackend::IoUring,
+        Some(Backend::Epoll) => IoBackend::Epoll,
+    })
 }

@@ -1,15 +1,15 @@
-//! Checks and prepares the host: resource limits, io_uring and the data directory's file system.
-//!
-//! glommio panics where io_uring is forbidden, so a ring is tried here before the first executor is made.
+//! Checks and prepares the host: resource limits, the I/O backend and the data directory's file system.
 
-use std::{fs, io, path::Path, time::Duration};
+use std::{fs, io, path::Path};
 
-use curia_io::Ring;
-use curia_runtime::fd_limit;
+use curia_config::options::IoBackend;
+use curia_runtime::{
+    executor::{self, Backend, MEMLOCK_BYTES_MIN},
+    fd_limit,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Least limit of locked memory under which glommio makes an executor, bytes.
-const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
+pub(crate) const EPOLL_REMEDY: &str = "or set io_backend to epoll, which needs no io_uring";
 
 const MEMLOCK_REMEDY: &str = "raise the limit with `ulimit -l`, with LimitMEMLOCK=infinity in a \
                               systemd unit, or with `--ulimit memlock=-1` in Docker";
@@ -20,16 +20,48 @@ const RAMFS: u32 = 0x8584_58f6;
 const BTRFS: u32 = 0x9123_683e;
 const ZFS: u32 = 0x2fc1_2fc1;
 
-/// Raises the limits of open files and locked memory, and tries io_uring.
+/// The backend of the process's executors, and the reason for it.
+pub(crate) struct Choice {
+    pub(crate) backend: Backend,
+    /// Why io_uring could not be used, if it was preferred.
+    refusal: Option<String>,
+}
+
+impl Choice {
+    /// Says which backend runs, and why.
+    pub(crate) fn log(&self) {
+        match (self.backend, &self.refusal) {
+            (Backend::IoUring, _) => log::info!(target: "agent", "I/O backend: io_uring"),
+            (Backend::Epoll, None) => {
+                log::info!(target: "agent", "I/O backend: epoll, as configured");
+            }
+            (Backend::Epoll, Some(why)) => {
+                log::warn!(target: "agent", "I/O backend: epoll, which is as safe as io_uring but slower: {why}");
+            }
+        }
+    }
+}
+
+/// Raises the limits of open files and locked memory, and chooses the I/O backend.
 ///
 /// # Errors
-/// The host cannot run an executor; the text gives the cause and the remedy.
-pub(crate) fn prepare(executors: u16) -> Result<(), String> {
+/// io_uring is required, and the host has none; the text gives the cause and the remedy.
+pub(crate) fn prepare(executors: u16, wanted: IoBackend) -> Result<Choice, String> {
     fd_limit::set_limit(raise(Resource::Nofile), executors);
-    check_memlock(raise(Resource::Memlock))?;
-    // A seccomp filter may forbid any of io_uring's three system calls; this makes each of them.
-    let tried = Ring::open().and_then(|ring| ring.wait(Some(Duration::ZERO)));
-    tried.map(drop).map_err(|error| io_uring_error(&error))
+    let try_io_uring = || {
+        check_memlock(raise(Resource::Memlock))?;
+        executor::try_io_uring().map_err(|error| io_uring_error(&error))
+    };
+    let (backend, refusal) = match wanted {
+        // Without trying: a seccomp filter may kill the process that does.
+        IoBackend::Epoll => (Backend::Epoll, None),
+        IoBackend::Auto | IoBackend::IoUring => match try_io_uring() {
+            Ok(()) => (Backend::IoUring, None),
+            Err(why) if wanted == IoBackend::Auto => (Backend::Epoll, Some(why)),
+            Err(why) => return Err(format!("{why}; {EPOLL_REMEDY}")),
+        },
+    };
+    Ok(Choice { backend, refusal })
 }
 
 /// Raises a soft limit to the hard one, and returns the limit in force.
@@ -69,8 +101,8 @@ pub(crate) fn io_uring_error(error: &io::Error) -> String {
             let sysctl = fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
             let sysctl = sysctl.as_deref().map_or("absent", str::trim);
             format!(
-                "it is forbidden to this process or missing from the kernel, and curia cannot run \
-                 without it. A seccomp filter, such as Docker's default profile, must allow \
+                "it is forbidden to this process or missing from the kernel. \
+                 A seccomp filter, such as Docker's default profile, must allow \
                  io_uring_setup, io_uring_enter and io_uring_register (docker run --security-opt \
                  seccomp=PROFILE), and the sysctl kernel.io_uring_disabled must be 0 (it is {sysctl})"
             )

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use curia_config::BootstrapMode;
 use curia_gateway::ServerInfo;
-use curia_runtime::{affinity, clock::unix_time};
+use curia_runtime::{affinity, clock::unix_time, executor::Backend};
 use curia_state::locality;
 use curia_state::records::catalog::CONSUL_VERSION;
 use serde::{Deserialize, Serialize};
@@ -284,6 +284,7 @@ pub(crate) fn this(
             "runtime": {
                 "arch": std::env::consts::ARCH,
                 "cpu_count": affinity::given().len().to_string(),
+                "io_backend": Backend::current().to_string(),
                 "os": std::env::consts::OS,
             },
         },

@@ -25,7 +25,7 @@ use curia_gateway::{
     Gateway,
     metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times, timers},
 };
-use curia_runtime::{monitor::line::escape_controls, timer::sleep};
+use curia_runtime::{executor::Backend, monitor::line::escape_controls, timer::sleep};
 use futures_lite::stream;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::Serialize;
@@ -417,6 +417,8 @@ impl<G: Gateway> Source<G> {
 
     pub(super) fn gauges(&self, own: Vec<(&'static str, f64)>) -> BTreeMap<String, f64> {
         let mut gauges = self.gateway.metrics();
+        let on_io_uring = f64::from(Backend::current() == Backend::IoUring);
+        gauges.insert("curia.executor.io_uring".to_owned(), on_io_uring);
         for (name, value) in own.into_iter().chain(memory()) {
             gauges.entry(name.to_string()).or_insert(value);
         }
