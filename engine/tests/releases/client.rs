@@ -22,6 +22,9 @@ async fn example(server: SocketAddr) -> Result<(), engine::client::ClientError> 
 
 #[test]
 fn the_released_example_writes_and_reads_a_key() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let group = Group::formed(1, &[]);
     let server = group[group.wait_for_leader()].server_address();
     let executor = LocalExecutorBuilder::new(Placement::Unbound).spawn(move || example(server));

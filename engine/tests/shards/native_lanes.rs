@@ -107,6 +107,9 @@ impl Writes {
 
 #[test]
 fn writes_go_to_their_executor_and_none_is_lost_or_repeated_when_the_leader_dies() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let mut group = Group::formed(3, &["-shards=4", "-executors=4", STEADY]);
     LocalExecutor::default().run(async {
         let options = ClientOptions {

@@ -153,6 +153,9 @@ fn servers_need_a_servers_certificate_and_the_key() {
 
 #[test]
 fn native_clients_need_a_certificate_and_no_key() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let mut group = Group::new(1, &[]);
     let (ca, other) = (
         Authority::new(group.home(), "ca"),

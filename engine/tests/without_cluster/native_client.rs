@@ -70,6 +70,9 @@ const PLAIN: PutOptions = PutOptions {
 
 #[test]
 fn reads_and_writes() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     server.serve(|_, talk| {
@@ -122,6 +125,9 @@ fn reads_and_writes() {
 
 #[test]
 fn a_closed_connection_is_made_again() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let (closed, seen_closed) = mpsc::channel();
@@ -150,6 +156,9 @@ fn a_closed_connection_is_made_again() {
 
 #[test]
 fn a_long_answer_comes_in_pieces() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     server.serve(|_, talk| {
@@ -188,6 +197,9 @@ fn silent(talk: Conversation) {
 
 #[test]
 fn connecting_says_what_is_in_the_way() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let nobody = FakeServer::bind().address;
     let mute = FakeServer::bind();
     let mute_address = mute.address;
@@ -232,6 +244,9 @@ fn connecting_says_what_is_in_the_way() {
 /// "Nothing happened" must stay true: the write may not leave when a server comes back.
 #[test]
 fn a_write_that_timed_out_before_it_left_never_arrives() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     server.serve_one(|talk| {
@@ -275,6 +290,9 @@ fn a_write_that_timed_out_before_it_left_never_arrives() {
 /// A thousand writes at once on one connection, answered back to front.
 #[test]
 fn many_requests_are_in_flight() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     const WRITES: usize = 1000;
     let server = FakeServer::bind();
     let address = server.address;
@@ -307,6 +325,9 @@ fn many_requests_are_in_flight() {
 /// The third request waits until one of two is answered.
 #[test]
 fn requests_over_the_bound_wait() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let most = Arc::new(AtomicUsize::new(0));
@@ -347,6 +368,9 @@ fn requests_over_the_bound_wait() {
 /// Who waits for a place in vain learns that, and nothing of it left.
 #[test]
 fn waiting_for_a_place_ends_with_the_timeout() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let seen = Seen::default();
@@ -429,6 +453,9 @@ fn requests_that_cannot_work_are_not_sent() {
 
 #[test]
 fn connections_come_from_the_bound_address() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let (peer, peers) = mpsc::channel();
@@ -453,6 +480,9 @@ fn connections_come_from_the_bound_address() {
 /// The last clone closes the connection; the server sees its end.
 #[test]
 fn dropping_the_client_closes_the_connection() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let (ended, seen) = mpsc::channel();

@@ -27,6 +27,9 @@ fn forgetful(server: FakeServer, times: usize, seen: &Seen) {
 
 #[test]
 fn a_write_without_an_answer_is_unknown_and_not_sent_again() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let seen = Seen::default();
@@ -53,6 +56,9 @@ fn a_write_without_an_answer_is_unknown_and_not_sent_again() {
 
 #[test]
 fn a_read_without_an_answer_is_asked_again() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     let seen = Seen::default();
@@ -77,6 +83,9 @@ fn a_read_without_an_answer_is_asked_again() {
 /// A server that says of a forwarded write that nobody knows: the same for the caller.
 #[test]
 fn a_server_may_not_know_either() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     server.serve(|_, talk| {
@@ -105,6 +114,9 @@ fn a_server_may_not_know_either() {
 
 #[test]
 fn an_answer_without_end_is_cut_off() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     server.serve(|_, talk| {
@@ -154,6 +166,9 @@ fn garbling(bytes: Vec<u8>) -> (SocketAddr, Seen) {
 
 #[test]
 fn malformed_frames_cost_the_connection_only() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let mut damaged = Vec::new();
     damaged.extend_from_slice(b"CURF");
     damaged.extend_from_slice(&[1, 5, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0]);
@@ -186,6 +201,9 @@ fn malformed_frames_cost_the_connection_only() {
 
 #[test]
 fn a_server_that_never_answers_runs_into_the_timeout() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let server = FakeServer::bind();
     let address = server.address;
     server.serve(|_, talk| silent(talk));
@@ -213,6 +231,9 @@ fn a_server_that_never_answers_runs_into_the_timeout() {
 /// The hung server is left for one that answers.
 #[test]
 fn a_server_that_never_answers_is_left() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let (hung, alive) = (FakeServer::bind(), FakeServer::bind());
     let seeds = [hung.address, alive.address];
     hung.serve(|_, talk| silent(talk));

@@ -5,6 +5,9 @@ use super::*;
 /// A follower's Hello names the leader: nothing is asked of the follower.
 #[test]
 fn a_follower_sends_the_client_to_the_leader() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let (follower, leader) = (FakeServer::bind(), FakeServer::bind());
     let (seed, target) = (follower.address, leader.address);
     let seen = Seen::default();
@@ -38,6 +41,9 @@ fn a_follower_sends_the_client_to_the_leader() {
 /// it still answers itself counts.
 #[test]
 fn a_refusal_to_lead_sends_the_client_on() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let (old, new) = (FakeServer::bind(), FakeServer::bind());
     let (seed, target) = (old.address, new.address);
     let seen = Seen::default();
@@ -92,6 +98,9 @@ fn a_refusal_to_lead_sends_the_blocking_client_on() {
 /// A server that serves nothing: the others are tried.
 #[test]
 fn a_server_outside_the_peer_set_is_left() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let (outside, member) = (FakeServer::bind(), FakeServer::bind());
     let (first, second) = (outside.address, member.address);
     outside.serve(move |_, talk| {
@@ -110,6 +119,9 @@ fn a_server_outside_the_peer_set_is_left() {
 /// While there is no leader, a follower is stayed with; it is left once it names one.
 #[test]
 fn the_leader_is_found_later() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let (follower, leader) = (FakeServer::bind(), FakeServer::bind());
     let (seed, target) = (follower.address, leader.address);
     follower.serve(move |_, mut talk| {
@@ -219,6 +231,9 @@ fn lanes_used(shards: u16, lanes: u16) -> (Vec<[u16; 3]>, usize) {
 
 #[test]
 fn a_key_goes_to_the_executor_of_its_shard() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     let (writes, connections) = lanes_used(8, 3);
     assert_eq!((writes.len(), connections), (64, 4));
     for [shard, lane, lanes] in writes {
@@ -228,6 +243,9 @@ fn a_key_goes_to_the_executor_of_its_shard() {
 
 #[test]
 fn one_shard_or_one_executor_needs_one_connection() {
+    if curia_testing::lacks_io_uring() {
+        return;
+    }
     for (shards, lanes) in [(1, 8), (8, 1), (8, 0)] {
         let (writes, connections) = lanes_used(shards, lanes);
         assert_eq!((writes.len(), connections), (64, 1));
