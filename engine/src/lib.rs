@@ -32,7 +32,7 @@ pub use facade::*;
 /// [`ClientError::OutcomeUnknown`](client::ClientError::OutcomeUnknown). Reads and unsent writes follow
 /// the leader until their timeout. [`blocking`](client::blocking) works without a glommio executor.
 pub mod client {
-    pub use curia_client::{
+    pub use curia_native::{
         Client, ClientError, ClientOptions, ClientTls, PutOptions, Read, Written, blocking,
         fuzz as doors,
     };

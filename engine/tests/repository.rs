@@ -233,9 +233,11 @@ fn every_file_opens_with_a_statement() {
 fn internal_crates_say_that_they_are_internal() {
     let crates = crates();
     assert!(crates.len() > SANS_IO.len());
-    for path in crates {
+    for path in crates.iter().filter(|path| !path.ends_with("client/tokio")) {
+        // `curia-client` can be published only together with what it needs.
+        let is_needed = path.ends_with("client/core") || path.ends_with("base/tls");
         let is_marked = read(path.join("src/lib.rs")).contains("//! Internal to curia")
-            && read(path.join("Cargo.toml")).contains("publish = false");
+            && read(path.join("Cargo.toml")).contains("publish = false") != is_needed;
         assert!(is_marked, "{}", path.display());
     }
 }
@@ -252,7 +254,8 @@ fn groups_of_crates_depend_only_on_earlier_groups() {
     for folder in crates() {
         let manifest = read(folder.join("Cargo.toml"));
         let shipped = manifest.split("[dev-dependencies]").next().unwrap();
-        for name in named_after(shipped, "\ncuria-") {
+        let names = named_after(shipped, "\ncuria-").into_iter();
+        for name in names.filter(|name| *name != "wire") {
             assert!(
                 position(&source_folder(name)) <= position(&folder),
                 "{} depends on {name}",
@@ -289,7 +292,7 @@ fn links_between_documents_resolve() {
 
 #[test]
 fn every_limit_is_named_by_a_test() {
-    let limits = read("wire/src/limits.rs");
+    let limits = read("wire/frames/src/limits.rs");
     let names: Vec<&str> = limits
         .lines()
         .filter_map(|line| line.strip_prefix("pub const "))
@@ -417,7 +420,26 @@ fn the_benchmarks_share_the_build_of_the_server() {
 fn the_client_builds_without_the_server() {
     let mut own = compiled("-p engine --no-default-features", "{lib}");
     own.retain(|name| name.starts_with("curia_"));
-    assert_eq!(Vec::from_iter(own), ["curia_client", "curia_tls"]);
+    let expected = [
+        "curia_client_core",
+        "curia_native",
+        "curia_tls",
+        "curia_wire",
+    ];
+    assert_eq!(Vec::from_iter(own), expected);
+}
+
+#[test]
+fn the_tokio_client_builds_without_the_server_and_glommio() {
+    let mut all = compiled("-p curia-client", "{lib}");
+    all.retain(|name| name.starts_with("curia_") || ["glommio", "wire"].contains(&&**name));
+    let expected = [
+        "curia_client",
+        "curia_client_core",
+        "curia_tls",
+        "curia_wire",
+    ];
+    assert_eq!(Vec::from_iter(all), expected);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use std::{env, fs, path::Path};
 
 const SCHEMA: &str = include_str!("../schema/wire.fbs");
-const DIGEST_FILE: &str = "src/generated.xxh64";
+const DIGEST_FILE: &str = "frames/src/generated.xxh64";
 
 /// The schema's tokens, a space between each two.
 fn normalised(schema: &str) -> String {
@@ -33,7 +33,7 @@ fn generated_code_is_that_of_the_schema() {
     assert_eq!(
         recorded,
         digest(SCHEMA),
-        "wire/schema/wire.fbs changed since wire/src/generated.rs was made: run scripts/regen-wire"
+        "wire/schema/wire.fbs changed since wire/frames/src/generated.rs was made: run scripts/regen-wire"
     );
 }
 

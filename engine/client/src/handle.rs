@@ -19,10 +19,7 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_lite::{FutureExt, future::poll_fn};
 use glommio::{sync::Semaphore, timer::sleep};
-use wire::{
-    ClusterStatus, Hello, Index, KvRow, KvVerb, Query, ReadMode, Reply, Role, ShardId, Token,
-    limits,
-};
+use wire::{ClusterStatus, Hello, Index, KvRow, KvVerb, Query, ReadMode, Reply, ShardId, Token};
 
 use crate::{
     ClientError, ClientOptions, ClientTls, PutOptions, Read, Written, driver, requests,
@@ -394,50 +391,6 @@ impl Client {
                 Err(oneshot::Canceled) => return Err(ClientError::Closed),
             }
         }
-    }
-}
-
-impl ClientOptions {
-    pub(crate) fn check(&self) -> Result<(), ClientError> {
-        let wrong = |why: &str| Err(ClientError::Invalid(why.into()));
-        if self.seeds.is_empty() {
-            return wrong("no server address was given: a client needs at least one seed");
-        }
-        if self.requests_in_flight_max == 0 || self.bytes_in_flight_max == 0 {
-            return wrong("requests_in_flight_max and bytes_in_flight_max must be at least 1");
-        }
-        let bytes = self.token.expose().len();
-        if bytes > limits::TOKEN_BYTES_MAX {
-            let max = limits::TOKEN_BYTES_MAX;
-            return wrong(&format!("the token has {bytes} bytes; the limit is {max}"));
-        }
-        if self.connect_timeout.is_zero() || self.request_timeout.is_zero() {
-            return wrong("connect_timeout and request_timeout must be greater than zero");
-        }
-        Ok(())
-    }
-
-    pub(crate) fn hello(&self) -> Hello {
-        Hello {
-            protocol: limits::PROTOCOL_VERSION,
-            role: Role::Client,
-            name: self.name.clone(),
-            token: self.token.clone(),
-            ..Hello::default()
-        }
-    }
-
-    pub(crate) fn seed_names(&self) -> String {
-        let names: Vec<_> = self.seeds.iter().map(ToString::to_string).collect();
-        names.join(", ")
-    }
-
-    /// The share of `bytes_in_flight_max` that a request of `bytes` uses.
-    fn units(&self, bytes: usize) -> u64 {
-        let least = self
-            .bytes_in_flight_max
-            .div_ceil(self.requests_in_flight_max);
-        bytes.max(least).min(self.bytes_in_flight_max) as u64
     }
 }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use curia_client::fuzz::{Conversation, Ended};
+use curia_native::fuzz::{Conversation, Ended};
 use wire::{
     Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, Reply, ReplyBody,
     RequestId, ShardId,

@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_client::ClientTls;
+use curia_native::ClientTls;
 
 use super::{
     endpoints::{Endpoint, Endpoints},

@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use curia_client::{ClientError, ClientOptions, ClientTls, PutOptions, Written, blocking::Client};
+use curia_native::{ClientError, ClientOptions, ClientTls, PutOptions, Written, blocking::Client};
 use wire::{Index, KvRow, ReadMode};
 
 use super::{

@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use curia_client::{ClientOptions, PutOptions, blocking::Client};
+use curia_native::{ClientOptions, PutOptions, blocking::Client};
 
 use super::{WARM_UP, timeline::Timeline};
 use crate::{

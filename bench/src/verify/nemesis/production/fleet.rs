@@ -5,7 +5,6 @@
 
 use std::{net::Ipv4Addr, path::Path};
 
-use curia_client::ClientTls;
 use curia_harness::{
     Agent,
     acl::{self, ROOT},
@@ -13,6 +12,7 @@ use curia_harness::{
     network::Cuts,
     pki::merged,
 };
+use curia_native::ClientTls;
 use serde_json::{Value, json};
 
 use crate::{

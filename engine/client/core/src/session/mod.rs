@@ -23,7 +23,7 @@ use std::{
 
 use ahash::AHashMap;
 use bytes::{Buf, Bytes, BytesMut};
-use wire::{
+use curia_wire::{
     FailureKind, Frame, FrameDecoder, FrameKind, Hello, Reply, ReplyBody, RequestId, ShardId,
     Token, WireError,
 };
@@ -32,7 +32,7 @@ use crate::{ClientError, error::Lost, requests::Request};
 
 /// How a request ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The server replied.
     Reply(Reply),
     /// The request failed and is not retried.
@@ -43,7 +43,7 @@ pub(crate) enum Outcome {
 
 /// An event decoded from the received bytes.
 #[derive(Debug)]
-pub(crate) enum Event<T> {
+pub enum Event<T> {
     /// The server's Hello.
     Hello(Box<Hello>),
     /// A request ended.
@@ -75,7 +75,7 @@ struct Flight<T> {
 }
 
 /// The requests of one client and their send buffer.
-pub(crate) struct Session<T> {
+pub struct Session<T> {
     phase: Phase,
     hello: Bytes,
     greeting: Bytes,
@@ -108,7 +108,7 @@ impl<T> fmt::Debug for Session<T> {
 
 impl<T> Session<T> {
     /// A session without a connection.
-    pub(crate) fn new(hello: &Hello, answer_bytes_max: usize) -> Self {
+    pub fn new(hello: &Hello, answer_bytes_max: usize) -> Self {
         let mut bytes = BytesMut::new();
         let frame = Frame {
             kind: FrameKind::Hello,
@@ -138,7 +138,7 @@ impl<T> Session<T> {
     }
 
     /// Queues a request with its token, if any. Requests are sent in order once a connection is open.
-    pub(crate) fn make<R: Request>(
+    pub fn make<R: Request>(
         &mut self,
         request: &R,
         token: &Token,
@@ -165,12 +165,12 @@ impl<T> Session<T> {
     }
 
     /// Whether no request is in flight.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.flights.is_empty()
     }
 
     /// Starts a connection: the client's Hello is sent first.
-    pub(crate) fn connected(&mut self) {
+    pub fn connected(&mut self) {
         debug_assert_eq!(self.phase, Phase::Down);
         self.phase = Phase::Greeting;
         self.greeting = self.hello.clone();
@@ -179,13 +179,13 @@ impl<T> Session<T> {
     }
 
     /// Allows requests to be sent, after the server's Hello was accepted.
-    pub(crate) fn open(&mut self) {
+    pub fn open(&mut self) {
         debug_assert_eq!(self.phase, Phase::Greeting);
         self.phase = Phase::Open;
     }
 
     /// Stops sending on this connection. `leader` is the leader's address, empty if unknown.
-    pub(crate) fn drain(&mut self, leader: String) {
+    pub fn drain(&mut self, leader: String) {
         if self.phase == Phase::Open {
             self.phase = Phase::Draining;
             self.elsewhere = leader;
@@ -193,7 +193,7 @@ impl<T> Session<T> {
     }
 
     /// The leader's address, once the connection is draining and all sent requests are answered.
-    pub(crate) fn drained(&self) -> Option<&str> {
+    pub fn drained(&self) -> Option<&str> {
         let done =
             self.phase == Phase::Draining && self.left == 0 && self.sent == self.next_whole();
         done.then_some(&self.elsewhere)
@@ -207,7 +207,7 @@ impl<T> Session<T> {
     }
 
     /// What is to be sent now. Follow with [`Self::sent`].
-    pub(crate) fn to_send(&self) -> &[u8] {
+    pub fn to_send(&self) -> &[u8] {
         match self.phase {
             Phase::Down => &[],
             // Also in later phases: the server's Hello may arrive before the client's is fully sent.
@@ -220,7 +220,7 @@ impl<T> Session<T> {
     }
 
     /// Marks the first `n` bytes of [`Self::to_send`] as sent.
-    pub(crate) fn sent(&mut self, n: usize) {
+    pub fn sent(&mut self, n: usize) {
         if !self.greeting.is_empty() {
             self.greeting.advance(n);
             return;
@@ -237,18 +237,18 @@ impl<T> Session<T> {
     }
 
     /// The space to receive into: never empty. Follow with [`Self::received`].
-    pub(crate) fn space(&mut self) -> &mut [u8] {
+    pub fn space(&mut self) -> &mut [u8] {
         self.decoder.space()
     }
 
     /// The first `n` bytes of [`Self::space`] were received.
-    pub(crate) fn received(&mut self, n: usize, now: Instant) {
+    pub fn received(&mut self, n: usize, now: Instant) {
         self.decoder.received(n);
         self.heard_at = Some(now);
     }
 
     /// The next event; `None` when more bytes are needed. After an error the connection is unusable.
-    pub(crate) fn next_event(&mut self) -> Result<Option<Event<T>>, Lost> {
+    pub fn next_event(&mut self) -> Result<Option<Event<T>>, Lost> {
         while let Some(frame) = self.decoder.next_frame()? {
             let event = match (frame.kind, self.phase) {
                 (FrameKind::Hello, Phase::Greeting) => {
@@ -323,7 +323,7 @@ impl<T> Session<T> {
     }
 
     /// Handles the loss of the connection. Returns the outcomes of the requests that were sent on it.
-    pub(crate) fn disconnected(&mut self, why: &Lost) -> Vec<(T, Outcome)> {
+    pub fn disconnected(&mut self, why: &Lost) -> Vec<(T, Outcome)> {
         self.phase = Phase::Down;
         self.elsewhere.clear();
         // The rest of a partly sent frame is useless on another connection.
@@ -351,12 +351,7 @@ impl<T> Session<T> {
     }
 
     /// Ends the requests whose deadline has passed. `last` is the cause to report.
-    pub(crate) fn expire(
-        &mut self,
-        now: Instant,
-        after: Duration,
-        last: &str,
-    ) -> Vec<(T, ClientError)> {
+    pub fn expire(&mut self, now: Instant, after: Duration, last: &str) -> Vec<(T, ClientError)> {
         let mut ended = Vec::new();
         let mut cut = false;
         let expired = self.flights.extract_if(|_, flight| flight.deadline <= now);
@@ -398,7 +393,7 @@ impl<T> Session<T> {
     }
 
     /// Whether a sent request is older than `patience` and nothing was received since it was made.
-    pub(crate) fn is_silent(&self, now: Instant, patience: Duration) -> bool {
+    pub fn is_silent(&self, now: Instant, patience: Duration) -> bool {
         self.left > 0
             && self.flights.values().any(|flight| {
                 flight.begins_at < self.sent

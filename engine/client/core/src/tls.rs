@@ -66,19 +66,15 @@ fn invalid(error: FileError) -> ClientError {
 
 /// The TLS session of one connection, if it has one. The handshake advances with the first writes and reads.
 #[derive(Debug)]
-pub(crate) struct Encryption(Option<Box<Session>>);
+pub struct Encryption(Option<Box<Session>>);
 
 impl Encryption {
-    pub(crate) fn start(tls: Option<&ClientTls>) -> Result<Self, Lost> {
+    pub fn start(tls: Option<&ClientTls>) -> Result<Self, Lost> {
         let session = tls.map(|tls| tls.connector.connect(&tls.server_name));
         session.transpose().map(Self).map_err(Lost::Refused)
     }
 
-    pub(crate) fn read(
-        &mut self,
-        socket: &mut (impl Read + Write),
-        buf: &mut [u8],
-    ) -> io::Result<usize> {
+    pub fn read(&mut self, socket: &mut (impl Read + Write), buf: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             None => socket.read(buf),
             Some(session) => session.read(socket, buf),
@@ -86,7 +82,7 @@ impl Encryption {
     }
 
     /// Returns how many bytes count as sent. After an error none were.
-    pub(crate) fn write(&mut self, socket: &mut impl Write, buf: &[u8]) -> io::Result<usize> {
+    pub fn write(&mut self, socket: &mut impl Write, buf: &[u8]) -> io::Result<usize> {
         match &mut self.0 {
             None => socket.write(buf),
             Some(session) => session.write(socket, buf),
@@ -94,7 +90,7 @@ impl Encryption {
     }
 
     /// Sends what is encrypted and has not left yet.
-    pub(crate) fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
+    pub fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
         (self.0.as_mut()).map_or(Ok(()), |session| session.flush(socket))
     }
 }

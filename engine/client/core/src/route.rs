@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use wire::{ClusterId, Hello, limits};
+use curia_wire::{ClusterId, Hello, limits};
 
 /// How long reports that a failed server is the leader are ignored.
 const FAILED_LEADER_AVOIDED: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const ADDRESSES_MAX: usize = 64;
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RouteStep {
+pub enum RouteStep {
     /// Connect.
     Dial(SocketAddr),
     /// All servers failed: wait.
@@ -33,7 +33,7 @@ pub(crate) enum RouteStep {
 
 /// The decision on a server's Hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// Use this server; `leads` is true if it is the leader.
     Stay { leads: bool },
     /// Another server is the leader: the next step connects to it.
@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Route {
+pub struct Route {
     seeds: Vec<SocketAddr>,
     members: Vec<SocketAddr>,
     leader: Option<SocketAddr>,
@@ -57,7 +57,7 @@ pub(crate) struct Route {
 
 impl Route {
     /// A route that begins at `seeds`; `seed` spreads the pauses of many clients.
-    pub(crate) fn new(seeds: &[SocketAddr], seed: u32) -> Self {
+    pub fn new(seeds: &[SocketAddr], seed: u32) -> Self {
         Self {
             seeds: seeds.to_vec(),
             members: Vec::new(),
@@ -72,7 +72,7 @@ impl Route {
     }
 
     /// The next attempt. A server counts as tried from here on.
-    pub(crate) fn next(&mut self, now: Instant) -> RouteStep {
+    pub fn next(&mut self, now: Instant) -> RouteStep {
         let leader = self
             .leader
             .filter(|&leader| !self.failed_lately(leader, now));
@@ -100,7 +100,7 @@ impl Route {
     }
 
     /// Evaluates a server's Hello.
-    pub(crate) fn answered(&mut self, hello: &Hello, now: Instant) -> Verdict {
+    pub fn answered(&mut self, hello: &Hello, now: Instant) -> Verdict {
         if hello.protocol != limits::PROTOCOL_VERSION {
             let (theirs, ours) = (hello.protocol, limits::PROTOCOL_VERSION);
             return Verdict::Unusable(format!(
@@ -133,14 +133,14 @@ impl Route {
     ///
     /// Until then the server counts as tried, so that a server that answers only the Hello is not redialed in
     /// a tight loop.
-    pub(crate) fn settled(&mut self) {
+    pub fn settled(&mut self) {
         (self.redirects, self.pause) = (0, PAUSE_MIN);
         self.tried.clear();
     }
 
     /// Records `leader` as the leader and returns true, if it is a usable address that has not failed
     /// recently.
-    pub(crate) fn follow(&mut self, leader: &str, now: Instant) -> bool {
+    pub fn follow(&mut self, leader: &str, now: Instant) -> bool {
         let leader = usable(leader).filter(|&leader| !self.failed_lately(leader, now));
         if let Some(leader) = leader {
             self.leader = Some(leader);
@@ -149,7 +149,7 @@ impl Route {
     }
 
     /// The connection to `address`, or the attempt to make one, failed.
-    pub(crate) fn failed(&mut self, address: SocketAddr, now: Instant) {
+    pub fn failed(&mut self, address: SocketAddr, now: Instant) {
         self.failed.retain(|(old, at)| {
             *old != address && now.saturating_duration_since(*at) < FAILED_LEADER_AVOIDED
         });
@@ -182,7 +182,7 @@ fn usable(address: &str) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use wire::{Member, ServerId, Uuid};
+    use curia_wire::{Member, ServerId, Uuid};
 
     use super::*;
 

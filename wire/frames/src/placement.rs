@@ -27,7 +27,8 @@ pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
 /// complete first segment.
 ///
 /// ```
-/// assert!(wire::spans_shards(b"serv", 4) && !wire::spans_shards(b"serv/", 4));
+/// use curia_wire::spans_shards;
+/// assert!(spans_shards(b"serv", 4) && !spans_shards(b"serv/", 4));
 /// ```
 pub fn spans_shards(prefix: &[u8], shards: u16) -> bool {
     let leading = prefix.iter().take_while(|&&byte| byte == b'/').count();

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use wire::{Failure, FailureKind, WireError};
+use curia_wire::{Failure, FailureKind, WireError};
 
 /// Why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,7 +61,7 @@ impl From<Failure> for ClientError {
 
 /// Why a connection ended. Applies to all requests in flight on it.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Lost {
+pub enum Lost {
     #[error("{0}")]
     Io(#[from] std::io::Error),
     #[error("the server closed the connection")]

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use curia_wire::{Failure, Index, KvRow};
 use proptest::{collection::vec, prelude::*};
-use wire::{Failure, Index, KvRow};
 
 use super::*;
 
@@ -582,8 +582,8 @@ fn the_pieces_of_a_document_are_joined() {
 
 #[test]
 fn a_query_that_fits_no_frame_is_not_sent() {
-    let separator = vec![b'/'; wire::limits::CLIENT_FRAME_BYTES_MAX];
-    let query = crate::requests::keys(b"", &separator, wire::ReadMode::Stale);
+    let separator = vec![b'/'; curia_wire::limits::CLIENT_FRAME_BYTES_MAX];
+    let query = crate::requests::keys(b"", &separator, curia_wire::ReadMode::Stale);
     let encoded = crate::requests::Encoded::query(&query, 1);
     assert!(matches!(encoded, Err(ClientError::Invalid(_))));
 }

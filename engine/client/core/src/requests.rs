@@ -4,7 +4,7 @@
 //! one that would not fit into a frame never reaches the encoder.
 
 use bytes::{Bytes, BytesMut};
-use wire::{
+use curia_wire::{
     ClusterStatus, Command, Frame, FrameKind, Index, KvCommand, KvRow, KvVerb, Query, QueryBody,
     ReadMode, Reply, ReplyBody, RequestId, ShardId, Token, Wait, encode_propose_frame, limits,
     shard_of,
@@ -46,7 +46,7 @@ pub struct PutOptions {
 }
 
 /// A request that can be encoded as a frame once it has an id.
-pub(crate) trait Request {
+pub trait Request {
     /// Whether the request may change the state.
     const IS_WRITE: bool;
     /// The shard that its frame names.
@@ -68,14 +68,14 @@ const QUERY_BYTES_MAX: usize =
 const FAILED_TXN: &[u8] = br#"{"Results":null"#;
 
 /// A KV write.
-pub(crate) struct Write<'a> {
+pub struct Write<'a> {
     shard: ShardId,
     command: KvCommand<'a>,
 }
 
 impl<'a> Write<'a> {
     /// A checked write, for a cluster of `shards` shards.
-    pub(crate) fn new(command: KvCommand<'a>, shards: u16) -> Result<Self, ClientError> {
+    pub fn new(command: KvCommand<'a>, shards: u16) -> Result<Self, ClientError> {
         let tree = command.verb == KvVerb::DeleteTree;
         at_most("key", command.key.len(), limits::KEY_BYTES_MAX)?;
         at_most("value", command.value.len(), limits::VALUE_BYTES_MAX)?;
@@ -104,13 +104,13 @@ impl Request for Write<'_> {
 }
 
 /// An encoded command or query.
-pub(crate) struct Encoded<const WRITE: bool> {
+pub struct Encoded<const WRITE: bool> {
     shard: ShardId,
     payload: Bytes,
 }
 
 impl Encoded<true> {
-    pub(crate) fn command(shard: ShardId, command: Bytes) -> Result<Self, ClientError> {
+    pub fn command(shard: ShardId, command: Bytes) -> Result<Self, ClientError> {
         at_most("command", command.len(), limits::COMMAND_BYTES_MAX)?;
         Ok(Self {
             shard,
@@ -121,7 +121,7 @@ impl Encoded<true> {
 
 impl Encoded<false> {
     /// A checked query, for a cluster of `shards` shards.
-    pub(crate) fn query(query: &Query, shards: u16) -> Result<Self, ClientError> {
+    pub fn query(query: &Query, shards: u16) -> Result<Self, ClientError> {
         let shard = match &query.body {
             QueryBody::KvGet { key } => {
                 if key.is_empty() {
@@ -190,7 +190,7 @@ fn at_most(what: &str, found: usize, max: usize) -> Result<(), ClientError> {
 }
 
 /// Builds a `Set` or `Cas` command.
-pub(crate) fn set<'a>(key: &'a [u8], value: &'a [u8], options: PutOptions) -> KvCommand<'a> {
+pub fn set<'a>(key: &'a [u8], value: &'a [u8], options: PutOptions) -> KvCommand<'a> {
     let verb = if options.cas.is_some() {
         KvVerb::Cas
     } else {
@@ -206,7 +206,7 @@ pub(crate) fn set<'a>(key: &'a [u8], value: &'a [u8], options: PutOptions) -> Kv
     }
 }
 
-pub(crate) fn delete(verb: KvVerb, key: &[u8], index: Index) -> KvCommand<'_> {
+pub fn delete(verb: KvVerb, key: &[u8], index: Index) -> KvCommand<'_> {
     KvCommand {
         verb,
         key,
@@ -218,7 +218,7 @@ pub(crate) fn delete(verb: KvVerb, key: &[u8], index: Index) -> KvCommand<'_> {
 }
 
 /// Builds the query for one key.
-pub(crate) fn get(key: &[u8], mode: ReadMode) -> Query {
+pub fn get(key: &[u8], mode: ReadMode) -> Query {
     query(
         mode,
         QueryBody::KvGet {
@@ -227,7 +227,7 @@ pub(crate) fn get(key: &[u8], mode: ReadMode) -> Query {
     )
 }
 
-pub(crate) fn list(prefix: &[u8], mode: ReadMode) -> Query {
+pub fn list(prefix: &[u8], mode: ReadMode) -> Query {
     let body = QueryBody::KvList {
         prefix: Bytes::copy_from_slice(prefix),
         start_after: Bytes::new(),
@@ -236,7 +236,7 @@ pub(crate) fn list(prefix: &[u8], mode: ReadMode) -> Query {
     query(mode, body)
 }
 
-pub(crate) fn keys(prefix: &[u8], separator: &[u8], mode: ReadMode) -> Query {
+pub fn keys(prefix: &[u8], separator: &[u8], mode: ReadMode) -> Query {
     let body = QueryBody::KvKeys {
         prefix: Bytes::copy_from_slice(prefix),
         separator: Bytes::copy_from_slice(separator),
@@ -246,7 +246,7 @@ pub(crate) fn keys(prefix: &[u8], separator: &[u8], mode: ReadMode) -> Query {
     query(mode, body)
 }
 
-pub(crate) fn status() -> Query {
+pub fn status() -> Query {
     query(ReadMode::Stale, QueryBody::Status)
 }
 
@@ -260,7 +260,7 @@ fn query(mode: ReadMode, body: QueryBody) -> Query {
 }
 
 /// The result of a write. The session has checked that the reply is a write reply.
-pub(crate) fn written(reply: Reply) -> Result<Written, ClientError> {
+pub fn written(reply: Reply) -> Result<Written, ClientError> {
     let index = reply.index;
     match reply.body {
         ReplyBody::Txn(result) => Ok(Written {
@@ -287,7 +287,7 @@ fn read<T>(reply: Reply, value: T) -> Read<T> {
     }
 }
 
-pub(crate) fn rows(mut reply: Reply) -> Result<Read<Vec<KvRow>>, ClientError> {
+pub fn rows(mut reply: Reply) -> Result<Read<Vec<KvRow>>, ClientError> {
     match &mut reply.body {
         ReplyBody::Rows(rows) => {
             let rows = std::mem::take(rows);
@@ -297,7 +297,7 @@ pub(crate) fn rows(mut reply: Reply) -> Result<Read<Vec<KvRow>>, ClientError> {
     }
 }
 
-pub(crate) fn row(reply: Reply) -> Result<Read<Option<KvRow>>, ClientError> {
+pub fn row(reply: Reply) -> Result<Read<Option<KvRow>>, ClientError> {
     let mut rows = rows(reply)?;
     Ok(Read {
         value: rows.value.pop(),
@@ -308,7 +308,7 @@ pub(crate) fn row(reply: Reply) -> Result<Read<Option<KvRow>>, ClientError> {
     })
 }
 
-pub(crate) fn names(mut reply: Reply) -> Result<Read<Vec<Bytes>>, ClientError> {
+pub fn names(mut reply: Reply) -> Result<Read<Vec<Bytes>>, ClientError> {
     match &mut reply.body {
         ReplyBody::Keys(keys) => {
             let keys = std::mem::take(keys);
@@ -318,7 +318,7 @@ pub(crate) fn names(mut reply: Reply) -> Result<Read<Vec<Bytes>>, ClientError> {
     }
 }
 
-pub(crate) fn cluster(reply: Reply) -> Result<ClusterStatus, ClientError> {
+pub fn cluster(reply: Reply) -> Result<ClusterStatus, ClientError> {
     match reply.body {
         ReplyBody::Status(status) => Ok(*status),
         _ => Err(misfit()),

@@ -1,0 +1,67 @@
+//! The wire format of curia's native protocol, between servers and between clients and servers.
+//!
+//! Frames carry flatbuffers. Bytes are parsed into types once, at the socket, and are trusted afterwards.
+//! This crate is the lowest layer: it uses no socket, clock, file or thread.
+
+mod codec;
+mod command;
+mod credit;
+mod decoder;
+#[cfg(feature = "peers")]
+mod entries;
+mod error;
+mod frame;
+#[rustfmt::skip]
+#[allow(warnings, clippy::all, missing_docs)]
+mod generated;
+mod hello;
+mod ids;
+mod kv_reader;
+pub mod limits;
+mod members;
+mod peer_set;
+mod placement;
+mod query;
+#[cfg(feature = "peers")]
+mod raft_batch;
+#[cfg(feature = "peers")]
+mod raft_checks;
+mod record;
+mod reply;
+mod token;
+#[cfg(feature = "peers")]
+mod transfer;
+mod txn;
+mod watch;
+mod written;
+
+pub use command::{Command, KvCommand, KvVerb, encode_propose_frame};
+pub use credit::Credit;
+pub use decoder::FrameDecoder;
+pub use error::WireError;
+pub use frame::{FLAG_NO_FORWARD, Frame, FrameKind};
+#[doc(hidden)]
+pub use frame::{FLAG_OPERATION, FLAG_REPORT};
+pub use hello::{Bootstrap, BootstrapAnswer, Hello, Role};
+pub use ids::{
+    ClusterId, ExecutorId, Index, Lsn, NodeId, RequestId, ServerId, ShardId, Term, Uuid,
+};
+pub use members::{ClusterStatus, Member, PeerStatus};
+#[doc(hidden)]
+pub use peer_set::{Departed, PeerSet, PeerSetChange, PeerSetStatus};
+pub use placement::{shard_of, spans_shards};
+pub use query::{Query, QueryBody, ReadMode, Wait};
+#[cfg(feature = "peers")]
+#[doc(hidden)]
+pub use raft_batch::RaftFrameEncoder;
+#[cfg(feature = "peers")]
+pub use raft_batch::{RaftEnvelope, decode_raft_frame, encode_raft_frame};
+pub use record::{RecordCommand, RecordKind};
+pub use reply::{
+    Failure, FailureKind, KvRow, KvRowRef, Reply, ReplyBody, ReplyMeta, encode_rows_reply,
+};
+pub use token::Token;
+#[cfg(feature = "peers")]
+pub use transfer::{EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, WireEntry};
+pub use txn::{TxnError, TxnOp, TxnOps, TxnResult, TxnVerb};
+pub use watch::{ChangeOp, Cursor, KvChange, KvChanges, WatchFrom};
