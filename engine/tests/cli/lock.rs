@@ -85,6 +85,25 @@ fn a_command_runs_with_the_lock_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn each_holder_gets_a_greater_fencing_token() {
+    let dev = Dev::start();
+    let curia = env!("CARGO_BIN_EXE_curia");
+    let script = format!("echo $CURIA_LOCK_FENCING_TOKEN; {curia} kv get -detailed p/.lock");
+    let token = || {
+        let out = dev.run(&["lock", "p", &script]).out;
+        let token: u64 = out.lines().next().unwrap().parse().unwrap();
+        assert!(
+            out.contains(&format!("ModifyIndex      {token}\n")),
+            "{out}"
+        );
+        token
+    };
+    assert!(token() < token());
+    let semaphore = format!("{curia} lock -n=2 q 'echo ${{CURIA_LOCK_FENCING_TOKEN-none}}'");
+    dev.run(&["lock", "p", &semaphore]).says("none\n");
+}
+
+#[test]
 fn exit_codes() {
     let dev = Dev::start();
     assert_eq!(dev.run(&["lock", "p", "exit 3"]).code, Some(0));
@@ -121,9 +140,10 @@ fn exit_codes() {
     }
     dev.run(&["kv", "put", "data/.lock", "mine"]);
     dev.run(&["lock", "data", "true"])
-        .fails("Lock acquisition failed: Existing key does not match lock use");
-    dev.run(&["lock", "-n=2", "data", "true"])
-        .fails("Lock acquisition failed: Existing key does not match semaphore use");
+        .fails("Lock acquisition failed: Existing key does not match lock use (lock data/.lock)");
+    dev.run(&["lock", "-n=2", "data", "true"]).fails(
+        "Lock acquisition failed: Existing key does not match semaphore use (lock data/.lock)",
+    );
     sessions(&dev, 0);
 }
 
@@ -133,9 +153,9 @@ fn one_holds_and_the_next_gets_it_when_it_ends() {
     let mut first = holder(&dev, "first", &[], "p");
     holds(&dev, "first");
     dev.run(&["lock", "-timeout=50ms", "p", "true"])
-        .fails("Shutdown triggered or timeout during lock acquisition");
+        .fails("Shutdown triggered or timeout during lock acquisition (lock p/.lock)");
     dev.run(&["lock", "-try=50ms", "p", "true"])
-        .fails("Shutdown triggered or timeout during lock acquisition");
+        .fails("Shutdown triggered or timeout during lock acquisition (lock p/.lock)");
     let mut second = holder(&dev, "second", &[], "p");
     sessions(&dev, 2);
     assert_eq!(dev.value("runs/second"), None);
@@ -163,11 +183,12 @@ fn a_semaphore_has_as_many_slots_as_it_says() {
     running.push(holder(&dev, "c", &["-n=2"], "pool"));
     sessions(&dev, 3);
     dev.run(&["lock", "-n=2", "-timeout=50ms", "pool", "true"])
-        .fails("Shutdown triggered or timeout during lock acquisition");
-    dev.run(&["lock", "-n=3", "pool", "true"])
-        .fails("Lock acquisition failed: semaphore limit conflict (lock: 2, local: 3)");
+        .fails("Shutdown triggered or timeout during lock acquisition (lock pool/.lock)");
+    dev.run(&["lock", "-n=3", "pool", "true"]).fails(
+        "Lock acquisition failed: semaphore limit conflict (lock: 2, local: 3) (lock pool/.lock)",
+    );
     dev.run(&["lock", "pool", "true"])
-        .fails("Lock acquisition failed: Existing key does not match lock use");
+        .fails("Lock acquisition failed: Existing key does not match lock use (lock pool/.lock)");
     assert_eq!(dev.value("runs/c"), None);
     let document = dev.value("pool/.lock").unwrap();
     assert!(
@@ -206,7 +227,7 @@ fn a_lost_lock_ends_the_child_and_all_it_started() {
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("Lock lost, killing child\n"), "{said}");
     assert!(
-        said.ends_with("Lock lost: it is no longer held by this session\n"),
+        said.ends_with("Lock lost: it is no longer held by this session (lock p/.lock)\n"),
         "{said}"
     );
     assert_eq!(read(&told), "tidied\n");

@@ -48,6 +48,8 @@ const GRACE: Duration = Duration::from_secs(5);
 const MONITOR_RETRY: Duration = Duration::from_secs(1);
 /// Longest wait of one look at the held lock; short enough to notice a connection that hangs.
 const MONITOR_WAIT: Duration = Duration::from_secs(60);
+/// The environment variable that gives the child the lock's fencing token.
+const TOKEN_VARIABLE: &str = "CURIA_LOCK_FENCING_TOKEN";
 
 /// Runs a command while holding a lock.
 ///
@@ -58,6 +60,9 @@ const MONITOR_WAIT: Duration = Duration::from_secs(60);
 /// The lock is the key PREFIX/.lock, held by a session with a TTL of 15s. It is compatible with
 /// `consul lock` and Consul's lock library. The command runs with CONSUL_LOCK_HELD=true. When it
 /// exits, the lock is released, and the key is deleted unless another contender is using it.
+///
+/// Unless -n is above 1, CURIA_LOCK_FENCING_TOKEN holds a number that is greater for every later
+/// holder. A resource can use it to refuse a former holder.
 ///
 /// If the lock is lost, the command receives SIGTERM, and SIGKILL 5 seconds later. Signals sent to
 /// `curia lock` are forwarded to the command. A terminating signal (SIGINT, SIGTERM, SIGHUP,
@@ -119,10 +124,17 @@ pub(crate) struct LockFlags {
 /// What threads tell the main one.
 #[derive(Debug)]
 enum News {
-    /// The wait for the lock is over: it is held, or the time is up.
-    Acquired(Result<bool, CliError>),
+    /// The wait for the lock is over: it is held, or with `None` the time is up.
+    Acquired(Result<Option<Held>, CliError>),
     /// The lock is no longer ours, or may not be.
     Lost(String),
+}
+
+/// A lock that was acquired.
+#[derive(Debug)]
+struct Held {
+    /// A semaphore has none, because its holders have no order.
+    fencing_token: Option<u64>,
 }
 
 /// What became of the lock's keys.
@@ -171,6 +183,16 @@ impl Lock {
             Self::Mutex(mutex) => mutex.acquire(patience),
             Self::Semaphore(semaphore) => semaphore.acquire(patience),
         }
+    }
+
+    /// As [`Self::acquire`], with the fencing token.
+    fn take(&self, patience: Option<Duration>) -> Result<Option<Held>, CliError> {
+        let fencing_token = match (self.acquire(patience)?, self) {
+            (false, _) => return Ok(None),
+            (true, Self::Mutex(mutex)) => Some(mutex.fencing_token()?),
+            (true, Self::Semaphore(_)) => None,
+        };
+        Ok(Some(Held { fencing_token }))
     }
 
     fn held(&self, look: Look) -> Result<(bool, u64), Failure> {
@@ -301,7 +323,9 @@ pub(crate) fn run(flags: &LockFlags) -> Result<ExitCode, CliError> {
         events,
         news,
     };
-    holder.run(&wanted, &client)
+    // After Consul's text, which scripts may look for.
+    let named = |CliError(why)| CliError(format!("{why} (lock {}/.lock)", wanted.prefix));
+    holder.run(&wanted, &client).map_err(named)
 }
 
 /// The main thread's part.
@@ -347,11 +371,8 @@ impl Holder<'_> {
         .map_err(|CliError(why)| CliError(format!("Lock acquisition failed: {why}")))?;
         let lock = Lock::new(wanted, client, session.id.clone());
         self.verbose(format!("Setting up lock at path: {}/.lock", wanted.prefix));
-        if let Err(error) = self.acquire(wanted, &lock) {
-            let _ = session.destroy();
-            return Err(error);
-        }
-        let end = self.hold();
+        let held = self.acquire(wanted, &lock);
+        let end = self.hold(&held.inspect_err(|_| drop(session.destroy()))?);
         let mut released = self.release(&lock);
         let lost = matches!(end, End::Lost(_));
         // A server that does not hear of the one will not hear of the other; the TTL does it then.
@@ -382,13 +403,13 @@ impl Holder<'_> {
     }
 
     /// Waits for the lock; from then on its key is watched.
-    fn acquire(&self, wanted: &Wanted, lock: &Lock) -> Result<(), CliError> {
+    fn acquire(&self, wanted: &Wanted, lock: &Lock) -> Result<Held, CliError> {
         self.verbose("Attempting lock acquisition");
         let (lock, events) = (lock.clone(), self.events.clone());
         let (patience, retries) = (wanted.patience, wanted.monitor_retries);
         thread::spawn(move || {
-            let acquired = lock.acquire(patience);
-            let held = matches!(acquired, Ok(true));
+            let acquired = lock.take(patience);
+            let held = matches!(acquired, Ok(Some(_)));
             let told = events.send(Event::News(News::Acquired(acquired)));
             if held && told.is_ok() {
                 let why = lock.monitor(retries);
@@ -398,11 +419,11 @@ impl Holder<'_> {
         let failed = |why| Err(CliError(format!("Lock acquisition failed: {why}")));
         loop {
             match self.next() {
-                Event::News(News::Acquired(Ok(true))) => return Ok(()),
+                Event::News(News::Acquired(Ok(Some(held)))) => return Ok(held),
                 Event::News(News::Acquired(Err(CliError(why))) | News::Lost(why)) => {
                     return failed(why);
                 }
-                Event::News(News::Acquired(Ok(false))) => {}
+                Event::News(News::Acquired(Ok(None))) => {}
                 Event::Signal(signal) if child::ends(signal) => {}
                 Event::Signal(_) | Event::ChildEnded => continue,
             }
@@ -413,11 +434,16 @@ impl Holder<'_> {
     }
 
     /// Runs the child until it ends, or must.
-    fn hold(&self) -> End {
+    fn hold(&self, held: &Held) -> End {
         let args = &self.flags.args[1..];
         self.verbose(format!("Starting handler '{}'", args.join(" ")));
         let mut command = child::command(args, self.flags.shell);
         command.env("CONSUL_LOCK_HELD", "true");
+        match held.fencing_token {
+            Some(token) => command.env(TOKEN_VARIABLE, token.to_string()),
+            // That of an enclosing `curia lock` is another lock's.
+            None => command.env_remove(TOKEN_VARIABLE),
+        };
         if !self.flags.pass_stdin {
             command.stdin(Stdio::null());
         }

@@ -82,6 +82,19 @@ impl Mutex {
         Ok(false)
     }
 
+    /// The key's modify index while this session holds it. Every later holder gets a greater one.
+    pub(super) fn fencing_token(&self) -> Result<u64, CliError> {
+        let look = Look {
+            consistent: true,
+            ..Look::default()
+        };
+        let read = self.store.get(&self.key, look);
+        let (row, _) = read.map_err(|failure| failure.saying("failed to read lock"))?;
+        let own = row.filter(|row| row.session == self.session);
+        let lost = || CliError("it is no longer held by this session".into());
+        own.map(|row| row.modify_index).ok_or_else(lost)
+    }
+
     /// Whether we hold the lock, when `look` has seen news; and what to look with next.
     pub(super) fn held(&self, look: Look) -> Result<(bool, u64), super::store::Failure> {
         let (row, index) = self.store.get(&self.key, look)?;
