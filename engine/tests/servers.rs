@@ -13,6 +13,7 @@ mod links;
 mod overload;
 mod raft;
 mod releases;
+mod rust_client;
 mod shards;
 mod storage;
 mod tls;

@@ -181,7 +181,8 @@ impl<const WRITE: bool> Request for Encoded<WRITE> {
     }
 }
 
-fn at_most(what: &str, found: usize, max: usize) -> Result<(), ClientError> {
+/// Refuses more than `max` bytes.
+pub fn at_most(what: &str, found: usize, max: usize) -> Result<(), ClientError> {
     if found > max {
         let why = format!("the {what} has {found} bytes; the limit is {max}");
         return Err(ClientError::Invalid(why));
@@ -250,7 +251,8 @@ pub fn status() -> Query {
     query(ReadMode::Stale, QueryBody::Status)
 }
 
-fn query(mode: ReadMode, body: QueryBody) -> Query {
+/// Builds a query that does not wait.
+pub fn query(mode: ReadMode, body: QueryBody) -> Query {
     Query {
         mode,
         min_index: Index(0),
@@ -326,6 +328,6 @@ pub fn cluster(reply: Reply) -> Result<ClusterStatus, ClientError> {
 }
 
 /// The error for a reply whose type does not match the request.
-fn misfit() -> ClientError {
+pub fn misfit() -> ClientError {
     ClientError::Invalid("the server's reply does not match the request".into())
 }

@@ -71,6 +71,11 @@ impl Route {
         }
     }
 
+    /// Replaces the seeds, whose host names have been resolved again.
+    pub fn set_seeds(&mut self, seeds: Vec<SocketAddr>) {
+        self.seeds = seeds;
+    }
+
     /// The next attempt. A server counts as tried from here on.
     pub fn next(&mut self, now: Instant) -> RouteStep {
         let leader = self

@@ -25,7 +25,7 @@ pub struct ClientTls {
 
 impl ClientTls {
     /// Trusts the servers whose certificates a CA in `ca_file` has issued for `server_name`, which usually
-    /// is `server.<datacenter>.consul`.
+    /// is `server.<datacenter>.consul`. A directory stands for all files below it.
     ///
     /// # Errors
     ///
@@ -51,7 +51,11 @@ impl ClientTls {
     }
 
     fn load(ca_file: &Path, name: &str, identity: Option<Identity>) -> Result<Self, ClientError> {
-        let connector = Connector::new(pem::authorities(ca_file).map_err(invalid)?, identity);
+        let authorities = match ca_file.is_dir() {
+            true => pem::authorities_in(ca_file),
+            false => pem::authorities(ca_file),
+        };
+        let connector = Connector::new(authorities.map_err(invalid)?, identity);
         connector.connect(name).map_err(ClientError::Invalid)?;
         Ok(Self {
             connector,

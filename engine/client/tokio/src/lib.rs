@@ -1,1 +1,60 @@
-//! The tokio client of curia.
+//! The tokio client of curia, a coordination store with Consul's API.
+//!
+//! ```no_run
+//! # async fn write_report(token: u64) {}
+//! # async fn example() -> curia_client::Result<()> {
+//! use curia_client::{Client, Config};
+//!
+//! let client = Client::connect(Config::new(["curia.example.com"])).await?;
+//! let lock = client.lock("jobs/nightly/.lock").await?;
+//! tokio::select! {
+//!     () = write_report(lock.fencing_token()) => {}
+//!     why = lock.lost() => eprintln!("stopped: {why}"),
+//! }
+//! lock.unlock().await?;
+//! # Ok(()) }
+//! ```
+//!
+//! That lock excludes `curia lock jobs/nightly` and `consul lock jobs/nightly`. A process can be paused at any time, so
+//! the resource should refuse a [fencing token](Lock::fencing_token) below the greatest that it has seen.
+//!
+//! | to | use |
+//! |---|---|
+//! | read and write keys | [`Client::get`], [`Client::put`], [`Client::cas`], [`Client::pages`], [`Client::txn`] |
+//! | follow changes | [`Client::watch`], [`Client::watch_prefix`] |
+//! | elect a leader | [`Client::campaign`], [`Client::observe`], [`Lock::resign`] |
+//! | tie keys to a process | [`Client::session`] |
+//! | find a service | [`Client::instances`], [`Client::watch_instances`] |
+//!
+//! The client speaks the native protocol to the servers' port 8300. It follows the leader, and sends concurrent
+//! requests together. It never sends a caller's write twice: one that has left ends with its reply or with
+//! [`Error::OutcomeUnknown`]. Every future may be dropped at any time; a dropped write may still be applied.
+
+mod client;
+mod config;
+mod connection;
+mod driver;
+mod election;
+mod error;
+mod kv;
+mod lease;
+mod lock;
+mod services;
+mod session;
+mod stream;
+mod txn;
+mod watch;
+
+pub use client::Client;
+pub use config::Config;
+pub use curia_client_core::{ClientTls, Written};
+pub use curia_wire::{Failure, FailureKind, Index, KvRow, ReadMode, Token, TxnError};
+pub use election::Leader;
+pub use error::{Error, Result};
+pub use lease::Lost;
+pub use lock::Lock;
+pub use services::Instance;
+pub use session::{Session, SessionOptions};
+pub use stream::Updates;
+pub use txn::Txn;
+pub use watch::Event;

@@ -93,6 +93,10 @@ pub struct Session<T> {
     answer_bytes_max: usize,
     /// While draining: the leader's address, empty if unknown.
     elsewhere: String,
+    /// Whether the buffer holds frames of abandoned requests.
+    has_abandoned: bool,
+    /// Abandoned reads that the server is still to be told of.
+    cancels: Vec<RequestId>,
 }
 
 impl<T> fmt::Debug for Session<T> {
@@ -110,15 +114,7 @@ impl<T> Session<T> {
     /// A session without a connection.
     pub fn new(hello: &Hello, answer_bytes_max: usize) -> Self {
         let mut bytes = BytesMut::new();
-        let frame = Frame {
-            kind: FrameKind::Hello,
-            shard: ShardId(0),
-            request: RequestId(0),
-            flags: 0,
-            payload: hello.encode(),
-            blob: Bytes::new(),
-        };
-        frame.encode(&mut bytes);
+        control_frame(FrameKind::Hello, RequestId(0), hello.encode()).encode(&mut bytes);
         Self {
             phase: Phase::Down,
             hello: bytes.freeze(),
@@ -134,6 +130,8 @@ impl<T> Session<T> {
             last_request: 0,
             answer_bytes_max,
             elsewhere: String::new(),
+            has_abandoned: false,
+            cancels: Vec::new(),
         }
     }
 
@@ -145,7 +143,7 @@ impl<T> Session<T> {
         ticket: T,
         now: Instant,
         deadline: Instant,
-    ) {
+    ) -> RequestId {
         self.last_request += 1;
         let number = RequestId(self.last_request);
         let before = self.buffer.len();
@@ -162,6 +160,46 @@ impl<T> Session<T> {
         self.waiting.push_back((number, self.queued));
         self.queued += (self.buffer.len() - before) as u64;
         self.flights.insert(number, flight);
+        number
+    }
+
+    /// Forgets a request whose caller has stopped waiting. Call [`Self::flush_abandoned`] before the next send.
+    pub fn abandon(&mut self, number: RequestId) {
+        let Some(flight) = self.flights.remove(&number) else {
+            return;
+        };
+        let has_left = flight.begins_at < self.sent;
+        self.left -= usize::from(has_left);
+        self.has_abandoned |= !has_left;
+        if has_left && !flight.is_write {
+            self.cancels.push(number);
+        }
+    }
+
+    /// Removes the unsent frames of abandoned requests, and queues a Cancel for each read that was sent.
+    pub fn flush_abandoned(&mut self) {
+        if std::mem::take(&mut self.has_abandoned) {
+            self.cut_expired();
+        }
+        for number in self.cancels.drain(..) {
+            let before = self.buffer.len();
+            control_frame(FrameKind::Cancel, number, Bytes::new()).encode(&mut self.buffer);
+            self.waiting.push_back((number, self.queued));
+            self.queued += (self.buffer.len() - before) as u64;
+        }
+    }
+
+    /// While draining, ends the reads that were sent, so that no blocking query delays the next connection. They are
+    /// to be retried.
+    pub fn recall_reads(&mut self) -> Vec<T> {
+        if self.phase != Phase::Draining {
+            return Vec::new();
+        }
+        let sent = self.sent;
+        let reads = (self.flights).extract_if(|_, it| !it.is_write && it.begins_at < sent);
+        let tickets: Vec<T> = reads.map(|(_, flight)| flight.ticket).collect();
+        self.left -= tickets.len();
+        tickets
     }
 
     /// Whether no request is in flight.
@@ -434,6 +472,18 @@ impl<T> Flight<T> {
             reply.body = whole;
         }
         Ok(Some(reply))
+    }
+}
+
+/// A frame that concerns no shard.
+fn control_frame(kind: FrameKind, request: RequestId, payload: Bytes) -> Frame {
+    Frame {
+        kind,
+        shard: ShardId(0),
+        request,
+        flags: 0,
+        payload,
+        blob: Bytes::new(),
     }
 }
 

@@ -33,6 +33,47 @@ fn a_hello_is_finished_whatever_the_server_says_meanwhile() {
     assert_eq!(far.open.len(), 1);
 }
 
+#[test]
+fn an_abandoned_request_is_cancelled_or_never_sent() {
+    let mut session = Session::new(&Hello::default(), 1 << 20);
+    let (now, token) = (Instant::now(), Token::none());
+    let deadline = now + Duration::from_secs(1);
+    let send = |session: &mut Session<u32>| {
+        session.flush_abandoned();
+        let (mut decoder, bytes) = (FrameDecoder::default(), session.to_send().to_vec());
+        session.sent(bytes.len());
+        decoder.space()[..bytes.len()].copy_from_slice(&bytes);
+        decoder.received(bytes.len());
+        let frames = std::iter::from_fn(|| decoder.next_frame().unwrap());
+        Vec::from_iter(frames.map(|frame| (frame.kind, frame.request)))
+    };
+    session.connected();
+    send(&mut session);
+    session.open();
+    let (ticket, padding) = (0, 0);
+    let (read, write) = (
+        Ask::<false> { ticket, padding },
+        Ask::<true> { ticket, padding },
+    );
+    let sent_read = session.make(&read, &token, 1, now, deadline);
+    let sent_write = session.make(&write, &token, 2, now, deadline);
+    session.make(&read, &token, 3, now, deadline);
+    assert_eq!(send(&mut session).len(), 3);
+    let unsent = session.make(&write, &token, 4, now, deadline);
+    let kept = session.make(&write, &token, 5, now, deadline);
+    for id in [sent_read, sent_write, unsent] {
+        session.abandon(id);
+    }
+    let expected = [(FrameKind::Propose, kept), (FrameKind::Cancel, sent_read)];
+    assert_eq!(send(&mut session), expected);
+
+    assert!(session.recall_reads().is_empty());
+    session.drain("leader".into());
+    assert_eq!((session.recall_reads(), session.drained()), (vec![3], None));
+    session.abandon(kept);
+    assert_eq!(session.drained(), Some("leader"));
+}
+
 /// A request that carries its id, so that the server's side can identify it.
 struct Ask<const WRITE: bool> {
     ticket: u32,
@@ -256,7 +297,7 @@ proptest! {
                     match write {
                         true => session.make(&Ask::<true> { ticket, padding }, &Token::none(), ticket, now, now + LONG),
                         false => session.make(&Ask::<false> { ticket, padding }, &Token::none(), ticket, now, now + LONG),
-                    }
+                    };
                 }
                 Step::Send(part) => if let Some(far) = &mut far {
                     let n = part.index(session.to_send().len() + 1);

@@ -1,0 +1,17 @@
+//! Works for a few seconds under the lock that `curia lock jobs/nightly` also takes.
+
+use std::time::Duration;
+
+use curia_client::{Client, Config, Result};
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let client = Client::connect(Config::from_env()?).await?;
+    let lock = client.lock("jobs/nightly/.lock").await?;
+    println!("locked with the fencing token {}", lock.fencing_token());
+    tokio::select! {
+        () = tokio::time::sleep(Duration::from_secs(3)) => println!("done"),
+        why = lock.lost() => println!("stopped: {why}"),
+    }
+    lock.unlock().await
+}

@@ -1,0 +1,73 @@
+//! The errors of the client, which say whether a request took effect.
+
+use curia_client_core::ClientError;
+use curia_wire::{Failure, FailureKind, TxnError};
+
+/// The result of a call of the client.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The write was sent, and may have been applied. Read before writing again, or use a check-and-set.
+    #[error("outcome unknown: {0}")]
+    OutcomeUnknown(String),
+    /// No server could serve the request in time. Nothing was changed, and the call may be repeated.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The server refused the request, for the reason in [`Failure::kind`]. Nothing was changed.
+    #[error("{}", .0.message)]
+    Refused(Failure),
+    /// These operations of a transaction failed or were denied. Nothing was changed.
+    #[error("the transaction was not applied: {}", list(.0))]
+    Aborted(Vec<TxnError>),
+    /// The key holds other data or a semaphore, which locking it would overwrite.
+    #[error("key {0:?} exists and is not a lock: delete it, or lock another key")]
+    NotALock(String),
+    /// The request or the configuration cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    /// The runtime that the client was connected on has shut down. A write may have been applied.
+    #[error("the runtime of the client has shut down: connect again")]
+    Closed,
+}
+
+impl Error {
+    /// Whether the cause may pass by itself.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::OutcomeUnknown(_) | Self::Unavailable(_))
+    }
+}
+
+fn list(errors: &[TxnError]) -> String {
+    let each = errors.iter();
+    let each = each.map(|error| format!("operation {}: {}", error.op, error.what));
+    Vec::from_iter(each).join("; ")
+}
+
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Self {
+        use FailureKind::{Busy, NoLeader, ShuttingDown};
+        match error {
+            ClientError::OutcomeUnknown(why) => Self::OutcomeUnknown(why),
+            ClientError::Refused(failure) => match failure.kind {
+                Busy | NoLeader | ShuttingDown => Self::Unavailable(failure.message),
+                _ => Self::Refused(failure),
+            },
+            ClientError::Timeout { .. } | ClientError::NoServer { .. } => {
+                Self::Unavailable(error.to_string())
+            }
+            ClientError::AnswerTooLong { max } => Self::Invalid(format!(
+                "the answer is longer than {max} bytes: read a longer prefix, or read in pages"
+            )),
+            ClientError::Invalid(why) => Self::Invalid(why),
+            ClientError::Closed => Self::Closed,
+        }
+    }
+}
+
+/// The error for a reply whose type does not match the request.
+pub(crate) fn misfit() -> Error {
+    curia_client_core::requests::misfit().into()
+}

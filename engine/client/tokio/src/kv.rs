@@ -1,0 +1,118 @@
+//! Reads and writes of keys.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use curia_client_core::{
+    PutOptions, Written,
+    requests::{self, Write},
+};
+use curia_wire::{Index, KvCommand, KvRow, KvVerb, QueryBody};
+
+use crate::{Client, Error, Result, Updates, stream::Source};
+
+impl Client {
+    /// Reads a key.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KvRow>> {
+        let reply = self
+            .query(requests::get(key.as_ref(), self.mode).body)
+            .await?;
+        Ok(requests::row(reply)?.value)
+    }
+
+    /// Reads the rows whose keys begin with `prefix`, in key order.
+    pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<KvRow>> {
+        let reply = self
+            .query(requests::list(prefix.as_ref(), self.mode).body)
+            .await?;
+        Ok(requests::rows(reply)?.value)
+    }
+
+    /// As [`Self::list`], in pages of at most `rows` rows. Each page is read at a moment of its own.
+    pub fn pages(&self, prefix: impl AsRef<[u8]>, rows: usize) -> Updates<Vec<KvRow>> {
+        Updates::new(Pages {
+            client: self.clone(),
+            prefix: Bytes::copy_from_slice(prefix.as_ref()),
+            start_after: Bytes::new(),
+            rows,
+        })
+    }
+
+    /// Writes a key.
+    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Written> {
+        let options = PutOptions::default();
+        self.write(requests::set(key.as_ref(), value.as_ref(), options))
+            .await
+    }
+
+    /// Writes a key if its modify index is `index`, or with index 0 if it does not exist. [`Written::ok`] says whether
+    /// it was written.
+    pub async fn cas(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        index: Index,
+    ) -> Result<Written> {
+        let cas = Some(index);
+        let options = PutOptions { flags: 0, cas };
+        self.write(requests::set(key.as_ref(), value.as_ref(), options))
+            .await
+    }
+
+    /// Deletes a key, if it exists.
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written> {
+        self.write(requests::delete(KvVerb::Delete, key.as_ref(), Index(0)))
+            .await
+    }
+
+    /// Deletes a key if its modify index is `index`. [`Written::ok`] says whether the key is gone.
+    pub async fn delete_cas(&self, key: impl AsRef<[u8]>, index: Index) -> Result<Written> {
+        self.write(requests::delete(KvVerb::DeleteCas, key.as_ref(), index))
+            .await
+    }
+
+    /// Deletes every key that begins with `prefix`.
+    pub async fn delete_tree(&self, prefix: impl AsRef<[u8]>) -> Result<Written> {
+        self.write(requests::delete(
+            KvVerb::DeleteTree,
+            prefix.as_ref(),
+            Index(0),
+        ))
+        .await
+    }
+
+    pub(crate) async fn write(&self, command: KvCommand<'_>) -> Result<Written> {
+        let write = Write::new(command, self.shards())?;
+        Ok(requests::written(self.request(&write).await?)?)
+    }
+}
+
+struct Pages {
+    client: Client,
+    prefix: Bytes,
+    start_after: Bytes,
+    rows: usize,
+}
+
+impl Source for Pages {
+    type Item = Vec<KvRow>;
+    const RETRIES: bool = false;
+
+    async fn read(&mut self, pages: &mut VecDeque<Vec<KvRow>>) -> Result<bool> {
+        if self.rows == 0 {
+            return Err(Error::Invalid("a page must have at least 1 row".into()));
+        }
+        let body = QueryBody::KvList {
+            prefix: self.prefix.clone(),
+            start_after: self.start_after.clone(),
+            limit: self.rows as u64,
+        };
+        let page = requests::rows(self.client.query(body).await?)?.value;
+        let is_full = page.len() == self.rows;
+        if let Some(last) = page.last() {
+            self.start_after = last.key.clone();
+            pages.push_back(page);
+        }
+        Ok(is_full)
+    }
+}

@@ -1,0 +1,53 @@
+//! Tests of the package `curia-client` against real servers.
+
+mod keys;
+mod locks;
+
+use std::time::Duration;
+
+use curia_client::{Client, Config, SessionOptions, Updates};
+
+use crate::cluster::{PATIENCE, group::Group, server::Server};
+
+/// Runs a test, which may block its thread. Call it after entering a network namespace.
+fn run(test: impl Future<Output = ()>) {
+    tokio::runtime::Runtime::new().unwrap().block_on(test);
+}
+
+fn config(server: &Server) -> Config {
+    let mut config = Config::new([server.server_address()]);
+    config.timeout = PATIENCE;
+    config
+}
+
+/// Sessions that no busy machine lets expire, and a lock-delay that no test waits for.
+fn patient() -> SessionOptions {
+    SessionOptions {
+        ttl: Duration::from_secs(600),
+        lock_delay: Duration::from_secs(60),
+        ..SessionOptions::default()
+    }
+}
+
+async fn connect(group: &Group) -> Client {
+    let client = Client::connect(config(&group[0])).await.unwrap();
+    client.with_session_options(patient())
+}
+
+/// The output of a future, which must come before the lock-delay of [`patient`] ends.
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    let timed = tokio::time::timeout(Duration::from_secs(50), future).await;
+    timed.expect("no timeout")
+}
+
+async fn next<T: Send + 'static>(updates: &mut Updates<T>) -> T {
+    soon(updates.next()).await.unwrap().unwrap()
+}
+
+fn put(server: &Server, path: &str, body: impl AsRef<[u8]>) {
+    server.http().send("PUT", path, body.as_ref()).unwrap();
+}
+
+fn save(server: &Server) -> Vec<u8> {
+    server.http().send("GET", "/v1/snapshot", b"").unwrap()
+}
