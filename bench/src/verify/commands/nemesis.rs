@@ -35,6 +35,7 @@ use crate::{
             http::{Http, NODE},
             network::Place,
             production::{Checked, Production, catalog, locks, tokens},
+            rust_client::{self, Workload},
             schedule::{Done, Schedule, wait_for_service},
             servers::Servers,
         },
@@ -88,6 +89,9 @@ pub struct Options {
     /// Adds TLS, ACLs, client agents, a second datacenter and restores, and checks tokens, locks and the catalog.
     #[arg(long)]
     production: bool,
+    /// Adds lock holders and watchers of curia-client, and checks their fencing tokens and their changes.
+    #[arg(long, conflicts_with = "production")]
+    rust_client: bool,
     /// The executable of the previous release, for every second server and one client agent.
     #[arg(long, value_name = "BINARY", conflicts_with = "shards")]
     previous: Option<PathBuf>,
@@ -114,6 +118,8 @@ struct Row {
     counts: Counts,
     #[serde(flatten)]
     production: Option<Checked>,
+    #[serde(flatten)]
+    rust_client: Option<rust_client::Checked>,
 }
 
 /// Runs it.
@@ -164,6 +170,10 @@ pub fn run(options: &Options) -> Result<()> {
     let mut rows = Vec::new();
     let mut broken = None;
     let place = Place::enter();
+    if options.rust_client && !place.meets(Need::Network) {
+        let why = "--rust-client cuts holders off, which needs a network namespace";
+        return Err(Error::Environment(why.into()));
+    }
     let sizes = &options.servers.0;
     for (nth, &size) in sizes.iter().enumerate() {
         if nth == 0 {
@@ -208,6 +218,7 @@ pub fn run(options: &Options) -> Result<()> {
             shards: options.shards,
             network: site.network(),
             production: options.production,
+            rust_client: options.rust_client,
             previous: options.previous.clone(),
             plant: options.plant,
             faults,
@@ -268,6 +279,12 @@ fn conclude(
     if rows.iter().any(|row| row.production.is_some()) {
         report.table(production_table(rows));
     }
+    if rows.iter().any(|row| row.rust_client.is_some()) {
+        let checked = rows
+            .iter()
+            .filter_map(|row| Some((row.servers, row.rust_client?)));
+        report.table(rust_client::table(checked));
+    }
     for row in rows {
         report.raw(row);
     }
@@ -285,6 +302,8 @@ fn conclude(
     written?;
     rows.iter().try_for_each(|row| row.done.check_effects())?;
     let mut checked = rows.iter().filter_map(|row| row.production);
+    checked.try_for_each(|checked| checked.check_coverage())?;
+    let mut checked = rows.iter().filter_map(|row| row.rust_client);
     checked.try_for_each(|checked| checked.check_coverage())?;
     let undecided: u64 = rows.iter().map(|row| row.counts.undecided).sum();
     match undecided {
@@ -320,6 +339,7 @@ struct Run {
     network: [u8; 3],
     faults: Vec<Fault>,
     production: bool,
+    rust_client: bool,
     previous: Option<PathBuf>,
     plant: Option<Planted>,
 }
@@ -343,6 +363,8 @@ impl Run {
             format!("-executors={}", self.executors),
             format!("-shards={}", self.shards),
         ];
+        let mut checked = self.rust_client.then(rust_client::Checked::default);
+        (servers.flags).extend(checked.map(|_| rust_client::SERVER_FLAG.into()));
         servers.previous.clone_from(&self.previous);
         servers.env = vec![("RUST_BACKTRACE".into(), "1".into())];
         (servers.env).extend(
@@ -370,6 +392,8 @@ impl Run {
                 || rounds == 0
             {
                 rounds += 1;
+                let start = |_| Workload::start(&servers, self.shards, rounds, self.seed);
+                let workload = checked.map(start).transpose()?;
                 self.round(
                     rounds,
                     &mut servers,
@@ -378,6 +402,10 @@ impl Run {
                     &mut counts,
                     home,
                 )?;
+                if let (Some(workload), Some(checked)) = (workload, &mut checked) {
+                    let judged = workload.finish(checked);
+                    judged.map_err(|error| final_checks::keep(&error, None, self.shards, home))?;
+                }
                 progress.line(format!(
                     "{} servers, round {rounds}: {} kills, {} operations checked, {:.0} s",
                     self.size,
@@ -407,6 +435,7 @@ impl Run {
             done: schedule.done.clone(),
             counts,
             production: production.map(|it| it.checked),
+            rust_client: checked,
         };
         Ok((row, broken))
     }
@@ -665,6 +694,7 @@ mod tests {
             seconds: 1.0,
             done: Done::default(),
             production: None,
+            rust_client: None,
             counts: Counts {
                 violations: 41,
                 ..Counts::default()

@@ -20,6 +20,7 @@
 //! | [`schedule`] | one cycle of faults |
 //! | [`final_checks`] | convergence, final reads, history checks, and saving the data of a failure |
 //! | [`production`] | TLS, ACLs, client agents, a second datacenter, restores, and their checkers |
+//! | [`rust_client`] | lock holders and watchers of `curia-client`, and their checkers |
 //!
 //! Invariants: faults never destroy all good copies of an entry (wipes, bit rot and power cuts follow the
 //! rules in [`schedule`]). Only processes started here are signalled. A fault that the host does not
@@ -40,5 +41,6 @@ pub mod production;
 pub mod quota;
 pub mod random;
 pub mod recorder;
+pub mod rust_client;
 pub mod schedule;
 pub mod servers;

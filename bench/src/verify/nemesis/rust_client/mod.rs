@@ -1,0 +1,186 @@
+//! Lock holders and watchers of `curia-client`, which run through the faults of a round.
+//!
+//! | module | checks that |
+//! |---|---|
+//! | `holders` | tokens only rise, a resource accepts no former holder, and a cut-off holder is told in time |
+//! | `watchers` | no change is missed or repeated |
+
+mod holders;
+mod watchers;
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use curia_client::{Client, Config};
+use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time::timeout};
+
+use super::{client::Stage, final_checks::EQUAL_MAX, random::Dice, servers::Servers};
+use crate::{Context, Error, Result, harness::report::table::Table};
+
+/// What the servers need for the holders' short TTL.
+pub const SERVER_FLAG: &str = "-set=session_ttl_min=1s";
+const HOLDERS_PER_LOCK: u8 = 3;
+/// Shards that get a lock and watchers.
+const SHARDS_MAX: usize = 8;
+/// The last octet of the first holder's address, above those of the servers.
+const FIRST_HOST: u8 = 200;
+/// More than servers hold a request in these runs.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What the checkers have had to read.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
+pub struct Checked {
+    /// Acquisitions of locks.
+    pub holds: u64,
+    /// Attempts that were cancelled.
+    pub cancelled: u64,
+    /// Holders that were cut off from all servers, and whose late write met a successor's token.
+    pub fenced: u64,
+    /// Single changes that watchers got.
+    pub changes: u64,
+    /// Times that a watcher started again from a full state.
+    pub restarts: u64,
+}
+
+impl Checked {
+    /// `Err` if a checker had nothing to read.
+    pub fn check_coverage(&self) -> Result<()> {
+        match [self.holds, self.fenced, self.changes].contains(&0) {
+            false => Ok(()),
+            true => Err(Error::Environment(format!(
+                "a checker of curia-client had nothing to read, so run longer: {self:?}"
+            ))),
+        }
+    }
+}
+
+/// The table of a report, from each cluster's size and counts.
+pub fn table(rows: impl Iterator<Item = (usize, Checked)>) -> Table {
+    let heads = [
+        "servers",
+        "holds",
+        "cancelled attempts",
+        "fenced holders",
+        "changes",
+        "restarts of watches",
+    ];
+    let mut table = Table::new("curia-client: what the checkers read", &heads);
+    for (servers, it) in rows {
+        let cells = [
+            servers as u64,
+            it.holds,
+            it.cancelled,
+            it.fenced,
+            it.changes,
+            it.restarts,
+        ];
+        table.row(cells.map(|cell| cell.to_string()).to_vec());
+    }
+    table
+}
+
+/// Becomes true at the end of the round.
+type Stop = watch::Receiver<bool>;
+
+/// The tasks of one round.
+pub struct Workload {
+    runtime: Runtime,
+    stop: watch::Sender<bool>,
+    locks: Vec<Vec<JoinHandle<Result<holders::Record>>>>,
+    counters: Vec<JoinHandle<Result<(u64, u64)>>>,
+}
+
+impl Workload {
+    /// Starts a lock and a counter in each shard. No fault may be in force.
+    pub fn start(servers: &Servers, shards: u16, round: u64, seed: u64) -> Result<Self> {
+        let runtime = Runtime::new().context(|| "start a tokio runtime".into())?;
+        let addresses = servers.all_addresses();
+        let connect = |bind: Option<Ipv4Addr>| {
+            let mut config = Config::new(&addresses);
+            (config.timeout, config.bind) = (TIMEOUT, bind.map(Into::into));
+            let connect = || runtime.block_on(Client::connect(config.clone()));
+            curia_harness::poll(EQUAL_MAX, connect).map_err(|error| failed("connect", &error))
+        };
+        let (stop, stopped) = watch::channel(false);
+        let (mut locks, mut counters) = (Vec::new(), Vec::new());
+        let prefixes = Stage::new(round, shards, servers.endpoints(), None)
+            .prefixes
+            .clone();
+        for (prefix, at) in prefixes.iter().take(SHARDS_MAX).zip(0..) {
+            // The slash keeps the shard, and keeps these keys out of the other clients' listings.
+            let prefix = format!("/{prefix}");
+            let (resource, mut holders) = (holders::Resource::default(), Vec::new());
+            for number in 0..HOLDERS_PER_LOCK {
+                let [a, b, c, _] = addresses[0].octets();
+                let host = FIRST_HOST + at * HOLDERS_PER_LOCK + number;
+                let ip = Ipv4Addr::new(a, b, c, host);
+                let holder = holders::Holder {
+                    client: connect(Some(ip))?,
+                    key: format!("{prefix}lock"),
+                    ip,
+                    servers: addresses.clone(),
+                    resource: resource.clone(),
+                    dice: Dice::new(seed ^ round << 32, host.into()),
+                };
+                holders.push(runtime.spawn(holder.run(stopped.clone())));
+            }
+            locks.push(holders);
+            counters.push(runtime.spawn(watchers::run(connect(None)?, prefix, stopped.clone())));
+        }
+        Ok(Self {
+            runtime,
+            stop,
+            locks,
+            counters,
+        })
+    }
+
+    /// Stops the tasks, and runs the checkers. No fault may be in force.
+    pub fn finish(self, checked: &mut Checked) -> Result<()> {
+        self.stop.send_replace(true);
+        self.runtime.block_on(async {
+            for holders in self.locks {
+                let mut holds = Vec::new();
+                for holder in holders {
+                    let record = join(holder).await?;
+                    checked.cancelled += record.cancelled;
+                    checked.fenced += record.fenced;
+                    holds.extend(record.holds);
+                }
+                checked.holds += holds.len() as u64;
+                holders::judge(holds)?;
+            }
+            for counter in self.counters {
+                let (changes, restarts) = join(counter).await?;
+                checked.changes += changes;
+                checked.restarts += restarts;
+            }
+            Ok(())
+        })
+    }
+}
+
+async fn join<T>(task: JoinHandle<Result<T>>) -> Result<T> {
+    let late = |_| {
+        Error::Violation(format!(
+            "a holder or watcher is stuck {EQUAL_MAX:?} after the faults"
+        ))
+    };
+    timeout(EQUAL_MAX, task)
+        .await
+        .map_err(late)?
+        .expect("a task does not panic")
+}
+
+fn failed(what: &str, error: &curia_client::Error) -> Error {
+    Error::Violation(format!("curia-client could not {what}: {error}"))
+}
+
+/// Whether faults explain an error.
+fn is_expected(error: &curia_client::Error) -> bool {
+    use curia_client::{Error, FailureKind};
+    match error {
+        Error::OutcomeUnknown(_) | Error::Unavailable(_) => true,
+        Error::Refused(failure) => failure.kind == FailureKind::DiskFull,
+        _ => false,
+    }
+}
