@@ -57,6 +57,8 @@ enum Mode {
     Waiters(bench::measure::commands::waiters::Options),
     /// Measure: the cost of idle client agents, and how soon a dead one loses its locks.
     Clients(bench::measure::commands::clients::Options),
+    /// Measure: curia-client's puts against the glommio client's, and its lock against Consul's.
+    RustClient(bench::measure::commands::rust_client::Options),
     /// Measure: startup and shutdown time.
     Starts(bench::measure::commands::starts::Options),
     /// Draw the stored reports as SVG plots.
@@ -112,6 +114,7 @@ fn main() -> ExitCode {
         Mode::Tls(options) => bench::measure::commands::tls::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
         Mode::Clients(options) => bench::measure::commands::clients::run(options),
+        Mode::RustClient(options) => bench::measure::commands::rust_client::run(options),
         Mode::Starts(options) => bench::measure::commands::starts::run(options),
         Mode::Plot(options) => bench::measure::commands::plot::run(options),
         Mode::Images(options) => bench::verify::commands::images::run(options),

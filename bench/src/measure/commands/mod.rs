@@ -17,6 +17,7 @@ pub mod pairs;
 pub mod plot;
 pub mod prove;
 pub mod restore;
+pub mod rust_client;
 pub mod scale;
 pub mod smoke;
 pub mod starts;
