@@ -100,6 +100,7 @@ impl Plan {
                 Some(_) => Filter::default(),
                 None => narrow.filter(self.query.shape()).ok()?,
             },
+            rereads: narrow.rereads(),
             address,
             node_meta: narrow.node_meta.clone(),
             prepared: self.prepared.clone(),

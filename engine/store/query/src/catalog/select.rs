@@ -16,6 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::{layout::Layout, plan::Order};
 use crate::{append, list::FILTERED_ROWS, prepared::ServiceQuery, work};
 
+/// Length of an expression whose tests together cost as much as reading a row once, bytes.
+const FILTER_BYTES_PER_REREAD: usize = 1024;
+/// What a regular expression counts for. Most are faster, but one that fills its cache is far slower.
+const REREADS_PER_REGEX: usize = 4;
+
 /// What narrows and orders an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Narrow {
@@ -29,10 +34,19 @@ pub struct Narrow {
 
 impl Narrow {
     pub(super) fn filter(&self, shape: &Shape) -> Result<Filter, FilterError> {
-        let regexes = self.filter.matches("matches").take(FILTER_REGEXES_MAX);
         work::visited(self.filter.len() / 16);
-        work::compiled(regexes.count());
+        work::compiled(self.regexes());
         Filter::parse(&self.filter, shape)
+    }
+
+    /// How many times more than the simplest filter this one may read a row.
+    pub(super) fn rereads(&self) -> usize {
+        self.filter.len() / FILTER_BYTES_PER_REREAD + self.regexes() * REREADS_PER_REGEX
+    }
+
+    /// The most regular expressions that the filter can have.
+    fn regexes(&self) -> usize {
+        (self.filter.matches("matches").count()).min(FILTER_REGEXES_MAX)
     }
 }
 
@@ -45,6 +59,8 @@ pub(super) struct Narrowed {
     pub(super) prepared: Option<ServiceQuery>,
     pub(super) order: Order,
     pub(super) filter: Filter,
+    /// See [`Narrow::rereads`].
+    pub(super) rereads: usize,
     /// Where the rows were written, if the result is to be cached.
     pub(super) layout: RefCell<Option<Layout>>,
 }
@@ -80,7 +96,7 @@ impl Narrowed {
     pub(super) fn looked_at(&self, bytes: usize) -> usize {
         match self.filter.is_empty() {
             true => 0,
-            false => bytes,
+            false => bytes * (1 + self.rereads),
         }
     }
 

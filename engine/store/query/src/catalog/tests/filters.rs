@@ -164,3 +164,25 @@ fn every_selector_means_the_same_on_records_and_on_json() {
         }
     }
 }
+
+#[test]
+fn a_long_row_counts_for_more_work_under_a_costly_filter() {
+    let work = |filter: &str, output_bytes: usize| {
+        let (mut fsm, mut request) = (Fsm::new(), with_check(node("n"), "c", "", "passing"));
+        request.check.as_mut().unwrap().output = "x".repeat(output_bytes);
+        apply(&mut fsm, RecordOp::Register(request));
+        let status = "any".to_owned();
+        let mut question = ask(About::ChecksInState { status });
+        filter.clone_into(&mut question.narrow.filter);
+        let before = crate::work::spent();
+        assert_eq!(question.answer(fsm.store().tables()), b"[]");
+        crate::work::spent() - before
+    };
+    let of_row = |test: &str, count: usize| {
+        let filter = vec![test; count].join(" or ");
+        work(&filter, 4000) - work(&filter, 0)
+    };
+    let plain = of_row("Output contains y", 1);
+    assert!(of_row("Output matches y", 8) > 16 * plain);
+    assert!(of_row("Output contains y", 760) > 8 * plain);
+}
