@@ -43,7 +43,7 @@ pub(super) fn through_glommio(
     in_flight: u16,
     slice: Duration,
 ) -> Result<Tally> {
-    glommio::LocalExecutor::default().run(async {
+    curia_runtime::executor::block_on(async {
         let options = ClientOptions {
             seeds: vec![server],
             ..ClientOptions::default()
@@ -54,7 +54,7 @@ pub(super) fn through_glommio(
         let began = Instant::now();
         let tasks = (0..in_flight).map(|task| {
             let (client, mut puts) = (client.clone(), Puts::new(task, began + slice));
-            glommio::spawn_local(async move {
+            curia_runtime::spawn_local(async move {
                 while let Some((key, value)) = puts.next() {
                     client
                         .put(key, value, PutOptions::default())
