@@ -181,6 +181,10 @@ fn large_state(run: &mut Run, options: &Options) -> Result<()> {
     // The tail needs the capacity.
     if options.has(Row::Large) || options.has(Row::Tail) {
         let rung = rung(Op::Put, IN_FLIGHT, Until::Requests(keys as u64));
+        // A second slice of warm-up, since the log formats new segments until it has had its full length.
+        for subject in [&mut before, &mut after] {
+            subject.drive(&rung, &mut run.progress)?;
+        }
         let figures = [RATE, CPU_US, DISK_BYTES, RESIDENT];
         let rates = run.compare("native", [&mut before, &mut after], &rung, &figures)?;
         if options.has(Row::Tail) {
