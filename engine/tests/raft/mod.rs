@@ -1,6 +1,7 @@
 //! Tests of replication, elections and the peer set.
 
 mod autopilot;
+mod cluster_events;
 mod follower_reads;
 mod histories;
 mod kills;

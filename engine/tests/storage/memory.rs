@@ -40,6 +40,12 @@ fn a_full_store_restarts_restores_its_archive_and_takes_deletions() {
             String::new,
         )
     });
+    wait_for("the refusal is an event", || {
+        let events = group[0].document("/v1/operator/events")?.to_string();
+        check(events.contains("refused for lack of memory"), || {
+            events.clone()
+        })
+    });
     let archive = group[0].http().get("/v1/snapshot").unwrap().body;
     let restore = |server: &Server| server.http().put("/v1/snapshot", &archive).unwrap();
     let answer = restore(&group[0]);

@@ -7,6 +7,7 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod auth;
+pub mod cluster_events;
 pub mod flow_control;
 pub mod json_elements;
 pub mod json_stream;
@@ -165,6 +166,8 @@ pub struct ServerInfo {
     pub telemetry: TelemetryOptions,
     /// The token buckets of `limits.request_limits`, shared by all executors.
     pub buckets: Arc<Buckets>,
+    /// The cluster events that this server has recorded.
+    pub events: Arc<cluster_events::ClusterEvents>,
 }
 
 /// Why [`AgentProcess::join`] failed.

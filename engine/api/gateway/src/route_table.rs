@@ -121,6 +121,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/operator/autopilot/health", GET),
     at("/v1/operator/autopilot/may-stop", GET),
     at("/v1/operator/autopilot/state", GET),
+    at("/v1/operator/events", GET),
     at("/v1/operator/raft/activity", GET),
     at("/v1/operator/raft/configuration", GET),
     at("/v1/operator/raft/peer", DELETE),

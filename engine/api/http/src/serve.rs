@@ -35,7 +35,7 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{activity, kv, raft, txn, ui},
+    endpoints::{activity, cluster_events, kv, raft, txn, ui},
     error::HttpError,
     handler::{
         context::Context,
@@ -367,6 +367,7 @@ async fn fixed<G: Gateway>(
         }
         Endpoint::StatusLeader => raft::leader(&context.gateway.status(), style),
         Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),
+        Endpoint::ClusterEvents => return cluster_events::answer(request, &params).await,
         Endpoint::RaftActivity => activity::answer(context, &params).await?,
         Endpoint::RaftConfiguration => {
             params.wait()?;

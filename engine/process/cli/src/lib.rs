@@ -109,6 +109,7 @@ pub fn run<E: Display>(
             return ended(autopilot::run(&command));
         }
         Command::Operator(OperatorCommand::Replication(command)) => replication::run(&command),
+        Command::Operator(OperatorCommand::Events(flags)) => commands::cluster_events::run(&flags),
         Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
         Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
         Command::Tls(command) => commands::tls::run(&command),

@@ -175,7 +175,7 @@ impl Executor {
             place.logs(),
             config.crossing_batch_max,
         );
-        let info = server_info(&config, &place);
+        let info = server_info(&config, &place, status_cache);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
         let prober = Prober::new(Arc::clone(&place.wan), greeter.clone());
         let process = Process::new(Rc::clone(&event_loop), Rc::clone(&calls), info);
@@ -723,7 +723,11 @@ fn greeter(
     }
 }
 
-fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
+fn server_info(
+    config: &AgentConfig,
+    place: &ExecutorSpec,
+    status_cache: &StatusCache,
+) -> ServerInfo {
     ServerInfo {
         node_name: config.node_name.clone(),
         node_id: place.identity.node_id.clone(),
@@ -753,5 +757,6 @@ fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
         dev_mode: config.dev,
         telemetry: config.telemetry.clone(),
         buckets: Arc::clone(&place.buckets),
+        events: Arc::clone(status_cache.events()),
     }
 }

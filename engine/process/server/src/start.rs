@@ -106,6 +106,9 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         .map_err(|error| format!("watches: cannot start a thread: {error}"))?;
     let reload = Reload::new(as_read, source, watches.clone());
     let status_cache = StatusCache::new(config.acl.enabled, config.executors);
+    let event_file = (!config.is_client()).then(|| status_cache.events().persist(data.path()));
+    let event_file =
+        (event_file.transpose()).map_err(|error| format!("cannot start a thread: {error}"))?;
     let mut ends = mesh(config.executors)
         .map_err(|error| format!("cannot make an eventfd: {error}"))?
         .into_iter();
@@ -159,6 +162,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         }
     }
     watches.end();
+    drop(event_file);
     drop(temporary);
     result
 }

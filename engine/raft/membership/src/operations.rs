@@ -45,6 +45,7 @@ pub fn decide(view: &View, term: u64, operation: &Operation) -> Decision {
             latest(view, selector).map(|server| document(&may_stop(view, server)))
         }
         Operation::Activity { .. } => Err("a shard keeps no measurements".to_owned()),
+        Operation::Events => Err("a shard keeps no events".to_owned()),
     };
     decided.unwrap_or_else(Decision::Refuse)
 }

@@ -235,6 +235,12 @@ impl Roster {
         lines
     }
 
+    /// The members that [`Self::count_silence`] has last found to have failed.
+    pub fn failed(&self) -> impl Iterator<Item = ServerId> {
+        let failed = self.peers.iter().filter(|(_, peer)| peer.logged_failed);
+        failed.map(|(id, _)| *id)
+    }
+
     /// The members that this server's own contact shows to be alive (true) or failed. A leader keeps their health in
     /// the catalog, so that only a long silence adds to it. Without a leader the catalog is out of date.
     pub fn contacts(&self, has_leader: bool, level: u32) -> impl Iterator<Item = (ServerId, bool)> {

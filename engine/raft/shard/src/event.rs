@@ -266,6 +266,8 @@ pub enum Notice {
     Warn(String),
     /// An informational line for the operator's log.
     Info(String),
+    /// An entry for the server's list of cluster events.
+    Event(Box<curia_membership::events::Occurrence>),
 }
 
 /// The outputs of a turn.

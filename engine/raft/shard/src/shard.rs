@@ -2,6 +2,7 @@
 
 mod admission;
 mod apply;
+mod cluster_events;
 mod compaction;
 mod membership;
 mod memory;
@@ -78,6 +79,7 @@ pub struct Shard {
     reap_index: Index,
     reconciler: Reconciler,
     membership: Membership,
+    observer: cluster_events::Observer,
     admission: Admission,
     commit_wait: CommitWait,
     /// Reads of old entries under way for lagging followers, by log token.
@@ -123,6 +125,7 @@ impl Shard {
             reap_index: Index(0),
             reconciler: Reconciler::default(),
             membership,
+            observer: Default::default(),
             admission: Admission::default(),
             commit_wait: CommitWait::default(),
             fetching: Vec::new(),
@@ -326,6 +329,10 @@ impl Shard {
                 MessageType::MsgSnapshot if self.replica.has_pending_image() => {}
                 MessageType::MsgSnapshot if self.needs_image(&envelope) => {
                     self.snapshots.receive(now_ns, from, envelope, effects);
+                }
+                MessageType::MsgTimeoutNow => {
+                    self.note_takeover(from, Term(envelope.message.term));
+                    self.replica.step(now_ns, from, envelope);
                 }
                 _ => self.replica.step(now_ns, from, envelope),
             }
@@ -557,6 +564,9 @@ impl Shard {
                 shard: self.shard,
                 leads,
             });
+            if leads {
+                self.report_election(effects);
+            }
         }
         for mut outgoing in output.send.drain(..) {
             let message = &mut outgoing.envelope.message;

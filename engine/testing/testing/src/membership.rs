@@ -92,6 +92,7 @@ impl State {
                     br#"{"MeasuredOn":"the leader","Points":[]}"#,
                 ));
             }
+            Operation::Events => return Ok(r#"{"events":[],"unreachable":[]}"#.into()),
             Operation::Join(_) | Operation::StepDown => panic!("no route sends {operation:?}"),
         }
         Ok(Bytes::new())

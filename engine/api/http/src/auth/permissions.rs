@@ -79,7 +79,7 @@ pub(crate) fn of_fixed(endpoint: Endpoint, node: &str) -> Permission<'_> {
     match endpoint {
         Endpoint::Reload => of_name(Resource::Agent, node, Access::Write),
         Endpoint::StatusLeader | Endpoint::StatusPeers => Permission::Nothing,
-        Endpoint::RaftActivity | Endpoint::RaftConfiguration => {
+        Endpoint::ClusterEvents | Endpoint::RaftActivity | Endpoint::RaftConfiguration => {
             of_name(Resource::Operator, "", Access::Read)
         }
         Endpoint::RaftPeer | Endpoint::TransferLeader => {

@@ -5,6 +5,7 @@ pub(crate) mod activity;
 pub(crate) mod agent;
 pub(crate) mod autopilot;
 pub(crate) mod catalog;
+pub(crate) mod cluster_events;
 pub(crate) mod config;
 pub(crate) mod coordinates;
 pub(crate) mod kv;

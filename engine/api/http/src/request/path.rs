@@ -70,6 +70,8 @@ pub(crate) enum Endpoint {
     StatusLeader,
     /// `/v1/status/peers`.
     StatusPeers,
+    /// `/v1/operator/events`.
+    ClusterEvents,
     /// `/v1/operator/raft/activity`.
     RaftActivity,
     /// `/v1/operator/raft/configuration`.
@@ -81,10 +83,11 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) const ALL: [(&'static str, Self); 7] = [
+    pub(crate) const ALL: [(&'static str, Self); 8] = [
         ("/v1/agent/reload", Self::Reload),
         ("/v1/status/leader", Self::StatusLeader),
         ("/v1/status/peers", Self::StatusPeers),
+        ("/v1/operator/events", Self::ClusterEvents),
         ("/v1/operator/raft/activity", Self::RaftActivity),
         ("/v1/operator/raft/configuration", Self::RaftConfiguration),
         ("/v1/operator/raft/peer", Self::RaftPeer),
@@ -108,6 +111,7 @@ impl Endpoint {
             Self::Reload => Method::PUT,
             Self::StatusLeader
             | Self::StatusPeers
+            | Self::ClusterEvents
             | Self::RaftActivity
             | Self::RaftConfiguration => Method::GET,
             Self::RaftPeer => Method::DELETE,

@@ -133,6 +133,7 @@ pub(crate) enum OperatorCommand {
     Autopilot(super::autopilot::AutopilotCommand),
     #[command(subcommand)]
     Replication(super::replication::ReplicationCommand),
+    Events(Box<super::cluster_events::EventsFlags>),
 }
 
 #[derive(Debug, Subcommand)]

@@ -20,6 +20,7 @@ use curia_membership::clients::{
     PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, TokenChanges, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
+use curia_membership::events::{EventKind, Occurrence};
 use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_others_run};
 use curia_runtime::{
     latch::Latch,
@@ -32,7 +33,10 @@ use futures_lite::{FutureExt, future::zip};
 use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
 
 use super::event_loop::EventLoop;
-use crate::reply::response::{Response, Whole};
+use crate::reply::{
+    forwarded::WriteResult,
+    response::{Response, Whole},
+};
 
 const SYSTEM: ShardId = ShardId(0);
 /// Silence after which a client's link is closed, which also ends its blocking queries.
@@ -353,8 +357,21 @@ impl ClientAgents {
                     Verdict::Fail(client) => ("failed, marking health critical", client),
                     Verdict::Reap(client) => ("reaped, deregistering it", client),
                 };
-                if let Response::Whole(Whole::Write(_)) = event_loop.call(SYSTEM, write).await {
+                if let Response::Whole(Whole::Write(result)) = event_loop.call(SYSTEM, write).await
+                {
                     log::info!(target: "agent.server", "member {what}: member={}", client.name);
+                    // A verdict fails if the client's health has changed since the scan.
+                    if !matches!(&result, WriteResult::Document(_, json) if curia_query::txn::is_failure(json))
+                    {
+                        let (kind, what) = match verdict {
+                            Verdict::Fail(_) => (EventKind::NodeFailed, "does not respond"),
+                            Verdict::Reap(_) => {
+                                (EventKind::Leave, "was removed after reconnect_timeout")
+                            }
+                        };
+                        let events = event_loop.status_cache.events();
+                        events.record(Occurrence::of_client(kind, &client.name, what));
+                    }
                 }
             })
         };

@@ -384,6 +384,7 @@ impl EventLoop {
                 }
                 Notice::Warn(text) => log::warn!(target: "agent.server", "{text}"),
                 Notice::Info(text) => log::info!(target: "agent.server", "{text}"),
+                Notice::Event(what) => self.status_cache.events().record(*what),
             }
         }
         self.follow_directory();

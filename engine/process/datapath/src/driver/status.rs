@@ -20,6 +20,7 @@ use curia_fsm::{
 use curia_gateway::{
     Contacts,
     auth::TokenStamps,
+    cluster_events::ClusterEvents,
     metrics::{Meter, Meters},
 };
 use curia_membership::clients::ClientNodes;
@@ -38,6 +39,7 @@ pub struct StatusCache {
     is_behind: Arc<AtomicBool>,
     /// The system shard's feature level; 0 before its first turn.
     feature_level: Arc<AtomicU32>,
+    events: Arc<ClusterEvents>,
     meter: Meter,
     executor: u16,
     updated_ns: Cell<u64>,
@@ -104,6 +106,7 @@ impl StatusCache {
             acls: self.acls.clone(),
             is_behind: Arc::clone(&self.is_behind),
             feature_level: Arc::clone(&self.feature_level),
+            events: Arc::clone(&self.events),
             meter: self.meter.meters().of(executor),
             executor,
             updated_ns: Cell::new(0),
@@ -147,6 +150,11 @@ impl StatusCache {
         if acls.index.load(Ordering::Relaxed) != index.0 {
             acls.index.store(index.0, Ordering::Release);
         }
+    }
+
+    /// The cluster events that this server has recorded.
+    pub fn events(&self) -> &Arc<ClusterEvents> {
+        &self.events
     }
 
     /// Counts a batch of `calls` from a front.

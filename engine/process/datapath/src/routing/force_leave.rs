@@ -7,7 +7,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use curia_gateway::ClusterRequests;
 use curia_io::random::random_u64;
-use curia_membership::clients::{FAILED_AFTER, TICK, Verdict, admission::removal_claim};
+use curia_membership::{
+    clients::{FAILED_AFTER, TICK, Verdict, admission::removal_claim},
+    events::Occurrence,
+};
 use curia_runtime::timer::sleep;
 use wire::{Failure, FailureKind};
 
@@ -20,8 +23,10 @@ impl Router {
         while let Some((id, client)) = clients.catalog().named(name) {
             match clients.claim(removal_claim(id, client, nonce)).await {
                 Some(Ok(())) => {
-                    self.record_with_answer(Verdict::Reap(client.clone()).command().encode())
-                        .await?;
+                    let removal = Verdict::Reap(client.clone()).command().encode();
+                    if !curia_query::txn::is_failure(&self.record_with_answer(removal).await?.1) {
+                        self.events().record(Occurrence::force_left(&client.name));
+                    }
                     break;
                 }
                 // After a restore or an election, the leader counts silence from zero.

@@ -20,6 +20,7 @@ use curia_membership::clients::{
     AddressClaim, News, Standing,
     admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
 };
+use curia_membership::events::{EventKind, Occurrence};
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_runtime::{
     pacing::{self, Work},
@@ -218,6 +219,12 @@ impl Claim {
         }
         router.record(command).await?;
         log::info!(target: "agent.server", "member joined, marking health alive: member={}", self.node.node);
+        let (kind, what) = match need {
+            Need::Update => (EventKind::NodeRecovered, "responds again"),
+            Need::Move(_) => (EventKind::Join, "joined from another address"),
+            Need::Registration | Need::Nothing => (EventKind::Join, "joined"),
+        };
+        (router.events()).record(Occurrence::of_client(kind, &self.node.node, what));
         self.counts.set(true);
         self.count();
         Ok(true)

@@ -16,7 +16,10 @@ use curia_gateway::{
 };
 use curia_http::HttpService;
 use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
-use curia_membership::clients::CatalogWrite;
+use curia_membership::{
+    clients::CatalogWrite,
+    events::{EventKind, Occurrence},
+};
 use curia_query::{AclQuery, AgentQuery, RecordQuery};
 use http::Method;
 use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Uuid, Wait, limits};
@@ -135,6 +138,7 @@ async fn sync(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, F
     }
     let command = Bytes::from(write.command.into_vec());
     let op = routes.check_sent(&command);
+    let mut departure = None;
     match op.map_err(|failure| refused(failure.message))? {
         Some(RecordOp::Register(request)) => {
             call.admit_as(&Method::PUT, "/v1/catalog/register")?;
@@ -142,13 +146,24 @@ async fn sync(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, F
                 authorize(routes, &write.tokens, &part).await?;
             }
         }
-        Some(op @ RecordOp::Deregister(_)) => {
+        Some(RecordOp::Deregister(request)) => {
+            if request.service_id.is_empty() && request.check_id.is_empty() {
+                departure = Some(Occurrence::of_client(
+                    EventKind::Leave,
+                    &request.node,
+                    "left",
+                ));
+            }
+            let op = RecordOp::Deregister(request);
             call.admit_as(&Method::PUT, "/v1/catalog/deregister")?;
             authorize(routes, &write.tokens, &op).await?;
         }
         _ => return Err(invalid("a link does not take this command")),
     }
     let written = routes.router.record(command).await?;
+    if let Some(departure) = departure {
+        routes.router.events().record(departure);
+    }
     Ok(Bytes::copy_from_slice(&written.index.0.to_be_bytes()).into())
 }
 

@@ -196,6 +196,7 @@ impl Shard {
         if is_periodic {
             self.report(effects);
         }
+        self.observe(is_periodic, effects);
         if is_periodic && self.replica.is_leader() {
             self.check_servers(now_ns, effects);
         }
@@ -264,6 +265,7 @@ impl Shard {
         {
             let line = format!("shard {}: giving up leadership: {why}", self.shard);
             effects.notices.push(Notice::Warn(line));
+            self.report_disk_abdication(effects);
             self.begin_transfer(now_ns, to, None, effects);
         }
     }
@@ -279,6 +281,7 @@ impl Shard {
             pending_ns / 1000,
         );
         if helps {
+            self.report_disk_abdication(effects);
             effects.notices.push(Notice::Warn(format!(
                 "shard {}: giving up leadership: a write has waited {} ms for this server's disk",
                 self.shard,

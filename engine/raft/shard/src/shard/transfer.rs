@@ -163,7 +163,7 @@ impl Shard {
         }
     }
 
-    fn name_of(&self, id: ServerId) -> String {
+    pub(super) fn name_of(&self, id: ServerId) -> String {
         let member = self.replica.peer_set().member(id);
         member.map_or_else(|| id.to_string(), |member| member.name.clone())
     }

@@ -176,6 +176,9 @@ fn itself() -> Vec<Row> {
             400,
             "Invalid after value \"x\"",
         ),
+        row("GET", "/v1/operator/events", "/v1/operator/events")
+            .gives(200, "\"Kind\":\"election\"")
+            .reads("operator = \"$A\"", "'operator:read'"),
         row("GET", "/v1/status/leader", "/v1/status/leader").gives(200, ":8300\""),
         row("GET", "/v1/status/peers", "/v1/status/peers").gives(200, ":8300\""),
         row(

@@ -6,6 +6,7 @@
 use curia_config::SERVER_PORT;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Gateway, JoinError, ServerInfo};
+use curia_membership::events::Occurrence;
 use curia_membership::operator::Operation;
 use curia_membership::wan::WanName;
 use curia_runtime::clock::unix_time;
@@ -97,6 +98,7 @@ pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Ou
                 ..DeregisterRequest::default()
             });
             context.gateway.record(op.encode()).await?;
+            (context.info.events).record(Occurrence::force_left(&client.name));
         } else if clients.has_grace(client, unix_time().as_secs()) {
             let (name, prune) = (client.name.clone(), false);
             let removal = context

@@ -1,0 +1,68 @@
+//! `/v1/operator/events`: the recent events of all servers, newest first.
+
+use curia_acl::{Access, Resource};
+use curia_gateway::Gateway;
+use curia_membership::{
+    events::{EventKind, MergedEvents},
+    operator::Operation,
+};
+use curia_syntax::times::rfc3339;
+use serde::Serialize;
+
+use super::agent::info::document;
+use crate::{
+    error::HttpError,
+    handler::request::{Outcome, Request},
+    request::params::Params,
+    response::reply::{Content, Reply},
+};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Shown {
+    events: Vec<ShownEvent>,
+    unreachable: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownEvent {
+    time: String,
+    first_time: String,
+    count: u64,
+    kind: EventKind,
+    server: String,
+    node: String,
+    message: String,
+}
+
+pub(crate) async fn answer<G: Gateway>(
+    request: &Request<'_, G>,
+    params: &Params<'_>,
+) -> Outcome<G> {
+    let context = request.context;
+    let json = context.gateway.operate(Operation::Events).await?;
+    let merged: MergedEvents = serde_json::from_slice(&json)
+        .map_err(|error| HttpError::internal(format!("internal error: events: {error}")))?;
+    let principal = context.principal(request.parts, params).await?;
+    let all = merged.events.len();
+    let events = merged.events.into_iter().map(|(server, event)| ShownEvent {
+        time: rfc3339(event.last_ns),
+        first_time: rfc3339(event.first_ns),
+        count: event.what.count,
+        kind: event.what.kind,
+        server,
+        node: event.what.node,
+        message: event.what.message,
+    });
+    let is_visible = |it: &ShownEvent| {
+        it.node.is_empty() || principal.may(Resource::Node, it.node.as_bytes(), Access::Read)
+    };
+    let shown = Shown {
+        events: events.filter(is_visible).collect(),
+        unreachable: merged.unreachable,
+    };
+    let is_filtered = shown.events.len() < all && principal.reports_filtering();
+    let body = document(&shown, context.style(params.pretty));
+    Ok(Reply::json(Content::Whole(body)).filtered(is_filtered))
+}

@@ -1,0 +1,352 @@
+//! The cluster's recent events, as one server has recorded them.
+//!
+//! Events stay out of Raft, because they matter most while nothing commits. The server that acts records an event,
+//! and a reader merges the lists of all servers.
+//!
+//! Invariant: an event displaces only older ones of its own kind, and one about a client agent none about a server.
+
+use serde::{Deserialize, Serialize};
+
+/// Most events that a server keeps of one kind, and as many again about client agents.
+pub const EVENTS_PER_KIND_MAX: usize = 128;
+/// An equal event within this time of the last one is counted as its repeat, ns.
+pub const REPEAT_NS_MAX: u64 = 3600 * 1_000_000_000;
+/// Most events of one kind that name a client agent within [`BURST_NS`]. One event counts all further ones.
+pub const BURST_EVENTS_MAX: usize = 20;
+/// See [`BURST_EVENTS_MAX`], ns.
+pub const BURST_NS: u64 = 600 * 1_000_000_000;
+/// Longest name of a client agent that an event holds, bytes. Others are only counted.
+pub const CLIENT_NAME_BYTES_MAX: usize = wire::limits::NAME_BYTES_MAX;
+
+const FORMAT_VERSION: u32 = 1;
+
+/// What an event is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EventKind {
+    /// A server was elected, or gave up its leadership.
+    Election,
+    /// A server or client agent has joined.
+    Join,
+    /// A server or client agent has left, or was removed.
+    Leave,
+    /// A server or client agent does not respond.
+    NodeFailed,
+    /// It responds again.
+    NodeRecovered,
+    /// A snapshot archive was restored.
+    Restore,
+    /// The feature level has risen.
+    FeatureLevel,
+    /// Writes were refused for lack of disk space or memory.
+    Refusal,
+}
+
+/// Something that has happened, one or more times.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Occurrence {
+    /// What it is about.
+    pub kind: EventKind,
+    /// The node that it concerns; empty for none.
+    pub node: String,
+    /// Whether it concerns client agents.
+    pub is_client: bool,
+    /// For the operator. Only occurrences with the same text are repeats, so it holds no measurement.
+    pub message: String,
+    /// How often it has happened.
+    pub count: u64,
+}
+
+impl Occurrence {
+    /// One that concerns the whole cluster.
+    pub fn of_cluster(kind: EventKind, message: String) -> Self {
+        Self {
+            kind,
+            node: String::new(),
+            is_client: false,
+            message,
+            count: 1,
+        }
+    }
+
+    /// One that concerns a server. `what` continues a sentence about it.
+    pub fn of_server(kind: EventKind, name: &str, what: &str) -> Self {
+        Self {
+            node: name.to_owned(),
+            ..Self::of_cluster(kind, format!("Server {name} {what}"))
+        }
+    }
+
+    /// One that concerns a client agent. `what` continues a sentence about it.
+    pub fn of_client(kind: EventKind, name: &str, what: &str) -> Self {
+        Self {
+            node: name.to_owned(),
+            is_client: true,
+            ..Self::of_cluster(kind, format!("Client agent {name} {what}"))
+        }
+    }
+
+    /// The removal of a client agent by an operator.
+    pub fn force_left(name: &str) -> Self {
+        Self::of_client(EventKind::Leave, name, "was removed by force-leave")
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        (self.kind, self.is_client) == (other.kind, other.is_client)
+    }
+
+    /// The same for a client agent that is only counted.
+    fn unnamed(self) -> Self {
+        let what = match self.kind {
+            EventKind::Join => "joined",
+            EventKind::Leave => "left or were removed",
+            EventKind::NodeFailed => "failed",
+            _ => "recovered",
+        };
+        Self {
+            node: String::new(),
+            message: format!("Further client agents {what}"),
+            ..self
+        }
+    }
+}
+
+/// An occurrence and its repeats.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClusterEvent {
+    /// When it first happened, ns since 1970.
+    pub first_ns: u64,
+    /// When it last happened, ns since 1970.
+    pub last_ns: u64,
+    /// What has happened.
+    pub what: Occurrence,
+}
+
+/// The events of one server. Its JSON is the file in the data directory, and the answer to another server:
+///
+/// ```text
+/// {"Version":1,"Events":[{"FirstNs":…,"LastNs":…,"What":{"Kind":"join","Node":…,"IsClient":…,"Message":…,"Count":…}}]}
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventLog {
+    /// In the order of their last occurrences.
+    events: Vec<ClusterEvent>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Encoded<E> {
+    version: u32,
+    events: E,
+}
+
+impl EventLog {
+    /// Records an occurrence at `now_ns` since 1970.
+    pub fn record(&mut self, now_ns: u64, mut what: Occurrence) {
+        let is_burst = |it: &&ClusterEvent| {
+            it.what.is_like(&what) && now_ns < it.first_ns.saturating_add(BURST_NS)
+        };
+        if what.is_client
+            && self.repeated(now_ns, &what).is_none()
+            && (what.node.len() > CLIENT_NAME_BYTES_MAX
+                || self.events.iter().filter(is_burst).count() >= BURST_EVENTS_MAX)
+        {
+            what = what.unnamed();
+        }
+        let mut first_ns = now_ns;
+        let mut alike = (0..self.events.len()).filter(|at| self.events[*at].what.is_like(&what));
+        if let Some(at) = self.repeated(now_ns, &what) {
+            let earlier = self.events.remove(at);
+            first_ns = earlier.first_ns.min(now_ns);
+            what.count = what.count.saturating_add(earlier.what.count);
+        } else if let Some(oldest) = alike.next()
+            && 1 + alike.count() >= EVENTS_PER_KIND_MAX
+        {
+            self.events.remove(oldest);
+        }
+        self.events.push(ClusterEvent {
+            first_ns,
+            last_ns: now_ns,
+            what,
+        });
+    }
+
+    /// The position of the event that `what` repeats.
+    fn repeated(&self, now_ns: u64, what: &Occurrence) -> Option<usize> {
+        self.events.iter().rposition(|it| {
+            it.what.is_like(what)
+                && it.what.message == what.message
+                && now_ns.abs_diff(it.last_ns) <= REPEAT_NS_MAX
+        })
+    }
+
+    /// The events, oldest first.
+    pub fn into_events(self) -> Vec<ClusterEvent> {
+        self.events
+    }
+
+    /// Encodes the log.
+    pub fn encode(&self) -> Vec<u8> {
+        let encoded = Encoded {
+            version: FORMAT_VERSION,
+            events: &self.events,
+        };
+        serde_json::to_vec(&encoded).expect("events are plain data")
+    }
+
+    /// Decodes a log. Events that this build does not understand, such as those of a later release, are left out.
+    pub fn decode(json: &[u8]) -> Result<Self, String> {
+        let encoded: Encoded<Vec<&serde_json::value::RawValue>> =
+            serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        if encoded.version != FORMAT_VERSION {
+            return Err(format!("its version {} is unknown", encoded.version));
+        }
+        let events = encoded.events.iter();
+        let events = events.filter_map(|it| serde_json::from_str(it.get()).ok());
+        Ok(Self {
+            events: events.collect(),
+        })
+    }
+}
+
+/// The result of [`Operation::Events`](crate::operator::Operation::Events) for a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergedEvents {
+    /// Each event with the name of the server that recorded it, newest first.
+    pub events: Vec<(String, ClusterEvent)>,
+    /// The names of the servers that did not answer.
+    pub unreachable: Vec<String>,
+}
+
+impl MergedEvents {
+    /// Merges the logs of servers, by name. `None` stands for a server that did not answer.
+    pub fn of(logs: impl IntoIterator<Item = (String, Option<EventLog>)>) -> Self {
+        let mut merged = Self::default();
+        for (server, log) in logs {
+            match log {
+                Some(log) => {
+                    let events = log.into_events().into_iter().rev();
+                    (merged.events).extend(events.map(|event| (server.clone(), event)));
+                }
+                None => merged.unreachable.push(server),
+            }
+        }
+        (merged.events).sort_by_key(|(_, event)| std::cmp::Reverse(event.last_ns));
+        merged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use EventKind::*;
+
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn failed(client: &str) -> Occurrence {
+        Occurrence::of_client(NodeFailed, client, "failed")
+    }
+
+    fn election(text: &str) -> Occurrence {
+        Occurrence::of_cluster(Election, text.to_owned())
+    }
+
+    fn shown(log: &EventLog) -> Vec<(&str, u64, u64, u64)> {
+        let events = log.events.iter();
+        (events.map(|it| (&*it.what.message, it.what.count, it.first_ns, it.last_ns))).collect()
+    }
+
+    #[test]
+    fn repeats_are_counted_until_a_pause_of_repeat_ns_max() {
+        let mut log = EventLog::default();
+        let (again, later) = (1 + REPEAT_NS_MAX, 2 + 2 * REPEAT_NS_MAX);
+        for (at, text) in [(1, "a"), (2, "b"), (again, "a"), (later, "a")] {
+            log.record(at, election(text));
+        }
+        let expected = [("b", 1, 2, 2), ("a", 2, 1, again), ("a", 1, later, later)];
+        assert_eq!(shown(&log), expected);
+    }
+
+    #[test]
+    fn a_mass_failure_is_counted_and_displaces_nothing() {
+        let mut log = EventLog::default();
+        log.record(0, election("a"));
+        log.record(0, failed("earlier"));
+        for node in 0..1000 {
+            log.record(BURST_NS + node, failed(&format!("n{node}")));
+        }
+        let at = BURST_NS + SECOND;
+        log.record(at, Occurrence::of_server(NodeFailed, "s1", "failed"));
+        log.record(at, failed("n0"));
+        let shown = shown(&log);
+        assert_eq!(shown.len(), 4 + BURST_EVENTS_MAX);
+        assert_eq!(
+            (shown[0].0, shown[1].0),
+            ("a", "Client agent earlier failed")
+        );
+        let named = BURST_EVENTS_MAX as u64;
+        let expected = [
+            (
+                "Further client agents failed",
+                1000 - named,
+                BURST_NS + named,
+                BURST_NS + 999,
+            ),
+            ("Server s1 failed", 1, at, at),
+            ("Client agent n0 failed", 2, BURST_NS, at),
+        ];
+        assert_eq!(shown[shown.len() - 3..], expected);
+    }
+
+    #[test]
+    fn a_kind_keeps_events_per_kind_max_and_clients_displace_no_server() {
+        let mut log = EventLog::default();
+        log.record(0, Occurrence::of_server(NodeFailed, "s1", "failed"));
+        for node in 0..=EVENTS_PER_KIND_MAX as u64 {
+            log.record(node * BURST_NS, failed(&format!("n{node}")));
+        }
+        let nodes: Vec<_> = log.events.iter().map(|it| &*it.what.node).collect();
+        assert_eq!(nodes.len(), 1 + EVENTS_PER_KIND_MAX);
+        assert_eq!(nodes[..2], ["s1", "n1"]);
+    }
+
+    #[test]
+    fn a_name_beyond_client_name_bytes_max_is_only_counted() {
+        let mut log = EventLog::default();
+        for bytes in [CLIENT_NAME_BYTES_MAX, CLIENT_NAME_BYTES_MAX + 1] {
+            log.record(0, failed(&"n".repeat(bytes)));
+        }
+        let lengths: Vec<_> = log.events.iter().map(|it| it.what.node.len()).collect();
+        assert_eq!(lengths, [CLIENT_NAME_BYTES_MAX, 0]);
+    }
+
+    #[test]
+    fn the_golden_file_is_read_and_written_again() {
+        let golden = include_str!("../golden/events.json").trim_end();
+        let log = EventLog::decode(golden.as_bytes()).unwrap();
+        assert_eq!(log.events.len(), 8);
+        assert_eq!(String::from_utf8(log.encode()).unwrap(), golden);
+        let later = golden.replace("feature-level", "later-kind");
+        assert_eq!(EventLog::decode(later.as_bytes()).unwrap().events.len(), 7);
+        let later = golden.replace("\"Version\":1", "\"Version\":2");
+        assert!(EventLog::decode(later.as_bytes()).is_err());
+    }
+
+    #[test]
+    fn logs_are_merged_newest_first() {
+        let log = |times: [u64; 2]| {
+            let mut log = EventLog::default();
+            (times.iter()).for_each(|at| log.record(*at, election(&at.to_string())));
+            Some(log)
+        };
+        let logs = [("s1", log([1, 3])), ("s2", None), ("s3", log([2, 4]))];
+        let merged = MergedEvents::of(logs.map(|(name, log)| (name.to_owned(), log)));
+        let order = merged.events.iter().map(|(by, it)| (&**by, it.last_ns));
+        let expected = [("s3", 4), ("s1", 3), ("s3", 2), ("s1", 1)];
+        assert_eq!(Vec::from_iter(order), expected);
+        assert_eq!(merged.unreachable, ["s2"]);
+    }
+}

@@ -1,0 +1,184 @@
+//! Reports the [cluster events](curia_membership::events) that a shard sees.
+//!
+//! Every server applies a change, and again after a restart. So only a leader reports changes of the state, by
+//! comparing it with what it saw after it had caught up.
+
+use std::collections::BTreeMap;
+
+use curia_fsm::restore;
+use curia_membership::events::{EventKind, Occurrence};
+use wire::{Index, Member, ServerId, Term};
+
+use super::Shard;
+use crate::event::{Effects, Notice};
+
+/// What a shard remembers between two observations.
+#[derive(Debug, Default)]
+pub(super) struct Observer {
+    /// On the leader of the system shard.
+    seen: Option<Seen>,
+    /// The failed servers, and whether this one has reported them.
+    failed: BTreeMap<ServerId, bool>,
+    /// The writes that were refused for lack of disk space, and of memory.
+    refused: [u64; 2],
+    /// The last order to campaign: its sender, its term, and whether the sender was stopping.
+    takeover: Option<(ServerId, Term, bool)>,
+}
+
+#[derive(Debug)]
+struct Seen {
+    feature_level: u32,
+    restored: Index,
+    members: Vec<Member>,
+}
+
+fn report(effects: &mut Effects, what: Occurrence) {
+    effects.notices.push(Notice::Event(Box::new(what)));
+}
+
+impl Shard {
+    /// Once a turn: reports what has changed if that `is_due`. A new leader looks as soon as it has caught up.
+    pub(super) fn observe(&mut self, is_due: bool, effects: &mut Effects) {
+        if is_due {
+            self.observe_refusals(effects);
+        }
+        if self.shard.0 == 0
+            && (is_due || self.observer.seen.is_none() && self.replica.reads_ready())
+        {
+            self.observe_state(effects);
+            self.observe_failures(effects);
+        }
+    }
+
+    fn observe_state(&mut self, effects: &mut Effects) {
+        let look = || Seen {
+            feature_level: self.fsm.feature_level(),
+            restored: restore::completed_index(self.fsm.store().tables()),
+            members: self.replica.peer_set().members.clone(),
+        };
+        let seen = self.observer.seen.take();
+        self.observer.seen = self.replica.reads_ready().then(look);
+        let Some(before) = seen else { return };
+        let now = look();
+        if now.feature_level > before.feature_level {
+            let text = format!(
+                "The feature level rose from {} to {}",
+                before.feature_level, now.feature_level
+            );
+            report(
+                effects,
+                Occurrence::of_cluster(EventKind::FeatureLevel, text),
+            );
+        }
+        if now.restored != before.restored {
+            let text = format!("A snapshot archive was restored at index {}", now.restored);
+            report(effects, Occurrence::of_cluster(EventKind::Restore, text));
+        }
+        for (kind, what, members, others) in [
+            (EventKind::Join, "joined", &now.members, &before.members),
+            (
+                EventKind::Leave,
+                "left or was removed",
+                &before.members,
+                &now.members,
+            ),
+        ] {
+            let is_apart = |member: &&Member| others.iter().all(|it| it.raft_id != member.raft_id);
+            for member in members.iter().filter(is_apart) {
+                report(effects, Occurrence::of_server(kind, &member.name, what));
+            }
+        }
+    }
+
+    /// The leader reports failed servers, and without a leader every server does. One that has reported a failure
+    /// also reports its end.
+    fn observe_failures(&mut self, effects: &mut Effects) {
+        let reports = self.replica.is_leader() || self.replica.leader().is_none();
+        let mut before = std::mem::take(&mut self.observer.failed);
+        let mut tell = |id, kind, what| {
+            if let Some(member) = self.replica.peer_set().member(id) {
+                report(effects, Occurrence::of_server(kind, &member.name, what));
+            }
+        };
+        for id in self.membership.roster.failed() {
+            let is_reported = before.remove(&id).unwrap_or_else(|| {
+                if reports {
+                    tell(id, EventKind::NodeFailed, "does not respond");
+                }
+                reports
+            });
+            self.observer.failed.insert(id, is_reported);
+        }
+        for (id, is_reported) in before {
+            if is_reported || self.replica.is_leader() {
+                tell(id, EventKind::NodeRecovered, "responds again");
+            }
+        }
+    }
+
+    fn observe_refusals(&mut self, effects: &mut Effects) {
+        let refused = [self.writes_refused(), self.writes_refused_for_memory()];
+        let before = std::mem::replace(&mut self.observer.refused, refused);
+        let causes = [
+            "disk space; delete keys or free disk space",
+            "memory; delete data or give the servers more memory",
+        ];
+        for at in (0..causes.len()).filter(|at| refused[*at] > before[*at]) {
+            let text = format!("Writes were refused for lack of {}", causes[at]);
+            let mut what = Occurrence::of_cluster(EventKind::Refusal, text);
+            what.count = refused[at] - before[at];
+            report(effects, what);
+        }
+    }
+
+    /// Notes that the leader of `term` has told this server to campaign.
+    pub(super) fn note_takeover(&mut self, from: ServerId, term: Term) {
+        self.observer.takeover = Some((from, term, self.membership.roster.is_gone(from)));
+    }
+
+    /// Reports this server's election, with its cause.
+    pub(super) fn report_election(&mut self, effects: &mut Effects) {
+        let takeover = self.observer.takeover.take();
+        let takeover = takeover.filter(|(_, term, _)| term.0 + 1 == self.replica.term().0);
+        let (former, cause) = match (takeover, self.replica.last_heard()) {
+            (Some((from, _, true)), _) => (Some(from), "handed over before it stopped"),
+            (Some((from, ..)), _) => (Some(from), "handed over"),
+            (None, None) => (None, "knew of no leader since its start"),
+            (None, Some((id, _))) if id == self.replica.id() => {
+                (None, "had led before, and lost its quorum or stepped down")
+            }
+            (None, Some((id, _))) if self.membership.roster.is_gone(id) => {
+                (Some(id), "had stopped or closed its connection")
+            }
+            (None, Some((id, _))) => (Some(id), "had gone silent"),
+        };
+        let subject = former.map_or("it".to_owned(), |id| {
+            format!("the leader {}", self.name_of(id))
+        });
+        self.report_leadership(
+            &format!("was elected{}: {subject} {cause}", self.in_shard()),
+            effects,
+        );
+    }
+
+    /// Reports that this leader gives way because of its disk.
+    pub(super) fn report_disk_abdication(&self, effects: &mut Effects) {
+        let what = format!(
+            "gave up leadership{}: its disk is slow or full",
+            self.in_shard()
+        );
+        self.report_leadership(&what, effects);
+    }
+
+    fn report_leadership(&self, what: &str, effects: &mut Effects) {
+        let text = format!("Server {} {what}", self.name_of(self.replica.id()));
+        report(effects, Occurrence::of_cluster(EventKind::Election, text));
+    }
+
+    fn in_shard(&self) -> String {
+        match self.shard.0 {
+            0 => String::new(),
+            shard => format!(" in shard {shard}"),
+        }
+    }
+}
