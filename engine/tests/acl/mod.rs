@@ -1,6 +1,7 @@
 //! Tests of access control.
 
 mod access_states;
+mod audit;
 mod endpoints;
 mod login;
 mod management;

@@ -223,6 +223,8 @@ impl AgentConfig {
         };
         changes.applied("acl.tokens", self.acl.tokens != tokens);
         self.acl.tokens = tokens;
+        changes.restart("audit", self.acl.security.audit != acl.security.audit);
+        acl.security.audit.clone_from(&self.acl.security.audit);
         let before = self.acl.security.clone();
         self.acl.security.settings.reload(&acl.security.settings);
         changes.applied("certificates or keys", self.acl.security != before);

@@ -7,12 +7,14 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod acl;
+pub mod audit;
 pub mod changes;
 pub mod definitions;
 pub mod dns;
 pub mod http_limits;
 pub mod http_rules;
 pub mod join_program;
+pub mod log_file;
 pub mod options;
 pub mod security;
 pub mod wan;

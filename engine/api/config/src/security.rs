@@ -15,6 +15,8 @@ pub struct SecurityOptions {
     pub settings: Settings,
     /// `encrypt = ""`: the agent is meant to have no cluster key, even if it has had one.
     pub declines_key: bool,
+    /// `audit`; `None` unless it is enabled.
+    pub audit: Option<crate::audit::AuditOptions>,
 }
 
 impl AgentConfig {

@@ -6,6 +6,7 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+pub mod audit;
 pub mod auth;
 pub mod cluster_events;
 pub mod flow_control;

@@ -79,6 +79,11 @@ impl HttpError {
     }
 }
 
+/// The HTTP status that a failure has.
+pub fn status_of(failure: &Failure) -> u16 {
+    HttpError::from(failure.clone()).status.as_u16()
+}
+
 impl From<Failure> for HttpError {
     fn from(failure: Failure) -> Self {
         let said = |default: &'static str| -> Cow<'static, str> {

@@ -9,7 +9,7 @@
 //! request/      path, route, parameters, body, read options, tenants
 //! auth/         the request's token, and the permission that each route requires
 //! response/     headers, JSON, streamed listings, server-sent events, gzip
-//! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads
+//! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads, audit
 //! endpoints/    one module per family below /v1/
 //!
 //! serve              the service; one request -> its reply
@@ -47,5 +47,6 @@ pub use connection::{
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
 };
 pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
+pub use error::status_of;
 pub use response::gzip::GZIP_BYTES_MIN;
 pub use serve::HttpService;

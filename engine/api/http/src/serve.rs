@@ -18,6 +18,7 @@ use curia_config::{
 use curia_fsm::records::RecordOp;
 use curia_gateway::{
     Gateway, RowStream,
+    audit::{AuditLog, Audited, Auditor},
     metrics::Counted,
     route_table::{ROUTES, TIMED_ROUTES},
 };
@@ -38,6 +39,7 @@ use crate::{
     endpoints::{activity, cluster_events, kv, raft, txn, ui},
     error::HttpError,
     handler::{
+        audit,
         context::Context,
         datacenters, forward, rate_limit,
         request::{Outcome, Request},
@@ -84,6 +86,7 @@ impl<G: Gateway> HttpService<G> {
         Self(Rc::new(Context {
             meter: gateway.meter(),
             acl_resolver,
+            auditor: Default::default(),
             telemetry: RefCell::new(info.telemetry.clone()),
             node_meta: RefCell::new(info.node_meta.clone()),
             info,
@@ -131,6 +134,34 @@ impl<G: Gateway> HttpService<G> {
     /// If it is called twice.
     pub fn set_wan(&self, wan: Rc<Wan>) {
         assert!(self.0.wan.set(wan).is_ok(), "the WAN is set once");
+    }
+
+    /// Records the requests of this service, which runs on `executor`, in the audit log.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn audit_to(&self, log: Arc<AuditLog>, executor: u16) {
+        let auditor = Auditor::new(log, executor, self.acl_resolver(), self.0.gateway.clone());
+        assert!(
+            self.0.auditor.set(auditor).is_ok(),
+            "the audit log is set once"
+        );
+    }
+
+    /// The auditor, which the native protocol uses too; `None` without an audit log.
+    pub fn auditor(&self) -> Option<&Rc<Auditor>> {
+        self.0.auditor.get()
+    }
+
+    /// Records the start of a command on a link, as its HTTP equivalent, if that is audited.
+    pub fn audit_command(
+        &self,
+        method: &Method,
+        path: &str,
+        token: &str,
+        peer: Option<std::net::SocketAddr>,
+    ) -> Option<Audited> {
+        audit::begin_command(&self.0, method, || path.to_owned(), token, peer)
     }
 
     /// Lets hyper parse all requests, and links carry only HTTP, for tests that compare the ways of plain requests.
@@ -231,11 +262,16 @@ pub(crate) async fn reply_to<G: Gateway>(
         .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
     });
     let served = routes::place_of(&route);
+    let audited =
+        (context.auditor.get()).and_then(|it| audit::begin(it, parts, connection, served));
     let answered = match allowed {
         Ok(()) => answer(&request, body, (route, served)).await,
         Err(refusal) => Err(refusal),
     };
     let mut reply = answered.unwrap_or_else(Reply::refusal);
+    if let Some(audited) = audited {
+        audit::complete(audited, parts, connection, reply.status);
+    }
     if let Some(name) = served.and_then(|served| TIMED_ROUTES.name(served, &parts.method)) {
         context.meter.answered(name, begun.elapsed());
     }

@@ -188,6 +188,9 @@ impl Executor {
             AnyRouter::Server(router.clone())
         };
         let service = HttpService::new(gateway.clone(), config.http);
+        if let Some(log) = &place.audit {
+            service.audit_to(Arc::clone(log), core_channels.index());
+        }
         match &gateway {
             AnyRouter::Server(router) => service.set_wan(Rc::clone(router.wan())),
             AnyRouter::Client(router) => service.forward_to(router.upstream().clone()),

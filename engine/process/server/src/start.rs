@@ -34,6 +34,7 @@ use curia_datapath::{
         greeter::SharedDirectory,
     },
 };
+use curia_gateway::audit::AuditLog;
 use curia_http::{
     UnixSocketFile, bind_after_others, bind_after_predecessor, listen_after_predecessor,
 };
@@ -109,6 +110,11 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let event_file = (!config.is_client()).then(|| status_cache.events().persist(data.path()));
     let event_file =
         (event_file.transpose()).map_err(|error| format!("cannot start a thread: {error}"))?;
+    let audit = config.security().audit.as_ref();
+    let audit = audit.map(|options| AuditLog::start(options, data.path(), config.executors));
+    let audit =
+        (audit.transpose()).map_err(|error| format!("audit: cannot start a thread: {error}"))?;
+    let (audit, audit_writer) = audit.unzip();
     let mut ends = mesh(config.executors)
         .map_err(|error| format!("cannot make an eventfd: {error}"))?
         .into_iter();
@@ -134,6 +140,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )),
         native_requests: Default::default(),
         token_lookups: Arc::default(),
+        audit,
         wan: Arc::new(pool_file::open(
             &config,
             &data.identity().node_id,
@@ -163,6 +170,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     }
     watches.end();
     drop(event_file);
+    drop(audit_writer);
     drop(temporary);
     result
 }

@@ -109,6 +109,11 @@ impl Principal {
         self.0.is_none()
     }
 
+    /// The accessor ID of its token; empty if it has none.
+    pub fn accessor(&self) -> &str {
+        self.0.as_ref().map_or("", |bearer| &bearer.accessor)
+    }
+
     /// Whether both have the same compiled permissions, which are immutable. Their tokens may differ.
     pub fn is(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -490,6 +495,11 @@ impl AclResolver {
         let principal = Principal(Some(self.cached_for(secret)?));
         (self.options.down_policy != DownPolicy::Deny && principal.is_current())
             .then_some(principal)
+    }
+
+    /// The cached principal of a token, even if that is revoked. It names the caller, and must not authorize it.
+    pub(crate) fn last_seen(&self, secret: &str) -> Option<Principal> {
+        Some(Principal(Some(self.cached_for(secret)?)))
     }
 
     fn cached_for(&self, secret: &str) -> Option<Rc<Bearer>> {

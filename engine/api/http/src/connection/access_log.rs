@@ -61,7 +61,7 @@ impl AccessLogLine {
             Box::new(Self {
                 method: method.clone(),
                 url: url(),
-                from: connection.client(),
+                from: connection.client().to_owned(),
                 begun,
                 status,
             })

@@ -6,7 +6,7 @@
 //! starts a timer or reads a clock.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     io,
     io::IoSlice,
     mem::MaybeUninit,
@@ -61,6 +61,11 @@ enum Transport {
     Link(LinkOrigin),
 }
 
+/// A client's address and port, for the log.
+pub(crate) fn address_text(address: Option<SocketAddr>) -> String {
+    address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
+}
+
 /// One client's socket, or one request of a link.
 pub(crate) struct Connection {
     transport: Transport,
@@ -79,6 +84,8 @@ pub(crate) struct Connection {
     /// Bytes that were read from the socket but not consumed yet.
     kept: Cell<Option<Box<[u8]>>>,
     line_ends: Cell<LineEnds>,
+    /// The result of [`Self::client`], which takes a system call.
+    client: OnceCell<Box<str>>,
 }
 
 /// The line ends in what hyper has read. Go and proxies end a trailer line at a bare LF, but hyper reads on, into
@@ -133,6 +140,7 @@ impl Connection {
             begun: Cell::new(false),
             kept: Cell::default(),
             line_ends: Cell::new(LineEnds::Strict(0)),
+            client: OnceCell::new(),
         }
     }
 
@@ -179,9 +187,8 @@ impl Connection {
     }
 
     /// The client's address and port, for the log.
-    pub(crate) fn client(&self) -> String {
-        let address = self.address();
-        address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
+    pub(crate) fn client(&self) -> &str {
+        (self.client).get_or_init(|| address_text(self.address()).into())
     }
 
     pub(crate) fn phase(&self) -> Phase {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
-use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
+use curia_gateway::{AnswerBody, Gateway, ServerInfo, audit::Auditor, metrics::Meter};
 use curia_link::{LocalFuture, wan::Wan};
 use curia_runtime::pacing;
 use http::{Method, StatusCode, request::Parts};
@@ -52,6 +52,8 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) connections: Rc<Connections>,
     /// `None` with ACLs disabled.
     pub(crate) acl_resolver: Option<Rc<AclResolver>>,
+    /// Set if the audit log is enabled.
+    pub(crate) auditor: OnceCell<Rc<Auditor>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
     pub(crate) sender: Sender,
@@ -156,7 +158,7 @@ impl<G: Gateway> Context<G> {
 
     pub(crate) fn metrics(&self) -> Vec<(&'static str, f64)> {
         let load = &self.load;
-        vec![
+        let mut metrics = vec![
             ("curia.http.connections", load.connections.get() as f64),
             (
                 "curia.http.connections_refused",
@@ -180,6 +182,8 @@ impl<G: Gateway> Context<G> {
                 "curia.executor.longest_turn_ms",
                 pacing::longest_round().as_micros() as f64 / 1e3,
             ),
-        ]
+        ];
+        metrics.extend(self.auditor.get().into_iter().flat_map(|it| it.metrics()));
+        metrics
     }
 }

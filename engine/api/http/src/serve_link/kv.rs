@@ -22,7 +22,7 @@ use crate::{
     },
     endpoints::kv::plain::{self, Found},
     error::HttpError,
-    handler::{context::Context, rate_limit},
+    handler::{audit, context::Context, rate_limit},
     request::{
         class::Class,
         path::{self, Route},
@@ -70,6 +70,8 @@ impl<G: Gateway> KvLink<G> {
             return;
         };
         let method = request.op.method();
+        let (token, address) = (request.token, self.peer.address);
+        let audited = audit::begin_command(context, &method, || url(&request), token, address);
         let route = path::parse(&method, request.path);
         let mut permit = None;
         let caller = match self.admit(&request, &method, &route) {
@@ -91,6 +93,9 @@ impl<G: Gateway> KvLink<G> {
             Ok(_) => StatusCode::OK,
             Err(refusal) => refusal.status,
         };
+        if let Some(audited) = audited {
+            audited.complete(status.as_u16());
+        }
         self.count(&method, status, begun);
         let line = AccessLogLine::of(&method, || url(&request), &self.connection, begun, status);
         if let Ok(found) = &result
@@ -171,7 +176,7 @@ impl<G: Gateway> KvLink<G> {
     }
 }
 
-/// The URL of a request for the access log, with the parameters that have an effect.
+/// The URL of a request for the access log and the audit log, with the parameters that have an effect.
 fn url(request: &KvRequest<'_>) -> String {
     let mut pairs: Vec<Cow<'_, str>> = Vec::new();
     match &request.op {

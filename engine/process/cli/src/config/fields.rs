@@ -1,4 +1,4 @@
-//! Extracts typed fields from the object of a watch and reports the remaining ones.
+//! Extracts typed fields from the object of a watch or an audit sink, and reports the remaining ones.
 //!
 //! Fields are taken one at a time. An error is recorded with its position, and parsing continues. Any
 //! field left at the end is unknown.
@@ -68,7 +68,7 @@ impl<'o> Fields<'o> {
         Some(value).filter(|value| !value.is_null())
     }
 
-    fn read<T>(
+    pub(super) fn read<T>(
         &mut self,
         key: &str,
         wanted: &str,

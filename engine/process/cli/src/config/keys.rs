@@ -28,6 +28,8 @@ pub(super) enum Kind {
     Watches,
     /// One config entry, or a list of them.
     Entries,
+    /// Sinks of the audit log, by name.
+    AuditSinks,
     /// An object of further keys.
     Object,
     /// The old name of a key.
@@ -82,6 +84,11 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("enable_syslog", Flag),
     ("syslog_facility", Text),
     ("syslog_socket", Text),
+    ("audit", Object),
+    ("audit.enabled", Flag),
+    ("audit.writes_only", Flag),
+    ("audit.sink", Kind::AuditSinks),
+    ("audit.rpc_enabled", Ignored),
     ("auto_reload_config", Flag),
     ("executors", Number),
     ("io_backend", Text),
@@ -367,7 +374,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("atlas_infrastructure", Ignored),
     ("atlas_join", Ignored),
     ("atlas_token", Ignored),
-    ("audit", Ignored),
     ("build_date", Ignored),
     ("cache", Ignored),
     ("check_deregister_interval_min", Ignored),
@@ -466,10 +472,11 @@ pub(super) const LENIENT: &[&str] = &[
 ];
 
 /// Keys for which every mistake, also in the keys below them, is a warning, for the same reason.
-pub(super) const LENIENT_TREES: [&str; 10] = [
+pub(super) const LENIENT_TREES: [&str; 11] = [
     "acl.tokens.dns",
     "addresses.dns",
     "alt_domain",
+    "audit",
     "dns_config",
     "domain",
     "enable_local_script_checks",

@@ -58,6 +58,8 @@ pub(super) struct Layer {
     pub(super) watches: Vec<Sourced<Value>>,
     /// Config entries, unread.
     pub(super) entries: Vec<Sourced<Value>>,
+    /// Objects of audit sinks, unread.
+    pub(super) audit_sinks: Vec<Sourced<Value>>,
     /// Keys that were warned of: each once, in however many files it stands.
     warned: BTreeSet<String>,
     pub(super) warnings: Vec<String>,
@@ -345,6 +347,10 @@ impl Layer {
                     Kind::Watches => self.watches.extend(definitions),
                     _ => self.entries.extend(definitions),
                 }
+            }
+            Kind::AuditSinks => {
+                let blocks = several(value).into_iter();
+                (self.audit_sinks).extend(blocks.map(|block| Sourced::new(block, at)));
             }
             _ => unreachable!("{key} is not a list"),
         }

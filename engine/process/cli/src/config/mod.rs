@@ -15,6 +15,7 @@
 //!   options        acl, autopilot, telemetry, …
 //!   dns            the DNS interface
 //!   security       tls, encrypt, …
+//!   audit          the audit log
 //!   definitions    services and checks
 //!   scripts        script checks
 //!   watches        watch definitions
@@ -26,6 +27,7 @@
 //! of the value and the remedy, and all errors are reported together.
 
 mod addresses;
+mod audit;
 mod check;
 mod definitions;
 mod dns;

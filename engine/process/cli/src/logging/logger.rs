@@ -11,12 +11,13 @@ use std::{
 
 use curia_config::{
     AgentConfig,
+    log_file::LogFile,
     options::{LogFileOptions, SyslogOptions},
 };
 use curia_runtime::{monitor, monitor::Form};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use super::{file::LogFile, writer::LogThread};
+use super::writer::LogThread;
 
 /// How long the end of a server waits for lines that are not written yet, in each place.
 const FLUSH_PATIENCE: Duration = Duration::from_secs(1);

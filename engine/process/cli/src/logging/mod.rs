@@ -1,6 +1,5 @@
-//! The server's logger, its writer thread and its log file.
+//! The server's logger and its writer threads.
 
-mod file;
 pub mod logger;
 mod syslog;
 mod writer;

@@ -145,10 +145,9 @@ mod tests {
         path::Path,
     };
 
-    use curia_config::options::LogFileOptions;
+    use curia_config::{log_file::LogFile, options::LogFileOptions};
 
     use super::*;
-    use crate::logging::file::LogFile;
 
     fn thread_for(path: &Path) -> LogThread {
         let options = LogFileOptions {

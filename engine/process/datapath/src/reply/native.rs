@@ -8,7 +8,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use curia_gateway::{Answer, AnswerBody, flow_control::Window};
+use curia_gateway::{Answer, AnswerBody, audit::Audited, flow_control::Window};
 use curia_runtime::{
     cancellation::Entered,
     pacing::{self, Work},
@@ -96,14 +96,27 @@ pub struct NativeSink {
     pub permits: Cell<Option<Permits>>,
     /// Holds back the later writes of the connection, until the answer begins.
     pub before_writes: Cell<Option<UnboundedSender<()>>>,
+    /// Its entry in the audit log, until the answer begins.
+    pub audited: Cell<Option<Audited>>,
 }
 
 impl NativeSink {
     fn push(&self, reply: &WireReply) {
+        if let Some(audited) = self.audited.take() {
+            audited.complete(match &reply.body {
+                ReplyBody::Failed(failure) => curia_http::status_of(failure),
+                ReplyBody::Txn(result) if !result.errors.is_empty() => 409,
+                ReplyBody::Document(json) if curia_query::txn::is_failure(json) => 409,
+                _ => 200,
+            });
+        }
         (self.write_buffer).push(|out| reply.encode_frame(self.shard, self.request, out));
     }
 
     fn push_rows(&self, meta: &ReplyMeta, rows: &[KvRow]) {
+        if let Some(audited) = self.audited.take() {
+            audited.complete(200);
+        }
         let rows = rows.iter().map(KvRow::as_ref);
         (self.write_buffer)
             .push(|out| encode_rows_reply(self.shard, self.request, meta, rows, out));

@@ -61,14 +61,18 @@ impl RpcListener {
         let (dispatcher, result);
         match remote {
             Remote::Peer(hello) => {
-                dispatcher =
-                    Dispatcher::new(WriteBuffer::new(&stream)?, Sender::Peer(Windows::new()));
+                dispatcher = Dispatcher::new(
+                    WriteBuffer::new(&stream)?,
+                    Sender::Peer(Windows::new()),
+                    address,
+                );
                 result = self
                     .peer(&hello, &mut stream, &mut decoder, &dispatcher)
                     .await;
             }
             Remote::Client(token) => {
-                dispatcher = Dispatcher::new(WriteBuffer::new(&stream)?, Sender::Client(token));
+                dispatcher =
+                    Dispatcher::new(WriteBuffer::new(&stream)?, Sender::Client(token), address);
                 result = self.client(&mut stream, &mut decoder, &dispatcher).await;
             }
             Remote::Link {

@@ -5,14 +5,15 @@
 //! here ([`authorize`](super::authorize)). A forwarded request is not, because the forwarding server has
 //! authorized it already. A connection's Hello decides permanently which of the two kinds it is.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
 use curia_fsm::{records, records::RecordOp};
 use curia_gateway::{
+    audit::Audited,
     auth::AclResolver,
     flow_control::{Window, Windows, may_be_long},
 };
-use curia_http::HttpService;
+use curia_http::{HttpService, status_of};
 use curia_link::LinkRoutes;
 use curia_query::RecordQuery;
 use curia_runtime::{
@@ -68,6 +69,8 @@ pub struct Dispatcher {
     pub waiting: Cancels<RequestId>,
     /// Whether a client or a peer sends the requests.
     pub sender: Sender,
+    /// The address of the sender.
+    address: Option<SocketAddr>,
     share: Share,
     /// Ends when the token of the last request has been resolved.
     lookup: Cell<Option<oneshot::Receiver<()>>>,
@@ -77,11 +80,12 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     /// The dispatcher of a new connection.
-    pub fn new(write_buffer: Rc<WriteBuffer>, sender: Sender) -> Self {
+    pub fn new(write_buffer: Rc<WriteBuffer>, sender: Sender, address: Option<SocketAddr>) -> Self {
         Self {
             write_buffer,
             waiting: Cancels::default(),
             sender,
+            address,
             share: Share::new(AdmissionLimits::default()),
             lookup: Cell::new(None),
             record_reads: Cell::new(None),
@@ -188,7 +192,16 @@ impl Dispatcher {
         {
             return Err(format!("request {} is under way already", frame.request));
         }
-        if let Err(why) = self.admit(serving, frame) {
+        let mut audited = match (serving.service.auditor(), &self.sender) {
+            (Some(auditor), Sender::Client(token)) => {
+                super::audit::begin(auditor, frame, token, self.address)
+            }
+            _ => None,
+        };
+        if let Err(why) = self.admit(serving, frame, &mut audited) {
+            if let Some(audited) = audited {
+                audited.complete(status_of(&why));
+            }
             self.refuse(frame, why);
         }
         Ok(())
@@ -236,7 +249,13 @@ impl Dispatcher {
         }
     }
 
-    fn admit(&self, serving: &Serving, frame: &Frame) -> Result<(), Failure> {
+    /// Takes `audited` unless it fails.
+    fn admit(
+        &self,
+        serving: &Serving,
+        frame: &Frame,
+        audited: &mut Option<Audited>,
+    ) -> Result<(), Failure> {
         let router = &serving.router;
         let is_client = matches!(self.sender, Sender::Client(_));
         if is_client {
@@ -272,11 +291,13 @@ impl Dispatcher {
             is_client,
             permits: Cell::new(Some(permits)),
             before_writes: Cell::new(self.before_writes(&request)),
+            audited: Cell::new(audited.take()),
         };
+        let mut give_back = |_: &Failure| *audited = sink.audited.take();
         if let (Some(acl_resolver), Sender::Client(token)) = (&serving.acl_resolver, &self.sender) {
-            let secret = secret_of(acl_resolver, token, frame)?;
+            let secret = secret_of(acl_resolver, token, frame).inspect_err(&mut give_back)?;
             match at_once(acl_resolver, router, &secret, &request) {
-                Some(decision) => decision?,
+                Some(decision) => decision.inspect_err(&mut give_back)?,
                 None => {
                     let (lookup, resolved) = oneshot::channel();
                     self.lookup.set(Some(resolved));
@@ -308,7 +329,7 @@ impl Dispatcher {
         let here = router.leads_here(shard);
         let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
         if (here || stale || frame.flags & FLAG_NO_FORWARD != 0) && !is_for_router(&request) {
-            serving.event_loop.admit(shard, || is_essential(&request))?;
+            (serving.event_loop.admit(shard, || is_essential(&request))).inspect_err(give_back)?;
             let waits = waiting.is_some();
             let responder = NativeResponder {
                 sink,

@@ -1,5 +1,6 @@
 //! The server port: connections of peers and native clients, and dispatch of their frames.
 
+mod audit;
 mod authorize;
 mod connection;
 pub mod dispatch;

@@ -14,7 +14,7 @@ use curia_gateway::{
     AnswerBody, ClusterRequests,
     auth::{AclResolver, Principal, check_command},
 };
-use curia_http::HttpService;
+use curia_http::{HttpService, status_of};
 use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
 use curia_membership::{
     clients::CatalogWrite,
@@ -138,29 +138,46 @@ async fn sync(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, F
     }
     let command = Bytes::from(write.command.into_vec());
     let op = routes.check_sent(&command);
-    let mut departure = None;
-    match op.map_err(|failure| refused(failure.message))? {
-        Some(RecordOp::Register(request)) => {
-            call.admit_as(&Method::PUT, "/v1/catalog/register")?;
-            for part in parts(request) {
-                authorize(routes, &write.tokens, &part).await?;
+    let (mut departure, mut token) = (None, write.tokens.first());
+    let (path, parts): (_, Box<dyn Iterator<Item = RecordOp>>) =
+        match op.map_err(|failure| refused(failure.message))? {
+            Some(RecordOp::Register(request)) => ("/v1/catalog/register", Box::new(parts(request))),
+            Some(RecordOp::Deregister(request)) => {
+                if request.service_id.is_empty() && request.check_id.is_empty() {
+                    departure = Some(Occurrence::of_client(
+                        EventKind::Leave,
+                        &request.node,
+                        "left",
+                    ));
+                }
+                let op = RecordOp::Deregister(request);
+                ("/v1/catalog/deregister", Box::new(std::iter::once(op)))
             }
+            _ => return Err(invalid("a link does not take this command")),
+        };
+    let allowed = async {
+        call.admit_as(&Method::PUT, path)?;
+        for part in parts {
+            token = Some(authorize(routes, &write.tokens, &part).await?);
         }
-        Some(RecordOp::Deregister(request)) => {
-            if request.service_id.is_empty() && request.check_id.is_empty() {
-                departure = Some(Occurrence::of_client(
-                    EventKind::Leave,
-                    &request.node,
-                    "left",
-                ));
-            }
-            let op = RecordOp::Deregister(request);
-            call.admit_as(&Method::PUT, "/v1/catalog/deregister")?;
-            authorize(routes, &write.tokens, &op).await?;
-        }
-        _ => return Err(invalid("a link does not take this command")),
+        Ok(())
+    };
+    let allowed: Result<(), Failure> = allowed.await;
+    // Only now is it known which of the tokens allows the write.
+    let audited = (routes.service).audit_command(
+        &Method::PUT,
+        path,
+        token.unwrap_or(&call.token),
+        call.peer.address,
+    );
+    let written = match allowed {
+        Ok(()) => routes.router.record(command).await,
+        Err(failure) => Err(failure),
+    };
+    if let Some(audited) = audited {
+        audited.complete(written.as_ref().map_or_else(status_of, |_| 200));
     }
-    let written = routes.router.record(command).await?;
+    let written = written?;
     if let Some(departure) = departure {
         routes.router.events().record(departure);
     }
@@ -181,12 +198,12 @@ fn parts(mut request: RegisterRequest) -> impl Iterator<Item = RecordOp> {
     })
 }
 
-/// Refuses a command that none of the tokens allows, with the reason of the first.
-async fn authorize(
+/// The token that allows a command. If none does, the refusal has the reason of the first.
+async fn authorize<'t>(
     routes: &InternalRoutes,
-    tokens: &[String],
+    tokens: &'t [String],
     op: &RecordOp,
-) -> Result<(), Failure> {
+) -> Result<&'t String, Failure> {
     let mut refusal = None;
     for token in tokens {
         let allowed = match routes.principal(token).await {
@@ -197,7 +214,7 @@ async fn authorize(
             Err(failure) if failure.kind == FailureKind::Forbidden => {
                 refusal.get_or_insert(failure);
             }
-            decided => return decided,
+            decided => return decided.map(|()| token),
         }
     }
     Err(refusal.unwrap_or_else(|| invalid("the write has no token")))

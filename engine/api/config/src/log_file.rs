@@ -1,4 +1,4 @@
-//! Writes and rotates the log file (`log_file`).
+//! Writes and rotates a log file: that of `log_file`, or the audit log.
 //!
 //! As in Consul, lines go to a file with a fixed name. When it is large or old enough, it is renamed with
 //! a timestamp and a new one is started. The configured number of old files is kept. If the file was
@@ -15,11 +15,12 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use curia_config::options::LogFileOptions;
+use crate::options::LogFileOptions;
 
 /// The file that lines are written to.
 pub struct LogFile {
     options: LogFileOptions,
+    mode: u32,
     file: File,
     begun: SystemTime,
     bytes: u64,
@@ -27,22 +28,60 @@ pub struct LogFile {
 
 impl LogFile {
     /// Opens the file for appending, or creates it.
-    pub(crate) fn open(options: &LogFileOptions, now: SystemTime) -> io::Result<Self> {
+    pub fn open(options: &LogFileOptions, now: SystemTime) -> io::Result<Self> {
+        Self::open_with_mode(options, 0o640, now)
+    }
+
+    /// As [`Self::open`], with the permission bits of new files. The umask applies.
+    pub fn open_with_mode(
+        options: &LogFileOptions,
+        mode: u32,
+        now: SystemTime,
+    ) -> io::Result<Self> {
         let file = OpenOptions::new()
             .create(true)
             .append(true)
-            .mode(0o640)
+            .mode(mode)
             .open(&options.path)?;
         Ok(Self {
             bytes: file.metadata()?.len(),
             options: options.clone(),
+            mode,
             file,
             begun: now,
         })
     }
 
     /// Writes a line, to another file if it is time for one.
-    pub(crate) fn write(&mut self, line: &str, now: SystemTime) -> io::Result<()> {
+    pub fn write(&mut self, line: &str, now: SystemTime) -> io::Result<()> {
+        self.rotate_if_due(now);
+        self.bytes += line.len() as u64;
+        self.file.write_all(line.as_bytes())
+    }
+
+    /// Writes whole lines, as many at once as the file may take. After an error, `lines` holds those that were not
+    /// written, and the file no part of them.
+    pub fn write_lines(&mut self, lines: &mut &[u8], now: SystemTime) -> io::Result<()> {
+        while !lines.is_empty() {
+            self.rotate_if_due(now);
+            let room =
+                (self.options.bytes_max).map_or(u64::MAX, |max| max.saturating_sub(self.bytes));
+            let last = room.clamp(1, lines.len() as u64) as usize - 1;
+            let to_end = lines[last..].iter().position(|byte| *byte == b'\n');
+            let (some, rest) = lines.split_at(to_end.map_or(lines.len(), |more| last + more + 1));
+            let length = self.file.metadata()?.len();
+            if let Err(error) = self.file.write_all(some) {
+                // This fails for a pipe, which has nothing to take back.
+                let _ = self.file.set_len(length);
+                return Err(error);
+            }
+            self.bytes += some.len() as u64;
+            *lines = rest;
+        }
+        Ok(())
+    }
+
+    fn rotate_if_due(&mut self, now: SystemTime) {
         let age = now.duration_since(self.begun).unwrap_or_default();
         let is_long = self.options.bytes_max.is_some_and(|max| self.bytes >= max);
         if is_long || age >= self.options.age_max {
@@ -50,16 +89,19 @@ impl LogFile {
             (self.begun, self.bytes) = (now, 0);
             let _ = self.begin_another(now);
         }
-        self.bytes += line.len() as u64;
-        self.file.write_all(line.as_bytes())
     }
 
     fn begin_another(&mut self, now: SystemTime) -> io::Result<()> {
         let time = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let (begin, end) = self.around_time();
         let path = &self.options.path;
-        let older = path.with_file_name(format!("{begin}{}{end}", time.as_nanos()));
-        *self = replace(path, &older, || Self::open(&self.options, now))?;
+        // Lines that are written together may fill several files at one time.
+        let mut names =
+            (time.as_nanos()..).map(|ns| path.with_file_name(format!("{begin}{ns}{end}")));
+        let older = names.find(|it| !it.exists()).expect("the range has no end");
+        *self = replace(path, &older, || {
+            Self::open_with_mode(&self.options, self.mode, now)
+        })?;
         self.remove_oldest()
     }
 
@@ -171,6 +213,26 @@ mod tests {
             ("curia.log", "g\n"),
         ];
         assert_eq!(files, expected);
+    }
+
+    #[test]
+    fn lines_that_are_written_together_are_divided_between_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = LogFileOptions {
+            path: dir.path().join("a.json"),
+            bytes_max: Some(4),
+            age_max: Duration::MAX,
+            older_max: None,
+        };
+        let mut file = LogFile::open(&options, UNIX_EPOCH).unwrap();
+        let mut lines = &b"a\nbbb\nc\nd\ne\n"[..];
+        file.write_lines(&mut lines, UNIX_EPOCH).unwrap();
+        let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
+        assert_eq!(
+            ["a-0.json", "a-1.json", "a.json"].map(read),
+            ["a\nbbb\n", "c\nd\n", "e\n"]
+        );
+        assert!(lines.is_empty());
     }
 
     /// If no new file can be opened, lines must not continue into a file that has a rotated name.

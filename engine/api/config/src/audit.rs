@@ -1,0 +1,35 @@
+//! The settings of the audit log.
+
+use std::{path::PathBuf, time::Duration};
+
+use crate::options::LogFileOptions;
+
+/// `audit`, if it is enabled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditOptions {
+    /// `writes_only`: reads are not recorded.
+    pub writes_only: bool,
+    /// The sink's `path` and `rotate_*`.
+    pub file: LogFileOptions,
+    /// Whether the path is relative to the data directory, and not to the working directory.
+    pub is_in_data_dir: bool,
+    /// The sink's `mode`: the permission bits of a new file.
+    pub mode: u32,
+}
+
+impl Default for AuditOptions {
+    /// Without a sink. The files are bounded, because they share the disk with the WAL.
+    fn default() -> Self {
+        Self {
+            writes_only: false,
+            file: LogFileOptions {
+                path: PathBuf::from("audit/audit.json"),
+                bytes_max: Some(64 << 20),
+                age_max: Duration::MAX,
+                older_max: Some(3),
+            },
+            is_in_data_dir: true,
+            mode: 0o600,
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Writes audit events to their file, on a thread of its own.
+//!
+//! Each executor appends to its own queue, whose lock it shares only with that thread, and never during I/O. An event
+//! that finds the queue full, or that the file refuses, is dropped and counted.
+
+use std::{
+    fs, io, mem,
+    path::Path,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        mpsc,
+    },
+    thread::{self, Thread},
+    time::{Duration, Instant, SystemTime},
+};
+
+use curia_config::{audit::AuditOptions, log_file::LogFile};
+use curia_runtime::log_throttle::LogThrottle;
+
+/// Bytes of one executor's events beyond which further ones are dropped until the thread takes them.
+const QUEUE_BYTES_MAX: usize = 8 << 20;
+/// Memory that a queue keeps for the next events, bytes.
+const QUEUE_BYTES_KEPT: usize = 1 << 20;
+/// How long events gather before they are written.
+const GATHER_TIME: Duration = Duration::from_millis(5);
+/// Between two warnings of one kind.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
+/// How long a stopping agent waits for its last events to be written.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The audit log of a process.
+#[derive(Debug)]
+pub struct AuditLog {
+    pub(super) writes_only: bool,
+    shared: Arc<Shared>,
+    writer: Thread,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// By executor.
+    queues: Vec<Mutex<Queue>>,
+    written: AtomicU64,
+    dropped: AtomicU64,
+    is_stopping: AtomicBool,
+}
+
+/// Aligned, so that executors share no cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Queue {
+    lines: Vec<u8>,
+    events: u64,
+}
+
+fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
+    queue.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl AuditLog {
+    /// Starts the thread, which opens the file. It runs until the second result is dropped.
+    ///
+    /// # Errors
+    /// If no thread can be started.
+    pub fn start(
+        options: &AuditOptions,
+        data_dir: &Path,
+        executors: u16,
+    ) -> io::Result<(Arc<Self>, AuditWriter)> {
+        let mut options = options.clone();
+        if options.is_in_data_dir {
+            options.file.path = data_dir.join(&options.file.path);
+        }
+        let shared = Arc::new(Shared {
+            queues: (0..executors).map(|_| Mutex::default()).collect(),
+            written: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+            is_stopping: AtomicBool::new(false),
+        });
+        let (writes_only, own) = (options.writes_only, Arc::clone(&shared));
+        let (running, ended) = mpsc::channel();
+        let writer = thread::Builder::new()
+            .name("curia-audit".into())
+            .spawn(move || {
+                keep_writing(&own, &options);
+                drop(running);
+            })?;
+        let log = Arc::new(Self {
+            writes_only,
+            shared,
+            writer: writer.thread().clone(),
+        });
+        Ok((Arc::clone(&log), AuditWriter { log, ended }))
+    }
+
+    /// Queues the line that `event` appends, or drops it. Returns whether it was queued.
+    pub(super) fn push(&self, executor: u16, event: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let mut queue = lock(&self.shared.queues[usize::from(executor)]);
+        if queue.lines.len() >= QUEUE_BYTES_MAX {
+            self.shared.dropped.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        event(&mut queue.lines);
+        queue.events += 1;
+        if queue.events == 1 {
+            drop(queue);
+            self.writer.unpark();
+        }
+        true
+    }
+
+    /// The events that were written, and dropped, since the start.
+    pub(super) fn totals(&self) -> [u64; 2] {
+        [&self.shared.written, &self.shared.dropped].map(|it| it.load(Ordering::Relaxed))
+    }
+}
+
+/// The thread of an [`AuditLog`]. Dropping it writes the last events.
+pub struct AuditWriter {
+    log: Arc<AuditLog>,
+    /// Nothing is sent: the thread drops the sender at its end.
+    ended: mpsc::Receiver<()>,
+}
+
+impl Drop for AuditWriter {
+    fn drop(&mut self) {
+        self.log.shared.is_stopping.store(true, Ordering::Release);
+        self.log.writer.unpark();
+        if self.ended.recv_timeout(STOP_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+            log::warn!(target: "agent.audit", "stopped before the audit log took the last events");
+        }
+    }
+}
+
+fn keep_writing(shared: &Shared, options: &AuditOptions) {
+    let (failures, drops) = (
+        LogThrottle::new(WARNING_PAUSE),
+        LogThrottle::new(WARNING_PAUSE),
+    );
+    let fail = |error: io::Error| {
+        if failures.speak(Instant::now()).is_some() {
+            let path = options.file.path.display();
+            log::error!(
+                target: "agent.audit",
+                "cannot write the audit log {path}: {error}; events are dropped until that is fixed"
+            );
+        }
+    };
+    let mut file = open(options).map_err(fail).ok();
+    let (mut taken, mut reported) = (Queue::default(), 0);
+    loop {
+        let is_last = shared.is_stopping.load(Ordering::Acquire);
+        for queue in &shared.queues {
+            mem::swap(&mut taken, &mut lock(queue));
+            let mut rest = &taken.lines[..];
+            if let Err(error) = write(&mut file, options, &mut rest) {
+                fail(error);
+            }
+            let lost = rest.iter().filter(|it| **it == b'\n').count() as u64;
+            shared.dropped.fetch_add(lost, Ordering::Relaxed);
+            (shared.written).fetch_add(mem::take(&mut taken.events) - lost, Ordering::Relaxed);
+            taken.lines.clear();
+            taken.lines.shrink_to(QUEUE_BYTES_KEPT);
+        }
+        let dropped = shared.dropped.load(Ordering::Relaxed);
+        if dropped > reported && (is_last || drops.speak(Instant::now()).is_some()) {
+            let count = dropped - mem::replace(&mut reported, dropped);
+            log::warn!(target: "agent.audit", "audit events were dropped: dropped_count={count} dropped_total={dropped}");
+        }
+        match (is_last, dropped > reported) {
+            (true, _) => return,
+            (false, true) => thread::park_timeout(WARNING_PAUSE),
+            (false, false) => thread::park(),
+        }
+        thread::sleep(GATHER_TIME);
+    }
+}
+
+/// Writes `lines`, and leaves there those that failed. The file is opened again after a failure.
+fn write(file: &mut Option<LogFile>, options: &AuditOptions, lines: &mut &[u8]) -> io::Result<()> {
+    if !lines.is_empty() {
+        let mut opened = file.take().map_or_else(|| open(options), Ok)?;
+        opened.write_lines(lines, SystemTime::now())?;
+        *file = Some(opened);
+    }
+    Ok(())
+}
+
+fn open(options: &AuditOptions) -> io::Result<LogFile> {
+    let mut file = options.file.clone();
+    if let Some(parent) = file.path.parent().filter(|it| !it.as_os_str().is_empty()) {
+        match options.is_in_data_dir {
+            true => curia_io::private::create_dir(parent)?,
+            false => fs::create_dir_all(parent)?,
+        }
+    }
+    // A rotation would rename a pipe, a device or a link such as `/dev/stdout`.
+    if fs::symlink_metadata(&file.path).is_ok_and(|it| !it.is_file()) {
+        (file.bytes_max, file.age_max) = (None, Duration::MAX);
+    }
+    LogFile::open_with_mode(&file, options.mode, SystemTime::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Read, process::Command};
+
+    use super::*;
+
+    fn start(dir: &Path) -> (Arc<AuditLog>, AuditWriter) {
+        AuditLog::start(&AuditOptions::default(), dir, 2).unwrap()
+    }
+
+    fn wait_for_totals(log: &AuditLog, totals: [u64; 2]) {
+        let began = Instant::now();
+        while log.totals() != totals {
+            assert!(began.elapsed().as_secs() < 120, "{:?}", log.totals());
+            thread::sleep(GATHER_TIME);
+        }
+    }
+
+    #[test]
+    fn a_sink_that_takes_nothing_costs_the_events_beyond_queue_bytes_max() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit/audit.json");
+        fs::create_dir(dir.path().join("audit")).unwrap();
+        assert!(
+            Command::new("mkfifo")
+                .arg(&path)
+                .status()
+                .unwrap()
+                .success()
+        );
+        // The thread waits in `open` until the pipe has a reader.
+        let (log, _writer) = start(dir.path());
+        let line = [&[b'x'; 1023][..], b"\n"].concat();
+        let fitting = QUEUE_BYTES_MAX / line.len();
+        let push = |_: &usize| log.push(0, |out| out.extend_from_slice(&line));
+        assert_eq!((0..fitting + 7).filter(push).count(), fitting);
+        assert_eq!(log.totals(), [0, 7]);
+        let mut reader = fs::File::open(&path).unwrap();
+        reader.read_exact(&mut vec![0; QUEUE_BYTES_MAX]).unwrap();
+        wait_for_totals(&log, [fitting as u64, 7]);
+        assert!(push(&0));
+    }
+
+    #[test]
+    fn events_are_counted_as_dropped_until_the_file_can_be_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let obstacle = dir.path().join("audit");
+        fs::write(&obstacle, "").unwrap();
+        let (log, _writer) = start(dir.path());
+        assert!(log.push(0, |out| out.extend_from_slice(b"lost\n")));
+        wait_for_totals(&log, [0, 1]);
+        fs::remove_file(&obstacle).unwrap();
+        assert!(log.push(1, |out| out.extend_from_slice(b"kept\n")));
+        wait_for_totals(&log, [1, 1]);
+        assert_eq!(fs::read(obstacle.join("audit.json")).unwrap(), b"kept\n");
+    }
+}

@@ -1,0 +1,212 @@
+//! Validates the `audit` block.
+//!
+//! Every mistake is a warning, because releases up to 0.3 start whatever the block holds.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use curia_config::{audit::AuditOptions, options::LogFileOptions};
+use serde_json::Value;
+
+use super::{
+    definitions::Findings,
+    fields::Fields,
+    layer::{Layer, Sourced},
+};
+
+/// The keys of a sink that have only one valid value.
+const FIXED: [(&str, &str); 3] = [
+    ("type", "file"),
+    ("format", "json"),
+    ("delivery_guarantee", "best-effort"),
+];
+const SINK_KEYS: [&str; 8] = [
+    "type",
+    "format",
+    "delivery_guarantee",
+    "path",
+    "mode",
+    "rotate_bytes",
+    "rotate_duration",
+    "rotate_max_files",
+];
+/// As in Consul's `log_rotate_duration`.
+const AGE_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+
+pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOptions> {
+    layer.flag("audit.enabled").filter(|it| it.value)?;
+    let mut found = Findings {
+        errors: Vec::new(),
+        warnings: Vec::new(),
+    };
+    let mut sinks = BTreeMap::new();
+    for Sourced { value, origin } in &layer.audit_sinks {
+        match value.as_object() {
+            Some(named) => sinks.extend(
+                named
+                    .iter()
+                    .map(|(name, sink)| (name, (sink, format!("{origin}.{name}")))),
+            ),
+            None => found.error(format!("{origin}: must be an object of named sinks")),
+        }
+    }
+    let mut chosen = None;
+    for (value, at) in sinks.into_values() {
+        match chosen {
+            None => chosen = sink(value, &at, &mut found),
+            Some(_) => found.error(format!("{at}: there can be only one sink")),
+        }
+    }
+    warnings.extend(
+        found
+            .errors
+            .iter()
+            .map(|why| format!("{why}: the value is ignored")),
+    );
+    if chosen.is_none() && !layer.audit_sinks.is_empty() {
+        warnings.push(
+            "audit: no sink is usable, so events go to audit/audit.json in -data-dir".to_owned(),
+        );
+    }
+    Some(AuditOptions {
+        writes_only: layer.is_on("audit.writes_only"),
+        ..chosen.unwrap_or_default()
+    })
+}
+
+/// The options of one sink; `None` if it has no path.
+fn sink(value: &Value, at: &str, out: &mut Findings) -> Option<AuditOptions> {
+    let mut fields = Fields::open(value, at, out)?;
+    for (key, only) in FIXED {
+        if fields.text(key).is_some_and(|it| it != only) {
+            fields.error(key, &format!("must be {only:?}"));
+        }
+    }
+    let path = fields
+        .text("path")
+        .filter(|it| !it.is_empty() && !it.ends_with('/'));
+    if path.is_none() {
+        fields.error("path", "must name a file");
+    }
+    let octal = |it: &Value| {
+        u32::from_str_radix(it.as_str()?, 8)
+            .ok()
+            .filter(|mode| *mode <= 0o777)
+    };
+    let mode = fields.read("mode", "permissions such as \"0600\"", octal);
+    let bytes = fields.read("rotate_bytes", "a number of bytes", Value::as_u64);
+    let age = fields.duration("rotate_duration");
+    let older = fields.read("rotate_max_files", "a whole number", Value::as_i64);
+    fields.close(&[], &SINK_KEYS);
+    Some(AuditOptions {
+        file: LogFileOptions {
+            path: path?.into(),
+            bytes_max: bytes.filter(|it| *it > 0),
+            age_max: age.filter(|it| !it.is_zero()).unwrap_or(AGE_DEFAULT),
+            older_max: older.filter(|it| *it != 0).map(|it| it.max(0) as usize),
+        },
+        is_in_data_dir: false,
+        mode: mode.unwrap_or(AuditOptions::default().mode),
+        writes_only: false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> (Option<AuditOptions>, Vec<String>) {
+        let mut layer = Layer::default();
+        layer.set_all(super::super::parse_hcl(text).unwrap(), &str::to_owned);
+        assert_eq!(layer.errors, [], "{text}");
+        let mut warnings = layer.warnings.clone();
+        (audit(&layer, &mut warnings), warnings)
+    }
+
+    #[test]
+    fn a_block_of_consul_is_read() {
+        let text = r#"audit {
+            enabled = true
+            writes_only = true
+            sink "main" {
+                type = "file", format = "json", delivery_guarantee = "best-effort"
+                path = "logs/a.json", mode = "0640"
+                rotate_duration = "1h", rotate_bytes = 1000, rotate_max_files = 5
+            }
+        }"#;
+        let expected = AuditOptions {
+            writes_only: true,
+            file: LogFileOptions {
+                path: "logs/a.json".into(),
+                bytes_max: Some(1000),
+                age_max: Duration::from_secs(3600),
+                older_max: Some(5),
+            },
+            is_in_data_dir: false,
+            mode: 0o640,
+        };
+        assert_eq!(read(text), (Some(expected), Vec::new()));
+        assert_eq!(
+            read(&text.replace("enabled = true", "")),
+            (None, Vec::new())
+        );
+        assert_eq!(
+            read("audit { enabled = true }"),
+            (Some(AuditOptions::default()), Vec::new())
+        );
+    }
+
+    #[test]
+    fn every_mistake_is_a_warning() {
+        let sink = |keys: &str| format!(r#"audit {{ enabled = true sink "s" {{ {keys} }} }}"#);
+        for (text, warning, path) in [
+            ("audit = 7".to_owned(), "must be an object", None),
+            (
+                r#"audit { enabled = "yes" }"#.to_owned(),
+                "true or false",
+                None,
+            ),
+            ("audit { filter { a = 1 } }".to_owned(), "unknown key", None),
+            (
+                "audit { enabled = true sink = 1 }".to_owned(),
+                "named sinks",
+                Some("audit/audit.json"),
+            ),
+            (
+                sink("rotate_bytes = 1"),
+                "no sink is usable",
+                Some("audit/audit.json"),
+            ),
+            (
+                sink(r#"path = "a" type = "socket""#),
+                r#"type: must be "file""#,
+                Some("a"),
+            ),
+            (
+                sink(r#"path = "a" mode = "rw""#),
+                "mode: must be",
+                Some("a"),
+            ),
+            (
+                sink(r#"path = "a" rotate_byte = 1"#),
+                "did you mean rotate_bytes",
+                Some("a"),
+            ),
+            (
+                sink(r#"path = "a" } sink "t" { path = "b""#),
+                "only one sink",
+                Some("a"),
+            ),
+        ] {
+            let (options, warnings) = read(&text);
+            assert!(
+                warnings.iter().any(|it| it.contains(warning)),
+                "{text}: {warnings:?}"
+            );
+            assert_eq!(
+                options.map(|it| it.file.path),
+                path.map(Into::into),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Tests of the audit log on real agents: HTTP, links and the native protocol.
+
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+
+use engine::client::{ClientOptions, PutOptions, blocking::Client};
+use serde_json::{Value, json};
+use wire::ReadMode;
+
+use crate::cluster::{
+    acl::{ROOT, accessor, bearer, configured, delete, get, guarded_with, put},
+    check,
+    server::Server,
+    wait_for,
+};
+
+const ON: &str = "-set=audit.enabled=true";
+const VALUE: &str = "a-confidential-value";
+
+fn text_of(agent: &Server) -> String {
+    fs::read_to_string(agent.data.join("audit/audit.json")).unwrap_or_default()
+}
+
+/// The payloads of the complete lines.
+fn payloads(text: &str) -> Vec<Value> {
+    let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
+    let events = lines.map(|line| serde_json::from_str::<Value>(line).expect(line));
+    events.map(|event| event["payload"].clone()).collect()
+}
+
+/// Waits for the end of a request, checks that its start precedes it, and returns its accessor and status.
+fn recorded(agent: &Server, operation: &str, endpoint: &str) -> (String, String) {
+    wait_for(&format!("{operation} {endpoint} in the audit log"), || {
+        let payloads = payloads(&text_of(agent));
+        let is_end = |it: &Value| {
+            it["stage"] == "OperationComplete"
+                && it["request"]["operation"] == operation
+                && it["request"]["endpoint"] == endpoint
+        };
+        let at = payloads
+            .iter()
+            .position(is_end)
+            .ok_or_else(|| text_of(agent))?;
+        let end = &payloads[at];
+        let start = payloads[..at]
+            .iter()
+            .find(|it| it["id"] == end["id"])
+            .expect("a start");
+        assert_eq!(
+            (&start["stage"], &start["auth"]),
+            (&json!("OperationStart"), &end["auth"])
+        );
+        assert!(
+            end["request"]["remote_addr"]
+                .as_str()
+                .unwrap()
+                .starts_with("127."),
+            "{end}"
+        );
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        Ok((
+            text(&end["auth"]["accessor_id"]),
+            text(&end["response"]["status"]),
+        ))
+    })
+}
+
+#[test]
+fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
+    let group = guarded_with(1, json!({}), &[ON, "-executors=2"]);
+    let server = &group[0];
+    let app = bearer(server, "app", r#"key_prefix "app/" { policy = "write" }"#);
+    let (id, root_id) = (accessor(server, &app), accessor(server, ROOT));
+    let by_app = |status: &str| (id.clone(), status.to_owned());
+
+    assert!(put(server, "/v1/kv/app/a", &app, VALUE).is_true());
+    assert_eq!(recorded(server, "PUT", "/v1/kv/app/a"), by_app("200"));
+    let read = server
+        .http()
+        .get_with("/v1/kv/other", "X-Consul-Token", &app);
+    assert_eq!(read.unwrap().status, 403);
+    assert_eq!(recorded(server, "GET", "/v1/kv/other"), by_app("403"));
+    put(server, "/v1/kv/unknown", "an-unknown-secret", VALUE);
+    assert_eq!(
+        recorded(server, "PUT", "/v1/kv/unknown"),
+        (String::new(), "403".into())
+    );
+    put(server, &format!("/v1/kv/app/{app}"), &app, "");
+    assert_eq!(
+        recorded(server, "PUT", "/v1/kv/app/<hidden>"),
+        by_app("200")
+    );
+    // A secret in place of an accessor.
+    let mistaken = format!("/v1/acl/token/{app}");
+    get(server, &mistaken, ROOT);
+    get(server, &format!("/v1/acl/info/{app}"), ROOT);
+    put(server, &mistaken, ROOT, "{}");
+    delete(server, &mistaken, ROOT);
+
+    let mut native = Client::connect(ClientOptions {
+        seeds: vec![server.server_address()],
+        token: app.as_str().into(),
+        ..ClientOptions::default()
+    })
+    .unwrap();
+    assert!(
+        native
+            .put(b"app/n", VALUE.as_bytes(), PutOptions::default())
+            .unwrap()
+            .ok
+    );
+    native.get(b"app/n", ReadMode::Default).unwrap();
+    native.delete(b"other").unwrap_err();
+    assert_eq!(recorded(server, "Set", "kv/app/n"), by_app("200"));
+    assert_eq!(recorded(server, "Get", "kv/app/n"), by_app("200"));
+    assert_eq!(recorded(server, "Delete", "kv/other"), by_app("403"));
+
+    let (join, token) = (
+        format!("-retry-join={}", group.ip(0)),
+        format!("-set=acl.tokens.agent={ROOT}"),
+    );
+    let flags = [
+        ON,
+        &*join,
+        &*token,
+        "-set=acl.enabled=true",
+        "-set=acl.default_policy=deny",
+    ];
+    let mut client = group.client(4, "a", "a", &flags);
+    client.start();
+    client.wait_for_log("Synced node info");
+    assert_eq!(recorded(server, "PUT", "/v1/catalog/register").0, root_id);
+    assert!(put(&client, "/v1/kv/app/linked", &app, VALUE).is_true());
+    let by_header = client
+        .http()
+        .get_with("/v1/kv/app/linked", "X-Consul-Token", &app);
+    assert_eq!(by_header.unwrap().status, 200);
+    for agent in [server, &client] {
+        for method in ["PUT", "GET"] {
+            assert_eq!(recorded(agent, method, "/v1/kv/app/linked"), by_app("200"));
+        }
+    }
+
+    let removal = format!("/v1/acl/token/{id}");
+    assert_eq!(delete(server, &removal, ROOT).status, 200);
+    assert_eq!(
+        recorded(server, "DELETE", &removal),
+        (root_id, "200".into())
+    );
+    for text in [text_of(server), text_of(&client)] {
+        for secret in [ROOT, &app, VALUE, "an-unknown-secret"] {
+            let line = text.lines().find(|line| line.contains(secret));
+            assert_eq!(line, None);
+        }
+    }
+}
+
+fn with_sink(sink: Value) -> Value {
+    json!({"audit": {"enabled": true, "writes_only": true, "sink": {"main": sink}}})
+}
+
+fn write_keys(server: &Server, count: usize) {
+    for key in 0..count {
+        server.put_through_elections(&format!("/v1/kv/{key}"), b"");
+        assert_eq!(get(server, &format!("/v1/kv/{key}"), "").status, 200);
+    }
+}
+
+#[test]
+fn a_sink_of_writes_is_rotated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (folder, bytes_max) = (dir.path().join("new"), 2000);
+    let sink =
+        json!({"path": folder.join("a.json"), "rotate_bytes": bytes_max, "rotate_max_files": 2});
+    let group = configured(1, &with_sink(sink));
+    write_keys(&group[0], 20);
+    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    wait_for("the last event", || {
+        let payloads = payloads(&read(&folder.join("a.json")));
+        let is_last = |it: &Value| {
+            it["request"]["endpoint"] == "/v1/kv/19" && it["response"]["status"] == "200"
+        };
+        check(payloads.iter().any(is_last), || format!("{payloads:?}"))
+    });
+    let files = Vec::from_iter(fs::read_dir(&folder).unwrap().map(|it| it.unwrap().path()));
+    assert_eq!(files.len(), 3, "{files:?}");
+    for file in files {
+        let text = read(&file);
+        assert!(
+            text.ends_with('\n') && text.len() < bytes_max + 1000,
+            "{text}"
+        );
+        assert!(
+            payloads(&text)
+                .iter()
+                .all(|it| it["request"]["operation"] == "PUT")
+        );
+        assert_eq!(
+            fs::metadata(file).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+    }
+    assert_eq!(group[0].metric("curia.audit.dropped"), 0.0);
+}
+
+#[test]
+fn a_sink_that_cannot_be_written_stops_neither_the_start_nor_a_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let group = configured(1, &with_sink(json!({"path": dir.path(), "format": "xml"})));
+    write_keys(&group[0], 3);
+    for line in [
+        "format: must be \"json\"",
+        "cannot write the audit log",
+        "audit events were dropped",
+    ] {
+        group[0].wait_for_log(line);
+    }
+    wait_for("the count of drops", || {
+        let dropped = group[0].metric("curia.audit.dropped");
+        check(dropped >= 6.0, || dropped.to_string())
+    });
+    assert_eq!(group[0].metric("curia.audit.written"), 0.0);
+}
