@@ -3,6 +3,7 @@
 mod access_states;
 mod audit;
 mod endpoints;
+mod explain;
 mod login;
 mod management;
 mod native;

@@ -4,4 +4,5 @@ mod cache;
 mod dns;
 mod http;
 mod prepared_queries;
+mod summaries;
 mod usage;

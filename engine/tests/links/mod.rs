@@ -7,3 +7,4 @@ mod client_identity;
 mod client_kv;
 mod datacenters;
 mod routes;
+mod survey;

@@ -10,7 +10,7 @@ use crate::{
     auth::{AclFilter, Filtered, Permission},
     endpoints::{
         agent, autopilot, catalog, config, coordinates, queries, replication, sessions, snapshot,
-        usage,
+        summaries, survey, usage,
     },
     error::HttpError,
     handler::{
@@ -77,6 +77,9 @@ pub(crate) async fn answer<G: Gateway>(
         Family::Replication => Box::pin(replication::answer(call, rest)).await,
         Family::Session => Box::pin(sessions::answer(call, rest)).await,
         Family::Snapshot => Box::pin(snapshot::answer(call)).await,
+        Family::Summary => Box::pin(summaries::answer(call, rest)).await,
+        Family::Servers => Box::pin(survey::servers(call)).await,
+        Family::Clients => Box::pin(survey::clients(call)).await,
         Family::Usage => Box::pin(usage::answer(call)).await,
     };
     match (acl_filtered.get(), need) {

@@ -32,6 +32,12 @@ pub fn available_bytes() -> u64 {
     available(|path| fs::read_to_string(path).ok())
 }
 
+/// The resident memory of this process, bytes; 0 if the kernel does not tell.
+pub fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    number(&status, "VmRSS:").unwrap_or(0) * 1024
+}
+
 /// The least of the machine's memory, the cgroups' limits and the resource limits, bytes. Blocks.
 pub fn limit_bytes() -> Option<u64> {
     limit(|path| fs::read_to_string(path).ok())

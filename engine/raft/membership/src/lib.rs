@@ -23,6 +23,7 @@ pub mod operator;
 pub mod peers_file;
 pub mod recovery;
 mod roster;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 mod view;

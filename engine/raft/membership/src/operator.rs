@@ -9,6 +9,8 @@ use bytes::Bytes;
 use curia_fsm::records::packed;
 use serde::{Deserialize, Serialize};
 
+use crate::survey::Topic;
+
 /// A request to the leader. A refusal is a failure of kind `Refused`, and changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
@@ -32,6 +34,10 @@ pub enum Operation {
     State,
     /// Returns a [`StopVerdict`].
     MayStop(Selector),
+    /// Returns the report of the server that gets it, whether that leads or not.
+    Report(Topic),
+    /// Returns a [`Survey`](crate::survey::Survey). The server that has the request asks all others for their reports.
+    Survey(Topic),
     /// Returns the leader's measurements for `/v1/operator/raft/activity`. Its server answers, not its shard.
     Activity {
         /// Only points later than this Unix time are wanted.

@@ -108,6 +108,27 @@ impl Authorizer {
         }
     }
 
+    /// The rule by which [`Self::allows`] decides for this name; `None` if the default policy does. Where names
+    /// compare without case, the rule has its name in lower case.
+    pub fn deciding_rule(&self, resource: Resource, name: &[u8]) -> Option<Rule> {
+        let access = self.granted(resource, name)?;
+        let (grants, name) = (self.of(resource), folded(resource, name));
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let (resource, scope) = match grants.longest_prefix(&name) {
+            _ if grants.whole().is_some() => (resource, Scope::Whole),
+            _ if !resource.is_named() => (Resource::Operator, Scope::Whole),
+            Some((bytes, _)) if grants.exactly(&name).is_none() => {
+                (resource, Scope::Prefix(text(&name[..bytes])))
+            }
+            _ => (resource, Scope::Exact(text(&name))),
+        };
+        Some(Rule {
+            resource,
+            scope,
+            access,
+        })
+    }
+
     /// Whether the ACL itself may be seen or changed, or an archive of everything taken.
     pub fn allows_acl(&self, wanted: Access) -> bool {
         self.allows(Resource::Acl, b"", wanted)
@@ -189,7 +210,7 @@ impl Authorizer {
 
 /// The name that the state knows something by: of the catalog, of sessions and of queries in lower case,
 /// so that no other spelling is another name to a rule.
-fn folded(resource: Resource, name: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn folded(resource: Resource, name: &[u8]) -> Cow<'_, [u8]> {
     let folds = matches!(
         resource,
         Resource::Node
@@ -304,18 +325,25 @@ impl<'a> Merged<'a> {
     }
 
     fn by_prefix(self, name: &[u8]) -> Option<Access> {
+        self.longest_prefix(name).map(|(_, access)| access)
+    }
+
+    /// The length of the longest prefix of `name`, and what it grants.
+    fn longest_prefix(self, name: &[u8]) -> Option<(usize, Access)> {
         let found = self.layers().filter_map(|it| it.by_prefix(name));
-        let longest = found.reduce(|a, b| match a.0.cmp(&b.0) {
+        found.reduce(|a, b| match a.0.cmp(&b.0) {
             Ordering::Greater => a,
             Ordering::Equal => (a.0, a.1.merged(b.1)),
             Ordering::Less => b,
-        });
-        longest.map(|(_, access)| access)
+        })
+    }
+
+    fn exactly(self, name: &[u8]) -> Option<Access> {
+        (self.layers().filter_map(|it| it.exactly(name))).reduce(Access::merged)
     }
 
     fn by_name(self, name: &[u8]) -> Option<Access> {
-        let exact = self.layers().filter_map(|it| it.exactly(name));
-        (exact.reduce(Access::merged)).or_else(|| self.by_prefix(name))
+        self.exactly(name).or_else(|| self.by_prefix(name))
     }
 
     /// Whether a name or prefix beginning with `prefix` is denied. No other layer can overrule that.

@@ -16,11 +16,11 @@
 //! given twice: a misspelt `key_prefix "" { policy = "deny" }` would grant what it was meant to deny. A stored
 //! policy may come from Consul, and keeps the meaning that it had there.
 
-use std::sync::LazyLock;
+use std::{fmt, sync::LazyLock};
 
-use curia_syntax::{hcl, hcl::Node, suggest::nearest};
+use curia_syntax::{go_compat::quote, hcl, hcl::Node, suggest::nearest};
 
-use crate::{Access, Resource};
+use crate::{Access, Resource, authorizer::folded};
 
 /// Longest text of a policy, bytes.
 pub const RULES_BYTES_MAX: usize = 256 * 1024;
@@ -50,6 +50,23 @@ pub struct Rule {
     pub scope: Scope,
     /// How much.
     pub access: Access,
+}
+
+/// The rule in HCL.
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (word, field) = match self.resource {
+            Resource::Intention => (Resource::Service.word(), "intentions"),
+            other => (other.word(), "policy"),
+        };
+        let access = self.access.word();
+        let (suffix, name) = match &self.scope {
+            Scope::Whole => return write!(f, "{word} = \"{access}\""),
+            Scope::Exact(name) => ("", quote(name)),
+            Scope::Prefix(name) => ("_prefix", quote(name)),
+        };
+        write!(f, "{word}{suffix} {name} {{ {field} = \"{access}\" }}")
+    }
 }
 
 /// What a policy grants, in the order of its text.
@@ -113,6 +130,18 @@ impl Rules {
     /// The rules, in the order of the text.
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.0.iter()
+    }
+
+    /// Whether one of the rules is `wanted`, with names compared as in a decision.
+    pub fn has(&self, wanted: &Rule) -> bool {
+        let (resource, access) = (wanted.resource, wanted.access);
+        let mut alike = (self.iter()).filter(|it| it.resource == resource && it.access == access);
+        alike.any(|rule| match (&rule.scope, &wanted.scope) {
+            (Scope::Exact(a), Scope::Exact(b)) | (Scope::Prefix(a), Scope::Prefix(b)) => {
+                folded(resource, a.as_bytes()) == folded(resource, b.as_bytes())
+            }
+            (a, b) => a == b,
+        })
     }
 
     /// Rules that were not written as a text.

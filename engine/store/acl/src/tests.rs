@@ -493,6 +493,11 @@ proptest! {
         let authorizer = Authorizer::new(&policies, fallback);
         for name in &names {
             for resource in [Resource::Key, Resource::Node] {
+                let said = said(&rules, resource, name);
+                let access = said.iter().map(|rule| rule.access).reduce(Access::merged);
+                let deciding = said.into_iter().find(|rule| Some(rule.access) == access);
+                let named = authorizer.deciding_rule(resource, name.as_bytes());
+                prop_assert_eq!(named.as_ref(), deciding);
                 for wanted in [Access::Read, Access::List, Access::Write] {
                     let decided = authorizer.allows(resource, name.as_bytes(), wanted);
                     let expected = model_allows(&rules, fallback, resource, name, wanted);

@@ -18,7 +18,9 @@ use serde::{Deserialize, Serialize};
 use wire::{Index, WireError};
 
 use crate::{
-    Document, RecordQuery, Subject, TooLong, append, json,
+    Document, RecordQuery, Subject, TooLong, append,
+    catalog::{self, INVENTORY_MARKER, InventoryQuery},
+    json,
     list::{Made, Rows},
     outbox::{self, OUTBOX_MARKER, OutboxQuery},
     prepared,
@@ -174,6 +176,8 @@ pub enum ShardQuery {
     Login(crate::login::LoginQuery),
     /// One for a listing across shards, which only servers send too.
     Position(PositionQuery),
+    /// One for the summaries of the catalog, which only servers send too.
+    Inventory(InventoryQuery),
 }
 
 impl ShardQuery {
@@ -189,6 +193,9 @@ impl ShardQuery {
         }
         let query = match (bytes.strip_prefix(&OUTBOX_MARKER), body) {
             (Some(body), _) => rmp_serde::from_slice(body).map(Self::Outbox),
+            _ if bytes.starts_with(&INVENTORY_MARKER) => {
+                rmp_serde::from_slice(&body[1..]).map(Self::Inventory)
+            }
             (None, [MARKER, body @ ..]) => rmp_serde::from_slice(body).map(Self::Login),
             (None, _) => rmp_serde::from_slice(body).map(Self::Wan),
         };
@@ -205,6 +212,7 @@ impl ShardQuery {
             Self::Wan(query) => query.begin(tables),
             Self::Outbox(query) => query.begin(tables),
             Self::Login(query) => query.begin(tables),
+            Self::Inventory(query) => query.begin(tables),
             Self::Position(_) => unreachable!("a position is not in the tables"),
         }
     }
@@ -216,6 +224,7 @@ impl ShardQuery {
             Self::Wan(query) => query.subject(),
             Self::Outbox(_) => outbox::subject(),
             Self::Login(query) => query.subject(),
+            Self::Inventory(_) => catalog::everything(),
             // It waits only for its `min_index`.
             Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
         }
@@ -229,6 +238,7 @@ impl ShardQuery {
             Self::Wan(query) => query.index(tables),
             Self::Outbox(query) => query.index(tables),
             Self::Login(query) => query.index(tables),
+            Self::Inventory(_) => InventoryQuery::index(tables),
             Self::Position(query) => query.index(tables),
         }
     }

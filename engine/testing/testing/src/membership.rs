@@ -93,7 +93,14 @@ impl State {
                 ));
             }
             Operation::Events => return Ok(r#"{"events":[],"unreachable":[]}"#.into()),
-            Operation::Join(_) | Operation::StepDown => panic!("no route sends {operation:?}"),
+            // The fake has no servers that could report.
+            Operation::Survey(_) => {
+                let silent = self.status.members.iter().map(|it| (&it.name, ()));
+                return Ok(serde_json::to_vec(&Vec::from_iter(silent)).unwrap().into());
+            }
+            Operation::Join(_) | Operation::StepDown | Operation::Report(_) => {
+                panic!("no route sends {operation:?}")
+            }
         }
         Ok(Bytes::new())
     }

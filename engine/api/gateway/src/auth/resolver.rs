@@ -573,7 +573,8 @@ impl AclResolver {
         found
     }
 
-    async fn compile(&self, resolved: &Resolved) -> Result<Authorizer, Failure> {
+    /// The authorizer of a resolved token.
+    pub async fn compile(&self, resolved: &Resolved) -> Result<Authorizer, Failure> {
         let (mut layers, mut compiled_bytes) = (Vec::new(), 0);
         for source in Source::split(&resolved.rules, &resolved.services, &resolved.nodes) {
             if compiled_bytes >= COMPILED_BYTES_AT_ONCE {

@@ -29,6 +29,8 @@ struct Point {
     /// The end of the second, as Unix time.
     time_s: u64,
     commits_per_s: u64,
+    /// In all shards that this server leads.
+    led_commits_per_s: u64,
     commit: Percentiles,
     flush: Percentiles,
 }
@@ -110,10 +112,14 @@ impl Sampler {
             0 => 0,
             before => commit_index.saturating_sub(before),
         };
+        let per_s = |count: u64| (count as f64 / elapsed.as_secs_f64()).round() as u64;
+        // The timer counts each entry that this server has committed as a leader.
+        let (timed_before, commit) = (self.commit.count, self.commit.advance(meters));
         let point = Point {
             time_s,
-            commits_per_s: (commits as f64 / elapsed.as_secs_f64()).round() as u64,
-            commit: self.commit.advance(meters),
+            commits_per_s: per_s(commits),
+            led_commits_per_s: per_s(self.commit.count.saturating_sub(timed_before)),
+            commit,
             flush: self.flush.advance(meters),
         };
         let points = meters.activity.lock();
@@ -149,6 +155,7 @@ impl Meters {
             json!({
                 "Time": point.time_s,
                 "Commits": point.commits_per_s,
+                "LedCommits": point.led_commits_per_s,
                 "CommitP50": point.commit.map(|(p50, _)| ms(p50)),
                 "CommitP99": point.commit.map(|(_, p99)| ms(p99)),
                 "FlushP50": point.flush.map(|(p50, _)| ms(p50)),
@@ -187,10 +194,10 @@ mod tests {
 
         let points = &meters.activity("s1", 0)["Points"];
         assert_eq!(points[0]["Commits"], 0, "the recovered log is not counted");
-        let busy = json!({"Time": 3, "Commits": 50, "CommitP50": 0.002, "CommitP99": 0.007,
-            "FlushP50": 0.003, "FlushP99": 0.005});
-        let idle = json!({"Time": 4, "Commits": 0, "CommitP50": null, "CommitP99": null,
-            "FlushP50": null, "FlushP99": null});
+        let busy = json!({"Time": 3, "Commits": 50, "LedCommits": 50, "CommitP50": 0.002,
+            "CommitP99": 0.007, "FlushP50": 0.003, "FlushP99": 0.005});
+        let idle = json!({"Time": 4, "Commits": 0, "LedCommits": 0, "CommitP50": null,
+            "CommitP99": null, "FlushP50": null, "FlushP99": null});
         assert_eq!((&points[1], &points[2]), (&busy, &idle));
         assert_eq!(times(&meters, 3), [4]);
     }

@@ -401,6 +401,7 @@ pub struct Meters {
     blocks: Box<[Block]>,
     last: Mutex<Interval>,
     activity: Mutex<activity::Points>,
+    created_ns: u64,
 }
 
 impl Meters {
@@ -413,7 +414,13 @@ impl Meters {
                 figures: Figures::default(),
             }),
             activity: Mutex::default(),
+            created_ns: curia_runtime::clock::boottime_ns(),
         })
+    }
+
+    /// The time since they were created, which is the uptime of their agent.
+    pub fn uptime(&self) -> Duration {
+        Duration::from_nanos(curia_runtime::clock::boottime_ns().saturating_sub(self.created_ns))
     }
 
     /// The meter of one executor.

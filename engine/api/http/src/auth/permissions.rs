@@ -70,7 +70,12 @@ pub(crate) fn of<'p>(
         Family::Session => session(rest),
         // An archive contains all secrets.
         Family::Snapshot => of_name(Resource::Acl, "", Access::Write),
-        Family::Usage => of_name(Resource::Operator, "", Access::Read),
+        // Its handler filters the rows before it counts them.
+        Family::Summary => Permission::Anyone,
+        // The handler for clients also filters them by `node:read`.
+        Family::Clients | Family::Servers | Family::Usage => {
+            of_name(Resource::Operator, "", Access::Read)
+        }
     }
 }
 

@@ -14,6 +14,8 @@ pub(crate) mod raft;
 pub(crate) mod replication;
 pub(crate) mod sessions;
 pub(crate) mod snapshot;
+pub(crate) mod summaries;
+pub(crate) mod survey;
 pub(crate) mod txn;
 pub(crate) mod ui;
 pub(crate) mod usage;

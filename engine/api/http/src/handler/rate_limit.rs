@@ -20,6 +20,7 @@ const LATER: &str =
 pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     match route {
         Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,
+        Route::Family(Family::Clients | Family::Servers, _) => return None,
         Route::Family(Family::Event, rest) if rest == "list" => return None,
         Route::Kv(_) | Route::Family(..) => {}
         _ => return None,

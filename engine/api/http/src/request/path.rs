@@ -260,6 +260,8 @@ pub(crate) enum Family {
     Autopilot,
     /// `/v1/catalog/`.
     Catalog,
+    /// `/v1/operator/clients`.
+    Clients,
     /// `/v1/config/`.
     Config,
     /// `/v1/coordinate/`.
@@ -272,10 +274,14 @@ pub(crate) enum Family {
     Query,
     /// `/v1/operator/replication`.
     Replication,
+    /// `/v1/operator/servers`.
+    Servers,
     /// `/v1/session/`.
     Session,
     /// `/v1/snapshot`.
     Snapshot,
+    /// `/v1/internal/ui/`.
+    Summary,
     /// `/v1/operator/usage`.
     Usage,
 }
@@ -286,14 +292,17 @@ impl Family {
         Self::Agent,
         Self::Autopilot,
         Self::Catalog,
+        Self::Clients,
         Self::Config,
         Self::Coordinate,
         Self::Event,
         Self::Health,
         Self::Query,
         Self::Replication,
+        Self::Servers,
         Self::Session,
         Self::Snapshot,
+        Self::Summary,
         Self::Usage,
     ];
 
@@ -304,22 +313,29 @@ impl Family {
             Self::Agent => "agent",
             Self::Autopilot => "operator/autopilot",
             Self::Catalog => "catalog",
+            Self::Clients => "operator/clients",
             Self::Config => "config",
             Self::Coordinate => "coordinate",
             Self::Event => "event",
             Self::Health => "health",
             Self::Query => "query",
             Self::Replication => "operator/replication",
+            Self::Servers => "operator/servers",
             Self::Session => "session",
             Self::Snapshot => "snapshot",
+            Self::Summary => "internal/ui",
             Self::Usage => "operator/usage",
         }
     }
 
     /// The family of a path below `/v1/`, and what follows its name.
     pub(crate) fn of(path: &[u8]) -> Option<(Self, &[u8])> {
-        if path == b"operator/usage" {
-            return Some((Self::Usage, b""));
+        let mut single = [Self::Clients, Self::Servers, Self::Usage].into_iter();
+        if let Some(family) = single.find(|family| family.name().as_bytes() == path) {
+            return Some((family, b""));
+        }
+        if let Some(rest) = path.strip_prefix(b"internal/ui/") {
+            return Some((Self::Summary, rest));
         }
         if let Some(rest) = path.strip_prefix(b"operator/autopilot/") {
             return Some((Self::Autopilot, rest));

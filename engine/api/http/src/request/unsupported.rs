@@ -34,7 +34,7 @@ const FEATURES: &[(&str, &[&str])] = &[
         &["operator/keyring"],
     ),
     (
-        "The internal API of Consul's web UI is not supported: use /v1/catalog, /v1/health and /v1/acl",
+        "Of the internal API of Consul's web UI, only the lists of nodes and services are supported: use /v1/catalog, /v1/health and /v1/acl",
         &["internal/acl/authorize", "internal/ui/"],
     ),
 ];

@@ -144,7 +144,7 @@ fn unsupported_routes_are_501_and_name_the_feature() {
         ("GET", "exported-services", "peering"),
         ("GET", "health/ingress/web", "Service mesh"),
         ("GET", "internal/federation-states", "federation"),
-        ("GET", "internal/ui/nodes", "web UI"),
+        ("GET", "internal/ui/catalog-overview", "web UI"),
         ("GET", "operator/keyring", "keyring"),
         ("DELETE", "peering/other", "peering"),
         ("GET", "peerings", "peering"),

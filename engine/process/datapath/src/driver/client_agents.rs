@@ -4,7 +4,7 @@
 //! [`curia_membership::clients`].
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     rc::{Rc, Weak},
     sync::Arc,
     time::{Duration, Instant},
@@ -21,6 +21,7 @@ use curia_membership::clients::{
 };
 use curia_membership::clients::{ClientNodes, Scan};
 use curia_membership::events::{EventKind, Occurrence};
+use curia_membership::survey::ClientVersions;
 use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_others_run};
 use curia_runtime::{
     latch::Latch,
@@ -52,6 +53,8 @@ const VERDICTS_AT_ONCE: usize = 64;
 const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two log lines about refused clients.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(30);
+/// Most of a client's version that is kept, bytes.
+const VERSION_BYTES_MAX: usize = 64;
 
 /// The heartbeat stream of one client.
 pub struct Attachment {
@@ -59,6 +62,8 @@ pub struct Attachment {
     pub id: NodeId,
     /// The address that the client advertises.
     address: String,
+    /// The version in its first heartbeat.
+    version: OnceCell<String>,
     /// The standing that was last sent to the client.
     pub standing: RefCell<Standing>,
     /// Signalled when the client's admission is to be decided again.
@@ -81,7 +86,8 @@ impl Attachment {
     }
 
     /// Answers a heartbeat.
-    pub fn acknowledge(&self) {
+    pub fn acknowledge(&self, line: &[u8]) {
+        self.version.get_or_init(|| version_in(line));
         self.silence.set(Duration::ZERO);
         self.send(Bytes::from_static(b"\n"));
         if self.is_review_wanted.take() || *self.standing.borrow() == Standing::Pending {
@@ -98,6 +104,11 @@ impl Attachment {
     fn is_admitted(&self) -> bool {
         *self.standing.borrow() == Standing::Admitted
     }
+}
+
+fn version_in(heartbeat: &[u8]) -> String {
+    let printable = heartbeat.iter().take_while(|it| it.is_ascii_graphic());
+    String::from_iter(printable.take(VERSION_BYTES_MAX).map(|it| char::from(*it)))
 }
 
 /// The client agents of this server.
@@ -144,6 +155,7 @@ impl ClientAgents {
         let attachment = Rc::new(Attachment {
             id,
             address,
+            version: OnceCell::new(),
             standing: RefCell::default(),
             review_due: Signal::default(),
             is_review_wanted: Cell::new(false),
@@ -190,6 +202,19 @@ impl ClientAgents {
     /// The clients in this server's catalog, as of the last scan.
     pub fn catalog(&self) -> Arc<ClientNodes> {
         self.event_loop.status_cache.client_nodes()
+    }
+
+    /// The admitted clients that this server hears.
+    pub fn versions(&self) -> ClientVersions {
+        let mut versions = ClientVersions::new();
+        for client in self.attachments.borrow().iter().filter_map(Weak::upgrade) {
+            let is_heard = client.is_admitted() && client.silence.get() < ABSENT_AFTER;
+            if let Some(version) = client.version.get().filter(|_| is_heard) {
+                let ids = versions.entry(version.clone()).or_default();
+                ids.push(client.id.to_string());
+            }
+        }
+        versions
     }
 
     /// Passes an encoded user event on to the admitted clients.
@@ -453,5 +478,17 @@ impl ClientAgents {
 
     fn own_id(&self) -> ServerId {
         (self.event_loop.peers.greeter().hello)().raft_id
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_printable_and_cut_at_version_bytes_max() {
+        assert_eq!(version_in(b"\n"), "");
+        assert_eq!(version_in(b"0.4.0-rc.1\n"), "0.4.0-rc.1");
+        assert_eq!(version_in(&[b'1'; 100]).len(), VERSION_BYTES_MAX);
     }
 }

@@ -18,6 +18,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The same while more than [`AMPLE_BYTES`] are free.
 const INTERVAL_AMPLE: Duration = Duration::from_secs(1);
 const AMPLE_BYTES: u64 = 4 << 30;
+/// The gauge of an executor's part of the free space. The parts add up to that of the server.
+pub(crate) const FREE_BYTES_GAUGE: &str = "curia.disk.free_bytes";
 
 /// The files of one executor.
 #[derive(Clone, Debug)]
@@ -35,8 +37,14 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// Posts an [`Event::DiskSpace`] now, and another after each measurement from then on.
     pub fn watch(self, event_loop: &Rc<EventLoop>) {
-        if let Ok((_, usable)) = self.measure() {
+        let publish = |event_loop: &EventLoop, free: u64, usable: Option<u64>| {
             event_loop.post(Event::DiskSpace(usable));
+            if usable.is_some() {
+                (event_loop.status_cache).set_gauge(FREE_BYTES_GAUGE, free as f64);
+            }
+        };
+        if let Ok((free, usable)) = self.measure() {
+            publish(event_loop, free, usable);
         }
         let event_loop = Rc::clone(event_loop);
         let watch = async move {
@@ -47,7 +55,7 @@ impl DiskSpace {
                 sleep(interval).await;
                 let files = self.clone();
                 if let Ok(Ok((free, usable))) = worker.run(move || files.measure()).await {
-                    event_loop.post(Event::DiskSpace(usable));
+                    publish(&event_loop, free, usable);
                     interval = match free > AMPLE_BYTES {
                         true => INTERVAL_AMPLE,
                         false => INTERVAL,

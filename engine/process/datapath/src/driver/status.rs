@@ -376,6 +376,13 @@ impl StatusCache {
         curia_runtime::spawn_local(meters.record_activity(commit_index)).detach();
     }
 
+    /// Sets a gauge of this executor that its core does not know.
+    pub fn set_gauge(&self, name: &'static str, value: f64) {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let gauges = shared.metrics.entry(self.executor).or_default();
+        gauges.insert(name, value);
+    }
+
     /// This executor's timers and counters.
     pub fn meter(&self) -> &Meter {
         &self.meter

@@ -15,5 +15,6 @@ mod raises;
 pub mod router;
 mod sessions;
 mod spanning;
+mod survey;
 pub mod token_refresh;
 pub mod upstream;

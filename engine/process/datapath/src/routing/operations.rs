@@ -21,7 +21,7 @@ pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
 
 /// Whether the router answers a request itself, even on the shard's leader.
 pub(crate) fn is_for_router(request: &Request) -> bool {
-    matches!(request, Request::Operator(it) if matches!(**it, Operation::Activity { .. } | Operation::Events))
+    matches!(request, Request::Operator(it) if matches!(**it, Operation::Activity { .. } | Operation::Report(_) | Operation::Events))
 }
 
 impl Router {
@@ -71,6 +71,11 @@ impl Router {
         shard: ShardId,
         operation: &Operation,
     ) -> Result<Bytes, Failure> {
+        match operation {
+            Operation::Report(topic) => return Ok(self.report(*topic)),
+            Operation::Survey(topic) => return Ok(Box::pin(self.survey(*topic)).await),
+            _ => {}
+        }
         let clients = self.client_agents().catalog();
         if let Operation::ForceLeave { name, .. } = operation
             && (clients.named(name))

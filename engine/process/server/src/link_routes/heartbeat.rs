@@ -105,8 +105,8 @@ fn below_level(has_leader: bool) -> &'static str {
 impl Claim {
     /// Counts and answers heartbeats until their stream ends.
     async fn listen(&self, attachment: &Attachment, mut heartbeats: Lines) {
-        while heartbeats.next().await.is_ok() {
-            attachment.acknowledge();
+        while let Ok(line) = heartbeats.next().await {
+            attachment.acknowledge(&line);
             self.count();
         }
     }

@@ -1,8 +1,9 @@
 //! The messages between a client agent and its server, and between that server and the leader.
 //!
 //! A heartbeat request and its response are streams of lines. The request's first line is the client's node as
-//! JSON, and each further line feed is a heartbeat. In the response, an empty line answers a heartbeat, and any
-//! other is [`News`] as JSON. Unknown fields and unknown news are ignored.
+//! JSON, and each further line is a heartbeat; from release 0.4 the first has the client's version. In the
+//! response, an empty line answers a heartbeat, and any other is [`News`] as JSON. Unknown fields and unknown news
+//! are ignored.
 
 use std::collections::BTreeSet;
 

@@ -10,6 +10,7 @@
 //! | the same by the node's UUID | of the tables | that node, and services on it |
 //! | proxies of a service | of the tables | those proxies, their nodes, and with their health the checks of both |
 //! | checks of a node, a service, in a state | `checks`; with `node-meta` also `nodes` | those checks; with `node-meta` also their nodes |
+//! | the inventory | of the tables | any node, service or check |
 //!
 //! The indexes are Consul's (`curia_fsm::catalog` raises the rows). Consul wakes more often: a blocked
 //! query for checks wakes for any check in the cluster, and one for a service without its health also
@@ -23,6 +24,7 @@ mod address;
 mod cache;
 mod dependents;
 mod instance;
+mod inventory;
 mod json;
 mod layout;
 mod lookup;
@@ -50,12 +52,16 @@ use curia_state::{
 };
 use curia_syntax::filter::{FilterError, Shape, shapes};
 pub use dependents::Elsewhere;
+pub(crate) use inventory::INVENTORY_MARKER;
+pub use inventory::{FailingCheck, Health, InventoryQuery, InventoryRow};
 pub(crate) use json::{ShownCheck, ShownNode, ShownService};
 pub(crate) use plan::{Order, Plan, Planned};
 pub use select::Narrow;
 pub(crate) use select::matches_tags;
 use serde::{Deserialize, Serialize};
-pub(crate) use subjects::{touched_check, touched_index, touched_node, touched_services};
+pub(crate) use subjects::{
+    everything, touched_check, touched_index, touched_node, touched_services,
+};
 use wire::Index;
 
 use crate::{
@@ -234,6 +240,9 @@ impl About {
     ) -> Box<dyn Slices> {
         let mut key = Key::default();
         let within = owner.map_or(&[][..], |node| key.lower(node).as_bytes());
+        if let Some(inventory) = narrowed.inventory {
+            return inventory.list(tables, narrowed, within);
+        }
         match self {
             Self::Nodes => lookup::nodes(tables, narrowed, within),
             Self::Services => names::list(tables, narrowed, owner),

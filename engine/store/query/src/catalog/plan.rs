@@ -10,7 +10,8 @@ use curia_state::Tables;
 use curia_syntax::filter::Filter;
 
 use super::{
-    About, CatalogQuery, ShownNode, address::address_in, layout::Layout, select::Narrowed,
+    About, CatalogQuery, InventoryQuery, ShownNode, address::address_in, layout::Layout,
+    select::Narrowed,
 };
 use crate::{
     RecordQuery, append,
@@ -26,6 +27,8 @@ pub(crate) struct Plan {
     pub(crate) query: CatalogQuery,
     /// Selects among them, for a prepared query.
     pub(crate) prepared: Option<ServiceQuery>,
+    /// Replaces the row of each node with its rows of the inventory.
+    pub(crate) inventory: Option<InventoryQuery>,
     pub(crate) order: Order,
     pub(crate) head: Bytes,
     pub(crate) tail: Bytes,
@@ -69,6 +72,7 @@ impl Plan {
         Ok(Self {
             query,
             prepared: None,
+            inventory: None,
             order: Order {
                 near,
                 ..Order::default()
@@ -80,9 +84,10 @@ impl Plan {
 
     /// Identifies its rows. For a plain list, this is the encoded query.
     pub(super) fn key(&self) -> Bytes {
-        match &self.prepared {
-            Some(prepared) => packed(&(&self.query, prepared)).into(),
-            None => RecordQuery::Catalog(self.query.clone()).encode(),
+        match (&self.prepared, self.inventory) {
+            (Some(prepared), _) => packed(&(&self.query, prepared)).into(),
+            (None, Some(inventory)) => inventory.encode(),
+            (None, None) => RecordQuery::Catalog(self.query.clone()).encode(),
         }
     }
 
@@ -104,6 +109,7 @@ impl Plan {
             address,
             node_meta: narrow.node_meta.clone(),
             prepared: self.prepared.clone(),
+            inventory: self.inventory,
             order,
             layout: RefCell::new(layout),
         }))

@@ -13,7 +13,7 @@ use curia_state::{
 use curia_syntax::filter::{FILTER_REGEXES_MAX, Filter, FilterError, Selectable, Shape};
 use serde::{Deserialize, Serialize};
 
-use super::{layout::Layout, plan::Order};
+use super::{InventoryQuery, layout::Layout, plan::Order};
 use crate::{append, list::FILTERED_ROWS, prepared::ServiceQuery, work};
 
 /// Length of an expression whose tests together cost as much as reading a row once, bytes.
@@ -57,6 +57,7 @@ pub(super) struct Narrowed {
     /// The address that the rows have, in a reverse lookup.
     pub(super) address: Option<String>,
     pub(super) prepared: Option<ServiceQuery>,
+    pub(super) inventory: Option<InventoryQuery>,
     pub(super) order: Order,
     pub(super) filter: Filter,
     /// See [`Narrow::rereads`].

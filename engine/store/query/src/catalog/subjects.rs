@@ -34,6 +34,11 @@ pub(super) fn instances() -> Subject {
     Subject::named(Nodes::ID, "instances")
 }
 
+/// All nodes, services and checks.
+pub(crate) fn everything() -> Subject {
+    Subject::table(Checks::ID)
+}
+
 /// A service's instances, or its mesh endpoints (`connect`), without their health.
 pub(super) fn without_checks(service: &str, connect: bool) -> Subject {
     let what = match connect {
@@ -68,6 +73,7 @@ pub(super) fn checks(of: &str, name: &str, by_node: bool) -> Subject {
 pub(crate) fn touched_node(node: &Node, each: &mut dyn FnMut(Subject)) {
     each(Subject::table(Nodes::ID));
     each(instances());
+    each(everything());
     touched_by_uuid(node, each);
 }
 
@@ -122,6 +128,7 @@ pub(crate) fn touched_services(
     });
     if any {
         each(instances());
+        each(everything());
         if !keeps_names(change) {
             each(names());
         }
@@ -130,6 +137,7 @@ pub(crate) fn touched_services(
 
 /// The subjects of a check that was added, removed or changed.
 pub(crate) fn touched_check(check: &Check, each: &mut dyn FnMut(Subject)) {
+    each(everything());
     touched_checks(check, false, each);
     touched_checks(check, true, each);
 }

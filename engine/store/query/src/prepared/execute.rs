@@ -74,6 +74,7 @@ pub(crate) fn outcome(tables: &Tables, definition: Definition, how: &Execution) 
             limit: how.limit,
         },
         prepared: Some(query),
+        inventory: None,
         head: head.into(),
         tail: tail.into(),
     }

@@ -124,6 +124,26 @@ fn tokens() -> Vec<Row> {
                 "ACL not found",
             )
             .refuses("/v1/acl/token/x/clone", 500, NO_UUID),
+        row(
+            "GET",
+            "/v1/acl/token/{id}/explain",
+            "/v1/acl/token/$ID/explain?resource=key&name=a",
+        )
+        .after(TOKEN)
+        .gives(200, "\"Allowed\":{\"read\":false,\"write\":false}")
+        .modes()
+        .reads(RULE, READ)
+        .refuses(
+            "/v1/acl/token/a0000000-0000-4000-8000-000000000000/explain?resource=key",
+            403,
+            "ACL not found",
+        )
+        .refuses(
+            "/v1/acl/token/a0000000-0000-4000-8000-000000000000/explain?resource=kv",
+            400,
+            "Invalid resource \"kv\": give one of acl, agent,",
+        )
+        .refuses("/v1/acl/token/x/explain", 500, NO_UUID),
     ]
 }
 

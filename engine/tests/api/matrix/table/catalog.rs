@@ -65,7 +65,27 @@ pub const BEFORE: &[Ask] = &[
 ];
 
 pub fn rows() -> Vec<Row> {
-    [catalog(), health(), coordinates()].concat()
+    [catalog(), health(), coordinates(), summaries()].concat()
+}
+
+fn summaries() -> Vec<Row> {
+    const NODES: &str = "/v1/internal/ui/nodes";
+    const SERVICES: &str = "/v1/internal/ui/services";
+    vec![
+        row("GET", NODES, NODES)
+            .gives(200, "\"CheckID\":\"web-up\"")
+            .blocks(NEW_NODE, NEW_KEY)
+            .hides(WEB_ON_NODE, 200, "[]"),
+        row("GET", NODES, "/v1/internal/ui/nodes?brief")
+            .gives(200, "\"InstanceCount\":")
+            .blocks(NEW_SERVICE, NEW_KEY)
+            .hides(NODE, 200, "[]"),
+        row("GET", SERVICES, SERVICES)
+            .gives(200, "\"Name\":\"web\"")
+            .blocks(CHECK_OF_WEB, NEW_KEY)
+            .hides(WEB_ON_NODE, 200, "[]")
+            .refuses("/v1/internal/ui/services?filter=x", 400, "take no ?filter="),
+    ]
 }
 
 fn catalog() -> Vec<Row> {

@@ -287,6 +287,12 @@ fn itself() -> Vec<Row> {
         )
         .gives(400, "dc1 is the primary datacenter")
         .writes("operator = \"$A\" acl = \"write\"", "'operator:write'"),
+        row("GET", "/v1/operator/clients", "/v1/operator/clients")
+            .gives(200, "\"Clients\":[")
+            .reads("operator = \"$A\"", "'operator:read'"),
+        row("GET", "/v1/operator/servers", "/v1/operator/servers")
+            .gives(200, "\"UptimeSeconds\":")
+            .reads("operator = \"$A\"", "'operator:read'"),
         row("GET", "/v1/operator/usage", "/v1/operator/usage")
             .gives(200, "\"Usage\":{")
             .modes()

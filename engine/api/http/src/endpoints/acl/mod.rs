@@ -7,6 +7,7 @@
 
 mod expanded;
 mod expiry;
+mod explain;
 mod ids;
 mod login;
 mod methods;
@@ -61,6 +62,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ("templated-policy", of) if of.starts_with("name") => &[Method::GET],
         ("templated-policy", of) if of.starts_with("preview") => &[Method::POST],
         ("token", of) if of.ends_with("/clone") => &[Method::PUT],
+        ("token", of) if of.ends_with("/explain") => &[Method::GET],
         ("policy" | "role", of) if of.starts_with("name/") => &[Method::GET],
         ("token" | "policy" | "role", _) => &[Method::GET, Method::PUT, Method::DELETE],
         ("auth-method" | "binding-rule", "") => &[Method::PUT],
@@ -293,6 +295,9 @@ async fn tokens<G: Gateway>(
     }
     if let Some(id) = id.strip_suffix("/clone") {
         return clone_token(call, id).await;
+    }
+    if let Some(id) = id.strip_suffix("/explain") {
+        return Box::pin(explain::answer(call, id)).await;
     }
     match *method {
         Method::PUT => {

@@ -14,7 +14,13 @@ use curia_state::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::job::STEP_WORK;
-use crate::{CatalogQuery, catalog::About, shared::Row, subjects::rows_of, work};
+use crate::{
+    CatalogQuery,
+    catalog::{About, Plan},
+    shared::Row,
+    subjects::rows_of,
+    work,
+};
 
 /// Most changes of one table that are remembered. A result that is older is rendered again.
 pub(super) const CHANGES_MAX: usize = 4096;
@@ -180,13 +186,14 @@ impl ChangeLog {
     /// are unknown, or if finding their rows would cost more than `rows_max` rows.
     pub(super) fn owners(
         &self,
-        query: &CatalogQuery,
+        plan: &Plan,
         seen: u64,
         rows_max: usize,
         tables: &Tables,
     ) -> Option<Vec<Rc<str>>> {
-        let CatalogQuery { about, narrow } = query;
+        let query @ CatalogQuery { about, narrow } = &plan.query;
         let (logs, only): (&[&Log], _) = match about {
+            _ if plan.inventory.is_some() => (&[&self.nodes, &self.services, &self.checks], None),
             About::Services if narrow.filter.is_empty() && narrow.node_meta.is_empty() => {
                 (&[&self.names], None)
             }

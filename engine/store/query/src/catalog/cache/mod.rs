@@ -31,7 +31,7 @@ use reader::Found;
 pub(crate) use reader::Reader;
 use rendering::{Rendering, Slot};
 
-use super::plan::Plan;
+use super::{InventoryQuery, plan::Plan};
 use crate::{
     Document, PreparedQueryRead, RecordQuery, TooLong,
     list::Made,
@@ -125,6 +125,7 @@ impl CatalogCache {
             ShardQuery::Wan(WanQuery::Execute(asked)) => {
                 Ok(prepared::outcome(tables, asked.0, &asked.1))
             }
+            ShardQuery::Inventory(query @ InventoryQuery::Brief) => Ok(query.plan()),
             other => return other.begin(tables),
         };
         let plan = match planned {
@@ -154,7 +155,7 @@ impl CatalogCache {
             // A copy, because the key may be part of a much longer frame.
             return self.start(Bytes::copy_from_slice(key), plan, None, tables);
         };
-        let owners = |seen, rows_max| self.changes.owners(&plan.query, seen, rows_max, tables);
+        let owners = |seen, rows_max| self.changes.owners(plan, seen, rows_max, tables);
         let (entry, found) = match entry {
             Entry::Complete(old, seen) => match owners(seen, old.visited.max(UPDATE_OWNERS_MAX)) {
                 Some(owners) if owners.is_empty() => {
@@ -234,7 +235,7 @@ impl CatalogCache {
         tables: &Tables,
     ) -> Option<(Found, Outcome)> {
         let mut rendering = shared.borrow_mut();
-        let owners = (self.changes).owners(&plan.query, rendering.seen, usize::MAX, tables)?;
+        let owners = (self.changes).owners(plan, rendering.seen, usize::MAX, tables)?;
         let (mut slot, mut outcome) = (Rc::clone(&rendering.jobs.back()?.2), Outcome::Hit);
         if !owners.is_empty() {
             let job = Job::new(plan, Some(owners), tables, &self.memory)?;

@@ -26,7 +26,7 @@ use crate::{
         properties::{command, questions},
         service, with_check, with_service,
     },
-    catalog::{About, address_filter},
+    catalog::{About, InventoryRow, address_filter, inventory::EXCERPT_BYTES_MAX},
     prepared::{Definition, Execution},
     shared::{Listing, RESULT_BYTES_MAX},
     work,
@@ -183,6 +183,44 @@ proptest! {
             }
         }
     }
+
+    #[test]
+    fn the_cached_inventory_is_the_uncached_one(
+        steps in prop::collection::vec((varied_command(), any::<bool>()), 1..40),
+    ) {
+        let mut cached = Cached::new();
+        for (op, reads) in steps {
+            cached.apply(&op);
+            if reads {
+                let uncached = InventoryQuery::Brief.begin(cached.fsm.store().tables());
+                prop_assert!(inventory(&cached) == uncached.unwrap().whole());
+            }
+        }
+    }
+}
+
+fn inventory(cached: &Cached) -> Vec<u8> {
+    let (encoded, tables) = (InventoryQuery::Brief.encode(), cached.fsm.store().tables());
+    let query = ShardQuery::decode(&encoded).unwrap();
+    let document = cached.cache.begin(&encoded, query, tables);
+    document.unwrap().whole()
+}
+
+#[test]
+fn a_failing_check_updates_one_node_of_the_inventory_and_is_cut_at_excerpt_bytes_max() {
+    let mut cached = Cached::web(100, 0);
+    let whole = work_of(|| inventory(&cached));
+    let mut failing = with_check(node("n00007"), "alive", "", "critical");
+    failing.check.as_mut().unwrap().output = "€".repeat(EXCERPT_BYTES_MAX);
+    cached.register(failing);
+    let mut text = Vec::new();
+    assert!(work_of(|| text = inventory(&cached)) < whole / 4);
+    let rows: Vec<InventoryRow<'_, serde_json::Value>> = serde_json::from_slice(&text).unwrap();
+    let InventoryRow::Node(_, _, health, _) = &rows[2 * 7] else {
+        panic!("each node has two rows");
+    };
+    let output = &health.1.as_ref().unwrap().output;
+    assert_eq!(*output, "€".repeat(EXCERPT_BYTES_MAX / 3));
 }
 
 #[test]
@@ -233,6 +271,7 @@ fn no_step_of_any_query_grows_with_the_catalog() {
     let all: Vec<_> = questions
         .map(|it| it.encode())
         .chain([execution(0, 0)])
+        .chain([InventoryQuery::Brief, InventoryQuery::Full].map(InventoryQuery::encode))
         .collect();
     for output_bytes in 1..3 {
         (0..50).for_each(|number| cached.register(instance(number, "web", output_bytes)));

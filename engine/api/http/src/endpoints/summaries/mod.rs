@@ -1,0 +1,172 @@
+//! `/v1/internal/ui/services` and `nodes`: the catalog with its health, in the form that Consul's web UI reads.
+//!
+//! Both are made from the [inventory](InventoryQuery), a slice at a time, on the executor that serves the request.
+//! Its rows are filtered by the token before anything is counted, so no figure includes a hidden instance or check.
+
+mod nodes;
+mod services;
+
+use curia_acl::{Access, Resource};
+use curia_gateway::{
+    AnswerBody, Gateway, auth::Principal, json_elements::Elements, json_stream::JsonStream,
+};
+use curia_query::catalog::{FailingCheck, Health, InventoryQuery, InventoryRow};
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use wire::{Failure, FailureKind, QueryBody};
+
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    request::reads::{self, ReadOptions},
+    response::reply::{Meta, Reply},
+};
+
+type Row<'a> = InventoryRow<'a, &'a RawValue>;
+
+pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    if !call.params.get("filter").unwrap_or_default().is_empty() {
+        return Err(HttpError::bad(
+            "The summaries take no ?filter=: use /v1/catalog or /v1/health",
+        ));
+    }
+    let is_brief = call.params.get("brief").is_some() && !call.params.denies("brief");
+    let query = match rest == "services" || is_brief {
+        true => InventoryQuery::Brief,
+        false => InventoryQuery::Full,
+    };
+    let asked = ReadOptions::parse(&call.params)?;
+    let (meta, mut inventory) = read(&call, asked, query).await?;
+    call.listing(&mut inventory).await?;
+    // The token may have changed during a wait.
+    let principal = call.principal_now().await?;
+    let (rows, visible) = (Elements::of(inventory), Visible::new(&principal));
+    let (text, is_filtered) = match rest {
+        "services" => services::summarize(rows, visible, is_brief).await?,
+        _ => nodes::summarize(&call, rows, visible, is_brief).await?,
+    };
+    (call.acl_filtered).set(Some(is_filtered && principal.reports_filtering()));
+    let reply = Reply::json(call.content(text).await?);
+    Ok(reply.meta(meta).level(asked.mode()))
+}
+
+async fn read<G: Gateway>(
+    call: &Call<'_, G>,
+    asked: ReadOptions,
+    query: InventoryQuery,
+) -> Result<(Meta, JsonStream), HttpError> {
+    call.admit(asked.waits())?;
+    let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
+    let answer = match reads::read(gateway, call.connection, asked, &body).await {
+        // A leader of release 0.3 does not know the query.
+        Err(error) if error.status == StatusCode::BAD_REQUEST => {
+            reads::read(gateway, call.connection, asked.stale(), &body).await?
+        }
+        answer => answer?,
+    };
+    let meta = Meta::of(&answer);
+    match answer.body {
+        AnswerBody::Document(text) => Ok((meta, text)),
+        _ => Err(malformed("it is no document").into()),
+    }
+}
+
+fn malformed(why: impl std::fmt::Display) -> Failure {
+    let message = format!("internal error: the inventory is not readable: {why}");
+    Failure::new(FailureKind::Internal, message)
+}
+
+/// Selects the rows that a token may read: an instance or check needs its node too, as in `/v1/health`.
+struct Visible {
+    principal: Principal,
+    sees_all: bool,
+    /// Whether the node of the current rows may be read.
+    has_node: bool,
+    has_hidden_node: bool,
+    has_hidden_other: bool,
+}
+
+impl Visible {
+    fn new(principal: &Principal) -> Self {
+        Self {
+            principal: principal.clone(),
+            sees_all: principal.may_read_all(Resource::Node)
+                && principal.may_read_all(Resource::Service),
+            has_node: false,
+            has_hidden_node: false,
+            has_hidden_other: false,
+        }
+    }
+
+    /// Parses the next rows, which are a JSON list.
+    fn rows<'a>(&mut self, some: &'a [u8]) -> Result<Vec<Row<'a>>, Failure> {
+        let mut rows: Vec<Row<'a>> = serde_json::from_slice(some).map_err(malformed)?;
+        if !self.sees_all {
+            rows.retain(|row| self.keeps(row));
+        }
+        Ok(rows)
+    }
+
+    fn keeps(&mut self, row: &Row<'_>) -> bool {
+        let may =
+            |resource, name: &str| self.principal.may(resource, name.as_bytes(), Access::Read);
+        let is_kept = match row {
+            Row::Node(name, ..) => {
+                self.has_node = may(Resource::Node, name);
+                self.has_hidden_node |= !self.has_node;
+                return self.has_node;
+            }
+            Row::Check(service, _) if service.is_empty() => self.has_node,
+            Row::Instance(service, ..) | Row::Service(service, _) | Row::Check(service, _) => {
+                self.has_node && may(Resource::Service, service)
+            }
+        };
+        self.has_hidden_other |= !is_kept;
+        is_kept
+    }
+}
+
+/// The instances and checks of a service or node.
+#[derive(Default)]
+struct Totals {
+    /// By the worst of their own checks and their node's.
+    instances: [u64; 3],
+    checks: Health,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownTotals<'a> {
+    instance_count: u64,
+    checks_passing: u64,
+    checks_warning: u64,
+    checks_critical: u64,
+    instances_passing: u64,
+    instances_warning: u64,
+    instances_critical: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_check: Option<&'a FailingCheck>,
+}
+
+impl Totals {
+    fn add_instance(&mut self, own: &Health, of_node: &Health) {
+        self.instances[own.worst().max(of_node.worst())] += 1;
+        self.checks.merge(own);
+    }
+
+    fn shown(&self) -> ShownTotals<'_> {
+        let ([passing, warning, critical], Health(checks, failing)) =
+            (self.instances, &self.checks);
+        ShownTotals {
+            instance_count: passing + warning + critical,
+            checks_passing: checks[0],
+            checks_warning: checks[1],
+            checks_critical: checks[2],
+            instances_passing: passing,
+            instances_warning: warning,
+            instances_critical: critical,
+            failing_check: failing.as_deref(),
+        }
+    }
+}
