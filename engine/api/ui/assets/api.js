@@ -18,8 +18,8 @@ export class ApiError extends Error {
   }
 }
 
-/** Whether the agent has ACLs enabled. */
-export const acls = { enabled: false };
+/** Whether the agent has ACLs enabled. Both are false until it has answered. */
+export const acls = { enabled: false, areDisabled: false };
 
 /** The secret of the user's token; empty if the user is not logged in. */
 export const token = () => sessionStorage.getItem(TOKEN_ITEM) ?? localStorage.getItem(TOKEN_ITEM) ?? "";
@@ -63,6 +63,7 @@ export function pathOf(endpoint, name) {
  * @property {string} index
  * @property {boolean} isFiltered whether ACLs have hidden a part
  * @property {string} next where the next page of keys starts, percent-encoded; empty on the last page
+ * @property {string} warning about an object that was written
  */
 
 /**
@@ -105,6 +106,7 @@ export async function request(path, options = {}) {
     index: response.headers.get("X-Consul-Index") ?? "",
     isFiltered: response.headers.has("X-Consul-Results-Filtered-By-ACLs"),
     next: response.headers.get("X-Curia-Next") ?? "",
+    warning: response.headers.get("X-Curia-Warning") ?? "",
   };
 }
 

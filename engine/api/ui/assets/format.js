@@ -17,7 +17,24 @@ export function duration(ms) {
 }
 
 /** @param {number} bytes */
-export const size = (bytes) => (bytes < 1024 ? `${bytes} B` : `${(bytes / 1024).toFixed(1)} KiB`);
+export function size(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(bytes || 1) / 10));
+  return power === 0 ? `${bytes} B` : `${(bytes / 1024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB`;
+}
+
+/** @param {number} seconds */
+export function age(seconds) {
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
+  if (hours >= 24) return `${Math.floor(hours / 24)} d ${hours % 24} h`;
+  if (hours > 0) return `${hours} h ${minutes % 60} min`;
+  return minutes > 0 ? `${minutes} min` : `${seconds} s`;
+}
+
+/**
+ * The local date and time, as `2025-01-31 23:59:59`.
+ * @param {string} rfc3339
+ */
+export const dateTime = (rfc3339) => new Date(rfc3339).toLocaleString("sv");
 
 /** @param {number} unixSeconds */
 export const clock = (unixSeconds) => new Date(unixSeconds * 1000).toTimeString().slice(0, 8);

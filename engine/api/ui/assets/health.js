@@ -4,30 +4,32 @@ import { h } from "./dom.js";
 import { byName, integer } from "./format.js";
 import { badge, icon, mono, muted } from "./widgets.js";
 
-/** @import { Check } from "./types.js" */
+/** @import { Check, Totals } from "./types.js" */
+/** @import { Column } from "./widgets.js" */
+/** @typedef {(typeof STATUSES)[number] | undefined} Status `undefined` without checks */
 
 /** From worst to best. */
 const STATUSES = /** @type {const} */ (["critical", "warning", "passing"]);
 const TONES = /** @type {const} */ ({ critical: "bad", warning: "warn", passing: "good" });
-const LABELS = { critical: "Critical", warning: "Warning", passing: "Passing" };
+const LABELS = /** @type {const} */ ({ critical: "Critical", warning: "Warning", passing: "Passing" });
 
 /** @param {Check} check */
 const statusOf = (check) => STATUSES.find((status) => status === check.Status) ?? "critical";
 
-/**
- * The worst status; `undefined` without checks.
- * @param {Check[]} checks
- */
-const worst = (checks) => STATUSES.find((status) => checks.some((check) => statusOf(check) === status));
+/** @param {Check[]} checks */
+export const worst = (checks) => STATUSES.find((status) => checks.some((check) => statusOf(check) === status));
+
+/** @param {Totals} totals */
+export const worstOfTotals = (totals) => STATUSES.find((status) => totals[`Checks${LABELS[status]}`] > 0);
 
 /**
  * Sorts what needs attention first, and otherwise by name.
- * @template {{name: string, checks: Check[]}} R
+ * @template {{name: string, status: Status}} R
  * @param {R[]} rows
  */
 export function worstFirst(rows) {
-  const ranked = rows.map((row) => ({ row, rank: STATUSES.indexOf(worst(row.checks) ?? "passing") }));
-  return ranked.sort((a, b) => a.rank - b.rank || byName(a.row.name, b.row.name)).map(({ row }) => row);
+  const rank = (/** @type {R} */ row) => STATUSES.indexOf(row.status ?? "passing");
+  return rows.toSorted((a, b) => rank(a) - rank(b) || byName(a.name, b.name));
 }
 
 /**
@@ -36,57 +38,62 @@ export function worstFirst(rows) {
  */
 export const checkTexts = (checks) => [worst(checks) ?? "", ...checks.flatMap((check) => [check.Name, check.Output])];
 
-/** @param {Check[]} checks */
-export function healthBadge(checks) {
-  const status = worst(checks);
-  return status ? badge(TONES[status], LABELS[status]) : badge("neutral", "No checks");
-}
+/**
+ * What a search finds a summary by.
+ * @param {Totals} totals
+ */
+export const totalsTexts = (totals) => [worstOfTotals(totals) ?? "", ...Object.values(totals.FailingCheck ?? {})];
+
+/** @param {Status} status */
+export const healthBadge = (status) => (status ? badge(TONES[status], LABELS[status]) : badge("neutral", "No checks"));
 
 /**
- * The number of checks in each status.
- * @param {Check[]} checks
+ * The number of services, nodes or instances in each status.
+ * @param {{status: Status}[]} rows
  */
-export function checkCounts(checks) {
+export function summary(rows = []) {
+  return STATUSES.map((status) => {
+    const count = rows.filter((row) => row.status === status).length;
+    return count > 0 && badge(TONES[status], `${integer(count)} ${status}`);
+  });
+}
+
+/** @param {Totals} totals */
+export function healthyInstances({ InstancesPassing, InstanceCount }) {
+  return InstanceCount === 0 ? muted("none") : `${integer(InstancesPassing)} of ${integer(InstanceCount)} healthy`;
+}
+
+/** @param {Totals} totals */
+function checkCounts(totals) {
   const counts = STATUSES.map((status) => {
-    const count = checks.filter((check) => statusOf(check) === status).length;
+    const count = totals[`Checks${LABELS[status]}`];
     const attributes = { class: `count ${TONES[status]}`, role: "img", "aria-label": `${count} ${status}` };
     return count > 0 && h("span", attributes, icon(TONES[status]), integer(count));
   });
   return h("span", { class: "counts" }, counts);
 }
 
-/**
- * The number of services, nodes or instances in each status.
- * @param {{checks: Check[]}[]} rows
- */
-export function summary(rows = []) {
-  const statuses = rows.map((row) => worst(row.checks));
-  return STATUSES.map((status) => {
-    const count = statuses.filter((other) => other === status).length;
-    return count > 0 && badge(TONES[status], `${integer(count)} ${status}`);
-  });
+/** @param {Totals} totals */
+function failingCheck({ FailingCheck: check }) {
+  return check && h("span", { class: "clamp" }, check.Name, check.Output && muted(`: ${check.Output}`));
 }
 
 /**
- * The first line of the worst failing check's output.
- * @param {Check[]} checks
+ * The last columns of the lists of services and nodes.
+ * @type {Column<Totals>[]}
  */
-export function firstFailure(checks) {
-  const status = worst(checks);
-  const check = checks.find((other) => statusOf(other) === status);
-  if (!check || status === "passing") return null;
-  const [line] = check.Output.trim().split("\n", 1);
-  return h("span", { class: "clamp" }, check.Name, line && muted(`: ${line}`));
-}
+export const CHECK_COLUMNS = [
+  { title: "Checks", class: "fit wide", cell: checkCounts },
+  { title: "Failing check", class: "wide", cell: failingCheck },
+];
 
 /**
  * Checks with their output.
  * @param {Check[]} checks
  */
 export function checkList(checks) {
-  const sorted = worstFirst(checks.map((check) => ({ name: check.Name, checks: [check], check })));
-  const items = sorted.map(({ check }) => {
-    const status = statusOf(check);
+  const sorted = worstFirst(checks.map((check) => ({ name: check.Name, status: statusOf(check), check })));
+  const items = sorted.map(({ check, status }) => {
     // Routine output fits beside the name.
     const isBrief = status === "passing" && /^.{0,80}\s*$/.test(check.Output);
     const scope = [check.ServiceID ? "service check" : "node check", check.Type].filter(Boolean).join(", ");
@@ -102,10 +109,3 @@ export function checkList(checks) {
   });
   return items.length > 0 && h("ul", { class: "checks" }, items);
 }
-
-/**
- * Groups checks by a field.
- * @param {Check[]} checks
- * @param {"Node" | "ServiceName" | "ServiceID"} field
- */
-export const groupChecks = (checks, field) => Map.groupBy(checks, (check) => check[field]);

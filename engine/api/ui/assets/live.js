@@ -12,6 +12,9 @@ const POLL_MS = 2000;
 const RETRY_MS = 2000;
 /** The least time between two blocking queries, which bounds the load that a busy cluster causes. */
 const INTERVAL_MS_MIN = 500;
+/** After a result that is slow to read, the pause is so many times that long, up to the maximum. */
+const PAUSE_FACTOR = 5;
+const PAUSE_MS_MAX = 5000;
 
 /** What the last probe of the agent found. */
 export const agent = { hasLeader: true };
@@ -109,6 +112,7 @@ export async function repeat(end, step, onError) {
 export function follow(end, path, query, onReply, onError) {
   let index = "";
   let since = interruption;
+  let pauseMs = 0;
   /** @param {AbortSignal} signal */
   const step = async (signal) => {
     const blocks = mayBlock && index !== "" && since === interruption;
@@ -116,13 +120,15 @@ export function follow(end, path, query, onReply, onError) {
     const mode = { index: blocks && index, wait: blocks && `${WAIT_S}s`, stale: blocks || !agent.hasLeader };
     const timeoutMs = TIMEOUT_MS + (blocks ? WAIT_S * 1000 : 0);
     [index, since] = ["", interruption];
+    const begun = performance.now();
     /** @type {Reply<T>} */
     const reply = await request(path, { query: { ...query, ...mode }, signal, timeoutMs });
     signal.throwIfAborted();
     await onReply(reply, signal);
     index = reply.index;
-    if (!mayBlock || index === "") return POLL_MS;
-    return blocks ? INTERVAL_MS_MIN : 0;
+    if (!blocks) pauseMs = Math.min(PAUSE_FACTOR * (performance.now() - begun), PAUSE_MS_MAX);
+    if (!mayBlock || index === "") return Math.max(POLL_MS, pauseMs);
+    return blocks ? Math.max(INTERVAL_MS_MIN, pauseMs) : 0;
   };
   void repeat(end, step, onError);
 }

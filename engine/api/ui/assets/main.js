@@ -1,6 +1,9 @@
 // Opens the page that the URL names, and ends the queries of the previous one.
 
+import { landingPage } from "./landing.js";
 import { refresh } from "./live.js";
+import { accessPage } from "./pages/access.js";
+import { clientsPage } from "./pages/clients.js";
 import { clusterPage } from "./pages/cluster.js";
 import { folderPage } from "./pages/folder.js";
 import { keyPage, newKeyPage } from "./pages/key.js";
@@ -19,14 +22,18 @@ import { empty, heading, link } from "./widgets.js";
  * @param {AbortSignal} end
  * @returns {[section: string, page: Page]}
  */
-function pageOf({ page, name, params }, end) {
+function pageOf(route, end) {
+  const { page, name, params } = route;
   if (page === "cluster") return [page, clusterPage(end)];
+  if (page === "clients") return ["cluster", clientsPage(end)];
   if (page === "services") return [page, name ? servicePage(end, name) : servicesPage(end)];
   if (page === "nodes") return [page, name ? nodePage(end, name) : nodesPage(end)];
   if (page === "sessions") return [page, sessionsPage(end)];
   if (page === "keys") return [page, folderPage(end, name, params.get("after") ?? "")];
   if (page === "key" && name) return ["keys", keyPage(end, name)];
   if (page === "new-key") return ["keys", newKeyPage(end, name)];
+  const access = accessPage(end, route);
+  if (access) return ["tokens", access];
   const content = [heading(["No such page"]), empty(link(href("cluster"), "Go to the cluster"))];
   return ["", { title: "No such page", content }];
 }
@@ -34,11 +41,25 @@ function pageOf({ page, name, params }, end) {
 const shell = new Shell(() => (opened?.page.isDirty?.() ? refresh() : open()));
 /** @type {{page: Page, end: AbortController, datacenter: string, section: string} | undefined} */
 let opened;
+/** Whether the dashboard has chosen the page, and so chooses again for another token. */
+let isLanding = !currentRoute().page;
 
 function open() {
   opened?.end.abort();
   if (opened && opened.datacenter !== datacenter()) refresh();
   const end = new AbortController();
+  if (!isLanding) return show(end);
+  opened = { page: { title: "", content: [] }, end, datacenter: datacenter(), section: "" };
+  shell.main.replaceChildren();
+  void landingPage(end.signal).then((page) => {
+    if (end.signal.aborted) return;
+    history.replaceState(null, "", href(page));
+    show(end);
+  });
+}
+
+/** @param {AbortController} end */
+function show(end) {
   const [section, page] = pageOf(currentRoute(), end.signal);
   opened = { page, end, datacenter: datacenter(), section };
   document.title = `${page.title} · curia`;
@@ -55,6 +76,7 @@ addEventListener("hashchange", ({ oldURL }) => {
     history.pushState(null, "", oldURL);
     return shell.showSection(opened.section);
   }
+  isLanding = !currentRoute().page;
   open();
   scrollTo(0, 0);
   /** @type {HTMLElement} */ (shell.main.querySelector("[autofocus]") ?? shell.main).focus({ preventScroll: true });

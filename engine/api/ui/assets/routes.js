@@ -4,12 +4,12 @@
 
 /** @typedef {{page: string, name: string, params: URLSearchParams}} Route */
 
-/** @returns {Route} */
+/** @returns {Route} with an empty `page` if the URL names none */
 export function currentRoute() {
   const [, page = "", name = "", query = ""] = /^#\/([^/?]*)\/?([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
   const params = new URLSearchParams(query);
   try {
-    return { page: page || "cluster", name: decodeURIComponent(name), params };
+    return { page, name: decodeURIComponent(name), params };
   } catch {
     // The URL was typed by hand, and its `%` is part of the name.
     return { page, name, params };

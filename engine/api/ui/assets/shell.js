@@ -5,7 +5,7 @@ import { h, patch } from "./dom.js";
 import { clock } from "./format.js";
 import { agent, refresh, repeat } from "./live.js";
 import { datacenter, href } from "./routes.js";
-import { errorNotice, icon, notice, openDialog } from "./widgets.js";
+import { errorNotice, icon, notice, openDialog, pageLinks } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @typedef {{AccessorID: string, Description: string}} Token */
@@ -47,10 +47,7 @@ export class Shell {
   /** @param {string} section the section of the page that is open */
   showSection(section) {
     this.#section = section;
-    const links = Object.entries(SECTIONS).map(([page, label]) =>
-      h("a", { href: href(page), "aria-current": page === section && "page" }, label),
-    );
-    patch(this.#nav, links);
+    patch(this.#nav, pageLinks({ ...SECTIONS, ...(acls.enabled && { tokens: "Access" }) }, section));
     this.#showDatacenters();
   }
 
@@ -136,6 +133,8 @@ export class Shell {
       if (!(error instanceof ApiError) || error.status === 0) return;
       acls.enabled = error.status !== 401;
     }
+    acls.areDisabled = !acls.enabled;
+    this.showSection(this.#section);
     const logIn = h("button", { class: "primary", onclick: () => this.#openLogin() }, "Log in");
     const logOut = h("button", { onclick: () => void this.#useToken("", false) }, "Log out");
     patch(this.#account, acls.enabled && (token() ? [h("span", { title: name }, name), logOut] : logIn));

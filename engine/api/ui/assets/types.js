@@ -36,6 +36,19 @@
 /** @typedef {{Node: CatalogNode, Service: Service, Checks: Check[] | null}} Instance */
 
 /**
+ * The counts in a summary of a service or node.
+ * @typedef {object} Totals
+ * @property {number} InstanceCount
+ * @property {number} InstancesPassing
+ * @property {number} ChecksPassing
+ * @property {number} ChecksWarning
+ * @property {number} ChecksCritical
+ * @property {{Node: string, Name: string, Output: string}} [FailingCheck]
+ */
+
+/** @typedef {Totals & {Name: string, Tags: string[] | null}} ServiceSummary */
+
+/**
  * @typedef {object} Entry
  * @property {string} Key
  * @property {string | null} Value in Base64
@@ -113,5 +126,63 @@
  */
 
 /** @typedef {{ID: string, Node: string, Address: string, Leader: boolean, Voter: boolean}} RaftServer */
+
+/**
+ * @typedef {object} Resources
+ * @property {string} Name
+ * @property {number} UptimeSeconds
+ * @property {number} MemoryBytes
+ * @property {number} MemoryLimitBytes 0 for none
+ * @property {number} StateBytes
+ * @property {number} StateCapacityBytes 0 for none
+ * @property {number | null} DiskFreeBytes
+ * @property {number} LongestTurnMs
+ */
+
+/** @typedef {{Name: string, Address: string, Status: "alive" | "failed", Server: string, Version: string}} Client */
+
+/** @typedef {{ID?: string, Name: string}} Link */
+/** @typedef {{ServiceName?: string, NodeName?: string, Datacenter?: string, Datacenters?: string[]}} Identity */
+/** @typedef {{TemplateName: string, TemplateVariables?: {name: string}}} TemplatedPolicy */
+
+/**
+ * A token, policy, role, auth method or binding rule. Each has some of these fields.
+ * @typedef {object} AclObject
+ * @property {string} [ID]
+ * @property {string} [AccessorID]
+ * @property {string} [SecretID]
+ * @property {string} [Name]
+ * @property {string} [Description]
+ * @property {Link[] | null} [Policies]
+ * @property {Link[] | null} [Roles]
+ * @property {Identity[] | null} [ServiceIdentities]
+ * @property {Identity[] | null} [NodeIdentities]
+ * @property {TemplatedPolicy[] | null} [TemplatedPolicies]
+ * @property {boolean} [Local]
+ * @property {string} [CreateTime]
+ * @property {string} [ExpirationTime]
+ * @property {string} [Rules]
+ * @property {string[] | null} [Datacenters]
+ * @property {string} [Type]
+ * @property {string} [DisplayName]
+ * @property {string} [MaxTokenTTL]
+ * @property {string} [TokenLocality]
+ * @property {object} [Config]
+ * @property {string} [AuthMethod]
+ * @property {string} [Selector]
+ * @property {string} [BindType]
+ * @property {string} [BindName]
+ * @property {{name: string}} [BindVars]
+ * @property {string} [ModifyIndex]
+ */
+
+/**
+ * @typedef {object} Explanation
+ * @property {string} Resource
+ * @property {Record<string, boolean>} Allowed by access
+ * @property {string | null} Rule
+ * @property {{Kind: string, Name: string, ID?: string, Roles?: string[]}[]} Sources
+ * @property {string} DefaultPolicy
+ */
 
 export {};

@@ -4,7 +4,7 @@ import { ApiError, acls, token } from "./api.js";
 import { h, patch, svg } from "./dom.js";
 import { integer } from "./format.js";
 import { follow } from "./live.js";
-import { currentRoute, setParams } from "./routes.js";
+import { currentRoute, href, setParams } from "./routes.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Options, Reply } from "./api.js" */
@@ -74,6 +74,19 @@ export function heading(title, ...controls) {
   return h("div", { class: "heading" }, h("h1", {}, title), h("div", { class: "controls" }, controls));
 }
 
+/**
+ * Links to the pages of a section.
+ * @param {Record<string, string>} labels by page
+ * @param {string} current
+ */
+export const pageLinks = (labels, current) =>
+  Object.entries(labels).map(([page, label]) =>
+    h("a", { href: href(page), "aria-current": page === current && "page" }, label),
+  );
+
+/** @type {(labels: Record<string, string>, current: string) => HTMLElement} */
+export const tabs = (labels, current) => h("nav", { class: "tabs", "aria-label": "Pages" }, pageLinks(labels, current));
+
 /** @param {[string, Child][]} pairs */
 export function facts(pairs) {
   return h("dl", { class: "facts" }, pairs.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
@@ -118,6 +131,14 @@ export function errorNotice(error) {
  * @param {unknown} error
  */
 export const readNotice = (error) => !(error instanceof ApiError && error.status === 0) && errorNotice(error);
+
+/**
+ * Names the servers that are missing from an answer.
+ * @param {string[] | null | undefined} names
+ * @param {string} effect
+ */
+export const unreachableNotice = (names, effect) =>
+  Boolean(names?.length) && notice("warn", `No report from ${names?.join(", ")}.`, effect);
 
 /** @param {boolean} isFiltered */
 function aclNotice(isFiltered) {
@@ -257,6 +278,25 @@ export class List {
       );
     patch(this.element, render(visible), pager);
   }
+}
+
+/**
+ * A form that Ctrl+S and Ctrl+Enter submit too.
+ * @param {() => void} onSubmit
+ * @param {Node[]} children
+ */
+export function saveForm(onSubmit, ...children) {
+  const form = h("form", { class: "stack" }, children);
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    onSubmit();
+  };
+  form.onkeydown = (event) => {
+    if (!(event.ctrlKey || event.metaKey) || !["s", "Enter"].includes(event.key)) return;
+    event.preventDefault();
+    form.requestSubmit();
+  };
+  return form;
 }
 
 /**

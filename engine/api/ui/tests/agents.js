@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { click, openDashboard, shows } from "./browser.js";
+import { click, go, openDashboard, shows } from "./browser.js";
 import { eventually, startAgent } from "./servers.js";
 
 export function agentTests(world) {
@@ -12,6 +12,8 @@ export function agentTests(world) {
     const page = await openDashboard(test, world.browser, server, "", "");
     await shows(page, "tbody tr", "dev", "Leader", "Healthy");
     assert.equal(await page.getByRole("button", { name: "Log in" }).count(), 0);
+    await go(page, "tokens");
+    await shows(page, "main", "ACLs are disabled");
   });
 
   it("shows each shard's leader and rate, and the keys of all shards", async (test) => {
@@ -24,6 +26,10 @@ export function agentTests(world) {
       assert.equal(await rows.count(), 4);
       assert.match(await rows.last().innerText(), /^3\s+sharded\s.*\s[1-9]\d*$/s);
     });
+    await eventually(async () => {
+      await Promise.all(Array.from({ length: 20 }, (_, at) => server.put(`kv/a/${at}`, String(Date.now()))));
+      assert.match(await page.locator(".legend b").first().innerText(), /^\d\d/, "the plot counts shard 3");
+    });
     await page.getByRole("link", { name: "Keys" }).click();
     await shows(page, "main", "a/", "config/");
   });
@@ -34,6 +40,9 @@ export function agentTests(world) {
     const client = await startAgent(test, "client", flags);
     const page = await openDashboard(test, world.browser, client, "", "");
     await shows(page, "main", "Answered by only", "Healthy");
+    await page.getByRole("link", { name: "Client agents" }).click();
+    await shows(page, "tbody tr", "Alive", "client", /\d+\.\d+\.\d+only$/);
+    await shows(page, ".heading", /1 alive, version \d/);
     assert.match(await (await fetch(`${server.url}/ui/`)).text(), /The dashboard is disabled.*-ui/);
     await server.kill();
     await shows(page, ".banner", "The agent cannot reach the servers");

@@ -5,6 +5,8 @@ import { execFileSync } from "node:child_process";
 import { chromium } from "playwright-core";
 import { PATIENCE_MS, ROOT_TOKEN } from "./servers.js";
 
+export const MARKUP = '<img src=x onerror="alert(1)"><b>bold</b>';
+
 export function launch() {
   return chromium.launch({
     executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),

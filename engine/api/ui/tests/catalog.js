@@ -2,9 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { click, go, shows } from "./browser.js";
-
-const MARKUP = '<img src=x onerror="alert(1)"><b>bold</b>';
+import { MARKUP, click, go, shows } from "./browser.js";
 
 export function catalogTests(world) {
   const register = (Node, Service, Status, Output) =>
@@ -23,10 +21,10 @@ export function catalogTests(world) {
       await shows(page, selector, ...texts);
       assert.equal(await page.locator("main :is(img, b)").count(), 0);
     };
-    await showsText("tbody tr", "web", "Passing", MARKUP);
+    await showsText("tbody tr", "web", "Passing", "1 of 1 healthy", MARKUP);
     await page.getByRole("link", { name: "db/.." }).focus();
     await register("n1", "web", "critical", `refused ${MARKUP}`);
-    await showsText("tbody tr:first-child", "web", "Critical", `Probe: refused ${MARKUP}`);
+    await showsText("tbody tr:first-child", "web", "Critical", "0 of 1 healthy", `Probe: refused ${MARKUP}`);
     assert.equal(await page.locator(":focus").innerText(), "db/..", "an update keeps the focus");
 
     await page.keyboard.type("/slow");
@@ -56,8 +54,11 @@ export function catalogTests(world) {
     await shows(page, "tbody tr", "bare", "Critical", "Alive: silent");
     await onNode({ Service: { Service: "bare-later" } });
     await shows(page, "tbody tr", "bare-later", "Critical");
+    await world.server.put("catalog/register", { Node: "n4", Address: "192.0.2.5", Service: { Service: "bare" } });
+    await shows(page, "tbody tr", "bare", "1 of 2 healthy");
+    await world.server.put("catalog/deregister", { Node: "n4" });
     await setStatus("passing");
-    await shows(page, "tbody tr", "bare-later", "No checks");
+    await shows(page, "tbody tr", "bare-later", "Passing");
     await world.server.put("catalog/deregister", { Node: "n3" });
   });
 

@@ -17,6 +17,7 @@ export function clusterTests(world) {
     await tile("Failure tolerance", /tolerance1/, "3 voters");
     await shows(page, "tbody tr", leader.name, "Leader");
     await shows(page, ".heading", `Answered by ${server.name}`, `measured on ${leader.name}`);
+    for (const { name } of servers) await shows(page, "[aria-label=Resources] tr", name, /\d MiB of [\d.]+ [MGT]iB/);
     await eventually(async () => {
       await server.put("kv/load", String(Date.now()));
       const legends = await page.locator(".legend b").allInnerTexts();
@@ -27,13 +28,14 @@ export function clusterTests(world) {
     await tile("Status", "Degraded", "2 of 3");
     await tile("Failure tolerance", /tolerance0/);
     await shows(page, "tbody tr", leader.name, "Voter", /Unhealthy|Failed/);
+    await shows(page, "[aria-label=Resources] .notice", `No report from ${leader.name}.`);
     await tile("Leader", (await leaderOf(servers, server)).name);
 
     await third.kill();
     await tile("Status", "No leader");
     await shows(page, ".heading", `measured on ${server.name}`);
     await shows(page, ".banner", "The cluster has no leader");
-    assert.equal(await page.locator("tbody tr").count(), 3);
+    assert.equal(await page.locator("table", { hasText: "Role" }).locator("tbody tr").count(), 3);
     await go(page, "keys");
     await shows(page, "tbody tr", "load");
 

@@ -1,6 +1,7 @@
 // End-to-end tests of the dashboard. Most run in order on three shared servers, which the last one kills.
 
 import { after, before, describe } from "node:test";
+import { accessTests } from "./access.js";
 import { agentTests } from "./agents.js";
 import { launch, openDashboard } from "./browser.js";
 import { catalogTests } from "./catalog.js";
@@ -30,6 +31,7 @@ describe("the dashboard", { concurrency: 2 }, () => {
     shellTests(world);
     catalogTests(world);
     keyTests(world);
+    accessTests(world);
     clusterTests(world);
   });
 });

@@ -25,7 +25,7 @@ export function shellTests(world) {
     const reader = await server.put("acl/token", { Description: "Reader", Policies: [{ Name: "reader" }] });
     await server.put("kv/open/a", "stored");
     await server.put("kv/closed/a", "secret");
-    const page = await world.open(test, "", "");
+    const page = await world.open(test, "cluster", "");
     const logIn = async (secret) => {
       await page.getByRole("button", { name: "Log in" }).press("Enter");
       await page.keyboard.insertText(secret);

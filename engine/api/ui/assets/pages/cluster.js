@@ -1,4 +1,4 @@
-// The Cluster page: the leader, the servers and their lag, the shards, and the plots.
+// The Cluster page: the leader, the servers with their lag and resources, the shards, and the plots.
 //
 // Health and lag are the leader's knowledge. Without a leader, the page shows what the answering server knows.
 
@@ -7,8 +7,9 @@ import { h, patch } from "../dom.js";
 import { byName, compact, duration, integer, plural } from "../format.js";
 import { repeat } from "../live.js";
 import { Plot, SPAN_S_MAX } from "../plot.js";
+import { resourceTable } from "../resources.js";
 import { href } from "../routes.js";
-import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table } from "../widgets.js";
+import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table, tabs } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Child } from "../dom.js" */
@@ -32,6 +33,9 @@ const INTERVAL_MS = 1000;
 /** The wait for a leader that may have failed a moment ago. */
 const LEADER_TIMEOUT_MS = 2000;
 
+/** @param {string} current */
+export const clusterTabs = (current) => tabs({ cluster: "Overview", clients: "Client agents" }, current);
+
 /**
  * @param {AbortSignal} end
  * @returns {Page}
@@ -41,7 +45,7 @@ export function clusterPage(end) {
   const [notices, source] = [h("div", { class: "stack" }), muted()];
   const [tiles, servers, shards] = [h("div", { class: "tiles" }), h("div"), h("div", { hidden: true })];
   const plotRow = h("div", { class: "plots" }, plots.map((plot) => plot.element));
-  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, servers, shards);
+  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, servers, resourceTable(end), shards);
   /** @type {Point[]} */
   let points = [];
   /** @type {Sample | undefined} */
@@ -51,7 +55,7 @@ export function clusterPage(end) {
   const step = async (signal) => {
     const begun = performance.now();
     // Points are only appended, so the plots keep the history of an earlier leader.
-    const query = { after: String(points.at(-1)?.Time ?? "") };
+    const query = { cluster: true, after: String(points.at(-1)?.Time ?? "") };
     /** @type {Reply<Activity>} */
     const { data: activity } = await request("operator/raft/activity", { query, signal });
     if (!activity) throw new Error("/v1/operator/raft/activity returned no document");
@@ -75,7 +79,7 @@ export function clusterPage(end) {
     patch(notices, readNotice(error));
     body.hidden ||= isDenied(error);
   });
-  return { title: "Cluster", content: [heading(["Cluster"], source), notices, body] };
+  return { title: "Cluster", content: [heading(["Cluster"], source), clusterTabs("cluster"), notices, body] };
 }
 
 function createPlots() {

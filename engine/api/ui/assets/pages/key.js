@@ -11,6 +11,7 @@ import { Holders, asText, breadcrumbs, fromBase64, parentOf } from "../kv.js";
 import { follow, refresh } from "../live.js";
 import { href } from "../routes.js";
 import { confirmAction, errorNotice, facts, heading, isDenied, mono, muted, notice, readNotice } from "../widgets.js";
+import { saveForm } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Content } from "../editor.js" */
@@ -48,25 +49,6 @@ function unprintableNotice(error) {
   const why = "It has an unprintable character, so only /v1/txn can read and write it.";
   const isUnprintable = error instanceof ApiError && error.status === 400 && !error.message;
   return isUnprintable && notice("bad", "The key is not valid in a URL.", why);
-}
-
-/**
- * A form that Ctrl+S and Ctrl+Enter submit too.
- * @param {() => void} onSubmit
- * @param {Node[]} children
- */
-function saveForm(onSubmit, ...children) {
-  const form = h("form", { class: "stack" }, children);
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    onSubmit();
-  };
-  form.onkeydown = (event) => {
-    if (!(event.ctrlKey || event.metaKey) || !["s", "Enter"].includes(event.key)) return;
-    event.preventDefault();
-    form.requestSubmit();
-  };
-  return form;
 }
 
 /**

@@ -3,25 +3,26 @@
 import { pathOf } from "../api.js";
 import { h, patch } from "../dom.js";
 import { address } from "../format.js";
-import { checkCounts, checkList, checkTexts, firstFailure, groupChecks } from "../health.js";
-import { healthBadge, summary, worstFirst } from "../health.js";
+import { CHECK_COLUMNS, checkList, checkTexts, healthBadge, healthyInstances, summary } from "../health.js";
+import { totalsTexts, worst, worstFirst, worstOfTotals } from "../health.js";
 import { href } from "../routes.js";
 import { List, Sources, empty, facts, heading, link, metaPairs, mono, muted, table, tags } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
-/** @import { CatalogNode, Check, Service } from "../types.js" */
+/** @import { Status } from "../health.js" */
+/** @import { CatalogNode, Check, Service, Totals } from "../types.js" */
 /** @import { Column, Page } from "../widgets.js" */
-/** @typedef {{name: string, node: CatalogNode, checks: Check[]}} NodeRow */
-/** @typedef {{name: string, service: Service, checks: Check[]}} ServiceRow */
+/** @typedef {CatalogNode & Totals & {name: string, status: Status}} NodeRow */
+/** @typedef {{name: string, status: Status, service: Service, checks: Check[]}} ServiceRow */
 
 /** @type {Column<NodeRow>[]} */
 const COLUMNS = [
-  { title: "Health", class: "fit", cell: ({ checks }) => healthBadge(checks) },
+  { title: "Health", class: "fit", cell: ({ status }) => healthBadge(status) },
   { title: "Node", class: "name", cell: ({ name }) => link(href("nodes", name), name) },
-  { title: "Address", cell: ({ node }) => mono(node.Address) },
-  { title: "Metadata", class: "wide", cell: ({ node }) => tags(metaPairs(node.Meta)) },
-  { title: "Checks", class: "fit wide", cell: ({ checks }) => checkCounts(checks) },
-  { title: "Failing check", class: "wide", cell: ({ checks }) => firstFailure(checks) },
+  { title: "Instances", class: "fit", cell: healthyInstances },
+  { title: "Address", class: "wide", cell: ({ Address }) => mono(Address) },
+  { title: "Metadata", class: "wide", cell: ({ Meta }) => tags(metaPairs(Meta)) },
+  ...CHECK_COLUMNS,
 ];
 
 /**
@@ -34,27 +35,16 @@ export function nodesPage(end) {
   /** @type {List<NodeRow>} */
   const list = new List({
     noun: "nodes",
-    textsOf: ({ name, node, checks }) => [name, node.Address, ...metaPairs(node.Meta), ...checkTexts(checks)],
+    textsOf: (node) => [node.name, node.Address, ...metaPairs(node.Meta), ...totalsTexts(node)],
     render: (rows) => table(COLUMNS, rows, ({ name }) => name),
   });
-  /** @type {Reply<CatalogNode[]> | undefined} */
-  let nodes;
-  /** @type {Reply<Check[]> | undefined} */
-  let checks;
-  const show = () => {
-    const byNode = groupChecks(checks?.data ?? [], "Node");
-    const rows = checks && nodes?.data?.map((node) => ({ name: node.Node, node, checks: byNode.get(node.Node) ?? [] }));
+  /** @param {Reply<(CatalogNode & Totals)[]> | undefined} reply */
+  const show = (reply) => {
+    const rows = reply?.data?.map((node) => ({ ...node, name: node.Node, status: worstOfTotals(node) }));
     patch(totals, summary(rows));
     list.show(rows && worstFirst(rows));
   };
-  sources.follow("catalog/nodes", (/** @type {typeof nodes} */ reply) => {
-    nodes = reply;
-    show();
-  });
-  sources.follow("health/state/any", (/** @type {typeof checks} */ reply) => {
-    checks = reply;
-    show();
-  });
+  sources.follow("internal/ui/nodes", show, { brief: true });
   return { title: "Nodes", content: [heading(["Nodes"], totals, list.search), sources.notices, list.element] };
 }
 
@@ -81,10 +71,11 @@ export function nodePage(end, name) {
       patch(about, catalog && checks && empty("This node is not in the catalog."));
       return list.show(undefined);
     }
-    const byService = groupChecks(checks.data ?? [], "ServiceID");
+    const byService = Map.groupBy(checks.data ?? [], (check) => check.ServiceID);
     const { Node: node, Services } = catalog.data;
     const rows = Object.values(Services ?? {}).map((service) => ({
       name: service.ID,
+      status: worst(byService.get(service.ID) ?? []),
       service: { ...service, Address: service.Address || node.Address },
       checks: byService.get(service.ID) ?? [],
     }));
@@ -110,7 +101,7 @@ export function nodePage(end, name) {
 function nodeCard(node, checks) {
   const meta = metaPairs(node.Meta);
   const about = facts([
-    ["Node health", healthBadge(checks)],
+    ["Node health", healthBadge(worst(checks))],
     ["Address", mono(node.Address)],
     ["ID", node.ID ? mono(node.ID) : muted("–")],
     ["Metadata", meta.length > 0 ? tags(meta) : muted("–")],
@@ -119,11 +110,11 @@ function nodeCard(node, checks) {
 }
 
 /** @param {ServiceRow} row */
-function serviceCard({ service, checks }) {
+function serviceCard({ status, service, checks }) {
   const head = h(
     "div",
     { class: "card-head" },
-    healthBadge(checks),
+    healthBadge(status),
     h("h2", {}, link(href("services", service.Service), service.Service)),
     service.ID !== service.Service && muted(service.ID),
     mono(address(service.Address, service.Port)),

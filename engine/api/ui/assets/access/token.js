@@ -1,0 +1,94 @@
+// What only a token's page has: its secret on request, and what the token may do.
+
+import { request } from "../api.js";
+import { h, patch } from "../dom.js";
+import { dateTime } from "../format.js";
+import { href } from "../routes.js";
+import { badge, errorNotice, facts, link, mono, muted } from "../widgets.js";
+
+/** @import { Reply } from "../api.js" */
+/** @import { AclObject, Explanation } from "../types.js" */
+
+const NAMED = ["key", "service", "node", "session", "agent", "event", "query"];
+const UNNAMED = ["acl", "operator", "mesh"];
+
+/** @param {AclObject} token */
+export const expiry = ({ ExpirationTime }) => (ExpirationTime ? dateTime(ExpirationTime) : muted("never"));
+
+/** @param {AclObject} token */
+export function tokenFacts(token) {
+  const { AccessorID, CreateTime, AuthMethod } = token;
+  const about = facts([
+    ["Accessor ID", mono(AccessorID)],
+    ["Secret ID", secret(token.SecretID ?? "")],
+    ["Created", CreateTime && dateTime(CreateTime)],
+    ["Expires", expiry(token)],
+    ["Auth method", AuthMethod ? link(href("auth-methods", AuthMethod), AuthMethod) : muted("none")],
+  ]);
+  return h("div", { class: "card" }, about);
+}
+
+/** @param {string} id */
+function secret(id) {
+  if (id === "<hidden>") return muted("needs acl:write");
+  const element = h("span", { class: "line" });
+  /** @param {boolean} isShown */
+  const show = (isShown) => {
+    const toggle = h("button", { class: "small", onclick: () => show(!isShown) }, isShown ? "Hide" : "Show secret");
+    const onclick = () => void navigator.clipboard.writeText(id);
+    // Browsers have a clipboard only for HTTPS and localhost.
+    const copy = isSecureContext && h("button", { class: "small", onclick }, "Copy");
+    patch(element, toggle, copy, isShown && mono(id));
+  };
+  show(false);
+  return element;
+}
+
+/** @param {AclObject} token */
+export function explainCard({ AccessorID }) {
+  const options = [...NAMED, ...UNNAMED].map((word) => h("option", {}, word));
+  const resource = h("select", { "aria-label": "Resource" }, options);
+  const name = h("input", { class: "mono grow", "aria-label": "Key or name", placeholder: "Key or name" });
+  const answer = h("div", { class: "stack answer", role: "status" });
+  let asking = new AbortController();
+  const form = h("form", { class: "line" }, resource, name, h("button", {}, "Check"));
+  form.oninput = () => {
+    asking.abort();
+    name.disabled = UNNAMED.includes(resource.value);
+    patch(answer);
+  };
+  form.onsubmit = async (event) => {
+    event.preventDefault();
+    asking.abort();
+    const { signal } = (asking = new AbortController());
+    try {
+      const query = { resource: resource.value, name: name.value };
+      /** @type {Reply<Explanation>} */
+      const { data } = await request(`acl/token/${AccessorID}/explain`, { query, signal });
+      patch(answer, data ? explanation(data) : []);
+    } catch (error) {
+      if (!signal.aborted) patch(answer, errorNotice(error));
+    }
+  };
+  return h("section", { class: "card padded stack" }, h("h2", {}, "What may this token do?"), form, answer);
+}
+
+/** @param {Explanation} told */
+function explanation({ Resource, Allowed, Rule, Sources, DefaultPolicy }) {
+  const verdicts = ["read", "list", "write"].map((access) => {
+    if (Allowed[access] === undefined) return null;
+    return Allowed[access] ? badge("good", `May ${access}`) : badge("bad", `May not ${access}`);
+  });
+  const fallback = Resource === "acl" ? "acl is never granted by default" : `the default policy is ${DefaultPolicy}`;
+  const sources = Sources.map(({ Kind, Name, ID, Roles }) =>
+    h(
+      "p",
+      {},
+      muted(`From the ${Kind.replace("-", " ")} `),
+      ID ? link(href("policies", ID), Name) : Name,
+      Roles && muted(`, through the role ${Roles.join(", ")}`),
+    ),
+  );
+  const why = Rule === null ? [h("p", {}, `No rule matches, and ${fallback}.`)] : [h("pre", {}, Rule), ...sources];
+  return [h("div", { class: "line" }, verdicts), ...why];
+}

@@ -1,0 +1,46 @@
+// The table of each server's resources.
+
+import { h, patch } from "./dom.js";
+import { age, duration, size } from "./format.js";
+import { follow } from "./live.js";
+import { muted, table, unreachableNotice } from "./widgets.js";
+
+/** @import { Reply } from "./api.js" */
+/** @import { Resources } from "./types.js" */
+/** @import { Column } from "./widgets.js" */
+
+/** The part of a limit from which its use is shown as a warning. */
+const WARNING_SHARE = 0.8;
+
+/**
+ * @param {number} bytes
+ * @param {number} limit 0 for none
+ */
+function usage(bytes, limit) {
+  if (limit === 0) return size(bytes);
+  const meter = h("meter", { value: bytes / limit, high: WARNING_SHARE, optimum: 0, class: "wide" });
+  return h("span", { class: "usage" }, meter, h("span", {}, size(bytes), muted(` of ${size(limit)}`)));
+}
+
+/** @type {Column<Resources>[]} */
+const COLUMNS = [
+  { title: "Server", class: "name", cell: ({ Name }) => Name },
+  { title: "Memory", cell: (server) => usage(server.MemoryBytes, server.MemoryLimitBytes) },
+  { title: "State", cell: (server) => usage(server.StateBytes, server.StateCapacityBytes) },
+  { title: "Free disk", class: "number", cell: ({ DiskFreeBytes: free }) => (free === null ? muted("–") : size(free)) },
+  { title: "Longest turn", class: "number wide", cell: ({ LongestTurnMs }) => duration(LongestTurnMs) },
+  { title: "Uptime", class: "number wide", cell: ({ UptimeSeconds }) => age(UptimeSeconds) },
+];
+
+/** @param {AbortSignal} end */
+export function resourceTable(end) {
+  const element = h("section", { class: "stack", "aria-label": "Resources" });
+  /** @param {Reply<{Servers: Resources[], Unreachable: string[]}>} reply */
+  const show = ({ data }) => {
+    const missing = unreachableNotice(data?.Unreachable, "Their resources are not shown.");
+    patch(element, data && table(COLUMNS, data.Servers, ({ Name }) => Name), missing);
+  };
+  // The page's other requests report a failure. Servers before release 0.4 lack the route.
+  follow(end, "operator/servers", {}, show, () => patch(element));
+  return element;
+}
