@@ -5,6 +5,7 @@ import { refresh } from "./live.js";
 import { accessPage } from "./pages/access.js";
 import { clientsPage } from "./pages/clients.js";
 import { clusterPage } from "./pages/cluster.js";
+import { eventsPage } from "./pages/events.js";
 import { folderPage } from "./pages/folder.js";
 import { keyPage, newKeyPage } from "./pages/key.js";
 import { nodePage, nodesPage } from "./pages/nodes.js";
@@ -26,6 +27,7 @@ function pageOf(route, end) {
   const { page, name, params } = route;
   if (page === "cluster") return [page, clusterPage(end)];
   if (page === "clients") return ["cluster", clientsPage(end)];
+  if (page === "events") return ["cluster", eventsPage(end)];
   if (page === "services") return [page, name ? servicePage(end, name) : servicesPage(end)];
   if (page === "nodes") return [page, name ? nodePage(end, name) : nodesPage(end)];
   if (page === "sessions") return [page, sessionsPage(end)];

@@ -141,6 +141,17 @@
 
 /** @typedef {{Name: string, Address: string, Status: "alive" | "failed", Server: string, Version: string}} Client */
 
+/**
+ * @typedef {object} ClusterEvent
+ * @property {string} Time of the last occurrence
+ * @property {string} FirstTime
+ * @property {number} Count
+ * @property {string} Kind
+ * @property {string} Server
+ * @property {string} Node empty if it is about none
+ * @property {string} Message
+ */
+
 /** @typedef {{ID?: string, Name: string}} Link */
 /** @typedef {{ServiceName?: string, NodeName?: string, Datacenter?: string, Datacenters?: string[]}} Identity */
 /** @typedef {{TemplateName: string, TemplateVariables?: {name: string}}} TemplatedPolicy */

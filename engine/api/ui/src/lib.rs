@@ -51,6 +51,7 @@ static ASSETS: &[Asset] = assets! {
         "pages/access.js",
         "pages/clients.js",
         "pages/cluster.js",
+        "pages/events.js",
         "pages/folder.js",
         "pages/key.js",
         "pages/nodes.js",

@@ -30,6 +30,10 @@ export function clusterTests(world) {
     await shows(page, "tbody tr", leader.name, "Voter", /Unhealthy|Failed/);
     await shows(page, "[aria-label=Resources] .notice", `No report from ${leader.name}.`);
     await tile("Leader", (await leaderOf(servers, server)).name);
+    await page.getByRole("link", { name: "Events" }).click();
+    await shows(page, "tbody tr", "Election", /^\d{4}-\d\d-\d\d \d\d:/);
+    await shows(page, ".notice", "No report from", leader.name);
+    await page.getByRole("link", { name: "Overview" }).click();
 
     await third.kill();
     await tile("Status", "No leader");

@@ -34,7 +34,8 @@ const INTERVAL_MS = 1000;
 const LEADER_TIMEOUT_MS = 2000;
 
 /** @param {string} current */
-export const clusterTabs = (current) => tabs({ cluster: "Overview", clients: "Client agents" }, current);
+export const clusterTabs = (current) =>
+  tabs({ cluster: "Overview", clients: "Client agents", events: "Events" }, current);
 
 /**
  * @param {AbortSignal} end
