@@ -6,6 +6,7 @@
 //! Invariant: an event displaces only older ones of its own kind, and one about a client agent none about a server.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// Most events that a server keeps of one kind, and as many again about client agents.
 pub const EVENTS_PER_KIND_MAX: usize = 128;
@@ -129,7 +130,8 @@ pub struct ClusterEvent {
 /// ```text
 /// {"Version":1,"Events":[{"FirstNs":…,"LastNs":…,"What":{"Kind":"join","Node":…,"IsClient":…,"Message":…,"Count":…}}]}
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Encoded<Vec<Value>>")]
 pub struct EventLog {
     /// In the order of their last occurrences.
     events: Vec<ClusterEvent>,
@@ -182,11 +184,6 @@ impl EventLog {
         })
     }
 
-    /// The events, oldest first.
-    pub fn into_events(self) -> Vec<ClusterEvent> {
-        self.events
-    }
-
     /// Encodes the log.
     pub fn encode(&self) -> Vec<u8> {
         let encoded = Encoded {
@@ -196,46 +193,36 @@ impl EventLog {
         serde_json::to_vec(&encoded).expect("events are plain data")
     }
 
-    /// Decodes a log. Events that this build does not understand, such as those of a later release, are left out.
+    /// Decodes a log.
     pub fn decode(json: &[u8]) -> Result<Self, String> {
-        let encoded: Encoded<Vec<&serde_json::value::RawValue>> =
-            serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        serde_json::from_slice(json).map_err(|error| error.to_string())
+    }
+}
+
+/// Events that this build does not understand, such as those of a later release, are left out.
+impl TryFrom<Encoded<Vec<Value>>> for EventLog {
+    type Error = String;
+
+    fn try_from(encoded: Encoded<Vec<Value>>) -> Result<Self, String> {
         if encoded.version != FORMAT_VERSION {
             return Err(format!("its version {} is unknown", encoded.version));
         }
-        let events = encoded.events.iter();
-        let events = events.filter_map(|it| serde_json::from_str(it.get()).ok());
+        let events = encoded.events.into_iter();
+        let events = events.filter_map(|it| serde_json::from_value(it).ok());
         Ok(Self {
             events: events.collect(),
         })
     }
 }
 
-/// The result of [`Operation::Events`](crate::operator::Operation::Events) for a client.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MergedEvents {
-    /// Each event with the name of the server that recorded it, newest first.
-    pub events: Vec<(String, ClusterEvent)>,
-    /// The names of the servers that did not answer.
-    pub unreachable: Vec<String>,
-}
-
-impl MergedEvents {
-    /// Merges the logs of servers, by name. `None` stands for a server that did not answer.
-    pub fn of(logs: impl IntoIterator<Item = (String, Option<EventLog>)>) -> Self {
-        let mut merged = Self::default();
-        for (server, log) in logs {
-            match log {
-                Some(log) => {
-                    let events = log.into_events().into_iter().rev();
-                    (merged.events).extend(events.map(|event| (server.clone(), event)));
-                }
-                None => merged.unreachable.push(server),
-            }
-        }
-        (merged.events).sort_by_key(|(_, event)| std::cmp::Reverse(event.last_ns));
-        merged
+/// The events of several servers, each with the name of its server, newest first.
+pub fn merged(logs: Vec<(String, EventLog)>) -> Vec<(String, ClusterEvent)> {
+    let mut all = Vec::new();
+    for (server, log) in logs {
+        all.extend((log.events.into_iter().rev()).map(|event| (server.clone(), event)));
     }
+    all.sort_by_key(|(_, event)| std::cmp::Reverse(event.last_ns));
+    all
 }
 
 #[cfg(test)]
@@ -340,13 +327,11 @@ mod tests {
         let log = |times: [u64; 2]| {
             let mut log = EventLog::default();
             (times.iter()).for_each(|at| log.record(*at, election(&at.to_string())));
-            Some(log)
+            log
         };
-        let logs = [("s1", log([1, 3])), ("s2", None), ("s3", log([2, 4]))];
-        let merged = MergedEvents::of(logs.map(|(name, log)| (name.to_owned(), log)));
-        let order = merged.events.iter().map(|(by, it)| (&**by, it.last_ns));
+        let merged = merged(vec![("s1".into(), log([1, 3])), ("s3".into(), log([2, 4]))]);
+        let order = merged.iter().map(|(by, it)| (&**by, it.last_ns));
         let expected = [("s3", 4), ("s1", 3), ("s3", 2), ("s1", 1)];
         assert_eq!(Vec::from_iter(order), expected);
-        assert_eq!(merged.unreachable, ["s2"]);
     }
 }

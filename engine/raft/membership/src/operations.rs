@@ -47,7 +47,6 @@ pub fn decide(view: &View, term: u64, operation: &Operation) -> Decision {
         Operation::Report(_) | Operation::Survey(_) | Operation::Activity { .. } => {
             Err("a shard keeps no measurements".to_owned())
         }
-        Operation::Events => Err("a shard keeps no events".to_owned()),
     };
     decided.unwrap_or_else(Decision::Refuse)
 }

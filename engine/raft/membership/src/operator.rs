@@ -43,9 +43,6 @@ pub enum Operation {
         /// Only points later than this Unix time are wanted.
         after_s: u64,
     },
-    /// Returns the [`MergedEvents`](crate::events::MergedEvents) of all servers. Any server answers it, and a
-    /// peer gets only that server's [`EventLog`](crate::events::EventLog).
-    Events,
 }
 
 impl Operation {

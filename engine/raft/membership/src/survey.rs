@@ -13,6 +13,8 @@ pub enum Topic {
     Resources,
     /// Its [`ClientVersions`].
     Clients,
+    /// Its [`EventLog`](crate::events::EventLog).
+    Events,
     /// Its own measurements for `/v1/operator/raft/activity`.
     Activity {
         /// Only points later than this Unix time are wanted.

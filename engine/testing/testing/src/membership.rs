@@ -92,7 +92,6 @@ impl State {
                     br#"{"MeasuredOn":"the leader","Points":[]}"#,
                 ));
             }
-            Operation::Events => return Ok(r#"{"events":[],"unreachable":[]}"#.into()),
             // The fake has no servers that could report.
             Operation::Survey(_) => {
                 let silent = self.status.members.iter().map(|it| (&it.name, ()));

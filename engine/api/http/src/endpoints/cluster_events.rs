@@ -3,15 +3,14 @@
 use curia_acl::{Access, Resource};
 use curia_gateway::Gateway;
 use curia_membership::{
-    events::{EventKind, MergedEvents},
-    operator::Operation,
+    events::{EventKind, merged},
+    survey::Topic,
 };
 use curia_syntax::times::rfc3339;
 use serde::Serialize;
 
-use super::agent::info::document;
+use super::{agent::info::document, survey::survey};
 use crate::{
-    error::HttpError,
     handler::request::{Outcome, Request},
     request::params::Params,
     response::reply::{Content, Reply},
@@ -41,12 +40,11 @@ pub(crate) async fn answer<G: Gateway>(
     params: &Params<'_>,
 ) -> Outcome<G> {
     let context = request.context;
-    let json = context.gateway.operate(Operation::Events).await?;
-    let merged: MergedEvents = serde_json::from_slice(&json)
-        .map_err(|error| HttpError::internal(format!("internal error: events: {error}")))?;
+    let reports = survey(&context.gateway, Topic::Events).await?;
+    let events = merged(reports.answered);
     let principal = context.principal(request.parts, params).await?;
-    let all = merged.events.len();
-    let events = merged.events.into_iter().map(|(server, event)| ShownEvent {
+    let all = events.len();
+    let events = events.into_iter().map(|(server, event)| ShownEvent {
         time: rfc3339(event.last_ns),
         first_time: rfc3339(event.first_ns),
         count: event.what.count,
@@ -60,7 +58,7 @@ pub(crate) async fn answer<G: Gateway>(
     };
     let shown = Shown {
         events: events.filter(is_visible).collect(),
-        unreachable: merged.unreachable,
+        unreachable: reports.unreachable,
     };
     let is_filtered = shown.events.len() < all && principal.reports_filtering();
     let body = document(&shown, context.style(params.pretty));

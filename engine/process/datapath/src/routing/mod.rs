@@ -3,7 +3,6 @@
 pub mod agent_rpc;
 pub mod any_router;
 pub mod client_router;
-mod cluster_events;
 mod costly_writes;
 mod first_executor;
 mod force_leave;

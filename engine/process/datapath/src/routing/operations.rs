@@ -21,7 +21,7 @@ pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
 
 /// Whether the router answers a request itself, even on the shard's leader.
 pub(crate) fn is_for_router(request: &Request) -> bool {
-    matches!(request, Request::Operator(it) if matches!(**it, Operation::Activity { .. } | Operation::Report(_) | Operation::Events))
+    matches!(request, Request::Operator(it) if matches!(**it, Operation::Activity { .. } | Operation::Report(_)))
 }
 
 impl Router {
@@ -31,9 +31,6 @@ impl Router {
         shard: ShardId,
         operation: &Operation,
     ) -> Result<Bytes, Failure> {
-        if *operation == Operation::Events {
-            return Ok(self.events().log().encode().into());
-        }
         let to = self.0.event_loop.executor_of(shard);
         let operation = operation.clone();
         let carried = self.channels().ask(to, move |inner| {

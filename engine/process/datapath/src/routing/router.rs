@@ -441,7 +441,6 @@ impl ClusterRequests for Router {
     async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
         match operation {
             Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
-            Operation::Events => Ok(Box::pin(self.merged_events()).await),
             _ => self.run_operation(ShardId(0), &operation).await,
         }
     }

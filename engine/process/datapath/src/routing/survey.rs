@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use curia_gateway::AgentProcess;
+use curia_gateway::{AgentProcess, cluster_events::ClusterEvents};
 use curia_membership::{
     operator::Operation,
     survey::{Resources, Topic},
@@ -23,12 +23,18 @@ use crate::{
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Router {
+    /// The cluster events that this server has recorded.
+    pub fn events(&self) -> &ClusterEvents {
+        self.0.event_loop.status_cache.events()
+    }
+
     /// This server's report, as JSON. On the system shard's executor.
     pub(super) fn report(&self, topic: Topic) -> Bytes {
         let meters = self.0.event_loop.status_cache.meter().meters();
         Bytes::from(match topic {
             Topic::Resources => json(&self.resources(meters.uptime())),
             Topic::Clients => json(&self.client_agents().versions()),
+            Topic::Events => self.events().log().encode(),
             Topic::Activity { after_s } => json(&meters.activity(&self.info().node_name, after_s)),
         })
     }
