@@ -1,6 +1,6 @@
 //! Tests of the audit log on real agents: HTTP, links and the native protocol.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, io::Write, net::TcpStream, os::unix::fs::PermissionsExt, path::Path};
 
 use engine::client::{ClientOptions, PutOptions, blocking::Client};
 use serde_json::{Value, json};
@@ -128,6 +128,8 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
     let mut client = group.client(4, "a", "a", &flags);
     client.start();
     client.wait_for_log("Synced node info");
+    let service = r#"{"Name":"web"}"#;
+    put(&client, "/v1/agent/service/register", ROOT, service);
     assert_eq!(recorded(server, "PUT", "/v1/catalog/register").0, root_id);
     assert!(put(&client, "/v1/kv/app/linked", &app, VALUE).is_true());
     let by_header = client
@@ -152,6 +154,23 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
             assert_eq!(line, None);
         }
     }
+}
+
+#[test]
+fn a_request_whose_client_leaves_ends_with_499() {
+    let group = configured(1, &json!({"audit": {"enabled": true}}));
+    let server = &group[0];
+    server.put_through_elections("/v1/kv/watched", b"");
+    let index = get(server, "/v1/kv/watched", "");
+    let index = index.header("x-consul-index");
+    let mut socket = TcpStream::connect((server.ip, 8500)).unwrap();
+    let head = format!("GET /v1/kv/abandoned?index={index} HTTP/1.1\r\nHost: h\r\n\r\n");
+    socket.write_all(head.as_bytes()).unwrap();
+    wait_for("the start", || {
+        check(text_of(server).contains("abandoned"), || text_of(server))
+    });
+    drop(socket);
+    assert_eq!(recorded(server, "GET", "/v1/kv/abandoned").1, "499");
 }
 
 fn with_sink(sink: Value) -> Value {

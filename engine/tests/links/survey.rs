@@ -15,7 +15,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[test]
 fn any_server_reports_on_all_servers_and_their_clients() {
     let mut group = Group::formed(3, &[STEADY, "-shards=2"]);
-    let agent = client(&group, 10, "app", 1, &[]);
+    let agent = client(&group, 4, "app", 1, &[]);
     let all = wait_until(&agent, "/v1/operator/servers", |all| {
         all["Servers"].as_array().is_some_and(|it| it.len() == 3)
     });
@@ -61,7 +61,7 @@ fn clients_are_filtered_by_their_nodes() {
         &token,
     ];
     let _agents =
-        [(10, "seen"), (11, "hidden")].map(|(at, name)| client(&group, at, name, 0, &flags));
+        [(4, "seen"), (5, "hidden")].map(|(at, name)| client(&group, at, name, 0, &flags));
     let list = |token: &str| {
         let answer = get(server, "/v1/operator/clients", token);
         let clients = answer.json()["Clients"]
