@@ -13,7 +13,7 @@ const MODULE_ORDER: [(&str, &str); 4] = [
     ("datapath", "reply transport driver routing rpc"),
     (
         "server",
-        "startup wan link_routes leader watch_handlers reload signals executor start",
+        "startup wan link_routes leader watch_handlers reload signals executor standby start",
     ),
     (
         "http",
@@ -26,8 +26,9 @@ const MODULE_ORDER: [(&str, &str); 4] = [
 ];
 
 /// Crates that name no runtime, socket, thread, clock or random source.
-const SANS_IO: [&str; 12] = [
+const SANS_IO: [&str; 13] = [
     "shard",
+    "migration",
     "membership",
     "consensus",
     "snapshot",

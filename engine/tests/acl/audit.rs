@@ -157,19 +157,20 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
 }
 
 #[test]
-fn a_request_whose_client_leaves_ends_with_499() {
+fn a_request_that_a_client_agent_cancels_ends_with_499() {
     let group = configured(1, &json!({"audit": {"enabled": true}}));
     let server = &group[0];
     server.put_through_elections("/v1/kv/watched", b"");
     let index = get(server, "/v1/kv/watched", "");
     let index = index.header("x-consul-index");
-    let mut socket = TcpStream::connect((server.ip, 8500)).unwrap();
+    let mut agent = crate::links::client_agents::client(&group, 4, "a", 0, &[]);
+    let mut socket = TcpStream::connect(agent.at(8500)).unwrap();
     let head = format!("GET /v1/kv/abandoned?index={index} HTTP/1.1\r\nHost: h\r\n\r\n");
     socket.write_all(head.as_bytes()).unwrap();
     wait_for("the start", || {
         check(text_of(server).contains("abandoned"), || text_of(server))
     });
-    drop(socket);
+    agent.kill();
     assert_eq!(recorded(server, "GET", "/v1/kv/abandoned").1, "499");
 }
 

@@ -154,6 +154,8 @@ impl AgentConfig {
         );
         let mut membership = raft.membership.clone();
         membership.wan.clone_from(wan);
+        // Only a standby uses it, which reads it by itself.
+        (membership.standby).clone_from(&self.raft.membership.standby);
         changes.restart(
             "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout, client_failure_timeout",
             self.raft.membership != membership,

@@ -17,6 +17,7 @@ pub mod join_program;
 pub mod log_file;
 pub mod options;
 pub mod security;
+pub mod standby;
 pub mod wan;
 pub mod watched;
 

@@ -79,6 +79,8 @@ pub struct MembershipOptions {
     pub client_failure_timeout: Option<Duration>,
     /// How it finds the servers of other datacenters.
     pub wan: WanOptions,
+    /// `standby`: the client agent passes requests to Consul until the fleet has moved.
+    pub standby: Option<crate::standby::StandbyOptions>,
 }
 
 impl Default for MembershipOptions {
@@ -92,6 +94,7 @@ impl Default for MembershipOptions {
             reconnect_timeout: Duration::from_secs(72 * 3600),
             client_failure_timeout: None,
             wan: WanOptions::default(),
+            standby: None,
         }
     }
 }

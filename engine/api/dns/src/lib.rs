@@ -34,6 +34,7 @@ pub mod fuzz;
 mod instances;
 mod records;
 mod recursor;
+mod relay;
 mod request;
 mod resolver;
 mod response;
@@ -45,6 +46,7 @@ mod tests;
 
 pub use catalog::{Catalog, Document, Read, ReadError, Reading, Subject};
 pub use client_catalog::ClientCatalog;
+pub use relay::relay;
 pub use resolver::Sources;
 pub use server_catalog::ServerCatalog;
 pub use service::{DnsService, Listener};

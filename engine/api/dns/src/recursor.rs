@@ -89,7 +89,7 @@ async fn exchange(recursor: SocketAddr, request: &Request) -> io::Result<Vec<u8>
     }
 }
 
-async fn open(recursor: SocketAddr, transport: Transport) -> io::Result<Stream> {
+pub(crate) async fn open(recursor: SocketAddr, transport: Transport) -> io::Result<Stream> {
     let stream = match transport {
         Transport::Udp => {
             let socket = Socket::new(Domain::for_address(recursor), Type::DGRAM, None)?;
@@ -104,7 +104,7 @@ async fn open(recursor: SocketAddr, transport: Transport) -> io::Result<Stream> 
     }
 }
 
-async fn read_datagram(stream: &mut Stream, bytes_max: usize) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_datagram(stream: &mut Stream, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut datagram = vec![0; bytes_max + 1];
     let length = stream.read(&mut datagram).await?;
     datagram.truncate(length);

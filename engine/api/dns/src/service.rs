@@ -34,8 +34,8 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The UDP and TCP sockets of one address.
 pub struct Listener {
-    udp: DatagramSocket,
-    tcp: TcpListener,
+    pub(crate) udp: DatagramSocket,
+    pub(crate) tcp: TcpListener,
 }
 
 impl Listener {
@@ -47,6 +47,17 @@ impl Listener {
         Ok(Self {
             udp: DatagramSocket::bind(tcp.local_addr()?)?,
             tcp: tcp.try_clone()?,
+        })
+    }
+
+    /// New descriptors of the same sockets.
+    ///
+    /// # Errors
+    /// When the process has no descriptor left.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self {
+            udp: self.udp.try_clone()?,
+            tcp: self.tcp.try_clone()?,
         })
     }
 }
@@ -209,7 +220,7 @@ impl DnsService {
     }
 }
 
-async fn timed_out<T>() -> io::Result<T> {
+pub(crate) async fn timed_out<T>() -> io::Result<T> {
     sleep(CONNECTION_TIMEOUT).await;
     Err(io::ErrorKind::TimedOut.into())
 }

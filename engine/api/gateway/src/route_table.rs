@@ -33,6 +33,8 @@ const GET_POST: &[Method] = &[Method::GET, Method::POST];
 
 const GET_DELETE: &[Method] = &[Method::GET, Method::DELETE];
 
+const PUT_DELETE: &[Method] = &[Method::PUT, Method::DELETE];
+
 const fn at(pattern: &'static str, methods: &'static [Method]) -> Served {
     Served { pattern, methods }
 }
@@ -126,6 +128,11 @@ pub static ROUTES: &[Served] = &[
     at("/v1/operator/autopilot/state", GET),
     at("/v1/operator/clients", GET),
     at("/v1/operator/events", GET),
+    at("/v1/operator/migration/attempt", GET_PUT),
+    at("/v1/operator/migration/attempt/{number}", DELETE),
+    at("/v1/operator/migration/snapshot/{number}", PUT),
+    at("/v1/operator/migration/standby/{node}", PUT_DELETE),
+    at("/v1/operator/migration/status", GET),
     at("/v1/operator/raft/activity", GET),
     at("/v1/operator/raft/configuration", GET),
     at("/v1/operator/raft/peer", DELETE),

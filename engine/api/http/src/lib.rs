@@ -44,6 +44,7 @@ mod validate;
 
 pub use connection::{
     listen::{ListenError, bind_after_others, bind_after_predecessor, bind_exclusive},
+    request_target::escaped as escaped_target,
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
 };
 pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};

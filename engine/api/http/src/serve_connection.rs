@@ -10,6 +10,7 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     mem::MaybeUninit,
+    net::SocketAddr,
     pin::Pin,
     rc::Rc,
     task::{self, Poll, ready},
@@ -75,6 +76,17 @@ impl<G: Gateway> HttpService<G> {
         stream: Stream,
     ) -> impl Future<Output = Option<Detached>> + 'static {
         let connection = Connection::new(stream, self.0.connections.clock());
+        serve(self.0.clone(), Rc::new(connection))
+    }
+
+    /// Serves the requests that a standby in this process relays for `client`.
+    pub fn serve_relayed(
+        &self,
+        stream: Stream,
+        client: Option<SocketAddr>,
+    ) -> impl Future<Output = Option<Detached>> + 'static {
+        let mut connection = Connection::new(stream, self.0.connections.clock());
+        connection.relayed_for = client.map(Box::new);
         serve(self.0.clone(), Rc::new(connection))
     }
 

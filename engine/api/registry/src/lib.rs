@@ -3,6 +3,7 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod configured;
+pub mod consul_dir;
 pub mod events;
 pub mod local;
 pub mod request;

@@ -19,6 +19,7 @@ pub mod event;
 pub mod large_files;
 mod log_ring;
 pub mod mem;
+pub mod owned_dir;
 mod perform;
 pub mod private;
 mod probe;

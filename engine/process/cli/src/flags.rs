@@ -49,6 +49,8 @@ pub(crate) enum Command {
     Validate(ValidateFlags),
     Reload(ReloadFlags),
     ImportAgent(crate::commands::import_agent::ImportAgent),
+    #[command(subcommand)]
+    Migrate(crate::commands::migrate::MigrateCommand),
     /// Reads and writes keys in the key/value store.
     #[command(subcommand)]
     Kv(crate::commands::kv::KvCommand),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{commands::import_agent, config};
+use crate::config;
 
 /// Reads the text of a configuration file and checks it, as `curia validate` does; the warnings, or
 /// all that is wrong.
@@ -23,5 +23,5 @@ pub fn hcl(text: &str) -> Result<serde_json::Value, String> {
 
 /// The files, by path, that `curia import-agent` makes of Consul's files of a service, a check and a status.
 pub fn import_agent(stored: [&[u8]; 3]) -> BTreeMap<String, Vec<u8>> {
-    import_agent::convert(stored)
+    curia_registry::consul_dir::convert(stored)
 }

@@ -14,7 +14,7 @@ use std::{
     io::Read,
     os::fd::{AsRawFd, OwnedFd},
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, mpsc},
     time::Duration,
 };
 
@@ -90,6 +90,9 @@ const WAITERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Polling interval of the waits during a shutdown.
 const STOP_POLL: Duration = Duration::from_millis(20);
 
+/// A connection from the standby to the agent, and the address of the client that it is for.
+pub(crate) type Relayed = (Socket, Option<std::net::SocketAddr>);
+
 /// Where a server listens.
 pub struct Listeners {
     /// For servers and native clients: the server port, and the gossip port where there is one.
@@ -100,6 +103,8 @@ pub struct Listeners {
     pub dns: Vec<curia_dns::Listener>,
     /// For HTTPS.
     pub https: Vec<Socket>,
+    /// After a standby: the connections on which it relays the requests of its last clients.
+    pub relayed: Option<mpsc::Receiver<Relayed>>,
 }
 
 /// One executor of a server.
@@ -290,6 +295,8 @@ impl Executor {
             let serve = move |socket| executor.accept_https(socket);
             curia_runtime::spawn_local(accept_clients(listener, serve, |_| {})).detach();
         }
+        let _relaying = (listeners.relayed)
+            .map(|relayed| curia_runtime::spawn_local(Rc::clone(&self).serve_relayed(relayed)));
         curia_runtime::spawn_local(Rc::clone(&self.greeter.security).warn_of_expiry()).detach();
         curia_runtime::spawn_local(Rc::clone(&self).stop_on(signals.stop, signals.was_interrupted))
             .detach();

@@ -10,6 +10,7 @@ mod leader;
 mod link_routes;
 pub mod reload;
 mod signals;
+mod standby;
 mod start;
 pub mod startup;
 mod wan;

@@ -51,6 +51,7 @@ use crate::{
     executor::{Executor, Listeners, dns::listen_for_dns},
     reload::Reload,
     signals::Signals,
+    standby,
     startup::{
         cluster_key, host, https,
         outage::apply_peers_file,
@@ -70,13 +71,29 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let descriptors = getrlimit(Resource::Nofile);
     let choice = host::prepare(config.executors, config.log.maintenance.io_backend)?;
     let backend = choice.backend;
-    let as_read = config.clone();
+    let mut as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
     let path = match (&config.data_dir, &temporary) {
         (WhereData::At(path), _) => path.clone(),
         (WhereData::Temporary, Some(temporary)) => temporary.0.clone(),
         (WhereData::Temporary, None) => unreachable!("a temporary directory was made"),
     };
+    let source = Arc::new(source);
+    let mut ports = None;
+    if let Some(record) = standby::record(&config, &path)? {
+        https::serve_watches(&mut config, &path);
+        let (listeners, _) = ports.insert(listen(&mut config)?);
+        let _pid_file = PidFile::write(config.pid_file.as_deref())?;
+        let setup = standby::Setup::new(&config, &path, listeners, &signals, &source)?;
+        let Some(switched) = setup.run(record, executor_options(0, true, backend))? else {
+            return Ok(());
+        };
+        listeners.relayed = Some(switched.relayed);
+        if let Some(reloaded) = switched.reloaded {
+            config.reload(reloaded.clone());
+            as_read.reload(reloaded);
+        }
+    }
     let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
     let mut data = open_data_dir(&path, &config, wanted_logs)?;
     data.hold_until_exit()
@@ -99,13 +116,13 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         ));
     }
     https::serve_watches(&mut config, data.path());
-    let (listeners, _socket_files) = listen(&mut config)?;
+    let (listeners, _socket_files) = ports.map_or_else(|| listen(&mut config), Ok)?;
     https::warn_of_exposure(&config);
     cluster_key::warn_if_removed(&config, data.path());
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
     let watches = Watches::start(&config, descriptors)
         .map_err(|error| format!("watches: cannot start a thread: {error}"))?;
-    let reload = Reload::new(as_read, source, watches.clone());
+    let reload = Reload::new(as_read, Box::new(move || source()), watches.clone());
     let status_cache = StatusCache::new(config.acl.enabled, config.executors);
     let event_file = (!config.is_client()).then(|| status_cache.events().persist(data.path()));
     let event_file =
@@ -207,6 +224,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
         http: Vec::new(),
         dns: Vec::new(),
         https: https::listen(config)?,
+        relayed: None,
     };
     if config.listens_for_servers() {
         let server = bind_after_predecessor(config.server_bind, "-bind, -server-port")
@@ -351,17 +369,21 @@ fn make_executor(
 ) -> Result<executor::Executor, String> {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
     let unpinned = config.executors_chosen || config.is_client() || place.logs() < config.executors;
-    let options = executor::Options {
-        backend,
-        placement: affinity::placement(index, unpinned),
-        preempt_after: PREEMPT_AFTER,
-    };
+    let options = executor_options(index, unpinned, backend);
     executor::Executor::new(options).map_err(|error| match error {
         ExecutorError::IoUring(error) => {
             format!("{}; {}", host::io_uring_error(&error), host::EPOLL_REMEDY)
         }
         ExecutorError::Other(error) => executor_error(error),
     })
+}
+
+fn executor_options(index: usize, unpinned: bool, backend: Backend) -> executor::Options {
+    executor::Options {
+        backend,
+        placement: affinity::placement(index, unpinned),
+        preempt_after: PREEMPT_AFTER,
+    }
 }
 
 fn executor_error(error: impl std::fmt::Display) -> String {

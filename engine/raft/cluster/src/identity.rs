@@ -347,6 +347,7 @@ fn refuse_foreign(path: &Path) -> Result<(), IdentityError> {
             "services",
             "checks",
             "acl-tokens.json",
+            "standby.json",
         ]
         .iter()
         .any(|ours| name == *ours);

@@ -28,6 +28,7 @@ mod legacy;
 pub mod level;
 pub mod login;
 mod lookahead;
+pub mod migration;
 pub mod prefix_part;
 pub mod queries;
 pub mod records;
@@ -436,6 +437,7 @@ fn apply(
         LogCommand::Outbox(step) => sessions::shards::apply(txn, index, step),
         LogCommand::Login(command) => login::apply(txn, index, command),
         LogCommand::RaiseIndex(raise) => raise.apply(txn, index),
+        LogCommand::Migration(step) => step.apply(txn, staged, index),
         LogCommand::Fact(fact) => fact.apply(txn, index),
         LogCommand::StagedRestore(step) => piecewise::apply(txn, staged, index, step),
         LogCommand::DigestCheck {

@@ -13,6 +13,7 @@ use curia_state::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
+    migration::{Attempt, Report},
     replication::Source,
     sessions::shards::{Cursor, Holder, Message, outbox::OutboxState},
 };
@@ -42,6 +43,24 @@ system_rows! {
     SessionOutbox: Json<OutboxState> = "session-outbox";
     /// In the other shards: how far the shard has followed the outbox.
     SessionCursor: Json<Cursor> = "session-cursor";
+    /// The last attempt to move from Consul.
+    MigrationAttempt: Json<Attempt> = "migration-attempt";
+}
+
+/// The standby of the node with this name, until the move from Consul.
+#[derive(Clone, Copy, Debug)]
+pub struct MigrationStandby<'a>(pub &'a str);
+
+impl MigrationStandby<'_> {
+    /// The start of all their keys.
+    pub const PREFIX: &'static str = "migration-standby/";
+}
+
+impl SystemRow for MigrationStandby<'_> {
+    type Codec = Json<Report>;
+    fn key(self) -> Cow<'static, str> {
+        [Self::PREFIX, self.0].concat().into()
+    }
 }
 
 /// The message of the session outbox with this number.

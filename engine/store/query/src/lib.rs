@@ -37,6 +37,7 @@ pub mod coordinates;
 mod document;
 mod list;
 pub mod login;
+pub mod migration;
 pub mod outbox;
 pub mod prepared;
 pub mod sessions;

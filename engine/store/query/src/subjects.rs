@@ -5,14 +5,17 @@
 //! exist yet, or no longer exists.
 
 use bytes::Bytes;
-use curia_fsm::sessions::shards::outbox::is_change as is_outbox_change;
+use curia_fsm::{
+    sessions::shards::outbox::is_change as is_outbox_change,
+    system::{MigrationAttempt, SystemRow},
+};
 use curia_state::{
     records::{Record, RecordRow},
     schema::{AclAuthMethods, AclBindingRules, AutopilotConfigs, Change, RowChange},
     table::TableDef,
 };
 
-use crate::{acl, catalog, config, coordinates, outbox, prepared, sessions, usage};
+use crate::{acl, catalog, config, coordinates, migration, outbox, prepared, sessions, usage};
 
 /// What a blocking query waits for, as bytes: a letter for the namespace, and the name in lower case.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -72,6 +75,9 @@ pub fn touched(change: &Change, each: &mut dyn FnMut(Subject)) {
         Change::Sessions(change) => rows_of(change, |row| sessions::touched(row, each)),
         Change::Usages(change) => rows_of(change, |row| usage::touched(row, each)),
         Change::SystemMetadatas(_) if is_outbox_change(change) => each(outbox::subject()),
+        Change::SystemMetadatas(_) if MigrationAttempt.is_set_by(change) => {
+            each(migration::subject())
+        }
         // Keys have watches of their own; no query shows the other tables.
         _ => {}
     }

@@ -22,6 +22,7 @@ use crate::{
     catalog::{self, INVENTORY_MARKER, InventoryQuery},
     json,
     list::{Made, Rows},
+    migration::{self, MIGRATION_MARKER, MigrationQuery},
     outbox::{self, OUTBOX_MARKER, OutboxQuery},
     prepared,
     prepared::{Definition, Execution},
@@ -178,6 +179,8 @@ pub enum ShardQuery {
     Position(PositionQuery),
     /// One for the summaries of the catalog, which only servers send too.
     Inventory(InventoryQuery),
+    /// One about a move from Consul, which only servers send too.
+    Migration(MigrationQuery),
 }
 
 impl ShardQuery {
@@ -196,6 +199,9 @@ impl ShardQuery {
             _ if bytes.starts_with(&INVENTORY_MARKER) => {
                 rmp_serde::from_slice(&body[1..]).map(Self::Inventory)
             }
+            _ if bytes.starts_with(&MIGRATION_MARKER) => {
+                rmp_serde::from_slice(&body[1..]).map(Self::Migration)
+            }
             (None, [MARKER, body @ ..]) => rmp_serde::from_slice(body).map(Self::Login),
             (None, _) => rmp_serde::from_slice(body).map(Self::Wan),
         };
@@ -213,6 +219,7 @@ impl ShardQuery {
             Self::Outbox(query) => query.begin(tables),
             Self::Login(query) => query.begin(tables),
             Self::Inventory(query) => query.begin(tables),
+            Self::Migration(query) => query.begin(tables),
             Self::Position(_) => unreachable!("a position is not in the tables"),
         }
     }
@@ -224,6 +231,7 @@ impl ShardQuery {
             Self::Wan(query) => query.subject(),
             Self::Outbox(_) => outbox::subject(),
             Self::Login(query) => query.subject(),
+            Self::Migration(_) => migration::subject(),
             Self::Inventory(_) => catalog::everything(),
             // It waits only for its `min_index`.
             Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
@@ -238,6 +246,7 @@ impl ShardQuery {
             Self::Wan(query) => query.index(tables),
             Self::Outbox(query) => query.index(tables),
             Self::Login(query) => query.index(tables),
+            Self::Migration(_) => MigrationQuery::index(tables),
             Self::Inventory(_) => InventoryQuery::index(tables),
             Self::Position(query) => query.index(tables),
         }

@@ -76,6 +76,7 @@ features! {
     BoundedExpiry = 6, "Sessions with many locks that expire in turn";
     MethodChanges = 6, "Logins that only changes of their own method repeat";
     GraceForServers = 6, "Sessions of an archive's servers in a grace period";
+    Migration = 6, "`curia migrate`";
 }
 
 impl Feature {

@@ -43,6 +43,16 @@ fn of_name<'p>(resource: Resource, name: &'p str, access: Access) -> Permission<
     Permission::Of(resource, Cow::Borrowed(name), access)
 }
 
+fn migration<'p>(method: &Method, rest: &'p str) -> Permission<'p> {
+    match (method, rest.strip_prefix("standby/")) {
+        // The switch replaces all tokens, and a standby must learn of it whatever its own are.
+        (&Method::GET, _) if rest == "attempt" => Permission::Nothing,
+        (&Method::PUT, Some(node)) => of_name(Resource::Node, node, Access::Write),
+        // As for a restore.
+        _ => of_name(Resource::Acl, "", Access::Write),
+    }
+}
+
 /// The permission for a request to an endpoint family. `rest` is the decoded path after the family's name, and `node`
 /// this agent's node.
 pub(crate) fn of<'p>(
@@ -66,6 +76,7 @@ pub(crate) fn of<'p>(
         Family::Coordinate => coordinate(rest),
         Family::Event => event(rest),
         Family::Health => health(rest),
+        Family::Migration => migration(method, rest),
         Family::Query => query(method, rest),
         Family::Session => session(rest),
         // An archive contains all secrets.

@@ -3,7 +3,7 @@
 pub(crate) mod access_log;
 pub(crate) mod admission;
 pub(crate) mod listen;
-mod request_target;
+pub(crate) mod request_target;
 pub(crate) mod socket;
 pub(crate) mod timeouts;
 pub(crate) mod unix;

@@ -25,7 +25,7 @@ static STRANGE: [bool; 256] = {
 
 /// The received bytes with the target of the first line escaped, if it needs that. A line that arrives in
 /// pieces is left unchanged.
-pub(crate) fn escaped(request: &[u8]) -> Option<Vec<u8>> {
+pub fn escaped(request: &[u8]) -> Option<Vec<u8>> {
     let line = request.iter().take_while(|byte| **byte != b'\n');
     let strange = line.filter(|byte| STRANGE[usize::from(**byte)]).count();
     // Every request line has two spaces.

@@ -86,6 +86,8 @@ pub(crate) struct Connection {
     line_ends: Cell<LineEnds>,
     /// The result of [`Self::client`], which takes a system call.
     client: OnceCell<Box<str>>,
+    /// The client's address, if a standby relays its requests.
+    pub(crate) relayed_for: Option<Box<SocketAddr>>,
 }
 
 /// The line ends in what hyper has read. Go and proxies end a trailer line at a bare LF, but hyper reads on, into
@@ -141,6 +143,7 @@ impl Connection {
             kept: Cell::default(),
             line_ends: Cell::new(LineEnds::Strict(0)),
             client: OnceCell::new(),
+            relayed_for: None,
         }
     }
 
@@ -167,6 +170,7 @@ impl Connection {
 
     fn address(&self) -> Option<SocketAddr> {
         let address = match &self.transport {
+            _ if self.relayed_for.is_some() => self.relayed_for.as_deref().copied(),
             Transport::Socket(stream) => stream.borrow().socket().peer_addr().ok()?.as_socket(),
             Transport::Link(origin) => origin.address,
         };

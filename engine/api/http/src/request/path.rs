@@ -270,6 +270,8 @@ pub(crate) enum Family {
     Event,
     /// `/v1/health/`.
     Health,
+    /// `/v1/operator/migration/`.
+    Migration,
     /// `/v1/query`.
     Query,
     /// `/v1/operator/replication`.
@@ -297,6 +299,7 @@ impl Family {
         Self::Coordinate,
         Self::Event,
         Self::Health,
+        Self::Migration,
         Self::Query,
         Self::Replication,
         Self::Servers,
@@ -318,6 +321,7 @@ impl Family {
             Self::Coordinate => "coordinate",
             Self::Event => "event",
             Self::Health => "health",
+            Self::Migration => "operator/migration",
             Self::Query => "query",
             Self::Replication => "operator/replication",
             Self::Servers => "operator/servers",
@@ -333,6 +337,9 @@ impl Family {
         let mut single = [Self::Clients, Self::Servers, Self::Usage].into_iter();
         if let Some(family) = single.find(|family| family.name().as_bytes() == path) {
             return Some((family, b""));
+        }
+        if let Some(rest) = path.strip_prefix(b"operator/migration/") {
+            return Some((Self::Migration, rest));
         }
         if let Some(rest) = path.strip_prefix(b"internal/ui/") {
             return Some((Self::Summary, rest));

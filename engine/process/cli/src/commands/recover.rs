@@ -313,7 +313,7 @@ fn store(data_dir: &Path, listed: &[Listed], dry_run: bool) -> Result<String, Cl
     if !dry_run {
         let mut json = serde_json::to_vec_pretty(listed).expect("a list is plain data");
         json.push(b'\n');
-        super::owned_dir::replace_file(data_dir, PEERS_FILE, &json).map_err(failed)?;
+        curia_io::owned_dir::replace_file(data_dir, PEERS_FILE, &json).map_err(failed)?;
     }
     let path = path.display();
     let next = "Start the server to apply it, or delete it to cancel the recovery.";

@@ -86,7 +86,8 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
         errors: std::mem::take(&mut layer.errors),
         warnings: std::mem::take(&mut layer.warnings),
     };
-    let config = complete(&layer, purpose, &mut out);
+    let mut config = complete(&layer, purpose, &mut out);
+    config.raft.membership.standby = out.or(super::standby::standby(&layer, &config), None);
     check_scripts(&config, &mut out);
     out.warnings.extend(missing_agent_token(&config));
     match out.errors.is_empty() {

@@ -103,6 +103,7 @@ pub(super) fn membership(
         rejoin_after_leave: layer.is_on("rejoin_after_leave"),
         reconnect_timeout: reconnect_timeout(layer, warnings),
         client_failure_timeout: None,
+        standby: None,
         wan: Default::default(),
     }
 }

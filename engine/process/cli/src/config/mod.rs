@@ -16,6 +16,7 @@
 //!   dns            the DNS interface
 //!   security       tls, encrypt, …
 //!   audit          the audit log
+//!   standby        the move from Consul
 //!   definitions    services and checks
 //!   scripts        script checks
 //!   watches        watch definitions
@@ -46,6 +47,7 @@ mod secrets;
 mod security;
 mod sinks;
 mod sources;
+mod standby;
 mod templates;
 mod tree;
 mod wan;

@@ -65,7 +65,7 @@ pub(super) fn acl(layer: &Layer, security: SecurityOptions, out: &mut Findings) 
     }
 }
 
-fn secret(layer: &Layer, key: &'static str) -> Option<Secret> {
+pub(super) fn secret(layer: &Layer, key: &'static str) -> Option<Secret> {
     let text = layer.text(key).filter(|text| !text.value.is_empty())?;
     Some(Secret::new(text.value.to_string()))
 }

@@ -22,7 +22,8 @@ pub(super) fn is_secret(key: &str) -> bool {
     match find(key) {
         Some((_, Kind::Old(new))) => is_secret(new),
         Some((key, Kind::Text | Kind::Texts)) => {
-            matches!(key, "encrypt" | "encrypt_accept") || key.starts_with("acl.tokens.")
+            matches!(key, "encrypt" | "encrypt_accept" | "standby.token")
+                || key.starts_with("acl.tokens.")
         }
         _ => false,
     }

@@ -18,14 +18,9 @@ use curia_datapath::routing::{
 use curia_gateway::{JoinError, auth::AclResolver};
 use curia_io::{Dir, replace_file};
 use curia_link::LocalFuture;
-use curia_membership::{
-    LinkDetails,
-    clients::{KNOWN_SERVERS_FILE, KnownServers, TokenChanges, advice::AclMode},
-};
+use curia_membership::clients::{KNOWN_SERVERS_FILE, KnownServers, TokenChanges, advice::AclMode};
 use curia_registry::events::UserEvent;
-use curia_runtime::{
-    security::auto_encrypt::AutoEncrypt, timer::sleep, worker_thread::WorkerThread,
-};
+use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
 use curia_state::records::Node;
 use futures_lite::FutureExt;
 
@@ -33,8 +28,7 @@ use super::{Executor, STOP_POLL, STOP_TIMEOUT};
 use crate::startup::{
     connector::{Connector, LocalAgent},
     discovery::with_port,
-    enrolment::Enrolment,
-    retry_join::{seed, seeds},
+    retry_join::seed,
     server_search::ServerSearch,
 };
 
@@ -124,23 +118,7 @@ impl Executor {
     /// Stays attached to a server until this agent is told to stop.
     pub(super) async fn serve_as_client(&self, router: &ClientRouter) -> Result<(), String> {
         let (config, upstream) = (&self.config, router.upstream());
-        let own = LinkDetails {
-            is_server: false,
-            node: config.node_name.clone(),
-            datacenter: config.datacenter.clone(),
-        };
-        let mut search = ServerSearch::new(self.greeter.clone(), own, seeds(config));
-        if let AutoEncrypt::Requests { names, addresses } =
-            config.security().settings.auto_encrypt.clone()
-        {
-            search.enrolment = Some(Enrolment {
-                greeter: self.greeter.clone(),
-                upstream: Rc::clone(upstream),
-                names,
-                addresses,
-                issued: Cell::new(None),
-            });
-        }
+        let search = ServerSearch::of_client(config, &self.greeter, upstream);
         let known = read_known_servers(&self.place.path)?;
         let has_file = Rc::new(Cell::new(known.is_some()));
         search.known.replace(known.unwrap_or_default());

@@ -1,6 +1,6 @@
 //! Gives HTTP connections to the executors that [`Fronts`](curia_datapath::transport::fronts::Fronts) chooses.
 
-use std::{rc::Rc, time::Duration};
+use std::{iter, rc::Rc, sync::mpsc, time::Duration};
 
 use curia_config::{AgentConfig, http_limits::HttpLimits};
 use curia_datapath::{
@@ -15,10 +15,11 @@ use curia_runtime::{
     pacing::{self, Work},
     stream::{Detached, Stream},
     timer::sleep,
+    worker_thread::WorkerThread,
 };
 use socket2::Socket;
 
-use super::Executor;
+use super::{Executor, Relayed};
 
 /// Between two measurements of an executor's load.
 const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
@@ -63,6 +64,20 @@ impl Executor {
                 }
             });
         });
+    }
+
+    /// Serves the connections of a standby, until that has no client left.
+    pub(super) async fn serve_relayed(self: Rc<Self>, mut relayed: mpsc::Receiver<Relayed>) {
+        let worker = WorkerThread::new("curia-relayed");
+        while let Ok((Ok(first), rest)) = worker.run(move || (relayed.recv(), relayed)).await {
+            for (socket, client) in iter::once(first).chain(rest.try_iter()) {
+                if let Ok(stream) = Stream::new(socket) {
+                    let serving = self.service.serve_relayed(stream, client);
+                    pacing::spawn(Work::KeyRequest, async { drop(serving.await) });
+                }
+            }
+            relayed = rest;
+        }
     }
 
     fn pass_on(&self, to: u16, connection: Detached, ticket: Option<ClientTicket>) {

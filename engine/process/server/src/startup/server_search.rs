@@ -4,24 +4,35 @@
 //! so that dead servers cost little time (as in RFC 8305). The first server of the client's own cluster ends a
 //! search. [`KnownServers`] decides on any other, after all candidates have answered or failed.
 
-use std::{cell::RefCell, net::SocketAddr, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    net::SocketAddr,
+    rc::Rc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use curia_datapath::transport::{greeter::Greeter, link::dial};
+use curia_config::AgentConfig;
+use curia_datapath::{
+    routing::upstream::Upstream,
+    transport::{greeter::Greeter, link::dial},
+};
 use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
 use curia_membership::{
     LinkDetails,
     clients::{Choice, KnownServers, ServerAnswer},
 };
-use curia_runtime::{dial::DIAL_TIMEOUT, owned_task::OwnedTask, timer::sleep};
+use curia_runtime::{
+    dial::DIAL_TIMEOUT, owned_task::OwnedTask, security::auto_encrypt::AutoEncrypt, timer::sleep,
+};
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
 
 use super::{
     discovery::ONLY_SERVERS,
     enrolment::{Enrolment, RENEWAL_POLL},
-    retry_join::{Seed, look_up},
+    retry_join::{Seed, look_up, seeds},
 };
 
 /// Between the dials of two candidates.
@@ -33,9 +44,9 @@ const DIALS_APART_MAX: u32 = 8;
 const DIALS_AT_ONCE: u32 = 32;
 
 /// A link that has no heartbeat stream yet.
-pub(super) struct Dialled {
-    pub(super) link: Link,
-    pub(super) answer: ServerAnswer,
+pub(crate) struct Dialled {
+    pub(crate) link: Link,
+    pub(crate) answer: ServerAnswer,
     has_leader: bool,
     /// To be logged if the client goes on to use this server.
     pub(super) warning: Option<String>,
@@ -95,8 +106,34 @@ impl ServerSearch {
         }
     }
 
+    /// The search of a client agent. `upstream` has the token for `auto_encrypt`.
+    pub(crate) fn of_client(
+        config: &AgentConfig,
+        greeter: &Greeter,
+        upstream: &Rc<Upstream>,
+    ) -> Self {
+        let own = LinkDetails {
+            is_server: false,
+            node: config.node_name.clone(),
+            datacenter: config.datacenter.clone(),
+        };
+        let mut search = Self::new(greeter.clone(), own, seeds(config));
+        if let AutoEncrypt::Requests { names, addresses } =
+            config.security().settings.auto_encrypt.clone()
+        {
+            search.enrolment = Some(Enrolment {
+                greeter: greeter.clone(),
+                upstream: Rc::clone(upstream),
+                names,
+                addresses,
+                issued: Cell::new(None),
+            });
+        }
+        search
+    }
+
     /// Renews the certificate of `auto_encrypt` while the client stays attached. Never returns.
-    pub(super) async fn renew_certificate(&self) {
+    pub(crate) async fn renew_certificate(&self) {
         let Some(enrolment) = &self.enrolment else {
             return std::future::pending().await;
         };
@@ -133,7 +170,7 @@ impl ServerSearch {
     }
 
     /// Dials a server that the client with the node id `id` may use, `last` only after all others.
-    pub(super) async fn any(&self, id: &str, last: Option<SocketAddr>) -> Result<Dialled, String> {
+    pub(crate) async fn any(&self, id: &str, last: Option<SocketAddr>) -> Result<Dialled, String> {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.sort_by_key(|address| Some(*address) == last);

@@ -1,7 +1,7 @@
 //! Leader tasks: the commands that a leader proposes without a client request.
 //!
 //! They advance time for sessions and lock-delays ([`LeaseClock`]), reap old tombstones ([`Reaper`]), and
-//! discard an abandoned restore ([`Staging`]). All are ordinary commands that every replica applies. For
+//! end an abandoned restore ([`Staging`]) or move from Consul. All are ordinary commands that every replica applies. For
 //! the lease clock, every replica also keeps the times that it would need as the next leader.
 //!
 //! **The lease clock.** The leader logs how much time it has measured since the clock last moved. A
@@ -50,6 +50,7 @@
 //! slower commits the clock runs slow for all sessions: up to a quarter of the TTL it keeps three quarters
 //! of its pace. `tests/slow.rs` tests both bounds.
 
+mod migration;
 pub mod outbox;
 
 use std::collections::VecDeque;
@@ -358,6 +359,7 @@ pub struct LeaderTasks {
     clock: LeaseClock,
     reaper: Reaper,
     staging: Staging,
+    attempt: migration::AttemptTimeout,
 }
 
 impl LeaderTasks {
@@ -385,6 +387,7 @@ impl LeaderTasks {
         due.extend(tick.map(|tick| RecordOp::LeaseClock(tick).encode()));
         due.extend(reap.map(|reap| RecordOp::Tombstone(reap).encode()));
         due.extend(abort.map(|abort| RecordOp::Restore(abort).encode()));
+        due.extend(self.attempt.due(now_ns, tables).map(|abort| abort.encode()));
         due
     }
 

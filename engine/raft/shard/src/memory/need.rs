@@ -108,7 +108,7 @@ impl Classifier<'_> {
         let tables = self.tables;
         match command {
             LogCommand::Record(op) => self.operation(op),
-            LogCommand::StagedRestore(_) => Need::Restore,
+            LogCommand::StagedRestore(_) | LogCommand::Migration(_) => Need::Restore,
             LogCommand::Login(LoginCommand::SetMethod(method)) => {
                 self.update([stored(&tables.acl_auth_methods, method)])
             }

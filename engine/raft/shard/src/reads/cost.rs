@@ -2,6 +2,7 @@
 
 use curia_query::{
     AclQuery, RecordQuery, SessionQuery,
+    migration::MigrationQuery,
     wan::{ShardQuery, WanQuery},
 };
 use wire::{Query, QueryBody};
@@ -32,6 +33,7 @@ fn is_lookup(query: &ShardQuery) -> bool {
         query,
         ShardQuery::Outbox(_)
             | ShardQuery::Position(_)
+            | ShardQuery::Migration(MigrationQuery::Attempt)
             | ShardQuery::Wan(WanQuery::State)
             | ShardQuery::Record(
                 RecordQuery::Session(SessionQuery::Info { .. })

@@ -19,6 +19,7 @@ impl LogCommand<'_> {
             Self::Outbox(_) => Some(Feature::ShardedSessions),
             Self::Login(_) => Some(Feature::AuthMethods),
             Self::RaiseIndex(_) => Some(Feature::Watermark),
+            Self::Migration(_) => Some(Feature::Migration),
             Self::Fact(_) => Some(Feature::ClusterFacts),
             Self::StagedRestore(_) => Some(Feature::StagedRestore),
         }

@@ -8,6 +8,7 @@ use super::LogCommand;
 use crate::{
     config::ConfigVerb,
     login::LoginCommand,
+    migration::MigrationStep,
     queries::QueryVerb,
     records::RecordOp,
     replication::Replication,
@@ -54,6 +55,10 @@ impl LogCommand<'_> {
             }
             // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
             Self::StagedRestore(StagedStep::Switch { .. }) => Growth::Shrinks,
+            // A full cluster must still be able to decide.
+            Self::Migration(MigrationStep::Abort(_) | MigrationStep::Switch { .. }) => {
+                Growth::Keeps
+            }
             // Revocations in the primary datacenter must arrive.
             Self::Replication(Replication::Copy { put, .. }) => shrinks_if(put.is_empty()),
             Self::Login(
@@ -64,6 +69,7 @@ impl LogCommand<'_> {
             | Self::StagedRestore(StagedStep::Open { .. } | StagedStep::Load { .. })
             | Self::Replication(Replication::Follow { .. } | Replication::Unfollow)
             | Self::Fact(_)
+            | Self::Migration(_)
             | Self::RaiseLevel(_)
             | Self::DigestCheck { .. }
             | Self::Ignorable => Growth::Grows,

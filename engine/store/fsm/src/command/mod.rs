@@ -28,6 +28,7 @@ use wire::{Command, Index, KvCommand, RecordCommand, RecordKind, TxnOps, WireErr
 use crate::{
     cluster_facts::ClusterFact,
     login::LoginCommand,
+    migration::MigrationStep,
     records::{RecordOp, body, malformed, packed},
     replication::Replication,
     restore::piecewise::StagedStep,
@@ -43,6 +44,7 @@ pub(crate) const REPLICATION: &str = "Replication";
 pub(crate) const OUTBOX: &str = "SessionOutbox";
 pub(crate) const LOGIN: &str = "Login";
 pub(crate) const RAISE_INDEX: &str = "RaiseIndex";
+pub(crate) const MIGRATION: &str = "Migration";
 
 /// A decoded command. It has no `Debug`, because it may hold a private key.
 #[allow(
@@ -70,6 +72,8 @@ pub enum LogCommand<'a> {
     StagedRestore(StagedStep),
     /// Raises the client index, for listings across shards.
     RaiseIndex(IndexRaise),
+    /// A step of the move from Consul.
+    Migration(MigrationStep),
     /// The state digest of a majority. A replica with another one stops.
     DigestCheck {
         /// The log index at which the digest was taken.
@@ -109,6 +113,7 @@ impl<'a> LogCommand<'a> {
             Some((OUTBOX, value)) => body(&value).map(Self::Outbox),
             Some((LOGIN, value)) => body(&value).map(Self::Login),
             Some((RAISE_INDEX, value)) => body(&value).map(Self::RaiseIndex),
+            Some((MIGRATION, value)) => body(&value).map(Self::Migration),
             // A fact has the name of its variant.
             Some(("ClientCa" | "RestoreGrace", _)) => body(record).map(Self::Fact),
             Some((name, _)) => Err(malformed(format!("{name:?} is not known to this build"))),

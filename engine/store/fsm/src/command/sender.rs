@@ -50,6 +50,7 @@ impl LogCommand<'_> {
             Self::Replication(Replication::Follow { .. })
             | Self::Outbox(_)
             | Self::Fact(_)
+            | Self::Migration(_)
             | Self::RaiseIndex(_) => Sender::Server("it is sent by servers only"),
             Self::Replication(Replication::Unfollow | Replication::Copy { .. }) => {
                 Sender::Leader("Replication")

@@ -43,6 +43,11 @@ fn named_commands() -> Vec<(Bytes, Option<Feature>, bool)> {
         (load.encode(), Some(Feature::StagedRestore), true),
         (abort.encode(), None, true),
         (IndexRaise::To(9).encode(), Some(Feature::Watermark), true),
+        (
+            MigrationStep::Abort(1).encode(),
+            Some(Feature::Migration),
+            true,
+        ),
     ]
 }
 

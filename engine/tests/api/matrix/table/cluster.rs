@@ -290,6 +290,59 @@ fn itself() -> Vec<Row> {
         row("GET", "/v1/operator/clients", "/v1/operator/clients")
             .gives(200, "\"Clients\":[")
             .reads("operator = \"$A\"", "'operator:read'"),
+        row(
+            "GET",
+            "/v1/operator/migration/attempt",
+            "/v1/operator/migration/attempt",
+        )
+        .gives(200, "\"Number\":0"),
+        row(
+            "PUT",
+            "/v1/operator/migration/attempt",
+            "/v1/operator/migration/attempt",
+        )
+        .body("{\"TimeoutMs\": 300001}")
+        .gives(400, "TimeoutMs must be from 1 to 300000")
+        .writes("acl = \"$A\"", "'acl:write'"),
+        row(
+            "DELETE",
+            "/v1/operator/migration/attempt/{number}",
+            "/v1/operator/migration/attempt/1",
+        )
+        .gives(200, "false")
+        .writes("acl = \"$A\"", "'acl:write'"),
+        row(
+            "PUT",
+            "/v1/operator/migration/snapshot/{number}",
+            "/v1/operator/migration/snapshot/1",
+        )
+        .gives(409, "attempt 1 is not open")
+        .writes("acl = \"$A\"", "'acl:write'"),
+        row(
+            "PUT",
+            "/v1/operator/migration/standby/{node}",
+            "/v1/operator/migration/standby/web-1",
+        )
+        .json("{}")
+        .gives(200, "true")
+        .writes(
+            "node \"web-1\" { policy = \"$A\" }",
+            "'node:write' on \"web-1\"",
+        ),
+        row(
+            "DELETE",
+            "/v1/operator/migration/standby/{node}",
+            "/v1/operator/migration/standby/gone",
+        )
+        .gives(200, "false")
+        .writes("acl = \"$A\"", "'acl:write'"),
+        row(
+            "GET",
+            "/v1/operator/migration/status",
+            "/v1/operator/migration/status",
+        )
+        .gives(200, "\"Standbys\":[")
+        .writes("acl = \"$A\"", "'acl:write'"),
         row("GET", "/v1/operator/servers", "/v1/operator/servers")
             .gives(200, "\"UptimeSeconds\":")
             .reads("operator = \"$A\"", "'operator:read'"),

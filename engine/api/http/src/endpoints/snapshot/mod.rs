@@ -30,6 +30,7 @@ use curia_gateway::{
 use curia_query::RecordQuery;
 use futures_lite::stream;
 use http::{HeaderValue, Method, StatusCode, header};
+pub(super) use steps::Purpose;
 use steps::Steps;
 use wire::{ClusterStatus, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
@@ -56,7 +57,7 @@ const KEY_OVERHEAD_BYTES: u64 = 64;
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     match call.parts.method {
-        Method::PUT => restore(call).await,
+        Method::PUT => restore(call, Purpose::Restore).await,
         _ => save(call).await,
     }
 }
@@ -233,11 +234,12 @@ fn not_made(error: &io::Error) -> Failure {
     Failure::new(FailureKind::Internal, why)
 }
 
-async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose) -> Outcome<G> {
     if call.params.freshness()?.mode == ReadMode::Stale {
         return Err(HttpError::internal("stale not allowed for restore"));
     }
     let grace = call.params.get("grace").map(grace::parse).transpose()?;
+    let grace = grace.filter(|_| purpose != Purpose::Rehearsal);
     call.admit_as(Demand::Archive)?;
     let bytes_max = call.context.limits().archive_bytes_max;
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
@@ -258,9 +260,11 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         grace::set(&call.context.gateway, &id, grace).await?;
         staged.last_index += grace::INDEX_GAP;
     }
+    let is_rehearsal = purpose == Purpose::Rehearsal;
     log::info!(
         target: "agent.snapshot",
-        "restoring an archive: id={} rows_bytes={} restore={id}",
+        "{}: id={} rows_bytes={} restore={id}",
+        if is_rehearsal { "rehearsing a restore" } else { "restoring an archive" },
         staged.meta.id,
         staged.meta.size
     );
@@ -273,8 +277,11 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             worker: workshop,
             id: id.clone(),
             feature_level: target.feature_level,
+            purpose,
         };
-        let written = steps.run(staged).await?;
+        let Some(written) = steps.run(staged).await? else {
+            return Ok(None);
+        };
         // Set again, so that the restore's own time does not count.
         let is_grace_short = match grace {
             Some(grace) => grace::set(&gateway, &id, grace).await.is_err(),
@@ -292,15 +299,18 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
                 failure.message
             ));
         }
-        Ok((written, warnings::logged(&ended)))
+        Ok(Some((written, warnings::logged(&ended))))
     })
     .detach();
-    let (written, ended) = task.await.unwrap_or_else(|| {
+    let restored = task.await.unwrap_or_else(|| {
         let why = "this server is stopping: the archive may or may not have been restored";
         Err(HttpError::internal(why))
     })?;
-    log::info!(target: "agent.snapshot", "restored an archive: index={}", written.index);
-    let mut reply = Reply::new(StatusCode::OK, Content::Empty).index(written.index.0);
+    let (mut reply, mut ended) = (Reply::new(StatusCode::OK, Content::Empty), Vec::new());
+    if let Some((written, warnings)) = restored {
+        log::info!(target: "agent.snapshot", "restored an archive: index={}", written.index);
+        (reply, ended) = (reply.index(written.index.0), warnings);
+    }
     warnings::append(&[ended, notes].concat(), &mut reply.headers);
     Ok(reply)
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use curia_fsm::{
     Feature,
+    migration::MigrationStep,
     records::RecordOp,
     restore::{
         PIECE_BYTES, RestoreStep,
@@ -63,23 +64,35 @@ async fn index_of<G: Gateway>(gateway: &G, shard: ShardId) -> Result<Index, Fail
     Ok(gateway.read_shard(shard, query).await?.index)
 }
 
+/// What an archive is staged for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// To replace the state.
+    Restore,
+    /// The same, as the decision of this attempt to move from Consul.
+    Migration(u64),
+    /// To try it: the staged state is discarded.
+    Rehearsal,
+}
+
 /// One restore.
 pub(super) struct Steps<G> {
     pub(super) gateway: G,
     pub(super) worker: ArchiveWorker,
     pub(super) id: String,
     pub(super) feature_level: u32,
+    pub(super) purpose: Purpose,
 }
 
 impl<G: Gateway> Steps<G> {
-    /// Has every server restore the archive. Returns the result of the system shard.
-    pub(super) async fn run(self, staged: Staged) -> Result<Written, HttpError> {
+    /// Has every server restore the archive. Returns the result of the system shard; `None` after a rehearsal.
+    pub(super) async fn run(self, staged: Staged) -> Result<Option<Written>, HttpError> {
         let shards = staged.bytes_left().len();
         let written = match Feature::StagedRestore.is_on(self.feature_level) {
             true => self.piecewise(staged).await,
-            false => self.in_one_transaction(staged).await,
+            false => self.in_one_transaction(staged).await.map(Some),
         };
-        if written.is_err() {
+        if !matches!(written, Ok(Some(_))) {
             // What is staged takes memory on every server. The client need not wait for this step; if it is
             // lost, the leader takes it after a while (`curia_shard::leader_tasks`).
             let abort = RecordOp::Restore(RestoreStep::Abort {
@@ -95,7 +108,7 @@ impl<G: Gateway> Steps<G> {
         written
     }
 
-    async fn piecewise(&self, mut staged: Staged) -> Result<Written, HttpError> {
+    async fn piecewise(&self, mut staged: Staged) -> Result<Option<Written>, HttpError> {
         // A shard keeps the holders of the archive's keys only if it follows the sessions of shard 0.
         sessions_delivered(&self.gateway, self.feature_level).await?;
         let sizes = staged.bytes_left();
@@ -132,7 +145,10 @@ impl<G: Gateway> Steps<G> {
         for shard in (0..loaded.len()).filter(|shard| loaded[*shard] == 0) {
             self.propose(shard, open.encode()).await?;
         }
-        self.switch_all(&loaded).await
+        match self.purpose {
+            Purpose::Rehearsal => Ok(None),
+            _ => self.switch_all(&loaded).await.map(Some),
+        }
     }
 
     /// Gives a new cluster the time to start its watermark, which no shard does during a restore.
@@ -158,12 +174,7 @@ impl<G: Gateway> Steps<G> {
     async fn switch_all(&self, pieces: &[u64]) -> Result<Written, HttpError> {
         let mut shard = pieces.len() - 1;
         loop {
-            let switch = StagedStep::Switch {
-                id: self.id.clone(),
-                pieces: pieces[shard],
-                servers: self.servers(),
-            };
-            match self.propose(shard, switch.encode()).await {
+            match self.propose(shard, self.switch(pieces[shard])).await {
                 Ok(Written { ok: false, .. }) => {}
                 Ok(written) if shard == 0 => return Ok(written),
                 Ok(_) => shard -= 1,
@@ -175,6 +186,25 @@ impl<G: Gateway> Steps<G> {
                     )));
                 }
             }
+        }
+    }
+
+    fn switch(&self, pieces: u64) -> Bytes {
+        let (id, servers) = (self.id.clone(), self.servers());
+        match self.purpose {
+            Purpose::Migration(number) => MigrationStep::Switch {
+                number,
+                restore: id,
+                pieces,
+                servers,
+            }
+            .encode(),
+            _ => StagedStep::Switch {
+                id,
+                pieces,
+                servers,
+            }
+            .encode(),
         }
     }
 

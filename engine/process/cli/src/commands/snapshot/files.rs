@@ -39,7 +39,7 @@ pub(super) fn final_name(unverified: &str) -> Option<&str> {
 }
 
 /// A file without a name in `folder`, which vanishes with the process.
-pub(super) fn scratch(folder: &Path) -> Result<File, String> {
+pub(crate) fn scratch(folder: &Path) -> Result<File, String> {
     let failed = |error| format!("cannot create a file in {}: {error}", folder.display());
     let (path, file) = create_unverified(&folder.join("curia-scratch")).map_err(failed)?;
     fs::remove_file(path).map_err(failed)?;

@@ -2,7 +2,7 @@
 
 mod agent;
 mod decode;
-mod files;
+pub(super) mod files;
 mod inspect;
 mod progress;
 mod restore;

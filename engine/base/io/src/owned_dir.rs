@@ -10,14 +10,15 @@ use std::{
     path::Path,
 };
 
-use curia_io::private;
 use rustix::{
     fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, unlinkat},
     io::Errno,
 };
 
+use crate::private;
+
 /// Replaces the file at `path` inside `data_dir` atomically and durably. Missing folders are created.
-pub(super) fn replace_file(data_dir: &Path, path: &str, content: &[u8]) -> io::Result<()> {
+pub fn replace_file(data_dir: &Path, path: &str, content: &[u8]) -> io::Result<()> {
     let mut folder = File::open(data_dir)?;
     let owner = folder.metadata()?;
     let open = |dir: &File, name: &str, flags: OFlags| -> io::Result<File> {

@@ -1,0 +1,301 @@
+//! Converts the node id, services, checks and tokens in a Consul agent's data directory to curia's files.
+//!
+//! Everything is read and converted before the first file is written. An interrupted import can be repeated.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use curia_config::acl::Secret;
+use curia_io::{Dir, Disk, owned_dir::replace_file, private};
+use curia_state::records::catalog::SERF_HEALTH;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    local::{
+        CheckDefinition, CheckKind, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE,
+        ServiceDefinition, Status,
+    },
+    tokens::{self, TokenKind},
+};
+
+const NODE_ID: &str = "node-id";
+/// The file that marks an import in progress. No agent starts on a directory that has it.
+pub const UNFINISHED: &str = "import-unfinished";
+/// The expiry of a status that lasts for a whole TTL from the agent's start.
+const WHOLE_TTL: i64 = i64::MAX;
+
+/// The fields of Consul's `NodeService` and `CheckType` that a registration has under the same name.
+const SERVICE_FIELDS: &str = "Kind ID Tags Address Port SocketPath TaggedAddresses Meta Weights \
+                              EnableTagOverride Proxy Connect Locality";
+const CHECK_FIELDS: &str = "HTTP Header Method Body DisableRedirects TCP TCPUseTLS UDP GRPC GRPCUseTLS H2PING \
+    OSService DockerContainerID AliasNode AliasService TLSServerName TLSSkipVerify Interval Timeout TTL \
+    SuccessBeforePassing FailuresBeforeWarning FailuresBeforeCritical DeregisterCriticalServiceAfter OutputMaxSize";
+
+/// Converts one of Consul's files.
+type Convert = fn(&mut Imported, &Value) -> Result<(), String>;
+
+/// The conversion for each of [`Place::FOLDERS`].
+const CONVERSIONS: [Convert; 3] = [Imported::service, Imported::check, Imported::status];
+
+/// The files that one file of each of [`Place::FOLDERS`] is converted to, by their paths. Invalid ones are left out.
+pub fn convert(stored: [&[u8]; 3]) -> BTreeMap<String, Vec<u8>> {
+    let mut imported = Imported::default();
+    for (bytes, convert) in stored.into_iter().zip(CONVERSIONS) {
+        let _ = serde_json::from_slice(bytes).map(|document| convert(&mut imported, &document));
+    }
+    imported.files
+}
+
+/// The files of a new data directory.
+#[derive(Default)]
+pub struct Imported {
+    /// By their paths inside it.
+    files: BTreeMap<String, Vec<u8>>,
+    /// The number of services.
+    pub services: usize,
+    /// The ids of the checks.
+    pub checks: BTreeSet<String>,
+    /// The shortest TTL among them.
+    pub shortest_ttl: Option<Duration>,
+    /// The checks whose status neither Consul has stored nor [`Self::add_status`] has added.
+    pub polled: Vec<String>,
+    /// The node that the checks name.
+    pub node: String,
+    /// Why a file was left out.
+    pub invalid: Vec<String>,
+}
+
+/// Words an error about `path`.
+pub fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| match error.kind() {
+        io::ErrorKind::PermissionDenied => format!(
+            "{}: {error}; run this as root, or as a user who may read it",
+            path.display()
+        ),
+        _ => format!("{}: {error}", path.display()),
+    }
+}
+
+fn exists(path: &Path) -> Result<bool, String> {
+    path.try_exists().map_err(at(path))
+}
+
+/// The entries of a directory; none if it does not exist.
+pub fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
+    let found = fs::read_dir(dir).and_then(|all| all.map(|it| Ok(it?.path())).collect());
+    match found {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        found => found.map_err(at(dir)),
+    }
+}
+
+/// The fields of `source` that are named and set. Consul stores all of them, most with a zero value.
+fn set_fields(source: &Value, names: &str) -> Map<String, Value> {
+    fn is_set(value: &Value) -> bool {
+        match value {
+            Value::Null | Value::Bool(false) => false,
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(fields) => fields.values().any(is_set),
+            value => *value != 0 && *value != "",
+        }
+    }
+    // A key of these is the user's, also with an empty value.
+    let is_kept = |name: &&str| {
+        is_set(&source[*name]) || matches!(*name, "Meta" | "Header") && source[*name].is_object()
+    };
+    let names = names.split_whitespace().filter(is_kept);
+    names
+        .map(|name| (name.to_owned(), source[name].clone()))
+        .collect()
+}
+
+fn text<'v>(value: &'v Value, name: &str) -> &'v str {
+    value[name].as_str().unwrap_or_default()
+}
+
+impl Imported {
+    /// Reads Consul's data directory.
+    pub fn read(from: &Path) -> Result<Self, String> {
+        let mut imported = Self::default();
+        let file = from.join(NODE_ID);
+        // Consul does not store an ID that is configured.
+        if exists(&file)? {
+            let id = fs::read_to_string(&file).map_err(at(&file))?;
+            wire::Uuid::parse(id.trim())
+                .ok_or_else(|| format!("{}: it holds no node ID", file.display()))?;
+            imported.files.insert(NODE_ID.to_owned(), id.trim().into());
+        } else if !exists(&from.join("serf"))? && !exists(&from.join("services"))? {
+            return Err(format!(
+                "{} has no node-id, serf or services; give the data_dir of a Consul agent that has run",
+                from.display()
+            ));
+        }
+        for (folder, convert) in Place::FOLDERS
+            .iter()
+            .map(|it| from.join(it))
+            .zip(CONVERSIONS)
+        {
+            for path in entries(&folder)? {
+                // Consul skips the files that it did not finish, too.
+                if !path.to_string_lossy().ends_with("tmp")
+                    && path.metadata().map_err(at(&path))?.is_file()
+                {
+                    imported.take(&path, convert)?;
+                }
+            }
+        }
+        let file = from.join(tokens::FILE);
+        if exists(&file)? {
+            imported.take(&file, Self::tokens)?;
+        }
+        imported.invalid.sort();
+        Ok(imported)
+    }
+
+    fn take(&mut self, file: &Path, convert: Convert) -> Result<(), String> {
+        let document = serde_json::from_slice(&fs::read(file).map_err(at(file))?);
+        let converted = (document.map_err(|error| format!("it is not JSON: {error}")))
+            .and_then(|it| convert(self, &it));
+        self.invalid.extend(
+            converted
+                .err()
+                .map(|why| format!("{}: {why}", file.display())),
+        );
+        Ok(())
+    }
+
+    fn put(&mut self, place: &Place, mut document: Value) {
+        document["Version"] = 1.into();
+        self.files.insert(place.path(), document.to_string().into());
+    }
+
+    fn service(&mut self, stored: &Value) -> Result<(), String> {
+        let mut service = Value::Object(set_fields(&stored["Service"], SERVICE_FIELDS));
+        service["Name"] = text(&stored["Service"], "Service").into();
+        service["Token"] = text(stored, "Token").into();
+        let named = |why| format!("service {:?}: {why}", text(&service, "ID"));
+        let id = ServiceDefinition::from_value(&service).map_err(named)?.id;
+        self.put(&Place::Service(id), json!({"Service": service}));
+        self.services += 1;
+        Ok(())
+    }
+
+    fn check(&mut self, stored: &Value) -> Result<(), String> {
+        let (row, kind) = (&stored["Check"], &stored["ChkType"]);
+        let id = text(row, "CheckID").to_owned();
+        let mut check = Value::Object(set_fields(kind, CHECK_FIELDS));
+        for name in ["Name", "Notes", "ServiceID", "Status"] {
+            check[name] = text(row, name).into();
+        }
+        (check["ID"], check["Token"]) = (id.clone().into(), text(stored, "Token").into());
+        if let Some(args) = set_fields(kind, "ScriptArgs").remove("ScriptArgs") {
+            check["Args"] = args;
+        }
+        if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
+            check["Type"] = "maintenance".into();
+        } else {
+            let parsed = CheckDefinition::from_value(&check)
+                .map_err(|why| format!("check {id:?}: {why}"))?;
+            if let CheckKind::Ttl { ttl_ns } = parsed.kind {
+                let ttl = Duration::from_nanos(ttl_ns);
+                self.shortest_ttl = Some(self.shortest_ttl.map_or(ttl, |it| it.min(ttl)));
+            }
+            self.polled
+                .extend(check["TTL"].is_null().then(|| id.clone()));
+        }
+        text(row, "Node").clone_into(&mut self.node);
+        self.put(&Place::Check(id.clone()), json!({"Check": check}));
+        self.checks.insert(id);
+        Ok(())
+    }
+
+    /// Also of the checks in configuration files.
+    fn status(&mut self, stored: &Value) -> Result<(), String> {
+        let id = text(stored, "CheckID");
+        let expires_s = stored["Expires"].as_u64().ok_or("it has no Expires")?;
+        Status::parse(text(stored, "Status"))
+            .ok_or("its Status is not passing, warning or critical")?;
+        let status = json!({
+            "CheckID": id, "Status": text(stored, "Status"), "Output": text(stored, "Output"),
+            "Expires": expires_s.saturating_mul(1000),
+        });
+        self.put(&Place::Status(id.to_owned()), status);
+        Ok(())
+    }
+
+    fn tokens(&mut self, stored: &Value) -> Result<(), String> {
+        let mut all = BTreeMap::new();
+        for (name, secret) in stored.as_object().ok_or("it is no JSON object")? {
+            let kind =
+                TokenKind::parse(name).ok_or_else(|| format!("curia has no token {name:?}"))?;
+            let secret = secret.as_str().ok_or("a token is no text")?;
+            all.insert(kind, Secret::new(secret.to_owned()));
+        }
+        (self.files).insert(tokens::FILE.to_owned(), tokens::encode(&all));
+        Ok(())
+    }
+
+    /// The node id, unless Consul has it in its configuration.
+    pub fn node_id(&self) -> Option<String> {
+        let id = self.files.get(NODE_ID)?;
+        Some(String::from_utf8_lossy(id).to_lowercase())
+    }
+
+    /// Whether Consul has persisted tokens.
+    pub fn has_tokens(&self) -> bool {
+        self.files.contains_key(tokens::FILE)
+    }
+
+    /// Takes a check's status from the catalog, unless Consul has stored one.
+    pub fn add_status(&mut self, id: &str, status: &str, output: &str) {
+        self.polled.retain(|polled| polled != id);
+        let place = Place::Status(id.to_owned());
+        if id != SERF_HEALTH && !self.files.contains_key(&place.path()) {
+            let status =
+                json!({"CheckID": id, "Status": status, "Output": output, "Expires": WHOLE_TTL});
+            self.put(&place, status);
+        }
+    }
+
+    /// Gives a whole TTL to each status that has not expired at `now`, since 1970.
+    pub fn restart_ttls(&mut self, now: Duration) {
+        let folder = Place::FOLDERS[2];
+        for (_, bytes) in (self.files.iter_mut()).filter(|(path, _)| path.starts_with(folder)) {
+            let mut status: Value = serde_json::from_slice(bytes).unwrap_or_default();
+            // Consul rounds the expiry down to a second.
+            if status["Expires"].as_u64() >= Some(now.as_secs() * 1000) {
+                status["Expires"] = WHOLE_TTL.into();
+                *bytes = status.to_string().into();
+            }
+        }
+    }
+
+    /// Writes the files, in place of those of an earlier import.
+    pub fn write(&self, to: &Path) -> io::Result<()> {
+        private::create_dir(to)?;
+        replace_file(to, UNFINISHED, b"")?;
+        // What an interrupted import has left.
+        let folders = ["services", "checks"].map(|it| fs::remove_dir_all(to.join(it)));
+        let files = [NODE_ID, tokens::FILE].map(|it| fs::remove_file(to.join(it)));
+        for removed in folders.into_iter().chain(files) {
+            match removed {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+        for (path, bytes) in &self.files {
+            replace_file(to, path, bytes)?;
+        }
+        Dir::open(to)?.remove(UNFINISHED)
+    }
+
+    /// Writes the files that `to` lacks.
+    pub fn complete(&self, to: &Path) -> io::Result<()> {
+        let mut missing = (self.files.iter()).filter(|(path, _)| !to.join(path).exists());
+        missing.try_for_each(|(path, bytes)| replace_file(to, path, bytes))
+    }
+}

@@ -1,0 +1,143 @@
+//! The steps of an attempt as HTTP requests.
+
+use std::{
+    fs::File,
+    io::{self, Seek},
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use curia_migration::{
+    Attempt,
+    command::Clusters,
+    obstacles::{self, Status},
+};
+
+use super::consul::Consul;
+use crate::{
+    client::{Client, Reply, flags::ClientFlags},
+    commands::snapshot::files::scratch,
+    error::CliError,
+};
+
+pub(super) const ROUTES: &str = "/v1/operator/migration";
+/// Between two looks at the standbys.
+const POLL: Duration = Duration::from_millis(20);
+/// Makes a standby refuse a request, which it would otherwise hold. Servers ignore it.
+pub(super) const NOT_FOR_STANDBYS: &str = "curia-migrate";
+
+/// The two clusters.
+pub(super) struct Both {
+    curia: Client,
+    pub(super) consul: Consul,
+    grace: Duration,
+    begun: Instant,
+    /// The last archive, in a file without a name.
+    archive: File,
+    /// Consul's index when it was saved.
+    pub(super) archive_index: u64,
+    /// What the last restore has left out.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Both {
+    pub(super) fn new(
+        curia: &ClientFlags,
+        consul: &ClientFlags,
+        grace: Duration,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            curia: Client::new(curia).map_err(of_curia)?,
+            consul: Consul::new(consul)?,
+            grace,
+            begun: Instant::now(),
+            archive: scratch(&std::env::temp_dir())?,
+            archive_index: 0,
+            warnings: Vec::new(),
+        })
+    }
+
+    fn get<T: serde::de::DeserializeOwned>(&self, route: &str) -> Result<T, String> {
+        let reply = self
+            .curia
+            .get(&format!("{ROUTES}/{route}"), &[NOT_FOR_STANDBYS.to_owned()]);
+        accepted(reply)?.json().map_err(of_curia)
+    }
+}
+
+fn of_curia(CliError(why): CliError) -> String {
+    format!("curia (-http-addr): {why}")
+}
+
+/// The refusals of the migration's rules are sentences for the operator.
+fn accepted(reply: Result<Reply, CliError>) -> Result<Reply, String> {
+    let reply = reply.map_err(of_curia)?;
+    match reply.status {
+        200 => Ok(reply),
+        400 | 409 => Err(String::from_utf8_lossy(&reply.body).into_owned()),
+        _ => Err(of_curia(reply.refusal())),
+    }
+}
+
+impl Clusters for Both {
+    fn status(&mut self) -> Result<Status, String> {
+        self.get("status")
+    }
+
+    fn attempt(&mut self) -> Result<Attempt, String> {
+        self.get("attempt")
+    }
+
+    fn open(&mut self, attempt: &Attempt) -> Result<(), String> {
+        let body = serde_json::to_vec(attempt).expect("plain data");
+        accepted(self.curia.put(&format!("{ROUTES}/attempt"), &[], &body)).map(drop)
+    }
+
+    fn abort(&mut self, number: u64) -> Result<(), String> {
+        accepted(
+            self.curia
+                .delete(&format!("{ROUTES}/attempt/{number}"), &[]),
+        )
+        .map(drop)
+    }
+
+    fn clients(&mut self) -> Result<Vec<obstacles::Client>, String> {
+        self.consul.clients()
+    }
+
+    fn save(&mut self) -> Result<(), String> {
+        let (index, mut archive) = self.consul.snapshot()?;
+        let mut copy = || {
+            self.archive.set_len(0)?;
+            self.archive.rewind()?;
+            io::copy(&mut archive, &mut self.archive)?;
+            self.archive.rewind()
+        };
+        copy().map_err(|error| {
+            format!("cannot save Consul's snapshot to a temporary file: {error}")
+        })?;
+        self.archive_index = index;
+        Ok(())
+    }
+
+    fn restore(&mut self, number: u64) -> Result<(), String> {
+        let (path, grace) = (
+            format!("{ROUTES}/snapshot/{number}"),
+            format!("grace={}s", self.grace.as_secs()),
+        );
+        self.warnings = accepted(self.curia.upload(&path, &[grace], &mut self.archive))?.warnings;
+        Ok(())
+    }
+
+    fn pause(&mut self) {
+        sleep(POLL);
+    }
+
+    fn now(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
+    fn tell(&mut self, line: &str) {
+        eprintln!("{line}");
+    }
+}

@@ -1,0 +1,417 @@
+//! Follows the attempts in curia's log over a link to a server, and takes the standby's steps.
+
+use std::{
+    cell::{Cell, RefCell},
+    io,
+    path::PathBuf,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_acl::ANONYMOUS_SECRET;
+use curia_config::{AgentConfig, acl::AclTokens, standby::StandbyOptions};
+use curia_datapath::{
+    routing::upstream::Upstream,
+    transport::greeter::{Greeter, SharedDirectory},
+};
+use curia_fsm::migration::REPORT_BYTES_MAX;
+use curia_io::random::random_u64;
+use curia_link::{Link, LinkRequest, open};
+use curia_membership::Directory;
+use curia_migration::{
+    Attempt, Report,
+    standby::{Record, Step},
+};
+use curia_query::{AgentQuery, NodeRows, RecordQuery};
+use curia_registry::{consul_dir::Imported, tokens::Tokens};
+use curia_runtime::{
+    log_throttle::LogThrottle, security::Security, timer::sleep, worker_thread::WorkerThread,
+};
+use futures_lite::FutureExt;
+use http::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use wire::{Hello, Index, Query, QueryBody, ReadMode, ServerId, Wait, limits};
+
+use super::{TARGET, consul, gate::Gate, options_of};
+use crate::startup::server_search::{Dialled, ServerSearch};
+
+const ROUTES: &str = "/v1/operator/migration";
+/// The wait of the blocking query for the attempt, after which the link must prove to be alive.
+const WAIT: Duration = Duration::from_secs(2);
+/// How much longer a server may take to answer before another one is tried.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two searches for a server.
+const SEARCH_PAUSE: Duration = Duration::from_millis(200);
+/// Between two log lines about the same problem.
+const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
+/// Longest problem in a report, bytes. The rest is for the names.
+const PROBLEM_BYTES_MAX: usize = REPORT_BYTES_MAX - 400;
+
+pub(super) struct Control {
+    config: RefCell<Rc<AgentConfig>>,
+    data_dir: PathBuf,
+    gate: Rc<Gate>,
+    search: ServerSearch,
+    /// Has the token with which `auto_encrypt` asks for a certificate.
+    enrolment_tokens: Arc<Tokens>,
+    files: Rc<WorkerThread>,
+    last_complaint: Cell<String>,
+    complaints: LogThrottle,
+}
+
+impl Control {
+    pub(super) fn new(
+        config: &AgentConfig,
+        data_dir: PathBuf,
+        gate: Rc<Gate>,
+        security: Rc<Security>,
+    ) -> Self {
+        // The Hello of a link has nothing about its sender.
+        let hello = Hello {
+            name: config.node_name.clone(),
+            datacenter: config.datacenter.clone(),
+            ..Hello::default()
+        };
+        let greeter = Greeter {
+            directory: SharedDirectory::new(Directory::new(ServerId(random_u64()), random_u64())),
+            bind: config.server_bind.ip(),
+            security,
+            hello: Rc::new(move || hello.clone()),
+        };
+        let enrolment_tokens = Tokens::of(AclTokens::default());
+        let upstream = Rc::new(Upstream::new(
+            Arc::clone(&enrolment_tokens),
+            config.rpc_hold_timeout,
+        ));
+        Self {
+            config: RefCell::new(Rc::new(config.clone())),
+            data_dir,
+            gate,
+            search: ServerSearch::of_client(config, &greeter, &upstream),
+            enrolment_tokens,
+            files: WorkerThread::new("curia-import"),
+            last_complaint: Cell::default(),
+            complaints: LogThrottle::new(COMPLAINTS_PAUSE),
+        }
+    }
+
+    /// Takes the tokens, checks and directory of a reloaded configuration.
+    pub(super) fn configure(&self, new: &AgentConfig) {
+        let mut config = AgentConfig::clone(&self.config());
+        if let Some((old, new)) = config.raft.membership.standby.as_mut().zip(options_of(new)) {
+            (old.token, old.data_dir) = (new.token.clone(), new.data_dir.clone());
+        }
+        config.reload(new.clone());
+        self.config.replace(Rc::new(config));
+    }
+
+    fn config(&self) -> Rc<AgentConfig> {
+        Rc::clone(&self.config.borrow())
+    }
+
+    fn options(&self) -> StandbyOptions {
+        options_of(&self.config()).expect("it is a standby").clone()
+    }
+
+    /// The tokens that the agent will have after the switch.
+    async fn agent_tokens(&self) -> Result<AclTokens, String> {
+        let (acl, from) = (self.config().acl.clone(), self.options().data_dir);
+        let read = move || {
+            Tokens::open(&from, acl.tokens, acl.enable_token_persistence).map(|it| it.now())
+        };
+        let tokens = self
+            .files
+            .run(read)
+            .await
+            .map_err(|error| error.to_string())?;
+        tokens.map_err(|error| format!("standby.consul_data_dir: {error}"))
+    }
+
+    async fn agent_token(&self) -> Result<String, String> {
+        let tokens = self.agent_tokens().await?;
+        let token = tokens.agent.as_ref().or(tokens.default.as_ref());
+        Ok(token.map_or(ANONYMOUS_SECRET, |it| it.expose()).to_owned())
+    }
+
+    /// Returns when the data directory is ready for the agent.
+    pub(super) async fn until_switched(&self) {
+        let following = async {
+            let (mut last, mut has_own_token) = (None, true);
+            loop {
+                // It is unknown which cluster's tokens apply until a server has answered.
+                self.enrolment_tokens.reconfigure(match has_own_token {
+                    true => AclTokens {
+                        agent: self.options().token,
+                        ..AclTokens::default()
+                    },
+                    false => self.agent_tokens().await.unwrap_or_default(),
+                });
+                let why = match self.search.any("", last).await {
+                    Ok(Dialled { link, answer, .. }) => {
+                        last = Some(answer.address);
+                        (self.search.known.borrow_mut()).learn(
+                            answer.incarnation,
+                            answer.members,
+                            true,
+                        );
+                        let followed = self
+                            .follow(&link, &answer.incarnation.cluster.to_string())
+                            .await;
+                        link.close();
+                        match followed {
+                            Ok(()) => return,
+                            Err(why) => format!("{}: {why}", link.server()),
+                        }
+                    }
+                    Err(why) => {
+                        has_own_token = !has_own_token;
+                        why
+                    }
+                };
+                self.complain(format!("not attached to curia's servers: {why}"));
+                sleep(SEARCH_PAUSE).await;
+            }
+        };
+        following.or(self.search.renew_certificate()).await;
+    }
+
+    /// Follows one server until the switch, or until something fails.
+    async fn follow(&self, link: &Link, cluster: &str) -> Result<(), String> {
+        let (mut index, mut reported) = (0, None);
+        loop {
+            let target = format!("{ROUTES}/attempt?index={index}&wait={}s", WAIT.as_secs());
+            let (seen, body) = ask(link, &LinkRequest::new(Method::GET, target), WAIT).await?;
+            let attempt: Attempt =
+                serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            index = seen;
+            loop {
+                match self
+                    .gate
+                    .change(|standby| standby.observe(cluster, &attempt))
+                {
+                    Step::Stay => break,
+                    Step::Prepare => self.prepare(&attempt).await,
+                    Step::Release => {
+                        log::info!(target: TARGET, "the attempt was aborted: requests go to Consul again");
+                        let record = self.gate.standby().record().clone();
+                        // After a restart it would only hold until it has asked again.
+                        if let Err(why) = self.store(&record).await {
+                            self.complain(why);
+                        }
+                    }
+                    Step::Switch { is_prepared } => return self.switch(link, is_prepared).await,
+                    Step::OtherCluster => {
+                        return Err(format!(
+                            "it is not of the cluster {} whose decision this agent awaits; if that cluster is gone \
+                             and has not switched, stop this agent and empty its -data-dir",
+                            self.gate.standby().record().cluster
+                        ));
+                    }
+                }
+            }
+            let report = self.named(self.gate.standby().record().report.clone());
+            if reported.as_ref() != Some(&report) {
+                self.report(link, &report).await?;
+                if reported.replace(report).is_none() {
+                    log::info!(target: TARGET, "listed as a standby by server {}", link.server());
+                }
+            }
+        }
+    }
+
+    fn named(&self, mut report: Report) -> Report {
+        let config = self.config();
+        report.node.clone_from(&config.node_name);
+        report.address = config.server_advertise.ip().to_string();
+        report
+    }
+
+    async fn report(&self, link: &Link, report: &Report) -> Result<(), String> {
+        let node = utf8_percent_encode(&report.node, NON_ALPHANUMERIC);
+        let token = self.options().token;
+        let mut request = LinkRequest::new(Method::PUT, format!("{ROUTES}/standby/{node}"))
+            .with_token(token.as_ref().map_or(ANONYMOUS_SECRET, |it| it.expose()));
+        request.body = curia_query::json(report).into();
+        let answer = ask(link, &request, Duration::ZERO).await;
+        answer
+            .map(drop)
+            .map_err(|why| match why.starts_with("403") {
+                true => format!(
+                    "{why}; set standby.token to a token of curia's with node:write on this node"
+                ),
+                false => why,
+            })
+    }
+
+    /// Answers an open attempt. After a problem it holds nothing, and its report makes the attempt fail.
+    async fn prepare(&self, attempt: &Attempt) {
+        let answer = |report| self.gate.standby().answer(attempt, report);
+        let prepared = async {
+            let record = answer(self.examine(attempt).await?);
+            self.store(&record).await.map(|()| record)
+        };
+        let record = prepared.await.unwrap_or_else(|mut problem: String| {
+            log::warn!(target: TARGET, "not ready for attempt {}: {problem}", attempt.number);
+            problem.truncate(problem.floor_char_boundary(PROBLEM_BYTES_MAX));
+            answer(Report {
+                problem,
+                ..Report::default()
+            })
+        });
+        self.gate.change(|standby| standby.adopt(record));
+    }
+
+    async fn examine(&self, attempt: &Attempt) -> Result<Report, String> {
+        let config = self.config();
+        if attempt.is_rehearsal {
+            consul::check_access(&config, &self.options().http, &self.agent_token().await?).await?;
+        } else {
+            log::info!(target: TARGET, "holding requests: attempt={}", attempt.number);
+            self.drain(attempt).await?;
+        }
+        let imported = self.import(!attempt.is_rehearsal).await?;
+        let configured_id = config.node_id.map(|id| id.to_string());
+        let shortest_ttl = consul::shortest_ttl(&config, &imported);
+        Ok(Report {
+            node_id: configured_id.or(imported.node_id()).unwrap_or_default(),
+            shortest_ttl_ms: shortest_ttl.map_or(0, |ttl| ttl.as_millis() as u64),
+            ..Report::default()
+        })
+    }
+
+    async fn drain(&self, attempt: &Attempt) -> Result<(), String> {
+        // Half, so that the problem is reported while the command still waits.
+        let limit = Duration::from_millis(attempt.timeout_ms) / 2;
+        let late = async {
+            sleep(limit).await;
+            Err(format!("Consul has not answered a write within {limit:?}"))
+        };
+        let drained = async {
+            self.gate.drained().await;
+            Ok(())
+        };
+        drained.or(late).await
+    }
+
+    async fn import(&self, writes: bool) -> Result<Imported, String> {
+        let (from, to) = (self.options().data_dir, self.data_dir.clone());
+        let import = move || consul::import(&from, writes.then_some(&to));
+        self.files
+            .run(import)
+            .await
+            .map_err(|error| error.to_string())?
+    }
+
+    async fn store(&self, record: &Record) -> Result<(), String> {
+        let record = record.clone();
+        self.write(move |data_dir| super::store(&data_dir, &record))
+            .await
+    }
+
+    async fn write(
+        &self,
+        write: impl FnOnce(PathBuf) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), String> {
+        let data_dir = self.data_dir.clone();
+        let written = self.files.run(move || write(data_dir)).await.flatten();
+        written.map_err(|error| format!("{}: {error}", self.data_dir.display()))
+    }
+
+    /// Completes the data directory. After an error, requests stay held and it is tried again.
+    async fn switch(&self, link: &Link, is_prepared: bool) -> Result<(), String> {
+        if !is_prepared {
+            log::warn!(
+                target: TARGET,
+                "the fleet has switched without this agent: what Consul has acknowledged through it since then is lost"
+            );
+            self.gate.drained().await;
+            self.import(true).await?;
+        }
+        match self.statuses(link).await {
+            Ok(statuses) => {
+                self.write(move |data_dir| statuses.complete(&data_dir))
+                    .await?
+            }
+            Err(why) => log::warn!(
+                target: TARGET,
+                "checks other than TTL checks keep their initial status until their first run: {why}"
+            ),
+        }
+        let record = self.gate.standby().switched();
+        self.store(&record).await?;
+        self.gate.change(|standby| standby.adopt(record));
+        log::info!(target: TARGET, "the fleet has switched: requests go to curia");
+        Ok(())
+    }
+
+    /// The statuses of this node's checks in the restored catalog. Consul stores only those of TTL checks.
+    async fn statuses(&self, link: &Link) -> Result<Imported, String> {
+        let node = self.config().node_name.clone();
+        let query = Query {
+            mode: ReadMode::Default,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Record(RecordQuery::Agent(AgentQuery::Node { node }).encode()),
+        };
+        let request = LinkRequest::internal("query", Bytes::new(), true)
+            .with_token(&self.agent_token().await?);
+        let asked = async {
+            let mut body = open(link, &request, query.encode().into())
+                .await
+                .map_err(|it| it.message)?;
+            body.whole(limits::DOCUMENT_BYTES_MAX)
+                .await
+                .map_err(|it| it.0)
+        };
+        let rows = NodeRows::decode(&asked.or(late(Duration::ZERO)).await?);
+        let mut statuses = Imported::default();
+        for check in rows.map_err(|error| error.to_string())?.checks {
+            statuses.add_status(&check.check_id, &check.status, &check.output);
+        }
+        Ok(statuses)
+    }
+
+    fn complain(&self, text: String) {
+        let is_new = self.last_complaint.replace(text.clone()) != text;
+        if self.complaints.speak(Instant::now()).is_some() || is_new {
+            log::warn!(target: TARGET, "{text}");
+        }
+    }
+}
+
+/// The index and the body of a successful response. `wait` is that of a blocking query.
+async fn ask(link: &Link, request: &LinkRequest, wait: Duration) -> Result<(u64, Bytes), String> {
+    let asked = async {
+        let (head, mut body) = link
+            .send(request)
+            .await
+            .map_err(|it| it.to_string())?
+            .into_parts();
+        let body = body
+            .whole(limits::REPLY_BYTES_MAX)
+            .await
+            .map_err(|it| it.0)?;
+        if !head.status.is_success() {
+            return Err(format!(
+                "{} {}",
+                head.status.as_u16(),
+                String::from_utf8_lossy(&body)
+            ));
+        }
+        let index = head.headers.get("x-consul-index");
+        Ok((
+            index
+                .and_then(|it| it.to_str().ok()?.parse().ok())
+                .unwrap_or(0),
+            body,
+        ))
+    };
+    asked.or(late(wait)).await
+}
+
+async fn late<T>(wait: Duration) -> Result<T, String> {
+    sleep(wait + ANSWER_TIMEOUT).await;
+    Err(format!("no answer within {:?}", wait + ANSWER_TIMEOUT))
+}

@@ -1,0 +1,181 @@
+//! The order of the steps of `curia migrate`.
+//!
+//! Invariant: the archive is saved only after every standby has confirmed the attempt that it is restored in.
+
+use std::time::Duration;
+
+use crate::{
+    Attempt, Phase, Report,
+    obstacles::{self, Client, Status},
+};
+
+/// How long a rehearsal waits for the answers of the standbys.
+const ROLL_CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a rehearsal, which delays no request.
+const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the command asks for the decision of an attempt that has failed.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The two clusters. Each call blocks, and may fail whether or not it has taken effect.
+pub trait Clusters {
+    /// curia's status.
+    fn status(&mut self) -> Result<Status, String>;
+    /// The last attempt. It needs no token, so it works before and after the switch.
+    fn attempt(&mut self) -> Result<Attempt, String>;
+    /// Opens an attempt.
+    fn open(&mut self, attempt: &Attempt) -> Result<(), String>;
+    /// Aborts an attempt if it is open.
+    fn abort(&mut self, number: u64) -> Result<(), String>;
+    /// Consul's live clients.
+    fn clients(&mut self) -> Result<Vec<Client>, String>;
+    /// Saves a consistent archive from Consul.
+    fn save(&mut self) -> Result<(), String>;
+    /// Restores that archive in an attempt, which decides it unless it is a rehearsal.
+    fn restore(&mut self, number: u64) -> Result<(), String>;
+    /// Waits a moment.
+    fn pause(&mut self);
+    /// The time of a monotonic clock.
+    fn now(&self) -> Duration;
+    /// Shows progress.
+    fn tell(&mut self, line: &str);
+}
+
+/// The result of [`rehearse`].
+#[derive(Debug)]
+pub struct Rehearsal {
+    /// What would make a switch fail.
+    pub obstacles: Vec<String>,
+    /// The answers of the standbys.
+    pub standbys: Vec<Report>,
+    /// How long requests would have been held.
+    pub pause: Duration,
+}
+
+/// The result of [`switch`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// The fleet is on curia.
+    Switched,
+    /// It stays on Consul, for this reason.
+    Aborted(String),
+    /// The attempt has failed for this reason, and curia's servers do not tell their decision.
+    Unknown(String),
+}
+
+fn open(
+    clusters: &mut impl Clusters,
+    is_rehearsal: bool,
+    timeout: Duration,
+) -> Result<u64, String> {
+    let attempt = Attempt {
+        number: clusters.attempt()?.number + 1,
+        phase: Phase::Open,
+        is_rehearsal,
+        timeout_ms: timeout.as_millis() as u64,
+    };
+    clusters.open(&attempt).map(|()| attempt.number)
+}
+
+/// The status once every standby has answered, or at `deadline`.
+fn answers(
+    clusters: &mut impl Clusters,
+    number: u64,
+    deadline: Duration,
+) -> Result<Status, String> {
+    loop {
+        let status = clusters.status()?;
+        let has_all = status.standbys.iter().all(|it| it.attempt == number);
+        if has_all || clusters.now() >= deadline || !is_open(&status, number) {
+            return Ok(status);
+        }
+        clusters.pause();
+    }
+}
+
+fn is_open(status: &Status, number: u64) -> bool {
+    (status.attempt.number, status.attempt.phase) == (number, Phase::Open)
+}
+
+const INTERRUPTED: &str = "the attempt has ended early: it timed out, a standby was added or lost its record, \
+                           or another command has begun; run the command again";
+
+/// Tries every step of a switch without holding a request or changing the state.
+pub fn rehearse(clusters: &mut impl Clusters) -> Result<Rehearsal, String> {
+    let number = open(clusters, true, REHEARSAL_TIMEOUT)?;
+    let rehearsal = try_steps(clusters, number);
+    // The next attempt replaces a rehearsal that is still open.
+    let _ = clusters.abort(number);
+    rehearsal
+}
+
+fn try_steps(clusters: &mut impl Clusters, number: u64) -> Result<Rehearsal, String> {
+    let begun = clusters.now();
+    let status = answers(clusters, number, begun + ROLL_CALL_TIMEOUT)?;
+    if !is_open(&status, number) {
+        return Err(INTERRUPTED.to_owned());
+    }
+    let mut obstacles = obstacles::of_standbys(number, &status, &clusters.clients()?);
+    clusters.tell("Rehearsing the copy");
+    let copied = clusters.save().and_then(|()| clusters.restore(number));
+    obstacles.extend(copied.err());
+    Ok(Rehearsal {
+        obstacles,
+        standbys: status.standbys,
+        pause: clusters.now() - begun,
+    })
+}
+
+/// Holds the fleet's requests, copies the state and decides.
+///
+/// # Errors
+/// If the attempt is not known to have opened. If it has, the servers abort it after `timeout`.
+pub fn switch(clusters: &mut impl Clusters, timeout: Duration) -> Result<Decision, String> {
+    let deadline = clusters.now() + timeout;
+    let number = open(clusters, false, timeout)?;
+    clusters.tell(&format!("Attempt {number}: holding requests"));
+    Ok(match hold_and_copy(clusters, number, deadline) {
+        Ok(()) => Decision::Switched,
+        Err(why) => decision_after_failure(clusters, number, why),
+    })
+}
+
+fn hold_and_copy(
+    clusters: &mut impl Clusters,
+    number: u64,
+    deadline: Duration,
+) -> Result<(), String> {
+    let status = answers(clusters, number, deadline)?;
+    if !is_open(&status, number) && clusters.now() < deadline {
+        return Err(INTERRUPTED.to_owned());
+    }
+    // Asked again, because a machine may have joined Consul since the rehearsal.
+    let obstacles = obstacles::of_standbys(number, &status, &clusters.clients()?);
+    if !obstacles.is_empty() {
+        return Err(obstacles.join("\n"));
+    }
+    let count = status.standbys.len();
+    clusters.tell(&format!("All standbys hold ({count}); saving from Consul"));
+    clusters.save()?;
+    clusters.tell("Restoring into curia");
+    clusters.restore(number)
+}
+
+/// A restore that has failed here may yet succeed on a server, so only the log tells the decision.
+fn decision_after_failure(clusters: &mut impl Clusters, number: u64, why: String) -> Decision {
+    let deadline = clusters.now() + DECISION_TIMEOUT;
+    while clusters.now() < deadline {
+        // After a switch the token is unknown, and this fails.
+        let _ = clusters.abort(number);
+        match clusters.attempt() {
+            Ok(last) if last.phase == Phase::Switched => return Decision::Switched,
+            Ok(last)
+                if last.number > number
+                    || (last.number, last.phase) == (number, Phase::Aborted) =>
+            {
+                return Decision::Aborted(why);
+            }
+            _ => clusters.pause(),
+        }
+    }
+    Decision::Unknown(why)
+}

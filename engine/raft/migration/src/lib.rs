@@ -1,0 +1,15 @@
+//! The move of a fleet from Consul, as a two-phase commit without I/O.
+//!
+//! The coordinator is curia's log (`curia_fsm::migration`). A [`standby`] is a participant, and [`command`] drives
+//! an attempt. [`obstacles`] compares the two clusters.
+//!
+//! Invariant: no write that Consul has acknowledged through a listed standby is missing from the archive of an
+//! attempt that switches.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod command;
+pub mod obstacles;
+pub mod standby;
+
+pub use curia_fsm::migration::{Attempt, Phase, Report};

@@ -1,0 +1,221 @@
+//! What stands in the way of a switch. Each obstacle is a sentence with its remedy.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::Deserialize;
+
+use crate::{Attempt, Report};
+
+/// The timeout of a switch, unless a TTL asks for less.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+/// Longest timeout of a switch.
+pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+/// The settings in which the two clusters must agree.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Settings {
+    /// The datacenter's name.
+    pub datacenter: String,
+    /// `allow` or `deny`; `None` with ACLs off.
+    pub default_policy: Option<String>,
+}
+
+/// curia's side: the result of `GET /v1/operator/migration/status`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Status {
+    /// The last attempt.
+    pub attempt: Attempt,
+    /// The listed standbys.
+    pub standbys: Vec<Report>,
+    /// The names of the servers.
+    pub servers: Vec<String>,
+    /// The cluster's settings.
+    #[serde(flatten)]
+    pub settings: Settings,
+}
+
+/// A live client agent of Consul.
+#[derive(Clone, Debug, Default)]
+pub struct Client {
+    /// Its node's name.
+    pub node: String,
+    /// Its node ID.
+    pub node_id: String,
+    /// The address that it advertises.
+    pub address: String,
+}
+
+/// Compares Consul's settings with curia's.
+pub fn of_settings(consul: &Settings, curia: &Settings) -> Vec<String> {
+    let mut found = Vec::new();
+    if consul.datacenter != curia.datacenter {
+        found.push(format!(
+            "Consul's datacenter is {:?} and curia's {:?}; start curia's cluster with Consul's name",
+            consul.datacenter, curia.datacenter
+        ));
+    }
+    if consul.default_policy != curia.default_policy {
+        let [theirs, ours] = [consul, curia].map(|it| match &it.default_policy {
+            Some(policy) => format!("ACLs with the default policy {policy:?}"),
+            None => "no ACLs".to_owned(),
+        });
+        found.push(format!(
+            "Consul has {theirs}, and curia {ours}; give curia's servers Consul's acl settings"
+        ));
+    }
+    found
+}
+
+/// Why the standbys are not ready for the attempt `number`, or do not cover Consul's clients.
+pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<String> {
+    let mut found = Vec::new();
+    if status.standbys.is_empty() {
+        found.push(
+            "no standby is listed; without client agents, move by the manual procedure".into(),
+        );
+    }
+    for Report {
+        node,
+        attempt,
+        problem,
+        ..
+    } in &status.standbys
+    {
+        if *attempt != number {
+            found.push(format!(
+                "the standby {node:?} does not answer; start it, or if its machine is gone, run `curia migrate remove`"
+            ));
+        } else if !problem.is_empty() {
+            found.push(format!("the standby {node:?} is not ready: {problem}"));
+        }
+    }
+    let by_name = (status.standbys.iter()).map(|it| (it.node.to_lowercase(), it));
+    let by_name = BTreeMap::from_iter(by_name);
+    for Client {
+        node,
+        node_id,
+        address,
+    } in clients
+    {
+        if status
+            .servers
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(node))
+        {
+            found.push(format!(
+                "Consul's client {node:?} has the name of a curia server; rename that server"
+            ));
+        }
+        let Some(standby) = by_name.get(&node.to_lowercase()) else {
+            found.push(format!(
+                "Consul's client {node:?} has no standby; start one on its machine, or read the log of that standby"
+            ));
+            continue;
+        };
+        if standby.confirms(number) && !standby.node_id.eq_ignore_ascii_case(node_id) {
+            found.push(format!(
+                "the standby {node:?} has the node ID {:?}, and Consul's client {node_id:?}; correct its \
+                 standby.consul_data_dir or node_id",
+                standby.node_id
+            ));
+        }
+        if standby.address != *address {
+            found.push(format!(
+                "the standby {node:?} advertises {:?}, and Consul's client {address:?}; set its advertise_addr",
+                standby.address
+            ));
+        }
+    }
+    found
+}
+
+/// The timeout of a switch: the one that is `asked` for, or else the default. It stays below half of `shortest_ttl`,
+/// so that no session or check expires because of the hold.
+pub fn timeout(
+    asked: Option<Duration>,
+    shortest_ttl: Option<Duration>,
+) -> Result<Duration, String> {
+    let ttl = shortest_ttl.unwrap_or(Duration::MAX);
+    match asked {
+        None => Ok(TIMEOUT_DEFAULT.min(ttl / 20 * 9)),
+        Some(asked) if asked < Duration::from_millis(1) || asked > TIMEOUT_MAX => {
+            Err(format!("-timeout must be from 1ms to {TIMEOUT_MAX:?}"))
+        }
+        Some(asked) if asked >= ttl / 2 => Err(format!(
+            "-timeout must be below half of {ttl:?}, the shortest TTL of a session or check; lower it, or raise that TTL"
+        )),
+        Some(asked) => Ok(asked),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_difference_between_a_client_and_its_standby_is_named() {
+        let client = |node: &str| Client {
+            node: node.into(),
+            node_id: "id".into(),
+            address: "a".into(),
+        };
+        let standby = |node: &str, attempt, problem: &str, node_id: &str, address: &str| Report {
+            node: node.into(),
+            node_id: node_id.into(),
+            address: address.into(),
+            attempt,
+            problem: problem.into(),
+            shortest_ttl_ms: 0,
+        };
+        let status = Status {
+            standbys: vec![
+                standby("READY", 2, "", "ID", "a"),
+                standby("silent", 1, "", "", "a"),
+                standby("unable", 2, "why", "", "a"),
+                standby("other", 2, "", "x", "b"),
+            ],
+            servers: vec!["server".into()],
+            ..Status::default()
+        };
+        let clients = ["ready", "silent", "unable", "other", "server"].map(client);
+        let expected = [
+            r#""silent" does not answer"#,
+            r#""unable" is not ready: why"#,
+            r#""other" has the node ID "x""#,
+            r#""other" advertises "b""#,
+            "has the name of a curia server",
+            r#""server" has no standby"#,
+        ];
+        let found = of_standbys(2, &status, &clients);
+        assert_eq!(found.len(), expected.len(), "{found:?}");
+        for (found, expected) in found.iter().zip(expected) {
+            assert!(found.contains(expected), "{found}");
+        }
+        assert_eq!(of_standbys(2, &Status::default(), &[]).len(), 1);
+    }
+
+    #[test]
+    fn settings_must_agree() {
+        let open = Settings::default();
+        let guarded = Settings {
+            datacenter: "dc2".into(),
+            default_policy: Some("deny".into()),
+        };
+        assert_eq!(of_settings(&guarded, &open).len(), 2);
+        assert!(of_settings(&guarded, &guarded).is_empty());
+    }
+
+    #[test]
+    fn the_timeout_stays_below_half_a_ttl_and_timeout_max() {
+        let ms = |ms| Some(Duration::from_millis(ms));
+        assert_eq!(timeout(None, None), Ok(TIMEOUT_DEFAULT));
+        assert_eq!(timeout(None, ms(10_000)).ok(), ms(4500));
+        assert_eq!(timeout(ms(4999), ms(10_000)).ok(), ms(4999));
+        assert_eq!(timeout(Some(TIMEOUT_MAX), None), Ok(TIMEOUT_MAX));
+        for (asked, ttl) in [(ms(5000), ms(10_000)), (ms(60_001), None), (ms(0), None)] {
+            assert!(timeout(asked, ttl).is_err());
+        }
+    }
+}

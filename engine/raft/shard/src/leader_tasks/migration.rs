@@ -1,0 +1,32 @@
+//! Aborts the attempt of a `curia migrate` that has died, so that the standbys release their requests.
+
+use curia_fsm::migration::{MigrationStep, Phase, attempt};
+use curia_state::Tables;
+
+/// Between two looks at the attempt, ns.
+const LOOK_INTERVAL_NS: u64 = 100_000_000;
+
+/// The timeout of the open attempt. A new leader counts it from its own first look.
+#[derive(Debug, Default)]
+pub struct AttemptTimeout {
+    next_look_ns: u64,
+    /// The attempt's number, and when it is due, ns.
+    open: Option<(u64, u64)>,
+}
+
+impl AttemptTimeout {
+    /// The abort that a leader should propose now, if any. It is due again until it is applied.
+    pub fn due(&mut self, now_ns: u64, tables: &Tables) -> Option<MigrationStep> {
+        if now_ns < self.next_look_ns {
+            return None;
+        }
+        self.next_look_ns = now_ns + LOOK_INTERVAL_NS;
+        let last = Some(attempt(tables)).filter(|it| it.phase == Phase::Open)?;
+        let first_due_ns = now_ns.saturating_add(last.timeout_ms.saturating_mul(1_000_000));
+        let seen = self.open.filter(|(number, _)| *number == last.number);
+        let (number, due_ns) = *self
+            .open
+            .insert(seen.unwrap_or((last.number, first_due_ns)));
+        (now_ns >= due_ns).then_some(MigrationStep::Abort(number))
+    }
+}

@@ -1,0 +1,312 @@
+//! Tests of standbys and `curia migrate`. A second cluster of curia stands in for Consul; `scripts/test-migrate` has the real one.
+
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    thread,
+};
+
+use serde_json::json;
+
+use crate::{
+    cli_support::{curia, finish},
+    cluster::{check, group::Group, server::Server, wait_for},
+    links::client_agents::{client, holder, lock, wait_for_serf_health, wait_until},
+};
+
+const ATTEMPT: &str = "/v1/operator/migration/attempt";
+
+/// Both clusters, and one machine with the old client and its standby.
+struct Fleet {
+    standby: Server,
+    old_client: Server,
+    old: Group,
+    new: Group,
+}
+
+impl Fleet {
+    fn new(new_flags: &[&str]) -> Self {
+        let (old, new) = (Group::formed(1, &[]), Group::formed(1, new_flags));
+        let old_client = client(&old, 4, "app", 0, &[]);
+        wait_for_serf_health(&old[0], "app", "passing");
+        let dir = old.home().join("consul");
+        fs::create_dir_all(dir.join("services")).unwrap();
+        fs::write(dir.join("node-id"), old_client.node_id()).unwrap();
+        let service = json!({"Service": {"ID": "web", "Service": "web", "Port": 80}});
+        fs::write(dir.join("services/web"), service.to_string()).unwrap();
+        let flags = [
+            format!("-retry-join={}", new.ip(0)),
+            format!("-advertise={}", old.ip(4)),
+            "-set=http_config.allow_write_http_from=127.0.0.1/32".to_owned(),
+            format!("-set=standby.consul_http_addr={}", old_client.at(8500)),
+            format!("-set=standby.consul_dns_addr={}", old_client.at(8600)),
+            format!("-set=standby.consul_data_dir={}", dir.display()),
+        ];
+        let mut standby = new.client(4, "app", "standby", &flags.each_ref().map(|it| &**it));
+        standby.start();
+        standby.wait_for_log("listed as a standby");
+        Self {
+            standby,
+            old_client,
+            old,
+            new,
+        }
+    }
+
+    /// Whether the command has succeeded, and all that it has printed.
+    fn migrate(&self, words: &[&str]) -> (bool, String) {
+        let new = format!("-http-addr={}", self.new[0].http_address());
+        let old = format!("-consul-addr={}", self.old[0].http_address());
+        let addresses = [&*new, &*old];
+        let addresses = &addresses[..if words[0] == "remove" { 1 } else { 2 }];
+        let done = finish(
+            curia(&[&["migrate", words[0]], addresses, &words[1..]].concat()),
+            "",
+        );
+        (
+            done.code == Some(0),
+            format!("{done:?}").replace("\\\"", "\""),
+        )
+    }
+
+    fn fails(&self, words: &[&str], why: &str) {
+        let (is_done, text) = self.migrate(words);
+        assert!(!is_done && text.contains(why), "{why}: {text}");
+    }
+
+    /// Opens an attempt that no command drives, and waits until the standby has confirmed it.
+    fn hold(&self, timeout_ms: u64) -> u64 {
+        let number = self.new[0].document(ATTEMPT).unwrap()["Number"]
+            .as_u64()
+            .unwrap()
+            + 1;
+        let attempt = json!({"Number": number, "TimeoutMs": timeout_ms});
+        self.new[0]
+            .http()
+            .document("PUT", ATTEMPT, &attempt)
+            .unwrap();
+        wait_until(&self.new[0], "/v1/operator/migration/status", |status| {
+            status["Standbys"][0]["Attempt"] == number
+        });
+        number
+    }
+}
+
+/// Sends a request as it is typed. The response is read to the end of the connection.
+fn send(agent: &Server, line: &str, connection: &str) -> impl FnOnce() -> String + use<> {
+    let mut socket = TcpStream::connect(agent.at(8500)).unwrap();
+    let head = format!(
+        "{line} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\nConnection: {connection}\r\n\r\n"
+    );
+    socket.write_all(head.as_bytes()).unwrap();
+    move || {
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        response
+    }
+}
+
+#[test]
+fn a_fleet_switches_with_its_locks_and_open_requests() {
+    let mut fleet = Fleet::new(&[]);
+    let session = lock(&fleet.standby, "lock");
+    assert_eq!(holder(&fleet.old[0], "lock"), session);
+    let quoted = send(
+        &fleet.standby,
+        r#"GET /v1/catalog/nodes?filter=Node=="app""#,
+        "close",
+    )();
+    assert!(
+        quoted.contains("X-Consul-Index: ") && quoted.contains(r#""Node":"app""#),
+        "{quoted}"
+    );
+    let row = fleet.standby.document("/v1/kv/lock").unwrap();
+    assert!(
+        fleet
+            .standby
+            .http()
+            .put("/v1/kv/watched", b"")
+            .unwrap()
+            .is_true()
+    );
+    let index = fleet.standby.document("/v1/kv/watched").unwrap()[0]["ModifyIndex"].clone();
+    let watch = send(
+        &fleet.standby,
+        &format!("GET /v1/kv/watched?raw&index={index}&wait=90s"),
+        "keep-alive",
+    );
+
+    let (is_ready, text) = fleet.migrate(&["check"]);
+    assert!(is_ready && text.contains("Expect a pause"), "{text}");
+    assert_eq!(fleet.new[0].http().get("/v1/kv/lock").unwrap().status, 404);
+    let http = fleet.standby.http();
+    let (written, text) = thread::scope(|scope| {
+        let switching = scope.spawn(|| fleet.migrate(&["switch", "-fence=exit 3"]));
+        let put = |key: &usize| {
+            http.put(&format!("/v1/kv/k/{key}?cas=0"), b"")
+                .unwrap()
+                .is_true()
+        };
+        let written = (0..)
+            .take_while(|_| !switching.is_finished())
+            .inspect(|key| assert!(put(key)));
+        (written.count(), switching.join().unwrap().1)
+    });
+    assert!(
+        text.contains("on curia, but:\\n  the fence command failed"),
+        "{text}"
+    );
+    fleet.old_client.kill();
+    fleet.old[0].kill();
+
+    let keys = fleet.standby.document("/v1/kv/k/?keys").unwrap();
+    assert_eq!(keys.as_array().unwrap().len(), written);
+    assert_eq!(fleet.standby.document("/v1/kv/lock").unwrap(), row);
+    assert!(
+        fleet
+            .standby
+            .http()
+            .put("/v1/kv/watched", b"changed")
+            .unwrap()
+            .is_true()
+    );
+    let woken = watch();
+    assert!(
+        woken.starts_with("HTTP/1.1 200") && woken.contains("Connection: close"),
+        "{woken}"
+    );
+    wait_until(&fleet.new[0], "/v1/catalog/service/web", |all| {
+        all[0]["Node"] == "app"
+    });
+    fleet.fails(&["switch"], "has already taken over");
+
+    fleet.standby.kill();
+    fleet.standby.start();
+    wait_for("the agent", || {
+        check(
+            fleet.standby.document("/v1/agent/service/web").is_ok(),
+            String::new,
+        )
+    });
+    assert_eq!(holder(&fleet.standby, "lock"), session);
+}
+
+#[test]
+fn a_standby_holds_across_its_restart_until_the_servers_abort() {
+    let mut fleet = Fleet::new(&[]);
+    let number = fleet.hold(300_000);
+    fleet.fails(&["check"], "is under way");
+    fleet.new[0].pause();
+    fleet.standby.kill();
+    fleet.standby.start();
+    let stale = || {
+        fleet
+            .standby
+            .http()
+            .get("/v1/kv/held?stale")
+            .map(|it| it.status)
+    };
+    wait_for("the standby", || {
+        check(matches!(stale(), Ok(404)), String::new)
+    });
+    let held = send(&fleet.standby, "PUT /v1/kv/held", "close");
+    assert!((0..20).all(|_| matches!(stale(), Ok(404))));
+    fleet.new[0].resume();
+    wait_for("the abort", || {
+        let answer = fleet.new[0].http().delete(&format!("{ATTEMPT}/{number}"));
+        check(answer.is_ok_and(|it| it.status == 200), String::new)
+    });
+    assert!(held().ends_with("true"));
+
+    fleet.hold(2000);
+    assert!(send(&fleet.standby, "PUT /v1/kv/released", "close")().ends_with("true"));
+    assert_eq!(fleet.new[0].document(ATTEMPT).unwrap()["Phase"], "aborted");
+    assert_eq!(
+        fleet.old[0].document("/v1/kv/?keys").unwrap(),
+        json!(["held", "released"])
+    );
+
+    // Without the servers' decision, a request fails at its time limit and is never sent.
+    fleet.hold(3000);
+    fleet.new[0].kill();
+    let late = send(&fleet.standby, "PUT /v1/kv/late", "close")();
+    assert!(late.contains("the request was not applied"), "{late}");
+    assert_eq!(fleet.old[0].http().get("/v1/kv/late").unwrap().status, 404);
+
+    fleet.standby.kill();
+    fleet
+        .standby
+        .flags
+        .retain(|flag| !flag.contains("standby."));
+    fleet.standby.start();
+    fleet.standby.wait_for_log("keep the standby block");
+}
+
+#[test]
+fn the_check_names_what_stands_in_the_way() {
+    Fleet::new(&["-shards=2"]).fails(&["check"], "has several shards");
+    let mut fleet = Fleet::new(&[]);
+    let through_standby = format!("-consul-addr={}", fleet.standby.at(8500));
+    fleet.fails(&["check", &through_standby], "this is a standby");
+    fleet.new[0].put_through_elections("/v1/kv/used", b"");
+    fleet.fails(&["switch"], "curia's cluster has keys");
+    fleet.new[0].http().delete("/v1/kv/used").unwrap();
+
+    let ttl = json!({"TTL": "10s"});
+    fleet
+        .standby
+        .http()
+        .document("PUT", "/v1/session/create", &ttl)
+        .unwrap();
+    let checks = fleet.old.home().join("consul/checks");
+    let udp = json!({"Check": {"CheckID": "u", "Name": "u"}, "ChkType": {"UDP": "h:1", "Interval": 1_000_000_000}});
+    fs::create_dir(&checks).unwrap();
+    fs::write(checks.join("u"), udp.to_string()).unwrap();
+    let (_, text) = fleet.migrate(&["switch", "-timeout=5s"]);
+    for why in [
+        r#""app" is not ready: curia cannot take 1"#,
+        "below half of 10s",
+    ] {
+        assert!(text.contains(why), "{why}: {text}");
+    }
+
+    fleet.standby.kill();
+    assert!(fleet.migrate(&["remove", "app"]).0);
+    fleet.fails(&["remove", "app"], "no standby");
+    fleet.fails(&["check"], r#"client "app" has no standby"#);
+}
+
+#[test]
+fn a_mistake_in_the_standby_block_is_named() {
+    let (http, dir) = (
+        "-set=standby.consul_http_addr=",
+        "-set=standby.consul_data_dir=/opt/consul",
+    );
+    for (flags, why) in [
+        (
+            format!("{http}127.0.0.1:18500"),
+            "needs consul_http_addr and consul_data_dir",
+        ),
+        (
+            format!("{dir} {http}127.0.0.1:18500"),
+            "needs consul_dns_addr",
+        ),
+        (
+            format!("{dir} {http}127.0.0.1:8500"),
+            "listens at 127.0.0.1:8500 itself",
+        ),
+        (
+            format!("{dir} {http}192.0.2.1:8500"),
+            "is not a loopback address",
+        ),
+        (
+            format!("{dir} {http}unix://c -server"),
+            "only a client agent",
+        ),
+    ] {
+        let words = format!("agent -data-dir=/nonexistent/curia -bind=127.0.0.1 {flags}");
+        let done = finish(curia(&Vec::from_iter(words.split(' '))), "");
+        assert!(format!("{done:?}").contains(why), "{why}: {done:?}");
+    }
+}
