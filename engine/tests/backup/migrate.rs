@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{Read, Write},
-    net::TcpStream,
+    net::{Shutdown, TcpStream},
     thread,
 };
 
@@ -100,6 +100,9 @@ fn send(agent: &Server, line: &str, connection: &str) -> impl FnOnce() -> String
         "{line} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\nConnection: {connection}\r\n\r\n"
     );
     socket.write_all(head.as_bytes()).unwrap();
+    if connection == "close" {
+        socket.shutdown(Shutdown::Write).unwrap();
+    }
     move || {
         let mut response = String::new();
         socket.read_to_string(&mut response).unwrap();
@@ -136,6 +139,10 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
         &format!("GET /v1/kv/watched?raw&index={index}&wait=90s"),
         "keep-alive",
     );
+
+    // Its client has closed its sending side.
+    let ended = send(&fleet.standby, &format!("GET /v1/kv/watched?index={index}&wait=10m"), "close")();
+    assert!(ended.starts_with("HTTP/1.1 200"), "{ended}");
 
     let (is_ready, text) = fleet.migrate(&["check"]);
     assert!(is_ready && text.contains("Expect a pause"), "{text}");
@@ -234,10 +241,17 @@ fn a_standby_holds_across_its_restart_until_the_servers_abort() {
     assert!(late.contains("the request was not applied"), "{late}");
     assert_eq!(fleet.old[0].http().get("/v1/kv/late").unwrap().status, 404);
 
+    fleet.new[0].start();
+    fleet.standby.put_through_elections("/v1/kv/after-restart", b"");
+
+    // A new leader does not wait for the timeout.
+    fleet.hold(300_000);
+    fleet.new[0].kill();
+    fleet.new[0].start();
+    fleet.standby.put_through_elections("/v1/kv/inherited", b"");
+
     fleet.standby.kill();
-    fleet
-        .standby
-        .flags
+    fleet.standby.flags
         .retain(|flag| !flag.contains("standby."));
     fleet.standby.start();
     fleet.standby.wait_for_log("keep the standby block");
@@ -249,6 +263,11 @@ fn the_check_names_what_stands_in_the_way() {
     let mut fleet = Fleet::new(&[]);
     let through_standby = format!("-consul-addr={}", fleet.standby.at(8500));
     fleet.fails(&["check", &through_standby], "this is a standby");
+    let itself = format!("-consul-addr={}", fleet.new[0].http_address());
+    fleet.fails(&["switch", &itself], "is no live client of the cluster");
+    let unknown = br#"{"Name": "only-in-consul"}"#;
+    (fleet.standby.http().send("PUT", "/v1/agent/service/register", unknown)).unwrap();
+    fleet.fails(&["check"], r#"with SIGHUP: ["only-in-consul"]"#);
     fleet.new[0].put_through_elections("/v1/kv/used", b"");
     fleet.fails(&["switch"], "curia's cluster has keys");
     fleet.new[0].http().delete("/v1/kv/used").unwrap();

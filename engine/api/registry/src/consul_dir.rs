@@ -55,8 +55,8 @@ pub fn convert(stored: [&[u8]; 3]) -> BTreeMap<String, Vec<u8>> {
 pub struct Imported {
     /// By their paths inside it.
     files: BTreeMap<String, Vec<u8>>,
-    /// The number of services.
-    pub services: usize,
+    /// The ids of the services.
+    pub services: BTreeSet<String>,
     /// The ids of the checks.
     pub checks: BTreeSet<String>,
     /// The shortest TTL among them.
@@ -65,6 +65,8 @@ pub struct Imported {
     pub polled: Vec<String>,
     /// The node that the checks name.
     pub node: String,
+    /// The tokens that Consul has persisted.
+    pub tokens: BTreeMap<TokenKind, Secret>,
     /// Why a file was left out.
     pub invalid: Vec<String>,
 }
@@ -148,12 +150,18 @@ impl Imported {
                 }
             }
         }
-        let file = from.join(tokens::FILE);
-        if exists(&file)? {
-            imported.take(&file, Self::tokens)?;
-        }
+        imported.read_tokens(from)?;
         imported.invalid.sort();
         Ok(imported)
+    }
+
+    /// Reads only the tokens of that directory.
+    pub fn read_tokens(&mut self, from: &Path) -> Result<(), String> {
+        let file = from.join(tokens::FILE);
+        match exists(&file)? {
+            true => self.take(&file, Self::tokens),
+            false => Ok(()),
+        }
     }
 
     fn take(&mut self, file: &Path, convert: Convert) -> Result<(), String> {
@@ -179,8 +187,8 @@ impl Imported {
         service["Token"] = text(stored, "Token").into();
         let named = |why| format!("service {:?}: {why}", text(&service, "ID"));
         let id = ServiceDefinition::from_value(&service).map_err(named)?.id;
-        self.put(&Place::Service(id), json!({"Service": service}));
-        self.services += 1;
+        self.put(&Place::Service(id.clone()), json!({"Service": service}));
+        self.services.insert(id);
         Ok(())
     }
 
@@ -236,6 +244,7 @@ impl Imported {
             all.insert(kind, Secret::new(secret.to_owned()));
         }
         (self.files).insert(tokens::FILE.to_owned(), tokens::encode(&all));
+        self.tokens = all;
         Ok(())
     }
 
@@ -243,11 +252,6 @@ impl Imported {
     pub fn node_id(&self) -> Option<String> {
         let id = self.files.get(NODE_ID)?;
         Some(String::from_utf8_lossy(id).to_lowercase())
-    }
-
-    /// Whether Consul has persisted tokens.
-    pub fn has_tokens(&self) -> bool {
-        self.files.contains_key(tokens::FILE)
     }
 
     /// Takes a check's status from the catalog, unless Consul has stored one.

@@ -1,6 +1,6 @@
 //! What stands in the way of a switch. Each obstacle is a sentence with its remedy.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
 
 use serde::Deserialize;
 
@@ -71,6 +71,7 @@ pub fn of_settings(consul: &Settings, curia: &Settings) -> Vec<String> {
 /// Why the standbys are not ready for the attempt `number`, or do not cover Consul's clients.
 pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<String> {
     let mut found = Vec::new();
+    let live = BTreeSet::from_iter(clients.iter().map(|it| it.node.to_lowercase()));
     if status.standbys.is_empty() {
         found.push(
             "no standby is listed; without client agents, move by the manual procedure".into(),
@@ -89,6 +90,11 @@ pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<Stri
             ));
         } else if !problem.is_empty() {
             found.push(format!("the standby {node:?} is not ready: {problem}"));
+        } else if !live.contains(&node.to_lowercase()) {
+            // The archive would come from another cluster than the one that this standby's applications use.
+            found.push(format!(
+                "the standby {node:?} is no live client of the cluster at -consul-addr; correct that address, or its node_name"
+            ));
         }
     }
     let by_name = (status.standbys.iter()).map(|it| (it.node.to_lowercase(), it));
@@ -174,6 +180,7 @@ mod tests {
                 standby("READY", 2, "", "ID", "a"),
                 standby("silent", 1, "", "", "a"),
                 standby("unable", 2, "why", "", "a"),
+                standby("stranger", 2, "", "id", "a"),
                 standby("other", 2, "", "x", "b"),
             ],
             servers: vec!["server".into()],
@@ -183,6 +190,7 @@ mod tests {
         let expected = [
             r#""silent" does not answer"#,
             r#""unable" is not ready: why"#,
+            r#""stranger" is no live client"#,
             r#""other" has the node ID "x""#,
             r#""other" advertises "b""#,
             "has the name of a curia server",

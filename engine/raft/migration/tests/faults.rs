@@ -232,12 +232,13 @@ impl World {
 
     fn step_leader(&mut self) {
         let last = self.curia.attempt();
-        let waited = STEP * (self.step - self.opened_at.max(self.leaderless_until)) as u32;
+        let waited = STEP * (self.step - self.opened_at) as u32;
+let is_due = waited >= Duration::from_millis(last.timeout_ms) || self.opened_at < self.leaderless_until;
         if !self.proposed.is_empty() {
             let at = self.random.usize(..self.proposed.len());
             let command = self.proposed.remove(at);
             let _ = self.commit(command);
-        } else if last.phase == Phase::Open && waited >= Duration::from_millis(last.timeout_ms) {
+        } else if last.phase == Phase::Open && is_due {
             self.proposed
                 .push(MigrationStep::Abort(last.number).encode());
         }

@@ -66,6 +66,8 @@ pub(crate) struct Client {
     query: Vec<String>,
     /// For a server to begin its answer, beyond what it was told to wait.
     patience: Duration,
+    /// What to do if no server answers.
+    remedy: &'static str,
 }
 
 /// A server's answer.
@@ -138,6 +140,7 @@ impl Client {
             who,
             query,
             patience: ANSWER_TIMEOUT,
+            remedy: "Start one with `curia agent -dev`, or set the address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
         })
     }
 
@@ -347,11 +350,15 @@ impl Client {
         }
     }
 
+    /// Replaces the advice for a server that does not answer.
+    pub(crate) fn with_remedy(self, remedy: &'static str) -> Self {
+        Self { remedy, ..self }
+    }
+
     fn unreachable(&self, why: &str) -> CliError {
         CliError(format!(
-            "no server answers at {}: {why}. Start one with `curia agent -dev`, or set the \
-             address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
-            self.address.name()
+            "no server answers at {}: {why}. {}",
+ self.address.name(), self.remedy
         ))
     }
 }

@@ -73,7 +73,7 @@ fn import(flags: &ImportAgent) -> Result<(), String> {
             to.display()
         )
     })?;
-    let (services, checks) = (imported.services, imported.checks.len());
+    let (services, checks) = (imported.services.len(), imported.checks.len());
     let (what, advice) = match imported.node_id().is_some() {
         true => ("the node ID", ""),
         false => (
@@ -88,7 +88,7 @@ fn import(flags: &ImportAgent) -> Result<(), String> {
     if fs::metadata(to).is_ok_and(|it| it.uid() == 0) {
         done += "\nThe directory is root's; if the agent runs as another user, change that with chown -R";
     }
-    if imported.has_tokens() {
+    if !imported.tokens.is_empty() {
         done += "\nImported the agent's tokens; curia uses them with acl.enable_token_persistence = true";
     }
     say(done).map_err(|CliError(why)| why)

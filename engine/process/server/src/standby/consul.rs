@@ -1,22 +1,21 @@
-//! What a standby takes from the machine's Consul client: its data directory, and its verdict on the agent token.
+//! What a standby takes from the machine's Consul client: its data directory, and its answers in a rehearsal.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeSet, error::Error, path::Path, time::Duration};
 
-use bytes::Bytes;
-use curia_config::{AgentConfig, HttpAddress, definitions::CheckKind};
-use curia_registry::consul_dir::Imported;
+use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
+use curia_config::{AgentConfig, HttpAddress, acl::{AclOptions, AclTokens, Secret}, definitions::CheckKind};
+use curia_registry::{consul_dir::Imported, tokens::Tokens};
 use curia_runtime::{clock::unix_time, timer::sleep};
 use futures_lite::FutureExt;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Either, Full, Limited};
 use serde_json::{Value, json};
+use wire::limits::DOCUMENT_BYTES_MAX;
 
 use super::proxy::Onward;
 
 /// How long Consul's client may take to answer a question of the standby.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest answer to one, bytes.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// Converts Consul's data directory, and writes the result `to` a directory if one is given. Blocks.
 pub(super) fn import(from: &Path, to: Option<&Path>) -> Result<Imported, String> {
@@ -47,56 +46,116 @@ pub(super) fn shortest_ttl(config: &AgentConfig, imported: &Imported) -> Option<
     ttls.chain(imported.shortest_ttl).min()
 }
 
-/// Checks that Consul's client answers, and that the agent will be admitted with `token` after the switch.
-pub(super) async fn check_access(
-    config: &AgentConfig,
-    consul: &HttpAddress,
-    token: &str,
-) -> Result<(), String> {
-    let wanted = json!([{"Resource": "node", "Segment": config.node_name, "Access": "write"}]);
-    let late = async {
-        sleep(ANSWER_TIMEOUT).await;
-        Err(format!("no answer within {ANSWER_TIMEOUT:?}").into())
-    };
-    let answer = authorize(consul, token, &wanted).or(late).await;
-    let (status, body) = answer.map_err(|why| format!("Consul's client at {consul}: {why}"))?;
-    let is_allowed = serde_json::from_slice::<Value>(&body).is_ok_and(|it| it[0]["Allow"] == true);
-    let has_acls = match status {
-        StatusCode::OK | StatusCode::FORBIDDEN => true,
-        StatusCode::UNAUTHORIZED => false,
-        // It lacks the route, as Consul does before 1.7.
-        StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => return Ok(()),
-        _ => {
-            let why = String::from_utf8_lossy(&body);
-            return Err(format!(
-                "Consul's client at {consul} answers {status}: {why}"
-            ));
-        }
-    };
-    match (has_acls, config.acl.enabled) {
-        (true, false) | (false, true) => Err(format!(
-            "set acl.enabled = {has_acls}, as Consul's client has it"
-        )),
-        (true, true) if !is_allowed => Err(
-            "set acl.tokens.agent to a token of Consul's with node:write on this node".to_owned(),
-        ),
-        _ => Ok(()),
+/// The tokens that the agent will have after the switch. Blocks.
+pub(super) fn tokens(from: &Path, acl: AclOptions) -> Result<AclTokens, String> {
+    let (tokens, mut imported) = (Tokens::of(acl.tokens), Imported::default());
+    if acl.enable_token_persistence {
+        imported.read_tokens(from)?;
     }
+    for (kind, secret) in imported.tokens {
+        tokens.set(kind, secret);
+    }
+    Ok(tokens.now())
 }
 
-async fn authorize(
-    consul: &HttpAddress,
-    token: &str,
-    wanted: &Value,
-) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    let request = Request::builder()
-        .method(Method::POST)
-        .uri("/v1/internal/acl/authorize")
-        .header(header::HOST, "localhost")
-        .header(curia_link::X_CONSUL_TOKEN, token)
-        .body(Either::Right(Full::from(wanted.to_string())))?;
-    let mut onward = Onward::to_consul(consul, None).await?;
-    let (head, body) = onward.sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
-    Ok((head.status, body.to_bytes()))
+/// The one among them with which the agent is admitted.
+pub(super) fn agent_token(tokens: &AclTokens) -> &str {
+    let token = tokens.agent.as_ref().or(tokens.default.as_ref());
+    token.map_or(ANONYMOUS_SECRET, Secret::expose)
+}
+
+/// Consul's client, and the agent that is to replace it.
+pub(super) struct Client<'c> {
+    pub(super) config: &'c AgentConfig,
+    pub(super) address: HttpAddress,
+    pub(super) tokens: AclTokens,
+}
+
+impl Client<'_> {
+    /// Runs `import`, and checks that the agent would have the tokens, services and checks of Consul's client.
+    pub(super) async fn compare(
+        &self,
+        import: impl Future<Output = Result<Imported, String>>,
+    ) -> Result<Imported, String> {
+        self.compare_acls().await?;
+        // What comes or goes during the import is in only one of the two lists.
+        let (before, imported) = (self.registrations().await?, import.await?);
+        let (after, config) = (self.registrations().await?, self.config);
+        let services = config.services.iter().map(|it| &it.id).chain(&imported.services);
+        let checks = config.checks.iter().map(|it| &it.id).chain(&imported.checks);
+        let known = BTreeSet::from_iter(services.chain(checks));
+        let missing = Vec::from_iter(before.intersection(&after).filter(|id| !known.contains(id)));
+        match missing.is_empty() {
+            true => Ok(imported),
+            false => Err(format!(
+                "copy these services or checks from Consul's configuration to curia's, and reload it with SIGHUP: {missing:?}"
+            )),
+        }
+    }
+
+    async fn compare_acls(&self) -> Result<(), String> {
+        let wanted = json!([{"Resource": "node", "Segment": self.config.node_name, "Access": "write"}]);
+        let route = "/v1/internal/acl/authorize";
+        let (status, verdict) = self.ask(route, agent_token(&self.tokens), Some(wanted)).await?;
+        let has_acls = match status {
+            StatusCode::OK | StatusCode::FORBIDDEN => true,
+            StatusCode::UNAUTHORIZED => false,
+            // It lacks the route, as Consul does before 1.7.
+            StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => return Ok(()),
+            _ => return Err(format!("Consul's client at {} answers {status}; read its log", self.address)),
+        };
+        if has_acls != self.config.acl.enabled {
+            return Err(format!("set acl.enabled = {has_acls}, as Consul's client has it"));
+        }
+        if has_acls && verdict[0]["Allow"] != true {
+            return Err("set acl.tokens.agent to a token of Consul's with node:write on this node".to_owned());
+        }
+        let default = self.tokens.default.as_ref().map_or(ANONYMOUS_SECRET, Secret::expose);
+        // Without a token, Consul may refuse the route instead of showing the anonymous token.
+        let anonymous = json!(ANONYMOUS_ACCESSOR);
+        let accessor = async |token| {
+            let own = self.ask("/v1/acl/token/self", token, None).await;
+            own.map(|(_, own)| own.get("AccessorID").unwrap_or(&anonymous).clone())
+        };
+        match accessor("").await? == accessor(default).await? {
+            true => Ok(()),
+            false => Err("set acl.tokens.default to the default token that Consul's client has".to_owned()),
+        }
+    }
+
+    /// The ids of the services, and of the node's own checks, that the agent token or the default token may read.
+    async fn registrations(&self) -> Result<BTreeSet<String>, String> {
+        let mut ids = BTreeSet::new();
+        for route in ["/v1/agent/services", "/v1/agent/checks"] {
+            for token in [agent_token(&self.tokens), ""] {
+                let all = self.ask(route, token, None).await?.1;
+                let all = all.as_object().into_iter().flatten();
+                let own = all.filter(|(_, it)| it["ServiceID"].as_str().is_none_or(str::is_empty));
+                ids.extend(own.map(|(id, _)| id.clone()));
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Sends a `GET`, or a `POST` with `body`. An answer that is not JSON is `null`.
+    async fn ask(&self, route: &str, token: &str, body: Option<Value>) -> Result<(StatusCode, Value), String> {
+        let asked = async {
+            let request = Request::builder()
+                .method(if body.is_some() { Method::POST } else { Method::GET })
+                .uri(route)
+                .header(header::HOST, "localhost")
+                .header(curia_link::X_CONSUL_TOKEN, token)
+                .body(Either::Right(body.map(|it| Full::from(it.to_string())).unwrap_or_default()))?;
+            let mut onward = Onward::to_consul(&self.address, None).await?;
+            let (head, body) = onward.sender.send_request(request).await?.into_parts();
+            let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await?.to_bytes();
+            Ok((head.status, serde_json::from_slice(&body).unwrap_or_default()))
+        };
+        let late = async {
+            sleep(ANSWER_TIMEOUT).await;
+            Err(format!("no answer within {ANSWER_TIMEOUT:?}").into())
+        };
+        let answer: Result<_, Box<dyn Error + Send + Sync>> = asked.or(late).await;
+        answer.map_err(|why| format!("Consul's client at {}: {why}", self.address))
+    }
 }

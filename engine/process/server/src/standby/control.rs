@@ -118,21 +118,8 @@ impl Control {
     /// The tokens that the agent will have after the switch.
     async fn agent_tokens(&self) -> Result<AclTokens, String> {
         let (acl, from) = (self.config().acl.clone(), self.options().data_dir);
-        let read = move || {
-            Tokens::open(&from, acl.tokens, acl.enable_token_persistence).map(|it| it.now())
-        };
-        let tokens = self
-            .files
-            .run(read)
-            .await
-            .map_err(|error| error.to_string())?;
-        tokens.map_err(|error| format!("standby.consul_data_dir: {error}"))
-    }
-
-    async fn agent_token(&self) -> Result<String, String> {
-        let tokens = self.agent_tokens().await?;
-        let token = tokens.agent.as_ref().or(tokens.default.as_ref());
-        Ok(token.map_or(ANONYMOUS_SECRET, |it| it.expose()).to_owned())
+        let read = self.files.run(move || consul::tokens(&from, acl));
+        read.await.map_err(|error| error.to_string())?
     }
 
     /// Returns when the data directory is ready for the agent.
@@ -265,13 +252,15 @@ impl Control {
 
     async fn examine(&self, attempt: &Attempt) -> Result<Report, String> {
         let config = self.config();
-        if attempt.is_rehearsal {
-            consul::check_access(&config, &self.options().http, &self.agent_token().await?).await?;
+        let imported = if attempt.is_rehearsal {
+            let (address, tokens) = (self.options().http, self.agent_tokens().await?);
+            let client = consul::Client { config: &config, address, tokens };
+            client.compare(self.import(false)).await?
         } else {
             log::info!(target: TARGET, "holding requests: attempt={}", attempt.number);
             self.drain(attempt).await?;
-        }
-        let imported = self.import(!attempt.is_rehearsal).await?;
+            self.import(true).await?
+        };
         let configured_id = config.node_id.map(|id| id.to_string());
         let shortest_ttl = consul::shortest_ttl(&config, &imported);
         Ok(Report {
@@ -286,7 +275,7 @@ impl Control {
         let limit = Duration::from_millis(attempt.timeout_ms) / 2;
         let late = async {
             sleep(limit).await;
-            Err(format!("Consul has not answered a write within {limit:?}"))
+            Err(format!("a write has not finished within {limit:?}, because its client or Consul is slow; run the command again"))
         };
         let drained = async {
             self.gate.drained().await;
@@ -356,7 +345,7 @@ impl Control {
             body: QueryBody::Record(RecordQuery::Agent(AgentQuery::Node { node }).encode()),
         };
         let request = LinkRequest::internal("query", Bytes::new(), true)
-            .with_token(&self.agent_token().await?);
+            .with_token(consul::agent_token(&self.agent_tokens().await?));
         let asked = async {
             let mut body = open(link, &request, query.encode().into())
                 .await

@@ -28,7 +28,7 @@ use curia_runtime::{
     dial::connect, owned_task::OwnedTask, security::Security, stream::Stream, timer::sleep,
 };
 use curia_syntax::durations::parse_duration;
-use futures_lite::{AsyncReadExt, AsyncWrite, FutureExt};
+use futures_lite::{AsyncReadExt, AsyncWrite, FutureExt, future::poll_fn};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{Either, Full};
 use hyper::{
@@ -66,6 +66,7 @@ pub(super) struct Proxy {
 
 /// One client's connection.
 struct Client {
+    stream: Rc<RefCell<Stream>>,
     proxy: Rc<Proxy>,
     address: Option<SocketAddr>,
     /// The address of this machine that a remote client has connected to.
@@ -98,7 +99,7 @@ impl Onward {
         let mut builder = Builder::new();
         let handshake = builder
             .preserve_header_case(true)
-            .handshake(Io(stream, Bytes::new()));
+            .handshake(Io(Rc::new(stream.into()), Bytes::new()));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // The request that an error concerns gets it too.
         let _driver = OwnedTask::spawn(async { drop(connection.await) });
@@ -125,7 +126,9 @@ impl Proxy {
             false => Stream::new(socket).ok()?,
         };
         let first = first_bytes(&mut stream).await.ok()?;
+        let stream = Rc::new(RefCell::new(stream));
         let client = &Client {
+            stream: Rc::clone(&stream),
             proxy: self,
             address,
             reached_at: own.filter(|_| is_remote).map(|it| it.ip()),
@@ -134,6 +137,8 @@ impl Proxy {
         let service =
             service_fn(|request| async { Ok::<_, Infallible>(client.answer(request).await) });
         let mut builder = http1::Builder::new();
+        // A client that has sent its request may close its sending side and still get its response.
+        builder.half_close(true);
         builder
             .preserve_header_case(true)
             .title_case_headers(true)
@@ -184,21 +189,27 @@ impl Client {
         for name in [header::CONTENT_LENGTH, header::TRANSFER_ENCODING] {
             parts.headers.remove(name);
         }
-        let mut is_late = gate.standby().route(kind).is_none();
+        let (mut is_late, mut has_left) = (gate.standby().route(kind).is_none(), false);
+        let blocks = with_wait_left(&parts.uri, Duration::ZERO).is_some();
         loop {
             let (route, mut parts) = (self.route(kind).await?, parts.clone());
             if std::mem::replace(&mut is_late, true) {
-                parts.uri = with_wait_left(&parts.uri, begun.elapsed()).unwrap_or(parts.uri);
+                let waited = if has_left { Duration::MAX } else { begun.elapsed() };
+                parts.uri = with_wait_left(&parts.uri, waited).unwrap_or(parts.uri);
             }
             let request = Request::from_parts(parts, Either::Right(Full::default()));
-            let rerouted = async {
-                gate.other_route(kind, Some(route)).await;
+            // The blocking query of a client that may be gone is answered at once.
+            let left = poll_fn(|cx| match blocks && !has_left {
+                true => self.stream.borrow_mut().poll_ended(cx).map(|()| has_left = true),
+                false => Poll::Pending,
+            });
+            let rerouted = async { _ = gate.other_route(kind, Some(route)).await };
+            let interrupted = async {
+                rerouted.or(left).await;
                 None
             };
-            if let Some(result) = rerouted
-                .or(async { Some(self.send(route, request).await) })
-                .await
-            {
+            let sent = async { Some(self.send(route, request).await) };
+            if let Some(result) = interrupted.or(sent).await {
                 return result;
             }
         }
@@ -310,7 +321,7 @@ fn with_wait_left(uri: &Uri, waited: Duration) -> Option<Uri> {
 }
 
 /// A stream as hyper takes it, and bytes that were read from it before.
-struct Io(Stream, Bytes);
+struct Io(Rc<RefCell<Stream>>, Bytes);
 
 impl hyper::rt::Read for Io {
     fn poll_read(
@@ -323,7 +334,7 @@ impl hyper::rt::Read for Io {
             cursor.put_slice(&self.1.split_to(length));
         } else {
             let buffer = &mut [0; READ_BYTES_MAX][..cursor.remaining().min(READ_BYTES_MAX)];
-            let length = ready!(self.0.poll_read(cx, buffer))?;
+            let length = ready!(Stream::poll_read(&mut self.0.borrow_mut(), cx, buffer))?;
             cursor.put_slice(&buffer[..length]);
         }
         Poll::Ready(Ok(()))
@@ -332,19 +343,19 @@ impl hyper::rt::Read for Io {
 
 impl hyper::rt::Write for Io {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(Pin::new(&mut self.0), cx, bytes)
+        AsyncWrite::poll_write(Pin::new(&mut *self.0.borrow_mut()), cx, bytes)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.borrow_mut()).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_close(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.borrow_mut()).poll_close(cx)
     }
 }
 

@@ -1,12 +1,14 @@
 //! Aborts the attempt of a `curia migrate` that has died, so that the standbys release their requests.
 
+use std::mem;
+
 use curia_fsm::migration::{MigrationStep, Phase, attempt};
 use curia_state::Tables;
 
 /// Between two looks at the attempt, ns.
 const LOOK_INTERVAL_NS: u64 = 100_000_000;
 
-/// The timeout of the open attempt. A new leader counts it from its own first look.
+/// The timeout of the open attempt. A new leader cannot know how much of it has passed, and aborts at once.
 #[derive(Debug, Default)]
 pub struct AttemptTimeout {
     next_look_ns: u64,
@@ -20,9 +22,10 @@ impl AttemptTimeout {
         if now_ns < self.next_look_ns {
             return None;
         }
-        self.next_look_ns = now_ns + LOOK_INTERVAL_NS;
+        let is_first_look = mem::replace(&mut self.next_look_ns, now_ns + LOOK_INTERVAL_NS) == 0;
         let last = Some(attempt(tables)).filter(|it| it.phase == Phase::Open)?;
-        let first_due_ns = now_ns.saturating_add(last.timeout_ms.saturating_mul(1_000_000));
+        let timeout_ms = if is_first_look { 0 } else { last.timeout_ms };
+let first_due_ns = now_ns.saturating_add(timeout_ms.saturating_mul(1_000_000));
         let seen = self.open.filter(|(number, _)| *number == last.number);
         let (number, due_ns) = *self
             .open

@@ -401,6 +401,7 @@ impl LeaderTasks {
         self.clock.lost();
         self.reaper = Reaper::default();
         self.staging = Staging::default();
+        self.attempt = Default::default();
     }
 
     /// Called when this replica is elected.

@@ -26,6 +26,9 @@ const POLL: Duration = Duration::from_millis(20);
 /// Makes a standby refuse a request, which it would otherwise hold. Servers ignore it.
 pub(super) const NOT_FOR_STANDBYS: &str = "curia-migrate";
 
+/// For a server that does not answer.
+pub(super) const REMEDY: &str = "Name a running server of that cluster";
+
 /// The two clusters.
 pub(super) struct Both {
     curia: Client,
@@ -47,7 +50,7 @@ impl Both {
         grace: Duration,
     ) -> Result<Self, String> {
         Ok(Self {
-            curia: Client::new(curia).map_err(of_curia)?,
+            curia: Client::new(curia).map_err(of_curia)?.with_remedy(REMEDY),
             consul: Consul::new(consul)?,
             grace,
             begun: Instant::now(),
@@ -75,6 +78,7 @@ fn accepted(reply: Result<Reply, CliError>) -> Result<Reply, String> {
     match reply.status {
         200 => Ok(reply),
         400 | 409 => Err(String::from_utf8_lossy(&reply.body).into_owned()),
+        404 => Err("-http-addr is not a curia server of release 0.4 or later".to_owned()),
         _ => Err(of_curia(reply.refusal())),
     }
 }

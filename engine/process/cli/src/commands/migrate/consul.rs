@@ -5,7 +5,7 @@ use std::{io::Read, time::Duration};
 use curia_migration::obstacles::{self, Settings};
 use serde_json::Value;
 
-use super::{clusters::NOT_FOR_STANDBYS, duration};
+use super::{clusters::{NOT_FOR_STANDBYS, REMEDY}, duration};
 use crate::{
     client::{Client, Reply, flags::ClientFlags, path_of},
     error::CliError,
@@ -38,7 +38,7 @@ fn text(value: &Value) -> String {
 
 impl Consul {
     pub(super) fn new(flags: &ClientFlags) -> Result<Self, String> {
-        Client::new(flags).map(Self).map_err(of_consul)
+        Ok(Self(Client::new(flags).map_err(of_consul)?.with_remedy(REMEDY)))
     }
 
     fn ask(&self, path: &str, query: &[&str]) -> Result<Reply, String> {

@@ -236,17 +236,15 @@ fn switch(flags: &SwitchFlags) -> Result<String, String> {
         }
         Decision::Unknown(why) => {
             return Err(format!(
-                "the decision is unknown, and requests stay held until curia has a leader; `curia migrate check` \
-                 then tells whether it has switched:\n{why}"
+                "the decision is unknown; `curia migrate check` with the -http-addr of a running server tells it. \
+                 Requests are held only while curia has no leader:\n{why}"
             ));
         }
     }
     warn(std::mem::take(&mut both.warnings));
-    // At once, before sessions expire in Consul and change its keys.
+    let mut problems = Vec::from_iter(release(&after, &standbys));
     let bypassed = both.consul.changes_after(both.archive_index);
-    let mut problems =
-        bypassed.unwrap_or_else(|why| vec![format!("cannot look for later writes: {why}")]);
-    problems.extend(release(&after, &standbys));
+    problems.extend(bypassed.unwrap_or_else(|why| vec![format!("cannot look for later writes: {why}")]));
     problems.extend(
         flags
             .fence
@@ -254,7 +252,7 @@ fn switch(flags: &SwitchFlags) -> Result<String, String> {
             .and_then(|command| fence(both, command)),
     );
     match problems.is_empty() {
-        true => Ok("The fleet is on curia. Stop Consul's agents.".to_owned()),
+        true => Ok("The fleet is on curia. Stop Consul's agents with a signal: `consul leave` now reaches curia.".to_owned()),
         false => Err(format!(
             "the fleet is on curia, but:\n{}",
             problems.join("\n")
