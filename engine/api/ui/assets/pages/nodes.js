@@ -20,7 +20,7 @@ const COLUMNS = [
   { title: "Health", class: "fit", cell: ({ status }) => healthBadge(status) },
   { title: "Node", class: "name", cell: ({ name }) => link(href("nodes", name), name) },
   { title: "Instances", class: "fit", cell: healthyInstances },
-  { title: "Address", class: "wide", cell: ({ Address }) => mono(Address) },
+  { title: "Address", class: "fit wide", cell: ({ Address }) => mono(Address) },
   { title: "Metadata", class: "wide", cell: ({ Meta }) => tags(metaPairs(Meta)) },
   ...CHECK_COLUMNS,
 ];
