@@ -118,6 +118,10 @@ export function errorNotice(error) {
   if (error.message === "ACL not found") {
     return notice("bad", "Unknown token.", "It has expired, was deleted, or is of another datacenter. Log in again.");
   }
+  // A server before release 0.4 says this to a client agent of every route that it lacks.
+  if (error.message === "this endpoint is served only at an agent's own HTTP address") {
+    return notice("warn", "Not available yet.", "This page needs a newer release on the servers.");
+  }
   const [, right] = /lacks permission (.+?)(\. The anonymous token.*)?$/s.exec(error.message) ?? [];
   if (right) {
     const remedy = token() ? "Your token lacks it." : "Log in with a token that has it.";
