@@ -141,7 +141,11 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
     );
 
     // Its client has closed its sending side.
-    let ended = send(&fleet.standby, &format!("GET /v1/kv/watched?index={index}&wait=10m"), "close")();
+    let ended = send(
+        &fleet.standby,
+        &format!("GET /v1/kv/watched?index={index}&wait=10m"),
+        "close",
+    )();
     assert!(ended.starts_with("HTTP/1.1 200"), "{ended}");
 
     let (is_ready, text) = fleet.migrate(&["check"]);
@@ -242,7 +246,9 @@ fn a_standby_holds_across_its_restart_until_the_servers_abort() {
     assert_eq!(fleet.old[0].http().get("/v1/kv/late").unwrap().status, 404);
 
     fleet.new[0].start();
-    fleet.standby.put_through_elections("/v1/kv/after-restart", b"");
+    fleet
+        .standby
+        .put_through_elections("/v1/kv/after-restart", b"");
 
     // A new leader does not wait for the timeout.
     fleet.hold(300_000);
@@ -251,7 +257,9 @@ fn a_standby_holds_across_its_restart_until_the_servers_abort() {
     fleet.standby.put_through_elections("/v1/kv/inherited", b"");
 
     fleet.standby.kill();
-    fleet.standby.flags
+    fleet
+        .standby
+        .flags
         .retain(|flag| !flag.contains("standby."));
     fleet.standby.start();
     fleet.standby.wait_for_log("keep the standby block");
@@ -266,7 +274,11 @@ fn the_check_names_what_stands_in_the_way() {
     let itself = format!("-consul-addr={}", fleet.new[0].http_address());
     fleet.fails(&["switch", &itself], "is no live client of the cluster");
     let unknown = br#"{"Name": "only-in-consul"}"#;
-    (fleet.standby.http().send("PUT", "/v1/agent/service/register", unknown)).unwrap();
+    (fleet
+        .standby
+        .http()
+        .send("PUT", "/v1/agent/service/register", unknown))
+    .unwrap();
     fleet.fails(&["check"], r#"with SIGHUP: ["only-in-consul"]"#);
     fleet.new[0].put_through_elections("/v1/kv/used", b"");
     fleet.fails(&["switch"], "curia's cluster has keys");

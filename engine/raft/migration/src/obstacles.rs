@@ -1,6 +1,9 @@
 //! What stands in the way of a switch. Each obstacle is a sentence with its remedy.
 
-use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use serde::Deserialize;
 

@@ -233,7 +233,8 @@ impl World {
     fn step_leader(&mut self) {
         let last = self.curia.attempt();
         let waited = STEP * (self.step - self.opened_at) as u32;
-let is_due = waited >= Duration::from_millis(last.timeout_ms) || self.opened_at < self.leaderless_until;
+        let is_due = waited >= Duration::from_millis(last.timeout_ms)
+            || self.opened_at < self.leaderless_until;
         if !self.proposed.is_empty() {
             let at = self.random.usize(..self.proposed.len());
             let command = self.proposed.remove(at);

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The parameters whose values are recorded.
-const SHOWN_PARAMS: [&str; 22] = [
+const SHOWN_PARAMS: [&str; 23] = [
     "acquire",
     "address",
     "cas",
@@ -40,6 +40,7 @@ const SHOWN_PARAMS: [&str; 22] = [
     "raw",
     "recurse",
     "release",
+    "resource",
     "separator",
     "service",
     "stale",

@@ -358,7 +358,8 @@ impl Client {
     fn unreachable(&self, why: &str) -> CliError {
         CliError(format!(
             "no server answers at {}: {why}. {}",
- self.address.name(), self.remedy
+            self.address.name(),
+            self.remedy
         ))
     }
 }

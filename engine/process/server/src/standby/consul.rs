@@ -3,7 +3,11 @@
 use std::{collections::BTreeSet, error::Error, path::Path, time::Duration};
 
 use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
-use curia_config::{AgentConfig, HttpAddress, acl::{AclOptions, AclTokens, Secret}, definitions::CheckKind};
+use curia_config::{
+    AgentConfig, HttpAddress,
+    acl::{AclOptions, AclTokens, Secret},
+    definitions::CheckKind,
+};
 use curia_registry::{consul_dir::Imported, tokens::Tokens};
 use curia_runtime::{clock::unix_time, timer::sleep};
 use futures_lite::FutureExt;
@@ -81,8 +85,16 @@ impl Client<'_> {
         // What comes or goes during the import is in only one of the two lists.
         let (before, imported) = (self.registrations().await?, import.await?);
         let (after, config) = (self.registrations().await?, self.config);
-        let services = config.services.iter().map(|it| &it.id).chain(&imported.services);
-        let checks = config.checks.iter().map(|it| &it.id).chain(&imported.checks);
+        let services = config
+            .services
+            .iter()
+            .map(|it| &it.id)
+            .chain(&imported.services);
+        let checks = config
+            .checks
+            .iter()
+            .map(|it| &it.id)
+            .chain(&imported.checks);
         let known = BTreeSet::from_iter(services.chain(checks));
         let missing = Vec::from_iter(before.intersection(&after).filter(|id| !known.contains(id)));
         match missing.is_empty() {
@@ -94,23 +106,40 @@ impl Client<'_> {
     }
 
     async fn compare_acls(&self) -> Result<(), String> {
-        let wanted = json!([{"Resource": "node", "Segment": self.config.node_name, "Access": "write"}]);
+        let wanted =
+            json!([{"Resource": "node", "Segment": self.config.node_name, "Access": "write"}]);
         let route = "/v1/internal/acl/authorize";
-        let (status, verdict) = self.ask(route, agent_token(&self.tokens), Some(wanted)).await?;
+        let (status, verdict) = self
+            .ask(route, agent_token(&self.tokens), Some(wanted))
+            .await?;
         let has_acls = match status {
             StatusCode::OK | StatusCode::FORBIDDEN => true,
             StatusCode::UNAUTHORIZED => false,
             // It lacks the route, as Consul does before 1.7.
             StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => return Ok(()),
-            _ => return Err(format!("Consul's client at {} answers {status}; read its log", self.address)),
+            _ => {
+                return Err(format!(
+                    "Consul's client at {} answers {status}; read its log",
+                    self.address
+                ));
+            }
         };
         if has_acls != self.config.acl.enabled {
-            return Err(format!("set acl.enabled = {has_acls}, as Consul's client has it"));
+            return Err(format!(
+                "set acl.enabled = {has_acls}, as Consul's client has it"
+            ));
         }
         if has_acls && verdict[0]["Allow"] != true {
-            return Err("set acl.tokens.agent to a token of Consul's with node:write on this node".to_owned());
+            return Err(
+                "set acl.tokens.agent to a token of Consul's with node:write on this node"
+                    .to_owned(),
+            );
         }
-        let default = self.tokens.default.as_ref().map_or(ANONYMOUS_SECRET, Secret::expose);
+        let default = self
+            .tokens
+            .default
+            .as_ref()
+            .map_or(ANONYMOUS_SECRET, Secret::expose);
         // Without a token, Consul may refuse the route instead of showing the anonymous token.
         let anonymous = json!(ANONYMOUS_ACCESSOR);
         let accessor = async |token| {
@@ -119,7 +148,9 @@ impl Client<'_> {
         };
         match accessor("").await? == accessor(default).await? {
             true => Ok(()),
-            false => Err("set acl.tokens.default to the default token that Consul's client has".to_owned()),
+            false => Err(
+                "set acl.tokens.default to the default token that Consul's client has".to_owned(),
+            ),
         }
     }
 
@@ -138,18 +169,36 @@ impl Client<'_> {
     }
 
     /// Sends a `GET`, or a `POST` with `body`. An answer that is not JSON is `null`.
-    async fn ask(&self, route: &str, token: &str, body: Option<Value>) -> Result<(StatusCode, Value), String> {
+    async fn ask(
+        &self,
+        route: &str,
+        token: &str,
+        body: Option<Value>,
+    ) -> Result<(StatusCode, Value), String> {
         let asked = async {
             let request = Request::builder()
-                .method(if body.is_some() { Method::POST } else { Method::GET })
+                .method(if body.is_some() {
+                    Method::POST
+                } else {
+                    Method::GET
+                })
                 .uri(route)
                 .header(header::HOST, "localhost")
                 .header(curia_link::X_CONSUL_TOKEN, token)
-                .body(Either::Right(body.map(|it| Full::from(it.to_string())).unwrap_or_default()))?;
+                .body(Either::Right(
+                    body.map(|it| Full::from(it.to_string()))
+                        .unwrap_or_default(),
+                ))?;
             let mut onward = Onward::to_consul(&self.address, None).await?;
             let (head, body) = onward.sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await?.to_bytes();
-            Ok((head.status, serde_json::from_slice(&body).unwrap_or_default()))
+            let body = Limited::new(body, DOCUMENT_BYTES_MAX)
+                .collect()
+                .await?
+                .to_bytes();
+            Ok((
+                head.status,
+                serde_json::from_slice(&body).unwrap_or_default(),
+            ))
         };
         let late = async {
             sleep(ANSWER_TIMEOUT).await;

@@ -254,7 +254,11 @@ impl Control {
         let config = self.config();
         let imported = if attempt.is_rehearsal {
             let (address, tokens) = (self.options().http, self.agent_tokens().await?);
-            let client = consul::Client { config: &config, address, tokens };
+            let client = consul::Client {
+                config: &config,
+                address,
+                tokens,
+            };
             client.compare(self.import(false)).await?
         } else {
             log::info!(target: TARGET, "holding requests: attempt={}", attempt.number);
@@ -275,7 +279,9 @@ impl Control {
         let limit = Duration::from_millis(attempt.timeout_ms) / 2;
         let late = async {
             sleep(limit).await;
-            Err(format!("a write has not finished within {limit:?}, because its client or Consul is slow; run the command again"))
+            Err(format!(
+                "a write has not finished within {limit:?}, because its client or Consul is slow; run the command again"
+            ))
         };
         let drained = async {
             self.gate.drained().await;

@@ -194,13 +194,21 @@ impl Client {
         loop {
             let (route, mut parts) = (self.route(kind).await?, parts.clone());
             if std::mem::replace(&mut is_late, true) {
-                let waited = if has_left { Duration::MAX } else { begun.elapsed() };
+                let waited = if has_left {
+                    Duration::MAX
+                } else {
+                    begun.elapsed()
+                };
                 parts.uri = with_wait_left(&parts.uri, waited).unwrap_or(parts.uri);
             }
             let request = Request::from_parts(parts, Either::Right(Full::default()));
             // The blocking query of a client that may be gone is answered at once.
             let left = poll_fn(|cx| match blocks && !has_left {
-                true => self.stream.borrow_mut().poll_ended(cx).map(|()| has_left = true),
+                true => self
+                    .stream
+                    .borrow_mut()
+                    .poll_ended(cx)
+                    .map(|()| has_left = true),
                 false => Poll::Pending,
             });
             let rerouted = async { _ = gate.other_route(kind, Some(route)).await };

@@ -25,7 +25,7 @@ impl AttemptTimeout {
         let is_first_look = mem::replace(&mut self.next_look_ns, now_ns + LOOK_INTERVAL_NS) == 0;
         let last = Some(attempt(tables)).filter(|it| it.phase == Phase::Open)?;
         let timeout_ms = if is_first_look { 0 } else { last.timeout_ms };
-let first_due_ns = now_ns.saturating_add(timeout_ms.saturating_mul(1_000_000));
+        let first_due_ns = now_ns.saturating_add(timeout_ms.saturating_mul(1_000_000));
         let seen = self.open.filter(|(number, _)| *number == last.number);
         let (number, due_ns) = *self
             .open

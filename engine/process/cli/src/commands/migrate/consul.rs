@@ -5,7 +5,10 @@ use std::{io::Read, time::Duration};
 use curia_migration::obstacles::{self, Settings};
 use serde_json::Value;
 
-use super::{clusters::{NOT_FOR_STANDBYS, REMEDY}, duration};
+use super::{
+    clusters::{NOT_FOR_STANDBYS, REMEDY},
+    duration,
+};
 use crate::{
     client::{Client, Reply, flags::ClientFlags, path_of},
     error::CliError,
@@ -38,7 +41,9 @@ fn text(value: &Value) -> String {
 
 impl Consul {
     pub(super) fn new(flags: &ClientFlags) -> Result<Self, String> {
-        Ok(Self(Client::new(flags).map_err(of_consul)?.with_remedy(REMEDY)))
+        Ok(Self(
+            Client::new(flags).map_err(of_consul)?.with_remedy(REMEDY),
+        ))
     }
 
     fn ask(&self, path: &str, query: &[&str]) -> Result<Reply, String> {

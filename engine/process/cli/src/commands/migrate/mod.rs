@@ -244,7 +244,9 @@ fn switch(flags: &SwitchFlags) -> Result<String, String> {
     warn(std::mem::take(&mut both.warnings));
     let mut problems = Vec::from_iter(release(&after, &standbys));
     let bypassed = both.consul.changes_after(both.archive_index);
-    problems.extend(bypassed.unwrap_or_else(|why| vec![format!("cannot look for later writes: {why}")]));
+    problems.extend(
+        bypassed.unwrap_or_else(|why| vec![format!("cannot look for later writes: {why}")]),
+    );
     problems.extend(
         flags
             .fence
