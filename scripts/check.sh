@@ -65,7 +65,7 @@ fi
 stage format cargo fmt --all -- --check
 stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,lint-rustc,quick,campaign} \
   scripts/{package,test-package,track,build-release,record-data} \
-  scripts/{install-seaweedfs,lint-python,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
+  scripts/{check-advisories,install-seaweedfs,lint-python,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 stage ruff scripts/lint-python scripts/test-migrate
 stage install-seaweedfs scripts/install-seaweedfs
 background install-ui scripts/test-ui --install
