@@ -619,3 +619,24 @@ fn reports_are_limited_by_report_bytes_max_and_standbys_max() {
     assert!(curia.apply(report("another", 0)).is_err());
     assert_eq!(curia.apply(report("n0", 1)), Ok(true));
 }
+
+/// Each line of the golden file has a command in hexadecimal, its result and the digest after it.
+#[test]
+fn the_commands_keep_their_bytes_and_their_outcomes() {
+    let mut consul = Cluster::new();
+    consul.apply(Write::Acquire.command()).unwrap();
+    let (remove, abort) = (MigrationStep::Remove("b".into()), MigrationStep::Abort(1));
+    let first = [report("a", 0), report("b", 0), attempt(1, false), abort.encode(), remove.encode()];
+    let second = [attempt(2, false), report("a", 2)];
+    let (mut curia, mut lines) = (Cluster::new(), String::new());
+    for command in [&first[..], &second, &restore(2, consul.archive())].concat() {
+        let hex = String::from_iter(command.iter().map(|byte| format!("{byte:02x}")));
+        let result = curia.apply(command);
+        lines += &format!("{hex} {result:?} {:016x}\n", curia.fsm.digest());
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/commands.txt");
+    if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, &lines).unwrap();
+    }
+    assert_eq!(lines, std::fs::read_to_string(path).unwrap());
+}

@@ -36,7 +36,7 @@ impl Choice {
                 log::info!(target: "agent", "I/O backend: epoll, as configured");
             }
             (Backend::Epoll, Some(why)) => {
-                log::warn!(target: "agent", "I/O backend: epoll, which is as safe as io_uring but slower: {why}");
+                log::warn!(target: "agent", "I/O backend: epoll, which is as safe as io_uring: {why}");
             }
         }
     }
