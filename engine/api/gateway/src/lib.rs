@@ -40,7 +40,10 @@ use key_stream::KeyStream;
 use metrics::Meter;
 use rate_limit::Buckets;
 use txn_answer::TxnAnswer;
-use wire::{ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, PeerSet, Query, ShardId};
+use wire::{
+    ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, PeerSet, Query, ReadMode, ReplyMeta,
+    ShardId,
+};
 
 /// A write that is durable on a quorum and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,6 +201,9 @@ pub trait Gateway: ClusterRequests + ClusterView + AgentProcess + Clone + 'stati
 
 impl<G: ClusterRequests + ClusterView + AgentProcess + Clone + 'static> Gateway for G {}
 
+/// Takes the result of [`ClusterRequests::get_here`]. It runs inside the event loop, so it must not wait.
+pub type GotKey = Box<dyn FnOnce(Option<(&ReplyMeta, Option<KvRowRef<'_>>)>)>;
+
 /// Requests to the replicated state. They may wait for a leader, or for another server.
 pub trait ClusterRequests {
     /// Rows of a read.
@@ -236,6 +242,12 @@ pub trait ClusterRequests {
     /// Runs a query in its consistency mode. A blocking query returns when the result's index exceeds its own or its
     /// wait ends; dropping the future cancels it. A watch or transaction that spans shards fails with `SpansShards`.
     fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
+
+    /// Gets one key from this server's state, without a task, and passes the result to `done`. That is `None` where
+    /// the read needs [`Self::read`], which forwards it, repeats it or tells its failure.
+    fn get_here(&self, _key: Bytes, _mode: ReadMode, done: GotKey) {
+        done(None);
+    }
 
     /// As [`read`](Self::read), for a query that every shard answers for itself: its status, or its part of a
     /// snapshot archive.

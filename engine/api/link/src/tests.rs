@@ -8,7 +8,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_runtime::{latch::Latch, stream::Stream, timer::sleep};
+use curia_runtime::{
+    latch::Latch,
+    pacing::{self, Work},
+    stream::Stream,
+    timer::sleep,
+};
 use futures_lite::{FutureExt, future::poll_once, stream};
 use http::{Method, Request, Response, StatusCode};
 use socket2::{Domain, Socket, Type};
@@ -136,7 +141,8 @@ async fn linked_to(takes_kv: bool) -> (Link, Rc<Seen>) {
     let shared = Rc::clone(&seen);
     let handler: Handler = Rc::new(move |request| Box::pin(Rc::clone(&shared).answer(request)));
     let shared = Rc::clone(&seen);
-    let kv_handler: KvHandler = Rc::new(move |call| Box::pin(Rc::clone(&shared).answer_kv(call)));
+    let kv_handler: KvHandler =
+        Rc::new(move |call| pacing::spawn(Work::KeyRequest, Rc::clone(&shared).answer_kv(call)));
     let kv_handler = takes_kv.then_some(kv_handler);
     curia_runtime::spawn_local(serve(far, seen.closed.clone(), handler, kv_handler)).detach();
     let link = Link::over(near, "s1".into()).await.unwrap();

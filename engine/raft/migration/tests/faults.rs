@@ -626,7 +626,13 @@ fn the_commands_keep_their_bytes_and_their_outcomes() {
     let mut consul = Cluster::new();
     consul.apply(Write::Acquire.command()).unwrap();
     let (remove, abort) = (MigrationStep::Remove("b".into()), MigrationStep::Abort(1));
-    let first = [report("a", 0), report("b", 0), attempt(1, false), abort.encode(), remove.encode()];
+    let first = [
+        report("a", 0),
+        report("b", 0),
+        attempt(1, false),
+        abort.encode(),
+        remove.encode(),
+    ];
     let second = [attempt(2, false), report("a", 2)];
     let (mut curia, mut lines) = (Cluster::new(), String::new());
     for command in [&first[..], &second, &restore(2, consul.archive())].concat() {

@@ -33,6 +33,11 @@ pub(crate) struct AccessLogLine {
 }
 
 impl AccessLogLine {
+    /// Whether requests are logged.
+    pub(crate) fn is_wanted() -> bool {
+        log::log_enabled!(target: TARGET, log::Level::Debug)
+    }
+
     /// The line for a request with this status; `None` if debug logging is disabled.
     pub(crate) fn new(
         parts: &Parts,
@@ -57,7 +62,7 @@ impl AccessLogLine {
         begun: Instant,
         status: StatusCode,
     ) -> Option<Box<Self>> {
-        log::log_enabled!(target: TARGET, log::Level::Debug).then(|| {
+        Self::is_wanted().then(|| {
             Box::new(Self {
                 method: method.clone(),
                 url: url(),

@@ -2,15 +2,20 @@
 //!
 //! They pass the checks of an HTTP request on a link, in the same order, and count in the same limits and metrics.
 //! Only a short result goes back as such. Any failure is an ordinary HTTP response, so it has one rendering.
+//!
+//! A get that succeeds needs no task: the event loop sends its result, as it does for the native protocol.
 
 use std::{borrow::Cow, rc::Rc, time::Instant};
 
+use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
-use curia_gateway::{Gateway, RowBatch, metrics::Counted, route_table::TIMED_ROUTES};
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
+use curia_gateway::{Gateway, GotKey, RowBatch, metrics::Counted, route_table::TIMED_ROUTES};
 use curia_link::{KvCall, KvHandler, KvOp, KvOutcome, KvRequest, LinkBody, LinkPeer};
+use curia_runtime::pacing::{self, Work};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use wire::{KvVerb, ReadMode};
+use wire::{KvRowRef, KvVerb, ReadMode, ReplyMeta};
 
 use super::not_acted_on;
 use crate::{
@@ -36,6 +41,9 @@ use crate::{
 /// The characters of a session id that are escaped in the access log.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 
+/// The result of admission control.
+type Admitted = Result<Permit, HttpError>;
+
 /// What the requests of one link share.
 struct KvLink<G: Gateway> {
     context: Rc<Context<G>>,
@@ -56,13 +64,94 @@ pub(super) fn handler<G: Gateway>(context: &Rc<Context<G>>, peer: &LinkPeer) -> 
         peer: peer.clone(),
         connection: Rc::new(Connection::of_link(origin, context.connections.clock())),
     });
-    Rc::new(move |call| Box::pin(Rc::clone(&link).answer(call)))
+    Rc::new(move |call| Rc::clone(&link).start(call))
 }
 
 impl<G: Gateway> KvLink<G> {
-    /// Answers one request. Its caller, method, key and status are all known here, and nowhere else.
-    async fn answer(self: Rc<Self>, call: KvCall) {
-        let (context, begun) = (&*self.context, Instant::now());
+    fn start(self: Rc<Self>, call: KvCall) {
+        let (Some(request), begun) = (call.request(), Instant::now()) else {
+            return;
+        };
+        let Some((key, mode, admitted)) = self.admit_get(&request) else {
+            return self.spawn(call, None, begun);
+        };
+        if admitted.is_err() {
+            return self.spawn(call, Some(admitted), begun);
+        }
+        let context = Rc::clone(&self.context);
+        let done: GotKey = Box::new(move |got| {
+            if !got.is_some_and(|(meta, row)| self.send_row(&call, meta, row, begun)) {
+                self.spawn(call, Some(admitted), begun);
+            }
+        });
+        context.gateway.get_here(key, mode, done);
+    }
+
+    /// Admits a get that its token is known to allow, unless it is to be logged.
+    fn admit_get(&self, request: &KvRequest<'_>) -> Option<(Bytes, ReadMode, Admitted)> {
+        let (context, KvOp::Get { mode, .. }) = (&*self.context, &request.op) else {
+            return None;
+        };
+        let is_logged =
+            AccessLogLine::is_wanted() || context.auditor.get().is_some_and(|it| it.covers(false));
+        if is_logged || context.stopping.has_begun() || context.style(false) != Style::Compact {
+            return None;
+        }
+        let route = path::parse(&Method::GET, request.path);
+        let Route::Kv(key) = &route else {
+            return None;
+        };
+        let principal = match &context.acl_resolver {
+            Some(resolver) => resolver
+                .known(&context.gateway, secret_of(request.token))?
+                .ok()?,
+            None => Principal::ANYONE,
+        };
+        let admit = || {
+            (
+                Bytes::copy_from_slice(key),
+                *mode,
+                self.admit(request, &Method::GET, &route),
+            )
+        };
+        plain::may_get(context, &principal, key).then(admit)
+    }
+
+    /// Sends the result of a get, and returns whether it was short enough for that.
+    fn send_row(
+        &self,
+        call: &KvCall,
+        meta: &ReplyMeta,
+        row: Option<KvRowRef<'_>>,
+        begun: Instant,
+    ) -> bool {
+        let (status, is_short) = match &row {
+            Some(row) => (StatusCode::OK, row.value.len() <= ANSWER_PIECE_BYTES),
+            None => (StatusCode::NOT_FOUND, true),
+        };
+        let outcome = KvOutcome::Read {
+            known_leader: meta.known_leader,
+            last_contact_ms: meta.last_contact_ms,
+            row,
+        };
+        let is_sent = is_short && call.try_send(&plain::result(&self.context, meta.index, outcome));
+        if is_sent {
+            self.count(&Method::GET, status, begun);
+        }
+        is_sent
+    }
+
+    fn spawn(self: Rc<Self>, call: KvCall, admitted: Option<Admitted>, begun: Instant) {
+        // Boxed, because the executor copies a task's future several times.
+        pacing::spawn(
+            Work::KeyRequest,
+            Box::pin(self.answer(call, admitted, begun)),
+        );
+    }
+
+    /// Answers one request in a task. It is admitted here, unless that is done.
+    async fn answer(self: Rc<Self>, call: KvCall, admitted: Option<Admitted>, begun: Instant) {
+        let context = &*self.context;
         if context.stopping.has_begun() {
             return Box::pin(call.respond(not_acted_on())).await;
         }
@@ -74,7 +163,7 @@ impl<G: Gateway> KvLink<G> {
         let audited = audit::begin_command(context, &method, || url(&request), token, address);
         let route = path::parse(&method, request.path);
         let mut permit = None;
-        let caller = match self.admit(&request, &method, &route) {
+        let caller = match admitted.unwrap_or_else(|| self.admit(&request, &method, &route)) {
             Ok(admitted) => {
                 permit = Some(admitted);
                 self.principal(request.token).await
@@ -111,12 +200,7 @@ impl<G: Gateway> KvLink<G> {
     }
 
     /// Applies `http_config`, the rate limit, the limit of a value and admission control.
-    fn admit(
-        &self,
-        request: &KvRequest<'_>,
-        method: &Method,
-        route: &Route<'_>,
-    ) -> Result<Permit, HttpError> {
+    fn admit(&self, request: &KvRequest<'_>, method: &Method, route: &Route<'_>) -> Admitted {
         let context = &*self.context;
         (self.peer).admit(&context.rules.borrow(), method, request.path)?;
         if let Some(rated) = rate_limit::rated(method, route) {
@@ -130,17 +214,13 @@ impl<G: Gateway> KvLink<G> {
         context.permit(Class::of(method, route, None), Demand::Request(value_bytes))
     }
 
-    /// Resolves a token. Without one the caller is anonymous: this server's default token never applies.
     async fn principal(&self, token: &str) -> Result<Principal, HttpError> {
         let Some(resolver) = &self.context.acl_resolver else {
             return Ok(Principal::ANYONE);
         };
-        let secret = if token.is_empty() {
-            ANONYMOUS_SECRET
-        } else {
-            token
-        };
-        Ok(resolver.bearer_of(&self.context.gateway, secret).await?)
+        Ok(resolver
+            .bearer_of(&self.context.gateway, secret_of(token))
+            .await?)
     }
 
     fn count(&self, method: &Method, status: StatusCode, begun: Instant) {
@@ -173,6 +253,15 @@ impl<G: Gateway> KvLink<G> {
             (reply.common).set_acl_policy(resolver.default_policy(), &mut reply.headers);
         }
         reply.into_response(hold).map(LinkBody::of)
+    }
+}
+
+/// Without a token the caller is anonymous: this server's default token never applies.
+fn secret_of(token: &str) -> &str {
+    if token.is_empty() {
+        ANONYMOUS_SECRET
+    } else {
+        token
     }
 }
 

@@ -20,12 +20,12 @@ use super::{
     repeats::Sent,
 };
 use crate::{
-    Broken, KvRequest, KvResult, LinkBody, LocalFuture,
+    Broken, KvRequest, KvResult, LinkBody,
     handler::{Handler, RequestBody, is_cancellable},
 };
 
-/// Answers one [`KvCall`]. Its future runs to its end, also if the caller cancels: no such request blocks.
-pub type KvHandler = Rc<dyn Fn(KvCall) -> LocalFuture<'static, ()>>;
+/// Starts to answer one [`KvCall`]. That runs to its end, also if the caller cancels: no such request blocks.
+pub type KvHandler = Rc<dyn Fn(KvCall)>;
 
 /// Unsent bytes that show that the dialler sends requests and reads nothing. Beyond [`COMPACT_UNSENT_BYTES_MAX`], a
 /// response adds only a `HELD` frame.
@@ -90,7 +90,7 @@ impl Server {
                         id,
                         payload: frame.payload,
                     };
-                    pacing::spawn(Work::KeyRequest, kv_handler(call));
+                    kv_handler(call);
                     continue;
                 }
                 (CANCEL, _) => {

@@ -15,7 +15,7 @@ use std::{
 
 use ahash::AHashMap;
 use curia_gateway::{
-    Answer,
+    Answer, GotKey,
     flow_control::{Arrivals, Producer, ReplyStream, Window, Windows},
 };
 use curia_runtime::{
@@ -28,6 +28,7 @@ use curia_shard::{
     Answered, Event, Request, Ticket,
     crossing::{Batches, Call, CallId, Callee, Caller, Origin},
 };
+use curia_state::KvRow;
 use wire::{Failure, ShardId};
 
 use super::event_loop::EventLoop;
@@ -35,7 +36,7 @@ use crate::{
     reply::{
         forwarded::{ReplySink, over_bounds, relay_answer, while_wanted},
         native::NativeResponder,
-        response::{Response, Whole},
+        response::{Response, Whole, WholeBody},
         rows::Rows,
     },
     transport::cross_core::{CoreChannels, CoreMessage},
@@ -53,6 +54,8 @@ pub enum Responder {
     Task(Rc<ResponseSlot>),
     /// A native connection: the answer is encoded straight into its buffer.
     Native(NativeResponder),
+    /// The get of one key on a link.
+    Key(GotKey),
 }
 
 /// The slot in which a task receives its answer.
@@ -71,6 +74,12 @@ impl Responder {
                 slot.waker.take().into_iter().for_each(Waker::wake);
             }
             Self::Native(native) => native.answer(response, dirty),
+            Self::Key(done) => done(match &response {
+                Response::Whole(Whole::Read(meta, WholeBody::Row(row))) => {
+                    Some((meta, row.as_ref().map(KvRow::as_ref)))
+                }
+                _ => None,
+            }),
         }
     }
 }

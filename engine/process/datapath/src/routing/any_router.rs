@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, ClusterRequests, ClusterView, Contacts, Written, auth::AccessState,
+    Answer, ClusterRequests, ClusterView, Contacts, GotKey, Written, auth::AccessState,
     txn_answer::TxnAnswer,
 };
 use curia_membership::{
@@ -14,7 +14,7 @@ use curia_membership::{
 };
 use curia_query::acl::Resolved;
 use either::Either;
-use wire::{ClusterStatus, Failure, Index, PeerSet, Query, ShardId};
+use wire::{ClusterStatus, Failure, Index, PeerSet, Query, ReadMode, ShardId};
 
 use super::{client_router::ClientRouter, process::Process, router::Router};
 use crate::reply::rows::Rows;
@@ -57,6 +57,10 @@ impl AnyRouter {
 
 impl ClusterRequests for AnyRouter {
     type Rows = Rows;
+
+    delegate! {
+        fn get_here(key: Bytes, mode: ReadMode, done: GotKey) -> ();
+    }
 
     delegate! {
         async fn write(shard: ShardId, command: Bytes) -> Result<Written, Failure>;

@@ -14,8 +14,8 @@ use std::{
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, ClusterRequests, ClusterView, Written, auth::AccessState, flow_control::ReplyStream,
-    metrics::Counted, txn_answer::TxnAnswer,
+    Answer, ClusterRequests, ClusterView, GotKey, Written, auth::AccessState,
+    flow_control::ReplyStream, metrics::Counted, txn_answer::TxnAnswer,
 };
 use curia_link::wan::Wan;
 use curia_membership::{
@@ -31,8 +31,8 @@ use curia_runtime::{
 use curia_shard::{Event, Request, follower_may_answer};
 use futures_lite::FutureExt;
 use wire::{
-    ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode, ReplyBody,
-    ShardId, Wait, shard_of,
+    ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, QueryBody, ReadMode,
+    ReplyBody, ShardId, Wait, shard_of,
 };
 
 use super::{
@@ -40,7 +40,10 @@ use super::{
     spanning::deleted_prefix,
 };
 use crate::{
-    driver::{client_agents::ClientAgents, essential::is_essential_read, event_loop::EventLoop},
+    driver::{
+        calls::Responder, client_agents::ClientAgents, essential::is_essential_read,
+        event_loop::EventLoop,
+    },
     reply::{
         forwarded::{
             Attempt, ReplySink, WriteResult, plain, relay_answer, rows_read, unexpected_reply,
@@ -284,6 +287,14 @@ impl Router {
         }
     }
 
+    /// Whether this server's replica is asked. A follower that cannot answer in time refuses, and the read is forwarded.
+    fn may_read_here(&self, shard: ShardId, query: &Query) -> bool {
+        let leader = self.0.event_loop.leader(shard);
+        leader.here
+            || query.mode == ReadMode::Stale
+            || leader.server.is_some() && follower_may_answer(query)
+    }
+
     /// Tries `query` once, with `wait` in place of its own.
     async fn try_read(&self, shard: ShardId, query: &Query, wait: Wait) -> Attempt<Answer<Rows>> {
         let (event_loop, waits) = (&self.0.event_loop, query.waits() && wait.ms > 0);
@@ -291,10 +302,7 @@ impl Router {
             wait,
             ..query.clone()
         };
-        let leader = event_loop.leader(shard);
-        // A follower that cannot answer in time refuses, and the read is forwarded.
-        let as_follower = leader.server.is_some() && follower_may_answer(query);
-        if leader.here || query.mode == ReadMode::Stale || as_follower {
+        if self.may_read_here(shard, query) {
             let response = event_loop.call(shard, Request::Read(asked())).await;
             if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
                 return settled;
@@ -431,6 +439,29 @@ impl ClusterRequests for Router {
             let shard = self.placement().of_query(&query)?;
             self.hold_read(shard, &query).await
         }
+    }
+
+    fn get_here(&self, key: Bytes, mode: ReadMode, done: GotKey) {
+        let event_loop = &self.0.event_loop;
+        if self.0.shards.get() == 0 {
+            return done(None);
+        }
+        let shard = self.shard_of(&key);
+        let query = Query {
+            mode,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::KvGet { key },
+        };
+        let is_admitted = event_loop.refusal(shard).is_none()
+            && event_loop
+                .admit(shard, || is_essential_read(&query))
+                .is_ok();
+        if !is_admitted || !self.may_read_here(shard, &query) {
+            return done(None);
+        }
+        event_loop.status_cache.meter().count(Counted::Query);
+        event_loop.ask(shard, Request::Read(query), Responder::Key(done));
     }
 
     async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure> {

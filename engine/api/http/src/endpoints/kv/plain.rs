@@ -7,7 +7,7 @@ use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::{AnswerBody, Gateway, RowBatch, RowStream};
 use curia_link::{KvOp, KvOutcome, KvRequest, KvResult};
 use http::{Method, request::Parts};
-use wire::QueryBody;
+use wire::{Index, QueryBody};
 
 use super::{check_key, must_read, next_with_rows, one_row, parse_delete, parse_put, write};
 use crate::{
@@ -102,12 +102,25 @@ pub(crate) async fn run<G: Gateway>(
             (answer.index, outcome)
         }
     };
+    Ok(result(context, index, outcome))
+}
+
+/// Whether [`run`] would get this key.
+pub(crate) fn may_get<G: Gateway>(context: &Context<G>, principal: &Principal, key: &[u8]) -> bool {
+    check_key(key, false).is_ok() && must_read(context, principal, key, false).is_ok()
+}
+
+pub(crate) fn result<G: Gateway, Row>(
+    context: &Context<G>,
+    index: Index,
+    outcome: KvOutcome<Row>,
+) -> KvResult<Row> {
     let resolver = context.acl_resolver.as_ref();
-    Ok(KvResult {
+    KvResult {
         index,
         denies_by_default: resolver.is_some_and(|it| it.default_policy() == "deny"),
         outcome,
-    })
+    }
 }
 
 /// Whether a client agent may render a result at once.
