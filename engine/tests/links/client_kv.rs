@@ -16,6 +16,8 @@ use crate::{
 
 const COMMANDS: &str = "curia.http.kv_commands";
 const HOLD: &str = "-set=performance.rpc_hold_timeout=1s";
+/// A get that is not logged is answered without a task.
+const UNLOGGED: &str = "-log-level=info";
 const UNKNOWN: &str = "cccccccc-0000-4000-8000-000000000001";
 
 /// A client agent, whose plain requests reach one of `servers` as commands.
@@ -96,7 +98,7 @@ impl<'a> Both<'a> {
 #[test]
 fn a_follower_of_several_shards_authorizes_commands_as_it_does_http() {
     let tokens = json!({"tokens": {"initial_management": ROOT, "default": ROOT}});
-    let mut group = acl::guarded_with(3, tokens, &[STEADY, HOLD, "-shards=4"]);
+    let mut group = acl::guarded_with(3, tokens, &[STEADY, HOLD, UNLOGGED, "-shards=4"]);
     let (leader, follower) = (group.wait_for_leader(), group.followers()[0]);
     let rules = r#"key_prefix "" { policy = "write" } key "secret" { policy = "deny" }"#;
     let token = acl::bearer(&group[leader], "app", rules);
@@ -118,6 +120,9 @@ fn a_follower_of_several_shards_authorizes_commands_as_it_does_http() {
         assert_eq!(both.expect("DELETE", &with("cas=1"), b"", 200), "false");
         assert_eq!(both.expect("DELETE", &with(""), b"", 200), "true");
     }
+    let (long, value) = (format!("long?token={token}"), "v".repeat(400_000));
+    assert!(both.send("PUT", &long, value.as_bytes()).is_true());
+    assert!(both.expect("GET", &format!("{long}&raw"), b"", 200) == value);
     both.refuses(&format!("secret?token={token}"), 403, "lacks permission");
     both.refuses(&format!("a?token={UNKNOWN}"), 403, "ACL not found");
     // The servers' default token does not apply, and that of the agent does.
@@ -153,8 +158,9 @@ fn the_rules_and_limits_of_a_server_apply_to_commands() {
     assert!(text.contains("allow_write_http_from"), "{text}");
     both.expect("GET", "a", b"", 404);
 
-    let rates = json!({"mode": "enforcing", "read_rate": 0, "write_rate": 0});
-    let group = acl::configured(1, &json!({"limits": {"request_limits": rates}}));
+    let rates =
+        r#"-hcl=limits { request_limits { mode = "enforcing", read_rate = 0, write_rate = 0 } }"#;
+    let group = Group::formed(1, &[UNLOGGED, rates]);
     let agent = client(&group, 4, "a", 0, &[]);
     let both = Both::new(&agent, &group.servers);
     assert!(both.expect("GET", "a", b"", 429).contains("rate limit"));
