@@ -86,6 +86,9 @@ stage tests-8-executors env CURIA_TEST_EXECUTORS=8 cargo test --locked --workspa
   acl::management::every_server_enforces acl::management::a_wait_is_answered acl::native::rights_end
 # Benchmarks are linted, and not run.
 background benches cargo test --workspace --all-targets --no-run --quiet
+# A target folder of its own, as for the tracked costs.
+when_idle doc env CARGO_TARGET_DIR="$CARGO_TARGET_DIR/doc" RUSTC_WORKSPACE_WRAPPER= RUSTDOCFLAGS=-Dwarnings \
+  cargo doc --locked --workspace --no-deps --quiet
 background install-clients scripts/clients --list
 # Without the faults that damage or unplug disks, which the campaign has.
 stage nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
@@ -103,6 +106,7 @@ finish install-clients
 stage clients scripts/clients
 stage clients-sharded env CURIA_TEST_SHARDS=4 scripts/clients
 finish simulator
+finish doc
 finish track || {
   [ $? = 3 ] || exit 1
   echo "SKIPPED: tracked costs: the baseline is from another compiler or target" >>"$out/skipped"

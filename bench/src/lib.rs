@@ -24,7 +24,7 @@
 //! | [`verify::storage`] | the engine's storage fault tests, run on every core |
 //! | [`verify::nemesis`] | fault injection on real servers, with recorded client histories |
 //! | [`verify::soak`] | a long, steady load, and the rule for flat resource use |
-//! | [`verify::sim`] | deterministic simulation of clusters, in one thread and virtual time |
+//! | `verify::sim` | deterministic simulation of clusters, in one thread and virtual time |
 //! | [`verify::commands`] | the subcommands that verify |
 //!
 //! Invariant: a figure is printed only if it was measured; a missing figure is printed as `–`.

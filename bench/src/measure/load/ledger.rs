@@ -16,9 +16,9 @@ use crate::{Error, Result, harness::report::table::group};
 /// Sizes of what is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Length of every key, bytes; at least [`KEY_BYTES_MIN`].
+    /// Length of every key, bytes; at least `KEY_BYTES_MIN`.
     pub key_bytes: usize,
-    /// Length of every value, bytes; at least [`VALUE_BYTES_MIN`].
+    /// Length of every value, bytes; at least `VALUE_BYTES_MIN`.
     pub value_bytes: usize,
     /// Number of different keys (more if there are more slots).
     pub keys: usize,

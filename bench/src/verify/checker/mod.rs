@@ -7,7 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`history`] | client calls, their times and their responses |
-//! | [`file`] | histories as files of JSON lines |
+//! | [`mod@file`] | histories as files of JSON lines |
 //! | [`shards`] | the histories of the shards in a history |
 //! | [`wgl`] | the complete checker: searches for an order that explains every response |
 //! | [`indexed`] | the linear-time checker: uses the log indexes that responses carry |

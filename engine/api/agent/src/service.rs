@@ -2,7 +2,7 @@
 //!
 //! The agent runs on the first executor. A request is applied to the registrations at once, and is
 //! answered when its files are written and the catalog is synced. One task expires TTL checks, each
-//! active check has its own task, and the anti-entropy task waits for [`Agent::changed`].
+//! active check has its own task, and the anti-entropy task waits for `Agent::changed`.
 
 use std::{
     cell::{Cell, RefCell},

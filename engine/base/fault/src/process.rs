@@ -1,6 +1,6 @@
 //! Faults that are planted in a whole process, to show that the checkers of nemesis can fail.
 //!
-//! They lie outside what the simulator runs, or must hold on every thread, so they are not [mutants](crate::mutant).
+//! They lie outside what the simulator runs, or must hold on every thread, so they are not [mutants](mod@crate::mutant).
 //! The environment selects one. Without the feature `simulation`, `planted!` is the constant `false`.
 
 use std::sync::LazyLock;

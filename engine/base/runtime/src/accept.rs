@@ -3,7 +3,7 @@
 //! An [`Acceptor`] accepts them one by one; [`accept`] does so for the life of the server.
 //!
 //! Invariants: however many clients connect at once, the executor's other tasks, and so the heartbeats,
-//! run after every [`ACCEPTS_AT_ONCE`] connections; and clients leave [descriptors](crate::fd_limit) for
+//! run after every `ACCEPTS_AT_ONCE` connections; and clients leave [descriptors](crate::fd_limit) for
 //! the log and for the other servers.
 
 use std::{
@@ -80,7 +80,7 @@ impl Acceptor {
     }
 }
 
-/// Accepts connections for ever, and lets everything else run between [`ACCEPTS_AT_ONCE`] of them:
+/// Accepts connections for ever, and lets everything else run between `ACCEPTS_AT_ONCE` of them:
 /// clients that keep coming would hold up the heartbeats.
 pub async fn accept(acceptor: Acceptor, serve: impl Fn(Socket)) {
     accept_while(fd_limit::suffice_for_anyone, acceptor, serve, |_| {}).await;

@@ -2,7 +2,7 @@
 //!
 //! An archive saved by curia can be restored in Consul and the reverse, so users can migrate in both
 //! directions. It is a [`container`] of three files, one of which holds the rows: a header, then for
-//! each row a byte for its kind and the row in MessagePack ([`consul`]).
+//! each row a byte for its kind and the row in MessagePack (`consul`).
 //!
 //! ```text
 //!   state  ──► write ──► rows ──► container::pack ──► archive

@@ -1,6 +1,6 @@
 //! Applies transactions that operate on nodes, services or checks as well as keys.
 //!
-//! The semantics are those of KV transactions ([`crate::txn`]): the operations run in order at one
+//! The semantics are those of KV transactions (`crate::txn`): the operations run in order at one
 //! index and see each other's effects, and a failure rolls all of them back and reports every failure.
 //! It is a separate command because its operations are records; its KV operations run the same code.
 

@@ -7,7 +7,7 @@
 //! changes can change the result. A blocking query waits for its subject, and every applied change
 //! names the subjects it [touches](subjects::touched).
 //!
-//! A list may have any number of rows, and is produced a [slice at a time](list). The catalog's lists are
+//! A list may have any number of rows, and is produced a slice at a time. The catalog's lists are
 //! cached as [shared rows](shared).
 //!
 //! Invariant: a change that alters a query's result touches the query's subject. (A change that only

@@ -90,7 +90,7 @@ fn listen_at(
     Ok((socket, file))
 }
 
-/// [`listen_at`] with retries: the kernel keeps a killed predecessor's socket for some milliseconds (see
+/// `listen_at` with retries: the kernel keeps a killed predecessor's socket for some milliseconds (see
 /// [`bind_after_predecessor`](crate::bind_after_predecessor)).
 pub fn listen_after_predecessor(
     path: &Path,

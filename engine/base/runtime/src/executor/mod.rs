@@ -2,7 +2,7 @@
 //!
 //! Code on an executor uses [`spawn_local`](crate::spawn_local), [`sleep`](crate::timer::sleep) and the
 //! [reactor](crate::reactor), and need not know which kind it runs on. Each of those calls reads one thread-local
-//! number, and goes to glommio unless a [`fallback`] executor owns the thread. So they also work on a glommio executor
+//! number, and goes to glommio unless a `fallback` executor owns the thread. So they also work on a glommio executor
 //! that another program has made.
 
 mod backend;

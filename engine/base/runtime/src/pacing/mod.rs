@@ -2,7 +2,7 @@
 //!
 //! glommio runs ready tasks in the order of their wake-ups, so Raft would wait behind 10,000 woken watchers. A
 //! [`Paced`] task belongs to a kind of [`Work`], and each kind has a share of every *round*: one pass of the
-//! [reactor](crate::reactor) over the ready tasks. A task that finds its share spent waits for a later round. Tasks
+//! [reactor] over the ready tasks. A task that finds its share spent waits for a later round. Tasks
 //! that are not paced, such as the event loop and Raft's connections, run in every round. Rounds follow each other
 //! without a pause, so a kind that has the executor to itself gets all of it.
 //!

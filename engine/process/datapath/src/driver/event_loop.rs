@@ -1,6 +1,6 @@
 //! The event loop that drives one executor's sans-io core on glommio.
 //!
-//! Tasks that read sockets put events into the [mailbox](Mailbox). In each iteration (a *turn*) the loop
+//! Tasks that read sockets put events into the mailbox. In each iteration (a *turn*) the loop
 //! takes a batch of events, passes it to the core, and performs the effects: frames to peers first (they
 //! have the longest latency), then the submission to the log's ring, then answers. The first two also
 //! happen before committed entries are applied.

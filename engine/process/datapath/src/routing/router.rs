@@ -216,7 +216,7 @@ impl Router {
         .await
     }
 
-    /// [`Self::hold`] for a read. A blocking query that loses its leader is retried on the next one with its remaining
+    /// `Self::hold` for a read. A blocking query that loses its leader is retried on the next one with its remaining
     /// wait, and its hold time starts again.
     pub async fn hold_read(&self, shard: ShardId, query: &Query) -> Result<Answer<Rows>, Failure> {
         let begun = Instant::now();

@@ -2,7 +2,7 @@
 //!
 //! A request comes from a client or, forwarded, from another server. It is admitted, decoded once, and
 //! answered under its own id whenever its answer is ready. With ACLs on, a client's request is authorized
-//! here ([`authorize`](super::authorize)). A forwarded request is not, because the forwarding server has
+//! here (`authorize`). A forwarded request is not, because the forwarding server has
 //! authorized it already. A connection's Hello decides permanently which of the two kinds it is.
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};

@@ -2,7 +2,7 @@
 //!
 //! An executor with shards dials two connections to each server, and keeps them while that server is in the peer
 //! set. Raft messages and snapshots go out on one, and nothing comes back; what cannot be sent is dropped, which
-//! raft treats as message loss. The other carries the clients' traffic ([`Forwarder`]). An executor without shards
+//! raft treats as message loss. The other carries the clients' traffic (`Forwarder`). An executor without shards
 //! dials only that one, when it has a request to forward. The accepting server takes any frame on either.
 
 use std::{

@@ -8,13 +8,13 @@
 //! - *A damaged tail* is replaced by the leader's log from this server's commit index on (up to there all
 //!   logs agree): that includes everything this server ever acknowledged to that leader. All of it comes
 //!   from one leader of one term, and never from a leader that may have been deposed
-//!   ([`votes`](super::votes)): such a leader lacks what its successor committed, and a log assembled
+//!   (`votes`): such a leader lacks what its successor committed, and a log assembled
 //!   from two leaders' logs matches neither.
 //! - *A gap whose next entry such a leader does not hold* belongs to a history that the cluster has
 //!   abandoned: what is not known to be committed becomes a damaged tail.
-//! - *A hard state in doubt* is settled by the answers of the other voters ([`votes`](super::votes)). The
+//! - *A hard state in doubt* is settled by the answers of the other voters (`votes`). The
 //!   server starts at the newest term reported, with its vote given to itself, and so cannot vote twice.
-//! - *A lost snapshot* is replaced by any snapshot that reaches as far ([`snapshot`](super::snapshot)).
+//! - *A lost snapshot* is replaced by any snapshot that reaches as far (`snapshot`).
 //! - *A shard that has lost every record* is treated as having lost its hard state and its whole log.
 //!
 //! Invariant: the doubt is recorded in the log before the first entry is replaced by a leader's. So an

@@ -33,7 +33,7 @@
 //! opaque here. The footer is found from the end of the file, and its offsets let a reader start at any
 //! chunk.
 //!
-//! During a restore, the tables of the staged state follow, with [`STAGED_TABLES`] added to their numbers. The
+//! During a restore, the tables of the staged state follow, with `STAGED_TABLES` added to their numbers. The
 //! digests are then the sums over both states.
 //!
 //! The digest in the header is the one that the state machine maintained incrementally. The digest in the

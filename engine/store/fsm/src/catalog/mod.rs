@@ -9,7 +9,7 @@
 //! covers raises a row of the index table from which that query's index is taken.
 //!
 //! There is one file per kind of row: [`nodes`], [`services`], [`checks`]. Requests are checked in
-//! [`validate`], here and not only in the API layer, so that every path to the log is covered.
+//! `validate`, here and not only in the API layer, so that every path to the log is covered.
 
 #[doc(hidden)]
 pub mod agents;

@@ -7,7 +7,7 @@
 //!   staged state   grows by one piece per entry ────┴─► the live state
 //! ```
 //!
-//! The staged state is replicated: Raft snapshots and digests include it. Its [`Progress`] is row 0 of the live
+//! The staged state is replicated: Raft snapshots and digests include it. Its `Progress` is row 0 of the live
 //! table `restore-pieces`, where `Abort` and the leader's timeout find it. Every step may be repeated.
 //!
 //! A row gets its final indexes when it is loaded, so that the switch visits no key. `Open` decides which:
@@ -18,7 +18,7 @@
 //! | is not | keep the live row's indexes if they are equal, otherwise get the switch's | reserved by `Open` |
 //!
 //! The switch raises the index offset to reach its index. Invariant of the second case: each staged row has the
-//! indexes that follow from the live row of this moment ([`follow`]).
+//! indexes that follow from the live row of this moment (`follow`).
 
 mod follow;
 mod load;
