@@ -148,6 +148,7 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
     )();
     assert!(ended.starts_with("HTTP/1.1 200"), "{ended}");
 
+    fs::write(fleet.standby.data.join("watches.sock"), "").unwrap();
     let (is_ready, text) = fleet.migrate(&["check"]);
     assert!(is_ready && text.contains("Expect a pause"), "{text}");
     assert_eq!(fleet.new[0].http().get("/v1/kv/lock").unwrap().status, 404);
@@ -230,7 +231,7 @@ fn a_standby_holds_across_its_restart_until_the_servers_abort() {
     });
     assert!(held().ends_with("true"));
 
-    fleet.hold(2000);
+    fleet.hold(5000);
     assert!(send(&fleet.standby, "PUT /v1/kv/released", "close")().ends_with("true"));
     assert_eq!(fleet.new[0].document(ATTEMPT).unwrap()["Phase"], "aborted");
     assert_eq!(
@@ -239,7 +240,7 @@ fn a_standby_holds_across_its_restart_until_the_servers_abort() {
     );
 
     // Without the servers' decision, a request fails at its time limit and is never sent.
-    fleet.hold(3000);
+    fleet.hold(8000);
     fleet.new[0].kill();
     let late = send(&fleet.standby, "PUT /v1/kv/late", "close")();
     assert!(late.contains("the request was not applied"), "{late}");
@@ -306,6 +307,14 @@ fn the_check_names_what_stands_in_the_way() {
     assert!(fleet.migrate(&["remove", "app"]).0);
     fleet.fails(&["remove", "app"], "no standby");
     fleet.fails(&["check"], r#"client "app" has no standby"#);
+
+    fs::rename(
+        fleet.standby.data.join("standby.json"),
+        fleet.standby.data.join("other"),
+    )
+    .unwrap();
+    fleet.standby.start();
+    fleet.standby.wait_for_log("is not empty");
 }
 
 #[test]

@@ -337,6 +337,10 @@ fn refuse_foreign(path: &Path) -> Result<(), IdentityError> {
         path: path.to_owned(),
         error,
     };
+    // A standby has found the directory empty, and may have opened its sockets there.
+    if path.join("standby.json").exists() {
+        return Ok(());
+    }
     for entry in fs::read_dir(path).map_err(io)? {
         let name = entry.map_err(io)?.file_name();
         // The last three are what `curia import-agent` writes. A directory of Consul's own also has `serf`.
@@ -347,7 +351,6 @@ fn refuse_foreign(path: &Path) -> Result<(), IdentityError> {
             "services",
             "checks",
             "acl-tokens.json",
-            "standby.json",
         ]
         .iter()
         .any(|ours| name == *ours);

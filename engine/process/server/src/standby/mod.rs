@@ -28,10 +28,10 @@ use std::{
     time::Duration,
 };
 
-use curia_cluster::identity::DataDir;
 use curia_config::{AgentConfig, changes::Source, standby::StandbyOptions};
 use curia_io::{Dir, Interest, Readiness, private, replace_file};
 use curia_migration::standby::{RECORD_FILE, Record, Stand};
+use curia_registry::consul_dir::entries;
 use curia_runtime::{
     accept::{Acceptor, accept_clients},
     executor::{Executor, Options},
@@ -81,8 +81,9 @@ pub(crate) fn record(config: &AgentConfig, data_dir: &Path) -> Result<Option<Rec
             &"this agent stands by, and has not seen a switch; keep the standby block, or choose a new -data-dir",
         )),
         None if !is_wanted => Ok(None),
-        None if DataDir::peek(data_dir).is_ok() => Err(format!(
-            "-data-dir: {} has served an agent; remove the standby block, or choose a new -data-dir",
+        // An import would replace the registrations of whoever uses it, which may be Consul.
+        None if !is_empty(data_dir)? => Err(format!(
+            "-data-dir: {} is not empty; choose a new one for a standby, or remove the standby block",
             data_dir.display()
         )),
         None => {
@@ -92,6 +93,12 @@ pub(crate) fn record(config: &AgentConfig, data_dir: &Path) -> Result<Option<Rec
             Ok(Some(record))
         }
     }
+}
+
+fn is_empty(data_dir: &Path) -> Result<bool, String> {
+    let unfinished = format!("{RECORD_FILE}.tmp");
+    let is_harmless = |it: &PathBuf| it.ends_with("lost+found") || it.ends_with(&unfinished);
+    Ok(entries(data_dir)?.iter().all(is_harmless))
 }
 
 fn store(data_dir: &Path, record: &Record) -> io::Result<()> {
