@@ -490,6 +490,7 @@ fn membership_and_autopilot_keys_are_read() {
         rejoin_after_leave: false,
         reconnect_timeout: Duration::from_secs(10),
         wan: Default::default(),
+        standby: None,
     };
     assert_eq!(config.raft.membership, expected);
     let autopilot = config.autopilot;
