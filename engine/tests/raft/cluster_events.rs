@@ -131,6 +131,8 @@ fn events_outlast_a_restart_and_are_not_recorded_again() {
 
     group.add_joining(0, &["-set=read_replica=true"]).start();
     event(&group[0], "join", "Server s2 joined");
+    // Until then it would ask to join again.
+    group[1].wait_for_log("cluster joined");
     let removal = format!(
         "/v1/operator/raft/peer?address={}",
         group[1].server_address()
