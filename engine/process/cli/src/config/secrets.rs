@@ -124,7 +124,7 @@ mod tests {
         fs::write(&path, "s3cret\n").unwrap();
         let keys = super::super::keys_read().filter(|key| is_secret(key));
         let keys: Vec<_> = keys.filter(|key| *key != "encrypt_accept").collect();
-        assert_eq!(keys.len(), 8, "{keys:?}");
+        assert_eq!(keys.len(), 9, "{keys:?}");
         for key in keys {
             let mut by_flag = Layer::default();
             by_flag.set_pair(&format!("{key}.file={}", path.display()));
