@@ -232,6 +232,8 @@ const ROUND_RETRY_NS: u64 = 50_000_000;
 impl Reads {
     /// Handles a read: answers it now if allowed, refuses it if its mode needs a leader and this server is
     /// not the leader, queues it until it may be answered, or parks it until its result changes.
+    // It has one caller, on the path of every read.
+    #[inline(always)]
     pub fn take(
         &mut self,
         asked: Asked,
