@@ -24,7 +24,7 @@ use super::{
     connections::Connections,
     fault_atlas::Pasts,
     fronts::Fronts,
-    plan::{ELECTION_TICKS, MS, Plan, TICK_NS},
+    plan::{ELECTION_TICKS, MS, Plan, SERVERS_MAX, TICK_NS},
     random::{Digest, Draw},
     repair::Starting,
 };
@@ -48,6 +48,31 @@ const THROTTLED: u32 = 300;
 const TINY_BUDGET: u32 = 400;
 /// The disk space of a server that is not short of it, bytes.
 const PLENTY_BYTES: u64 = 1 << 40;
+/// The idle timeout of throttled transfers, ns. A piece takes up to 1/16 s, and a request may wait behind one of every
+/// other server. The product's 5 s exceed that for its 32 members.
+const THROTTLED_IDLE_NS_MAX: u64 = (SERVERS_MAX as u64 + 1) * 1000 * MS / 16;
+
+/// The limits on background work and on turns that all servers of a run have.
+struct Pacing {
+    scrub: Option<ScrubConfig>,
+    transfer_bytes_per_second: Option<u64>,
+    turn_steps: Option<u64>,
+}
+
+impl Pacing {
+    fn of(plan: &Plan) -> Self {
+        let mut draw = Draw::new(plan.seed, 67);
+        Self {
+            scrub: draw.chance(SCRUBBED).then(|| ScrubConfig {
+                interval_ns: draw.spread(50 * MS, 2000 * MS),
+                bytes_per_second: draw.spread(256 << 10, 4 << 20),
+            }),
+            transfer_bytes_per_second: (draw.chance(THROTTLED))
+                .then(|| draw.spread(128 << 10, 4 << 20)),
+            turn_steps: draw.chance(TINY_BUDGET).then(|| 1 << draw.below(7)),
+        }
+    }
+}
 
 /// The configuration of a server, which outlasts a wipe.
 #[derive(Clone, Debug)]
@@ -369,7 +394,10 @@ impl Server {
                 threshold_entries: limits.image_threshold_entries,
                 interval_ns: 100 * MS,
                 slice_bytes: limits.slice_bytes,
-                idle_ns_max: 200 * MS,
+                idle_ns_max: match Pacing::of(plan).transfer_bytes_per_second {
+                    Some(_) => THROTTLED_IDLE_NS_MAX,
+                    None => 200 * MS,
+                },
             },
             trailing_entries_max: limits.trailing_entries_max,
             history_bytes_max: limits.history_bytes_max,
@@ -402,18 +430,15 @@ impl Server {
             election_ticks: ELECTION_TICKS as u64,
         };
         let mut core = Core::new(config, log, members, clock_ns);
-        let mut draw = Draw::new(plan.seed, 67);
-        if draw.chance(SCRUBBED) {
-            core.start_scrub(ScrubConfig {
-                interval_ns: draw.spread(50 * MS, 2000 * MS),
-                bytes_per_second: draw.spread(256 << 10, 4 << 20),
-            });
+        let pacing = Pacing::of(plan);
+        if let Some(scrub) = pacing.scrub {
+            core.start_scrub(scrub);
         }
-        if draw.chance(THROTTLED) {
-            core.throttle_transfers(draw.spread(128 << 10, 4 << 20));
+        if let Some(rate) = pacing.transfer_bytes_per_second {
+            core.throttle_transfers(rate);
         }
-        if draw.chance(TINY_BUDGET) {
-            core.set_budget(1 << draw.below(7));
+        if let Some(steps) = pacing.turn_steps {
+            core.set_budget(steps);
         }
         self.core = Some(core);
         self.fronts = Fronts::new(plan, self.id.0 << 32 | u64::from(self.boot));
