@@ -198,6 +198,8 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
+        // No run lasts as long as a tombstone.
+        Mutant::ReapLowersPart => any(&[Fault::ClockJump]),
         Mutant::ClockBeforeEvents => plan.servers > 1 && any(&[Fault::Pause]),
         Mutant::LeaseTooLong | Mutant::PromiseForgotten => plan.servers > 1 && plan.lease_holds,
         Mutant::RestoreKeepsKeys | Mutant::RestoreFreesLocks => plan.restore_shard.is_some(),
