@@ -4,6 +4,7 @@ mod queries;
 mod replay;
 mod replay_level_2;
 mod replay_level_4;
+mod replay_level_6;
 mod txns;
 
 use curia_state::{

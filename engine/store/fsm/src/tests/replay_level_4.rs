@@ -1,8 +1,8 @@
-//! Tests that the commands of feature levels 4 to 6 keep their bytes and their outcomes.
+//! Tests that the commands of feature levels 4 and 5 keep their bytes and their outcomes.
 //!
 //! `golden/commands/version-1/level-N.txt` holds short logs, each after a line with its name. Any other line is the
-//! digest after a command, its result, and its bytes in hexadecimal. Do not regenerate the file of a level that is
-//! final: put the change behind a new level.
+//! digest after a command, its result, and its bytes in hexadecimal. Do not regenerate these files: put the change
+//! behind a new level.
 
 use std::{collections::BTreeSet, fmt::Write, fs};
 
@@ -12,7 +12,7 @@ use curia_state::{
         AclAuthMethod, AclBindingRule, AclPolicy, AclToken, JsonText, PolicyLink, ServiceIdentity,
         Session, TemplateVariables,
     },
-    schema::{AclAuthMethods, AclBindingRules, AclTokens, Kvs, Nodes, Sessions},
+    schema::{AclAuthMethods, AclBindingRules, AclTokens, Checks, Kvs, Nodes, Services, Sessions},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use wire::{Command, Index, KvCommand, KvVerb, Term};
@@ -32,7 +32,6 @@ use crate::{
         shards::{Cursor, Holder, Message, OutboxStep, inbox},
     },
     tombstones::Reap,
-    watermark::IndexRaise,
 };
 
 /// The first table number of level 4.
@@ -68,13 +67,13 @@ const RULES: [(Feature, &[&str]); 12] = [
 
 /// The text of the logs so far, and the state of the last one.
 #[derive(Default)]
-struct Logs {
+pub(super) struct Logs {
     text: String,
-    fsm: Fsm,
+    pub(super) fsm: Fsm,
 }
 
 impl Logs {
-    fn begin(&mut self, name: &str) {
+    pub(super) fn begin(&mut self, name: &str) {
         writeln!(self.text, "# {name}").unwrap();
         self.fsm = Fsm::new();
     }
@@ -98,21 +97,21 @@ impl Logs {
     }
 
     #[track_caller]
-    fn expect(&mut self, result: &str, command: impl AsRef<[u8]>) {
+    pub(super) fn expect(&mut self, result: &str, command: impl AsRef<[u8]>) {
         assert_eq!(self.apply(command.as_ref()), result);
     }
 
     #[track_caller]
-    fn ok(&mut self, command: impl AsRef<[u8]>) {
+    pub(super) fn ok(&mut self, command: impl AsRef<[u8]>) {
         self.expect("true", command);
     }
 
-    fn tables(&self) -> &Tables {
+    pub(super) fn tables(&self) -> &Tables {
         self.fsm.store().tables()
     }
 
     /// The rows of the present state, as a restore loads them.
-    fn archive(&self) -> Vec<u8> {
+    pub(super) fn archive(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         macro_rules! rows {
             ($($Table:ident $field:ident),*) => {$(
@@ -124,11 +123,11 @@ impl Logs {
             )*};
         }
         rows!(Nodes nodes, Sessions sessions, AclAuthMethods acl_auth_methods, AclBindingRules acl_binding_rules);
-        rows!(AclTokens acl_tokens, Kvs kvs);
+        rows!(AclTokens acl_tokens, Kvs kvs, Services services, Checks checks);
         bytes
     }
 
-    fn restore(&mut self, bytes: Vec<u8>) {
+    pub(super) fn restore(&mut self, bytes: Vec<u8>) {
         let id = || "r".to_owned();
         let open = piecewise::StagedStep::Open {
             id: id(),
@@ -151,7 +150,7 @@ impl Logs {
         }
     }
 
-    fn register_node(&mut self) {
+    pub(super) fn register_node(&mut self) {
         let request = RegisterRequest {
             node: "n".into(),
             address: "192.0.2.1".into(),
@@ -166,11 +165,11 @@ impl Logs {
     }
 }
 
-fn uuid(number: u8) -> String {
+pub(super) fn uuid(number: u8) -> String {
     format!("a0000000-0000-4000-8000-{number:012}")
 }
 
-fn kv(verb: KvVerb, key: &str, session: Option<u8>) -> Vec<u8> {
+pub(super) fn kv(verb: KvVerb, key: &str, session: Option<u8>) -> Vec<u8> {
     let session = session.map(uuid).unwrap_or_default();
     let command = KvCommand {
         verb,
@@ -472,7 +471,7 @@ fn facts_and_floor(logs: &mut Logs) {
     logs.restore(Vec::new());
 }
 
-const GOLDEN: &str = concat!(
+pub(super) const GOLDEN: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/golden/commands/version-1/level-4.txt"
 );
@@ -545,67 +544,7 @@ fn commands_at_level_5_keep_their_bytes_and_outcomes() {
     check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-5.txt"));
 }
 
-#[test]
-fn logins_at_level_6_keep_their_outcomes() {
-    let mut logs = Logs::default();
-    logs.begin("logins");
-    logs.ok(raise(6));
-    for (number, name) in [(1, "a"), (2, "b")] {
-        let method = AclAuthMethod {
-            name: name.into(),
-            ..AclAuthMethod::default()
-        };
-        let rule = AclBindingRule {
-            id: uuid(number),
-            auth_method: name.into(),
-            ..AclBindingRule::default()
-        };
-        logs.ok(LoginCommand::SetMethod(method).encode());
-        logs.ok(LoginCommand::SetRule { rule, create: true }.encode());
-    }
-    let index = login::tables_index(logs.tables()).0;
-    let log_in = |name: &str| {
-        let token = AclToken {
-            auth_method: name.into(),
-            ..AclToken::default()
-        };
-        LoginCommand::Login { token, index }.encode()
-    };
-    logs.ok(LoginCommand::DeleteRule(uuid(2)).encode());
-    logs.expect("false", log_in("a"));
-    logs.expect("refused", log_in("b"));
-    logs.restore(logs.archive());
-    logs.ok(LoginCommand::DeleteMethod("b".into()).encode());
-    logs.expect("refused", log_in("a"));
-    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-6-logins.txt"));
-}
-
-#[test]
-fn commands_at_level_6_keep_their_bytes_and_outcomes() {
-    let mut logs = Logs::default();
-    logs.begin("watermark");
-    logs.ok(raise(5));
-    logs.expect("refused", IndexRaise::To(10).encode());
-    logs.ok(raise(6));
-    for to in [10, 20, 15] {
-        logs.ok(IndexRaise::Start(to).encode());
-        logs.ok(IndexRaise::To(to + 5).encode());
-        logs.ok(kv(KvVerb::Set, &format!("a/{to}"), None));
-    }
-    let open = piecewise::StagedStep::Open {
-        id: "other".to_owned(),
-        last_index: 1,
-        cluster_index: 0,
-        reserve: 100,
-    };
-    logs.ok(open.encode());
-    logs.expect("false", IndexRaise::To(1000).encode());
-    logs.restore(logs.archive());
-    logs.ok(IndexRaise::To(1000).encode());
-    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-6.txt"));
-}
-
-fn check_golden(logs: &Logs, path: &str) {
+pub(super) fn check_golden(logs: &Logs, path: &str) {
     if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
         fs::write(path, &logs.text).expect("the golden directory");
     }
