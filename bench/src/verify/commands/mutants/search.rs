@@ -198,7 +198,7 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
-        // No run lasts as long as a tombstone.
+        // Tombstones are reaped after 15 minutes, which only a clock jump reaches.
         Mutant::ReapLowersPart => any(&[Fault::ClockJump]),
         Mutant::ClockBeforeEvents => plan.servers > 1 && any(&[Fault::Pause]),
         Mutant::LeaseTooLong | Mutant::PromiseForgotten => plan.servers > 1 && plan.lease_holds,
