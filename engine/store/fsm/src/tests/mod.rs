@@ -1,5 +1,6 @@
 //! Tests of the state machine against its model, and of the conditions that stop it.
 
+mod golden_logs;
 mod queries;
 mod replay;
 mod replay_level_2;

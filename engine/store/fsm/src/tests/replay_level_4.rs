@@ -1,10 +1,6 @@
 //! Tests that the commands of feature levels 4 and 5 keep their bytes and their outcomes.
-//!
-//! `golden/commands/version-1/level-N.txt` holds short logs, each after a line with its name. Any other line is the
-//! digest after a command, its result, and its bytes in hexadecimal. Do not regenerate these files: put the change
-//! behind a new level.
 
-use std::{collections::BTreeSet, fmt::Write, fs};
+use std::{collections::BTreeSet, fs};
 
 use curia_state::{
     Feature, Tables,
@@ -12,21 +8,19 @@ use curia_state::{
         AclAuthMethod, AclBindingRule, AclPolicy, AclToken, JsonText, PolicyLink, ServiceIdentity,
         Session, TemplateVariables,
     },
-    schema::{AclAuthMethods, AclBindingRules, AclTokens, Checks, Kvs, Nodes, Services, Sessions},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use wire::{Command, Index, KvCommand, KvVerb, Term};
+use wire::KvVerb;
 
+use super::golden_logs::{Logs, check_golden, golden_path, kv, replay, uuid};
 use crate::{
-    Fsm, LogCommand, Outcome,
+    LogCommand,
     acl::{Bootstrap, PolicySet, TokenSet},
-    catalog::RegisterRequest,
     cluster_facts::ClusterFact,
     level::raise,
     login::{self, LoginCommand},
     records::RecordOp,
     replication::{Id, Kind, Object, Replication, Source},
-    restore::{piecewise, stage},
     sessions::{
         SessionRequest, SessionVerb, Tick,
         shards::{Cursor, Holder, Message, OutboxStep, inbox},
@@ -65,121 +59,9 @@ const RULES: [(Feature, &[&str]); 12] = [
     (Feature::AddressClaims, &[]),
 ];
 
-/// The text of the logs so far, and the state of the last one.
-#[derive(Default)]
-pub(super) struct Logs {
-    text: String,
-    pub(super) fsm: Fsm,
-}
-
-impl Logs {
-    pub(super) fn begin(&mut self, name: &str) {
-        writeln!(self.text, "# {name}").unwrap();
-        self.fsm = Fsm::new();
-    }
-
-    /// Applies a command, and returns its result as the file has it.
-    fn apply(&mut self, command: &[u8]) -> &'static str {
-        let (index, mut outcomes) = (Index(self.fsm.applied().0.0 + 1), Vec::new());
-        (self
-            .fsm
-            .apply_run(&[(index, Term(1), command)], &mut outcomes))
-        .expect("a known command");
-        let result = match &outcomes[0] {
-            Outcome::Done { ok: true } => "true",
-            Outcome::Done { ok: false } => "false",
-            Outcome::Refused(_) => "refused",
-            other => panic!("{other:?}"),
-        };
-        let hex = String::from_iter(command.iter().map(|byte| format!("{byte:02x}")));
-        writeln!(self.text, "{:016x} {result} {hex}", self.fsm.digest()).unwrap();
-        result
-    }
-
-    #[track_caller]
-    pub(super) fn expect(&mut self, result: &str, command: impl AsRef<[u8]>) {
-        assert_eq!(self.apply(command.as_ref()), result);
-    }
-
-    #[track_caller]
-    pub(super) fn ok(&mut self, command: impl AsRef<[u8]>) {
-        self.expect("true", command);
-    }
-
-    pub(super) fn tables(&self) -> &Tables {
-        self.fsm.store().tables()
-    }
-
-    /// The rows of the present state, as a restore loads them.
-    pub(super) fn archive(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        macro_rules! rows {
-            ($($Table:ident $field:ident),*) => {$(
-                let mut rows = self.tables().$field.view().cursor();
-                while rows.scan(|row| {
-                    stage::<$Table>(row, &mut bytes);
-                    true
-                }) {}
-            )*};
-        }
-        rows!(Nodes nodes, Sessions sessions, AclAuthMethods acl_auth_methods, AclBindingRules acl_binding_rules);
-        rows!(AclTokens acl_tokens, Kvs kvs, Services services, Checks checks);
-        bytes
-    }
-
-    pub(super) fn restore(&mut self, bytes: Vec<u8>) {
-        let id = || "r".to_owned();
-        let open = piecewise::StagedStep::Open {
-            id: id(),
-            last_index: 1,
-            cluster_index: 0,
-            reserve: 100,
-        };
-        let load = piecewise::StagedStep::Load {
-            id: id(),
-            number: 1,
-            bytes,
-        };
-        let switch = piecewise::StagedStep::Switch {
-            id: id(),
-            pieces: 1,
-            servers: Vec::new(),
-        };
-        for step in [open, load, switch] {
-            self.ok(step.encode());
-        }
-    }
-
-    pub(super) fn register_node(&mut self) {
-        let request = RegisterRequest {
-            node: "n".into(),
-            address: "192.0.2.1".into(),
-            ..RegisterRequest::default()
-        };
-        self.ok(RecordOp::Register(request).encode());
-    }
-
-    fn log_in(&mut self, result: &str, token: AclToken) {
-        let index = login::tables_index(self.tables()).0;
-        self.expect(result, LoginCommand::Login { token, index }.encode());
-    }
-}
-
-pub(super) fn uuid(number: u8) -> String {
-    format!("a0000000-0000-4000-8000-{number:012}")
-}
-
-pub(super) fn kv(verb: KvVerb, key: &str, session: Option<u8>) -> Vec<u8> {
-    let session = session.map(uuid).unwrap_or_default();
-    let command = KvCommand {
-        verb,
-        key: key.as_bytes(),
-        value: b"",
-        flags: 0,
-        index: 0,
-        session: session.as_bytes(),
-    };
-    Command::Kv(command).encode().to_vec()
+fn log_in(logs: &mut Logs, result: &str, token: AclToken) {
+    let index = login::tables_index(logs.tables()).0;
+    logs.expect(result, LoginCommand::Login { token, index }.encode());
 }
 
 fn holder(number: u8) -> Holder {
@@ -283,9 +165,9 @@ fn logins(logs: &mut Logs) {
             ..login_token(number, true)
         }
     };
-    logs.log_in("false", linked(1, &["missing"]));
-    logs.log_in("true", linked(1, &["missing", "p"]));
-    logs.log_in("true", login_token(2, false));
+    log_in(logs, "false", linked(1, &["missing"]));
+    log_in(logs, "true", linked(1, &["missing", "p"]));
+    log_in(logs, "true", login_token(2, false));
     let (token, index) = (login_token(3, true), 1);
     logs.expect("refused", LoginCommand::Login { token, index }.encode());
     let archive = logs.archive();
@@ -421,8 +303,8 @@ fn secondary(logs: &mut Logs) {
     logs.expect("refused", bootstrap(token(2, false), 3));
     logs.ok(bootstrap(token(2, true), 3));
     logs.ok(set_method("CI"));
-    logs.log_in("refused", login_token(3, false));
-    logs.log_in("true", login_token(3, true));
+    log_in(logs, "refused", login_token(3, false));
+    log_in(logs, "true", login_token(3, true));
     logs.ok(copy(Vec::new(), vec![Object::Token(token(4, false))]));
     logs.expect(
         "refused",
@@ -471,30 +353,6 @@ fn facts_and_floor(logs: &mut Logs) {
     logs.restore(Vec::new());
 }
 
-pub(super) const GOLDEN: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/golden/commands/version-1/level-4.txt"
-);
-
-/// Applies the file's own bytes. `applied` gets each command that took effect, and the state after it.
-fn replay(golden: &str, mut applied: impl FnMut(&[u8], &Tables)) {
-    let mut logs = Logs::default();
-    for (number, line) in (1..).zip(golden.lines()) {
-        logs.text.clear();
-        if let Some(name) = line.strip_prefix("# ") {
-            logs.begin(name);
-            continue;
-        }
-        let hex = line.rsplit(' ').next().unwrap();
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let command = Vec::from_iter((0..hex.len()).step_by(2).map(byte));
-        if logs.apply(&command) == "true" {
-            applied(&command, logs.tables());
-        }
-        assert_eq!(logs.text.trim_end(), line, "line {number}");
-    }
-}
-
 #[test]
 fn commands_at_level_4_keep_their_bytes_and_outcomes() {
     let scripts = [
@@ -511,7 +369,7 @@ fn commands_at_level_4_keep_their_bytes_and_outcomes() {
         script(&mut logs);
         logs.tables().check();
     }
-    check_golden(&logs, GOLDEN);
+    check_golden(&logs, "level-4.txt");
 }
 
 #[test]
@@ -541,22 +399,7 @@ fn commands_at_level_5_keep_their_bytes_and_outcomes() {
     for elapsed_ms in [0, 0, 60_000] {
         logs.ok(RecordOp::LeaseClock(Tick { elapsed_ms }).encode());
     }
-    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-5.txt"));
-}
-
-pub(super) fn check_golden(logs: &Logs, path: &str) {
-    if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
-        fs::write(path, &logs.text).expect("the golden directory");
-    }
-    let golden = fs::read_to_string(path).expect("the golden file");
-    replay(&golden, |_, _| {});
-    let mut lines = logs.text.lines().zip(golden.lines());
-    assert_eq!(
-        lines.position(|(now, then)| now != then),
-        None,
-        "the encoding has changed"
-    );
-    assert_eq!(logs.text.len(), golden.len());
+    check_golden(&logs, "level-5.txt");
 }
 
 /// The long recording of `replay.rs`, in shard 0 of several.
@@ -586,7 +429,7 @@ fn variant(value: &impl Serialize) -> String {
 
 #[test]
 fn the_golden_file_covers_every_command_table_and_rule_of_level_4() {
-    let golden = fs::read_to_string(GOLDEN).expect("the golden file");
+    let golden = fs::read_to_string(golden_path("level-4.txt")).expect("the golden file");
     let mut covered = BTreeSet::from_iter(
         golden
             .lines()

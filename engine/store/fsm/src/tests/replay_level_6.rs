@@ -1,6 +1,6 @@
 //! Tests that the commands of feature level 6 keep their bytes and their outcomes.
 //!
-//! The golden files have the format of `replay_level_4.rs`; `engine/raft/migration/golden` has the steps of a migration.
+//! The golden files have the format of `golden_logs.rs`; `engine/raft/migration/golden` has the steps of a migration.
 //! Do not regenerate them: put the change behind a new level.
 
 use curia_state::{
@@ -10,8 +10,8 @@ use curia_state::{
 use wire::KvVerb;
 
 use super::{
+    golden_logs::{Logs, check_golden, kv, uuid},
     replay_level_2::check_recording,
-    replay_level_4::{GOLDEN, Logs, check_golden, kv, uuid},
 };
 use crate::{
     catalog::{
@@ -99,7 +99,7 @@ fn logins_at_level_6_keep_their_outcomes() {
     logs.restore(logs.archive());
     logs.ok(LoginCommand::DeleteMethod("b".into()).encode());
     logs.expect("refused", log_in("a"));
-    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-6-logins.txt"));
+    check_golden(&logs, "level-6-logins.txt");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn commands_at_level_6_keep_their_bytes_and_outcomes() {
 
     logs.begin("grace");
     grace_for_a_former_server(&mut logs);
-    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-6.txt"));
+    check_golden(&logs, "level-6.txt");
 }
 
 /// The log has too many commands for a golden file, so only its last digests are pinned.
