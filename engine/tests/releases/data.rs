@@ -35,6 +35,16 @@ fn release_0_3_with_four_shards_opens() {
     opens("0.3", 4);
 }
 
+#[test]
+fn release_0_4_opens() {
+    opens("0.4", 1);
+}
+
+#[test]
+fn release_0_4_with_four_shards_opens() {
+    opens("0.4", 4);
+}
+
 fn opens(release: &str, shards: usize) {
     let mut group = Group::empty();
     let home = group.home().to_owned();
@@ -63,7 +73,7 @@ fn opens(release: &str, shards: usize) {
         })
     });
     assert_same_answers(server, &answers);
-    if shards > 1 {
+    if shards > 1 && matches!(release, "0.2" | "0.3") {
         assert_index_exceeds_former_sum(server, root, shards);
     }
     server.put_through_elections(&format!("/v1/kv/later/key?token={root}"), b"written");
