@@ -33,7 +33,7 @@ use error::CliError;
 use flags::{Command, Curia, VersionFlags};
 use format::output;
 
-/// Version and, where the build knows it, revision: `curia v0.4.0`.
+/// Version and, where the build knows it, revision: `curia v0.5.0`.
 pub fn version() -> String {
     match revision() {
         "" => format!("curia v{}", env!("CARGO_PKG_VERSION")),
