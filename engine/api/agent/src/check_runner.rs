@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_link::HyperIo;
 use curia_registry::{
     local::{HttpCheck, Status, TcpCheck, TlsOptions},
     target::{redacted, split_host_port},
@@ -204,12 +205,12 @@ async fn connect_one(address: SocketAddr) -> Result<Stream, String> {
             Ok((_, stream)) => return Ok(stream),
             // The socket's own timeout may be shorter than the check's.
             Err(DialError::Io(error)) if error.kind() == ErrorKind::TimedOut => {}
-            Err(error) => return Err(format!("dial tcp {address}: connect: {}", plain(&error))),
+            Err(error) => return Err(format!("dial tcp {address}: connect: {}", cause_of(&error))),
         }
     }
 }
 
-fn plain(error: &DialError) -> String {
+fn cause_of(error: &DialError) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     text.to_lowercase()
@@ -226,16 +227,11 @@ async fn exchange(
         let (host, port) = (request.host(), request.port()?);
         let message = request.message()?;
         let stream = reach.connect(&host, &port.to_string()).await?;
-        let answer = match request.is_tls() {
-            false => send(stream, message).await?,
-            true => {
-                send(
-                    reach.secure(stream, &host, &check.tls, HTTP_1).await?,
-                    message,
-                )
-                .await?
-            }
+        let stream = match request.is_tls() {
+            false => ClientIo::new(stream),
+            true => ClientIo::new(reach.secure(stream, &host, &check.tls, HTTP_1).await?),
         };
+        let answer = send(stream, message).await?;
         if check.disable_redirects || !request.follow(answer.status(), answer.headers())? {
             return Ok(answer);
         }
@@ -245,10 +241,10 @@ async fn exchange(
 }
 
 /// Sends a request; its answer, whose body holds the connection.
-async fn send<S>(stream: S, request: Request<Full<Bytes>>) -> Result<Response<Held>, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + 'static,
-{
+async fn send(
+    stream: HyperIo<ClientIo>,
+    request: Request<Full<Bytes>>,
+) -> Result<Response<Held>, String> {
     let (mut sender, connection) = http1::Builder::new()
         .title_case_headers(true)
         .allow_spaces_after_header_name_in_responses(true)
@@ -257,7 +253,7 @@ where
         .max_headers(RESPONSE_HEADERS_MAX)
         .max_header_size(RESPONSE_HEAD_BYTES_MAX)
         .max_buf_size(RESPONSE_HEAD_BYTES_MAX)
-        .handshake(ClientIo::new(stream))
+        .handshake(stream)
         .await
         .map_err(|error| error.to_string())?;
     // Ends with the answer that holds it, taken in or not.
@@ -433,7 +429,7 @@ mod tests {
             let stream = connect_one(listener.local_addr().unwrap()).await.unwrap();
             let (mut service, _) = listener.accept().unwrap();
             write!(service, "{NO_CONTENT}\r\n").unwrap();
-            let answer = send(stream, Request::new(Full::default())).await;
+            let answer = send(ClientIo::new(stream), Request::new(Full::default())).await;
             answer.map(|answer| answer.status())
         });
         assert_eq!(status, Ok(StatusCode::NO_CONTENT));

@@ -1,66 +1,72 @@
-//! Adapts our plain and TLS connections to hyper's client.
+//! The connection of a health check, unencrypted or with TLS, for hyper's client.
 
 use std::{
-    io,
+    io::{self, IoSlice},
+    mem::MaybeUninit,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
+use curia_link::{ByteStream, HyperIo};
 use futures_lite::{AsyncRead, AsyncWrite};
-use hyper::rt::{Read, ReadBufCursor, Write};
 
-/// A connection, as hyper's client takes it.
-pub(crate) struct ClientIo<S> {
-    stream: S,
+trait Duplex: AsyncRead + AsyncWrite {}
+
+impl<S: AsyncRead + AsyncWrite> Duplex for S {}
+
+/// A connection to a service.
+pub(crate) struct ClientIo {
+    /// Behind `dyn`, so that hyper's client is not compiled for each kind of stream.
+    stream: Pin<Box<dyn Duplex>>,
     /// Nothing is read before the request begins: some services answer as soon as they accept, and hyper
     /// refuses a response that precedes its request.
     written: bool,
 }
 
-impl<S> ClientIo<S> {
-    pub(crate) fn new(stream: S) -> Self {
-        Self {
-            stream,
+impl ClientIo {
+    pub(crate) fn new(stream: impl AsyncRead + AsyncWrite + 'static) -> HyperIo<Self> {
+        HyperIo(Self {
+            stream: Box::pin(stream),
             written: false,
-        }
+        })
     }
 }
 
-impl<S: AsyncRead + Unpin> Read for ClientIo<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
+impl ByteStream for ClientIo {
+    const IS_VECTORED: bool = false;
+
+    fn poll_read<'b>(
+        &mut self,
         cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
+        buffer: &'b mut [MaybeUninit<u8>],
+    ) -> Poll<io::Result<&'b [u8]>> {
         if !self.written {
             return Poll::Pending;
         }
-        let read = Pin::new(&mut self.stream).poll_read(cx, cursor.initialize_unfilled());
-        let read = ready!(read)?;
-        // SAFETY: the whole rest of the buffer is initialised, and `read` is at most its length.
-        unsafe { cursor.advance(read) };
-        Poll::Ready(Ok(()))
+        buffer.fill(MaybeUninit::new(0));
+        // SAFETY: it was just filled.
+        let buffer = unsafe { buffer.assume_init_mut() };
+        let read = ready!(self.stream.as_mut().poll_read(cx, buffer))?;
+        Poll::Ready(Ok(&buffer[..read]))
     }
-}
 
-impl<S: AsyncWrite + Unpin> Write for ClientIo<S> {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        &mut self,
         cx: &mut Context<'_>,
-        buf: &[u8],
+        pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if !std::mem::replace(&mut self.written, true) {
             // The same task reads, and has not yet registered for that.
             cx.waker().wake_by_ref();
         }
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        self.stream.as_mut().poll_write_vectored(cx, pieces)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_close(cx)
+    fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_close(cx)
     }
 }

@@ -17,12 +17,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_link::HyperIo;
 use curia_registry::{
     local::{GrpcCheck, Status},
     target::split_host_port,
 };
 use curia_runtime::{owned_task::OwnedTask, timer::sleep};
-use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
+use futures_lite::{FutureExt, future::poll_fn};
 use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Body, client::conn::http2, rt::Executor};
@@ -86,13 +87,14 @@ async fn connect_and_call(reach: &Reach, check: &GrpcCheck) -> Result<&'static s
         .body(Full::new(request_frame(service)))
         .map_err(unavailable)?;
     let stream = reach.connect(host, port).await.map_err(unavailable)?;
-    match &check.tls {
-        None => call(stream, request).await,
+    let stream = match &check.tls {
+        None => ClientIo::new(stream),
         Some(tls) => {
             let stream = reach.secure(stream, host, tls, "h2").await;
-            call(stream.map_err(unavailable)?, request).await
+            ClientIo::new(stream.map_err(unavailable)?)
         }
-    }
+    };
+    call(stream, request).await
 }
 
 /// Spawns the tasks of a connection, which are cancelled when their list is dropped.
@@ -109,13 +111,13 @@ impl<F: Future + 'static> Executor<F> for Spawner {
     }
 }
 
-async fn call<S>(stream: S, request: Request<Full<Bytes>>) -> Result<&'static str, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + 'static,
-{
+async fn call(
+    stream: HyperIo<ClientIo>,
+    request: Request<Full<Bytes>>,
+) -> Result<&'static str, String> {
     let tasks = Rc::new(RefCell::new(Vec::new()));
     let spawner = Spawner(Rc::downgrade(&tasks));
-    let handshake = http2::handshake(spawner.clone(), ClientIo::new(stream)).await;
+    let handshake = http2::handshake(spawner.clone(), stream).await;
     let (mut sender, connection) = handshake.map_err(unavailable)?;
     spawner.execute(connection);
     let response = sender.send_request(request).await.map_err(unavailable)?;

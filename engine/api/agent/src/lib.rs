@@ -12,7 +12,7 @@
 //!   script_check  one run of a script check
 //!   spawn         starts a script with no signal blocked
 //!   check_request the request of an HTTP check, and its redirects
-//!   client_io     hyper's client on our streams
+//!   client_io     the connection of a check, for hyper's client
 //!   resolver      host name lookups for checks
 //!   slots         limits concurrent runs and lookups
 //!   tls           TLS for checks

@@ -7,7 +7,7 @@ use std::{net::IpAddr, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use curia_gateway::{
-    Gateway,
+    Cluster,
     auth::{AclResolver, Principal},
     json_elements::Elements,
     json_stream::JsonStream,
@@ -37,7 +37,7 @@ pub trait Catalog {
 pub type Resolving<'a> = Pin<Box<dyn Future<Output = Option<Principal>> + 'a>>;
 
 /// [`Catalog::principal`] by an agent's resolver, which is `None` with ACLs disabled.
-pub(crate) fn resolve<'a, G: Gateway>(
+pub(crate) fn resolve<'a, G: Cluster>(
     acl_resolver: Option<&'a AclResolver>,
     gateway: &'a G,
     token: &'a str,

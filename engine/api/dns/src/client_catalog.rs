@@ -4,7 +4,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use curia_gateway::{Gateway, auth::AclResolver};
+use curia_gateway::{Cluster, auth::AclResolver};
 use curia_link::{LinkRequest, Links, X_CURIA_VERSION, exchange};
 use http::{HeaderValue, Method};
 
@@ -24,7 +24,7 @@ pub struct ClientCatalog<G> {
     pub hold: Duration,
 }
 
-impl<G: Gateway> Catalog for ClientCatalog<G> {
+impl<G: Cluster> Catalog for ClientCatalog<G> {
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
         Box::pin(async move {
             let request = LinkRequest::new(Method::GET, read.http_target()?);

@@ -4,7 +4,7 @@ use std::{net::IpAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use curia_gateway::{
-    AnswerBody, Gateway,
+    AnswerBody, Cluster,
     auth::{AclFilter, AclResolver, Principal, executed, sees_all, sees_none},
 };
 use curia_io::random::random_u64;
@@ -29,7 +29,7 @@ pub struct ServerCatalog<G> {
     datacenter: String,
 }
 
-impl<G: Gateway> ServerCatalog<G> {
+impl<G: Cluster> ServerCatalog<G> {
     /// Reads through `gateway`, with the permissions that `acl_resolver` finds.
     pub fn new(gateway: G, acl_resolver: Option<Rc<AclResolver>>, wan: Rc<Wan>) -> Self {
         let info = gateway.info();
@@ -181,7 +181,7 @@ fn mode(read: Read<'_>) -> ReadMode {
     }
 }
 
-impl<G: Gateway> Catalog for ServerCatalog<G> {
+impl<G: Cluster> Catalog for ServerCatalog<G> {
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
         match read.datacenter {
             None => Box::pin(self.local(read)),

@@ -1,7 +1,9 @@
 //! The interface from protocol handlers to the cluster, with authorization and metrics.
 //!
-//! [`Gateway`] is the only boundary between the protocols (HTTP, native) and the layers below. A server's
-//! implementation routes to the shard's executor, forwards to the leader, holds a request until there is a
+//! These traits are the only way from the API crates to the layers below. A handler asks for what it needs:
+//! [`Cluster`] on any agent, [`ServerRequests`] on a server, and [`Gateway`] if it runs on both and drives the agent.
+//!
+//! A server's implementation routes to the shard's executor, forwards to the leader, holds a request until there is a
 //! leader (Consul's `rpc_hold_timeout`) and runs the lease or quorum check of a read.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
@@ -194,21 +196,50 @@ pub struct Contacts {
     pub is_scan_pending: bool,
 }
 
-/// The interface from a request handler to the cluster. One per executor, cheap to clone.
+/// What a server and a client agent both have of the cluster. Authorization, DNS and links need no more.
 ///
-/// No method of its parts has a default: an implementation that omits one must not compile.
-pub trait Gateway: ClusterRequests + ClusterView + AgentProcess + Clone + 'static {}
+/// One per executor, cheap to clone. No method of the traits here has a default: an implementation that omits one must
+/// not compile.
+pub trait Cluster: ClusterRequests + ClusterView + Clone + 'static {}
 
-impl<G: ClusterRequests + ClusterView + AgentProcess + Clone + 'static> Gateway for G {}
+impl<C: ClusterRequests + ClusterView + Clone + 'static> Cluster for C {}
 
-/// Takes the result of [`ClusterRequests::get_here`]. It runs inside the event loop, so it must not wait.
+/// The interface of the HTTP API and of anti-entropy, which run on servers and on client agents.
+pub trait Gateway: Cluster + AgentProcess {
+    /// What only a server can do.
+    type Server: ServerRequests<Rows = Self::Rows>;
+
+    /// This agent as a server.
+    ///
+    /// # Errors
+    /// `NotMember` on a client agent, which forwards the requests that need one.
+    fn server(&self) -> Result<&Self::Server, Failure>;
+}
+
+/// Takes the result of [`ServerRequests::get_here`]. It runs inside the event loop, so it must not wait.
 pub type GotKey = Box<dyn FnOnce(Option<(&ReplyMeta, Option<KvRowRef<'_>>)>)>;
 
-/// Requests to the replicated state. They may wait for a leader, or for another server.
+/// The requests to the replicated state that every agent can make. They may wait for a leader, or for another server.
 pub trait ClusterRequests {
     /// Rows of a read.
     type Rows: RowStream;
 
+    /// Runs a query in its consistency mode. A blocking query returns when the result's index exceeds its own or its
+    /// wait ends; dropping the future cancels it. A watch or transaction that spans shards fails with `SpansShards`.
+    fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
+
+    /// The state of this datacenter for one kind of object, or that of this client agent.
+    fn access_state(&self, kind: Kind) -> impl Future<Output = Result<AccessState, Failure>>;
+
+    /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
+    fn resolve_in_primary(&self, secret: &str) -> impl Future<Output = Option<Resolved>>;
+
+    /// In a secondary datacenter: whether its token with this secret is a copy that the primary does not confirm now.
+    fn is_unconfirmed_copy(&self, secret: &str) -> impl Future<Output = bool>;
+}
+
+/// The requests that only a server can make, because they need its shards.
+pub trait ServerRequests: ClusterRequests {
     /// Commits and applies an encoded [`wire::Command`] in `shard`, or in all shards if it is a recursive delete of a
     /// prefix that spans them.
     fn write(
@@ -221,14 +252,6 @@ pub trait ClusterRequests {
     /// shard. With several shards, the creation or destruction of a session returns once all have applied it.
     fn record(&self, command: Bytes) -> impl Future<Output = Result<Written, Failure>>;
 
-    /// As [`record`](Self::record), for anti-entropy. A client agent sends along `tokens`, those of the
-    /// registrations in the command, because its server authorizes the command again.
-    fn sync(
-        &self,
-        command: Bytes,
-        tokens: Vec<String>,
-    ) -> impl Future<Output = Result<Written, Failure>>;
-
     /// As [`record`](Self::record), for a command that answers with a document.
     fn record_with_answer(
         &self,
@@ -239,17 +262,11 @@ pub trait ClusterRequests {
     /// changed nothing.
     fn txn(&self, command: Bytes) -> impl Future<Output = Result<(Index, TxnAnswer), Failure>>;
 
-    /// Runs a query in its consistency mode. A blocking query returns when the result's index exceeds its own or its
-    /// wait ends; dropping the future cancels it. A watch or transaction that spans shards fails with `SpansShards`.
-    fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
-
     /// Gets one key from this server's state, without a task, and passes the result to `done`. That is `None` where
-    /// the read needs [`Self::read`], which forwards it, repeats it or tells its failure.
-    fn get_here(&self, _key: Bytes, _mode: ReadMode, done: GotKey) {
-        done(None);
-    }
+    /// the read needs [`ClusterRequests::read`], which forwards it, repeats it or tells its failure.
+    fn get_here(&self, key: Bytes, mode: ReadMode, done: GotKey);
 
-    /// As [`read`](Self::read), for a query that every shard answers for itself: its status, or its part of a
+    /// As [`ClusterRequests::read`], for a query that every shard answers for itself: its status, or its part of a
     /// snapshot archive.
     fn read_shard(
         &self,
@@ -260,19 +277,16 @@ pub trait ClusterRequests {
     /// Runs an operation on the leader. Returns its JSON result, which is empty if it has none. A leader of release 0.1
     /// knows no operations: the failure is then of kind `Invalid`.
     fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>>;
-
-    /// The state of this datacenter for one kind of object, or that of this client agent.
-    fn access_state(&self, kind: Kind) -> impl Future<Output = Result<AccessState, Failure>>;
-
-    /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
-    fn resolve_in_primary(&self, secret: &str) -> impl Future<Output = Option<Resolved>>;
-
-    /// In a secondary datacenter: whether its token with this secret is a copy that the primary does not confirm now.
-    fn is_unconfirmed_copy(&self, secret: &str) -> impl Future<Output = bool>;
 }
 
-/// What this agent knows of the cluster now. No method waits or asks another server.
+/// What this agent knows of itself and of the cluster now. No method waits or asks another server.
 pub trait ClusterView {
+    /// This agent's configuration and identity.
+    fn info(&self) -> ServerInfo;
+
+    /// This executor's timers and counters.
+    fn meter(&self) -> Meter;
+
     /// Which shard a key belongs to.
     fn shard_of(&self, key: &[u8]) -> ShardId;
 
@@ -316,8 +330,13 @@ pub trait AgentProcess {
     /// Sends a request to this process's agent.
     fn agent(&self, request: AgentRequest) -> impl Future<Output = AgentReply>;
 
-    /// This agent's configuration and identity.
-    fn info(&self) -> ServerInfo;
+    /// As [`ServerRequests::record`], for anti-entropy. A client agent sends along `tokens`, those of the
+    /// registrations in the command, because its server authorizes the command again.
+    fn sync(
+        &self,
+        command: Bytes,
+        tokens: Vec<String>,
+    ) -> impl Future<Output = Result<Written, Failure>>;
 
     /// Reloads the configuration. After an error nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<(), String>>;
@@ -331,9 +350,6 @@ pub trait AgentProcess {
 
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
     fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>>;
-
-    /// This executor's timers and counters.
-    fn meter(&self) -> Meter;
 
     /// Counters and gauges by name (`curia.log.batches` …), for `/v1/agent/metrics` and the bench.
     fn metrics(&self) -> BTreeMap<String, f64>;

@@ -6,19 +6,19 @@ use curia_fsm::sessions::shards::outbox::OutboxState;
 use curia_query::outbox::{OutboxQuery, parse};
 use wire::{Failure, FailureKind, ReadMode, ShardId, Wait};
 
-use crate::{AnswerBody, Gateway};
+use crate::{AnswerBody, ServerRequests};
 
 /// Returns once all shards have applied the outbox as it is now. The cluster must have several shards, and the
 /// feature level for sessions.
 ///
 /// # Errors
 /// `NoLeader` after `patience`, or the failure of a query to shard 0.
-pub async fn delivered<G: Gateway>(gateway: &G, patience: Duration) -> Result<(), Failure> {
+pub async fn delivered(server: &impl ServerRequests, patience: Duration) -> Result<(), Failure> {
     let until = Instant::now() + patience;
     let (mut awaited, mut wait) = (None, Wait::default());
     loop {
         let query = OutboxQuery::State.query(ReadMode::Default, wait);
-        let answer = gateway.read_shard(ShardId(0), query).await?;
+        let answer = server.read_shard(ShardId(0), query).await?;
         let outbox: Option<OutboxState> = match answer.body {
             AnswerBody::Document(json) => parse(&json.whole().await?),
             _ => None,

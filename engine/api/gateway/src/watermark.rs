@@ -3,19 +3,19 @@
 use curia_query::spanning::{Position, PositionQuery};
 use wire::{Failure, FailureKind, ReadMode, ShardId};
 
-use crate::{AnswerBody, ClusterRequests};
+use crate::{AnswerBody, ServerRequests};
 
 /// Asks a shard for its position. The cluster must have `Feature::Watermark`.
 ///
 /// # Errors
 /// Those of the query.
 pub async fn position(
-    cluster: &impl ClusterRequests,
+    server: &impl ServerRequests,
     shard: ShardId,
     mode: ReadMode,
 ) -> Result<Position, Failure> {
     let query = PositionQuery::default().query(mode);
-    position_in(cluster.read_shard(shard, query).await?.body).await
+    position_in(server.read_shard(shard, query).await?.body).await
 }
 
 /// Decodes the answer to a [`PositionQuery`].

@@ -5,11 +5,11 @@
 //! substitute a map. Each folder imports only from the folders listed before it:
 //!
 //! ```text
-//! connection/   TCP and Unix listeners, sockets, timeouts, admission, the access log
+//! connection/   TCP and Unix listeners, sockets, timeouts, permits, the access log
 //! request/      path, route, parameters, body, read options, tenants
 //! auth/         the request's token, and the permission that each route requires
 //! response/     headers, JSON, streamed listings, server-sent events, gzip
-//! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads, audit
+//! handler/      what endpoints share: executor context, admission, calls about records, forwarding, cached reads
 //! endpoints/    one module per family below /v1/
 //!
 //! serve              the service; one request -> its reply
@@ -21,7 +21,7 @@
 //! fuzz               entry points for fuzzers
 //! ```
 //!
-//! Invariants: a request is admitted before its body is read; nothing of a request outlives its response; a
+//! Invariants: a request is admitted, and has its permit, before its body is read; nothing of a request outlives its response; a
 //! slow or broken client costs other clients nothing but its bounded memory.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
@@ -49,5 +49,6 @@ pub use connection::{
 };
 pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
 pub use error::status_of;
+pub use handler::admit::BeginAudit;
 pub use response::gzip::GZIP_BYTES_MIN;
 pub use serve::HttpService;

@@ -1,6 +1,7 @@
 //! One executor's HTTP service, and the handling of one request: route, admit, call its endpoint.
 //!
-//! Requests of connections and of links all pass [`reply_to`]. Nothing of a request outlives its response.
+//! Every request that arrives as HTTP passes [`reply_to`], on a connection or on a link. Nothing of a request outlives
+//! its response.
 
 use std::{
     cell::{Cell, RefCell},
@@ -10,19 +11,14 @@ use std::{
     time::Instant,
 };
 
-use curia_config::{
-    http_limits::HttpLimits,
-    http_rules::{self, HttpRules},
-    options::TelemetryOptions,
-};
+use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_fsm::records::RecordOp;
 use curia_gateway::{
     Gateway, RowStream,
     audit::{AuditLog, Audited, Auditor},
-    metrics::Counted,
-    route_table::{ROUTES, TIMED_ROUTES},
+    route_table::ROUTES,
 };
-use curia_link::{Links, LocalFuture, explain_refusal, wan::Wan};
+use curia_link::{Links, LocalFuture, wan::Wan};
 use curia_runtime::pacing::{self, Work};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
 use wire::{Command, Failure};
@@ -30,7 +26,6 @@ use wire::{Command, Failure};
 use crate::{
     auth::{AclResolver, SyncAuthorizer},
     connection::{
-        access_log::AccessLogLine,
         admission::Load,
         socket::{Connection, Phase, Serving},
         timeouts::Connections,
@@ -39,15 +34,15 @@ use crate::{
     endpoints::{activity, cluster_events, kv, raft, txn, ui},
     error::HttpError,
     handler::{
+        admit::{BeginAudit, Form, Incoming, Refusal, admit},
         audit,
         context::Context,
-        datacenters, forward, rate_limit,
+        datacenters, forward,
         request::{Outcome, Request},
     },
     request::{
         body::Upload,
         class::Class,
-        head,
         params::Params,
         path,
         path::{Endpoint, Route},
@@ -101,7 +96,6 @@ impl<G: Gateway> HttpService<G> {
             uses_only_hyper: Cell::new(false),
             acl_memo: Default::default(),
             verifier: crate::handler::verifier::Verifier::new(),
-            other_routes: other_routes::<G>,
             upstream: Default::default(),
             wan: Default::default(),
         }))
@@ -148,12 +142,16 @@ impl<G: Gateway> HttpService<G> {
         );
     }
 
-    /// The auditor, which the native protocol uses too; `None` without an audit log.
-    pub fn auditor(&self) -> Option<&Rc<Auditor>> {
-        self.0.auditor.get()
+    /// Begins the audit entry of a native request. `describe` is called only if such requests are audited.
+    pub fn audit(
+        &self,
+        is_write: bool,
+        describe: impl FnOnce(BeginAudit<'_>) -> Audited,
+    ) -> Option<Audited> {
+        self.0.audit(is_write, describe)
     }
 
-    /// Records the start of a command on a link, as its HTTP equivalent, if that is audited.
+    /// The same for a command that an internal route of a link has received, as its HTTP equivalent.
     pub fn audit_command(
         &self,
         method: &Method,
@@ -161,10 +159,12 @@ impl<G: Gateway> HttpService<G> {
         token: &str,
         peer: Option<std::net::SocketAddr>,
     ) -> Option<Audited> {
-        audit::begin_command(&self.0, method, || path.to_owned(), token, peer)
+        self.audit(!method.is_safe(), |begin| {
+            audit::of_command(method, path, token, peer, begin)
+        })
     }
 
-    /// Lets hyper parse all requests, and links carry only HTTP, for tests that compare the ways of plain requests.
+    /// Lets hyper parse all requests, and links carry only HTTP, for tests that compare that with the faster ways.
     #[doc(hidden)]
     pub fn use_only_hyper(&self) {
         self.0.uses_only_hyper.set(true);
@@ -214,7 +214,7 @@ impl<G: Gateway> HttpService<G> {
 
 /// Answers a request that hyper has parsed, or that arrived over a link.
 pub(crate) async fn respond<G: Gateway>(
-    context: &Context<G>,
+    context: &Rc<Context<G>>,
     connection: &Rc<Connection>,
     parts: &Parts,
     body: &mut Upload,
@@ -230,7 +230,7 @@ pub(crate) async fn respond<G: Gateway>(
 
 /// Handles one request. The second result must be kept until the reply's body has been produced.
 pub(crate) async fn reply_to<G: Gateway>(
-    context: &Context<G>,
+    context: &Rc<Context<G>>,
     connection: &Rc<Connection>,
     parts: &Parts,
     body: &mut Upload,
@@ -243,42 +243,36 @@ pub(crate) async fn reply_to<G: Gateway>(
     let route = path::parse(&parts.method, parts.uri.path());
     let class = Class::of(&parts.method, &route, parts.uri.query());
     pacing::enter(class.work).await;
-    let request = Request::new(context, connection, parts, class);
     let rules = context.rules.borrow().clone();
-    let allowed = head::check(parts).and_then(|()| {
-        http_rules::admit(&rules, &parts.method, parts.uri.path(), || {
-            connection.client_ip()
-        })
-        .or_else(|text| match connection.origin() {
-            Some(origin) if origin.is_authenticated => Ok(()),
-            Some(_) => Err(explain_refusal(
-                &rules,
-                parts.uri.path(),
-                connection.client_ip(),
-                text,
-            )),
-            None => Err(text.to_owned()),
-        })
-        .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
-    });
-    let served = routes::place_of(&route);
-    let audited =
-        (context.auditor.get()).and_then(|it| audit::begin(it, parts, connection, served));
-    let answered = match allowed {
-        Ok(()) => answer(&request, body, (route, served)).await,
-        Err(refusal) => Err(refusal),
+    let (mut reply, finished) = 'answered: {
+        let served = routes::place_of(&route);
+        let request = {
+            let incoming = Incoming {
+                form: Form::Http(parts),
+                connection,
+                method: &parts.method,
+                route: &route,
+                served,
+                class,
+                begun,
+            };
+            match admit(context, &incoming) {
+                Ok(admitted) => Request {
+                    context,
+                    connection,
+                    parts,
+                    admitted,
+                },
+                Err(Refusal { error, finished }) => {
+                    break 'answered (Reply::refusal(error), finished);
+                }
+            }
+        };
+        let reply = answer(&request, body, (route, served)).await;
+        let reply = reply.unwrap_or_else(Reply::refusal);
+        let finished = request.finish(reply.status);
+        (reply, finished)
     };
-    let mut reply = answered.unwrap_or_else(Reply::refusal);
-    if let Some(audited) = audited {
-        audit::complete(audited, parts, connection, reply.status);
-    }
-    if let Some(name) = served.and_then(|served| TIMED_ROUTES.name(served, &parts.method)) {
-        context.meter.answered(name, begun.elapsed());
-    }
-    context.meter.count(Counted::Request);
-    if reply.status.is_server_error() {
-        context.meter.count(Counted::RequestError);
-    }
     if let Some(acl_resolver) = &context.acl_resolver {
         let policy = acl_resolver.default_policy();
         reply.common.set_acl_policy(policy, &mut reply.headers);
@@ -309,8 +303,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     if !keeps_alive || connection.is_framing_ambiguous() || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    let line = AccessLogLine::new(parts, connection, begun, reply.status);
-    (reply, (serving, request.take_permit(), line))
+    (reply, (serving, finished))
 }
 
 /// Discards the rest of a body. False if the connection cannot go on afterwards.
@@ -340,25 +333,23 @@ async fn answer<G: Gateway>(
     if let Some(reply) = not_allowed(method, allowed) {
         return Ok(reply);
     }
-    if let Some(rated) = rate_limit::rated(method, &route) {
-        rate_limit::admit(context, rated)?;
-    }
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
         && served.is_some_and(|at| ROUTES[at].methods.contains(method))
         && (!forward::is_members(&route)
             || Box::pin(servers.lists_members(context, request.parts)).await)
     {
-        let op = kv::plain::op_of(context, request.parts, &route);
+        let op = kv::single_key::op_of(context, request.parts, &route);
         return Box::pin(forward::relay(request, request.parts, body, servers, op)).await;
     }
     match route {
         Route::Kv(key) => kv::answer(request, body, key).await,
-        route => (context.other_routes)(request, body, (route, served)).await,
+        route => other_routes(request, body, (route, served)).await,
     }
 }
 
 /// Answers every route but those of keys. Each future is boxed, so that its size does not add to the others'.
+#[inline(never)]
 fn other_routes<'a, G: Gateway>(
     request: &'a Request<'a, G>,
     body: &'a mut Upload,
@@ -392,7 +383,7 @@ async fn fixed<G: Gateway>(
     if let Some(datacenter) = &params.dc {
         return datacenters::forward(request, body, datacenter).await;
     }
-    request.admit(false)?;
+    request.acquire(false)?;
     context.check(endpoint, parts, &params).await?;
     let style = context.style(params.pretty);
     let document = match endpoint {

@@ -1,7 +1,7 @@
 //! Serves the requests of one HTTP/1 connection.
 //!
 //! [Plain requests](crate::request::plain) are read and answered here. Any other input goes to hyper, which has the
-//! connection until it has sent a response and needs more input. Both call [`reply_to`], so the rules exist once.
+//! connection until it has sent a response and needs more input. Both call [`reply_to`].
 //!
 //! Invariant: a connection that waits for a request, or for the result of a plain one, holds no I/O buffer.
 
@@ -21,6 +21,7 @@ use curia_config::http_limits::{
     BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX,
 };
 use curia_gateway::Gateway;
+use curia_link::HyperIo;
 use curia_runtime::{
     pacing::{self, Work},
     reactor::yield_round,
@@ -32,7 +33,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use socket2::Socket;
 
 use crate::{
-    connection::socket::{Connection, HyperIo, Phase},
+    connection::socket::{Connection, LentConnection, Phase},
     handler::context::Context,
     request::{
         body::Upload,
@@ -133,7 +134,7 @@ async fn serve<G: Gateway>(
         let (parts, mut body, is_last) = 'plain: {
             match input.await {
                 Input::Plain(request) => {
-                    let body = Upload::plain(request.body, request.missing_bytes);
+                    let body = Upload::sized(request.body, request.missing_bytes);
                     break 'plain (request.parts, body, request.is_last);
                 }
                 Input::End(error) => break 'requests error,
@@ -230,10 +231,10 @@ async fn serve_with_hyper<G: Gateway>(
             Ok::<_, Infallible>(response)
         }
     });
-    let io = HyperIo {
+    let io = HyperIo(LentConnection {
         connection,
         waits_for_input,
-    };
+    });
     // hyper's own limit is the same. Setting it would move two arrays to the heap for each request.
     const _: () = assert!(HEADERS_MAX == 100);
     let mut served = http1::Builder::new()

@@ -79,16 +79,11 @@ fn start<G: Gateway>(
         return Box::pin(ready(refusal));
     }
     let node = parts.headers.get(X_CURIA_NODE);
-    let origin = LinkOrigin {
-        address: peer.address,
-        is_authenticated: peer.is_authenticated,
-        node: node.map(|node| String::from_utf8_lossy(node.as_bytes()).into_owned()),
-        body_timeout: context.limits().body_timeout,
-    };
-    let connection = Rc::new(Connection::of_link(origin, context.connections.clock()));
+    let node = node.map(|node| String::from_utf8_lossy(node.as_bytes()).into_owned());
+    let connection = connection_of(context, peer, node);
     let is_read = parts.method == Method::GET;
     let mut body = match body {
-        RequestBody::Whole(bytes) => Upload::plain(bytes, 0),
+        RequestBody::Whole(bytes) => Upload::sized(bytes, 0),
         RequestBody::Streamed(incoming) => Upload::new(incoming, &parts.headers),
     };
     let context = Rc::clone(context);
@@ -99,6 +94,21 @@ fn start<G: Gateway>(
         }
         response.map(LinkBody::of)
     })
+}
+
+/// Stands in for the connection of a request from `peer`. `node` is that of the agent that received the request.
+fn connection_of<G: Gateway>(
+    context: &Context<G>,
+    peer: &LinkPeer,
+    node: Option<String>,
+) -> Rc<Connection> {
+    let origin = LinkOrigin {
+        address: peer.address,
+        is_authenticated: peer.is_authenticated,
+        node,
+        body_timeout: context.limits().body_timeout,
+    };
+    Rc::new(Connection::of_link(origin, context.connections.clock()))
 }
 
 /// Returns the request's token, and gives the anonymous token to a request that has none.

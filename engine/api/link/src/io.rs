@@ -1,10 +1,9 @@
 //! Runs hyper's HTTP/2 on a stream and on the tasks of this executor, with the settings of a link.
 
 use std::{
-    cell::RefCell,
-    io,
-    pin::Pin,
-    task::{Context, Poll, ready},
+    io::{self, IoSlice},
+    mem::MaybeUninit,
+    task::{Context, Poll},
 };
 
 use curia_config::http_limits::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
@@ -13,8 +12,10 @@ use curia_runtime::{
     pacing::{self, Work},
     stream::Stream,
 };
-use futures_lite::{AsyncRead, AsyncWrite, FutureExt};
-use hyper::rt::{Executor, Read, ReadBufCursor, Write};
+use futures_lite::FutureExt;
+use hyper::rt::Executor;
+
+use super::hyper_io::{ByteStream, HyperIo};
 
 /// Requests in flight on one link. A client agent cannot reach it: it has one request per HTTP connection.
 pub const STREAMS_MAX: u32 = 2 * CONNECTIONS_MAX as u32;
@@ -26,11 +27,6 @@ const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 const HEADER_LIST_BYTES_MAX: u32 = 4 * HEADER_BYTES_MAX as u32;
 /// The longest frame that this end takes, and the most bytes per read. Each DATA frame costs its sender a write.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
-
-thread_local! {
-    /// Shared by an executor's links. Initialising hyper's buffer instead would keep all of it resident for each.
-    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; FRAME_BYTES_MAX]);
-}
 
 /// Spawns hyper's tasks on this executor.
 #[derive(Clone, Copy)]
@@ -73,7 +69,7 @@ pub(super) fn server() -> hyper::server::conn::http2::Builder<Spawner> {
     builder
 }
 
-/// A stream as hyper takes it. Setting its latch fails all I/O, and dropping the stream sets the latch.
+/// The stream of a link. Setting its latch fails all I/O, and dropping the stream sets the latch.
 pub(super) struct LinkIo {
     stream: Stream,
     closed: Latch,
@@ -82,18 +78,18 @@ pub(super) struct LinkIo {
 
 impl LinkIo {
     /// Wraps a connection. `closed` is set when it ends.
-    pub(super) fn new(stream: Stream, closed: Latch) -> Self {
-        Self {
+    pub(super) fn new(stream: Stream, closed: Latch) -> HyperIo<Self> {
+        HyperIo(Self {
             stream,
             closing: closed.wait(),
             closed,
-        }
+        })
     }
 
-    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Stream>> {
+    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<&mut Stream> {
         match self.closing.poll(cx) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
-            Poll::Pending => Ok(Pin::new(&mut self.stream)),
+            Poll::Pending => Ok(&mut self.stream),
         }
     }
 }
@@ -104,48 +100,29 @@ impl Drop for LinkIo {
     }
 }
 
-impl Read for LinkIo {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
+impl ByteStream for LinkIo {
+    fn poll_read<'b>(
+        &mut self,
         cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        READ_BUFFER.with_borrow_mut(|buffer| {
-            let buffer = &mut buffer[..cursor.remaining().min(FRAME_BYTES_MAX)];
-            let read = ready!(AsyncRead::poll_read(self.open_stream(cx)?, cx, buffer))?;
-            cursor.put_slice(&buffer[..read]);
-            Poll::Ready(Ok(()))
-        })
+        buffer: &'b mut [MaybeUninit<u8>],
+    ) -> Poll<io::Result<&'b [u8]>> {
+        let length = buffer.len().min(FRAME_BYTES_MAX);
+        ByteStream::poll_read(self.open_stream(cx)?, cx, &mut buffer[..length])
     }
-}
 
-impl Write for LinkIo {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        &mut self,
         cx: &mut Context<'_>,
-        bytes: &[u8],
+        pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(self.open_stream(cx)?, cx, bytes)
+        self.open_stream(cx)?.poll_write(cx, pieces)
     }
 
-    /// The head of a DATA frame then leaves with its payload.
-    fn is_write_vectored(&self) -> bool {
-        true
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.open_stream(cx)?.poll_flush(cx)
     }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Stream::poll_write(self.open_stream(cx)?.get_mut(), cx, pieces)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_flush(self.open_stream(cx)?, cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_close(self.open_stream(cx)?, cx)
+    fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.open_stream(cx)?.poll_shutdown(cx)
     }
 }

@@ -1,4 +1,4 @@
-//! A plain request for one key as a command or query, and its result.
+//! A single-key request as a command or query, and its result.
 //!
 //! Servers are few and client agents many. So a client agent parses such a request and renders its response, and its
 //! server builds no HTTP message for either. The server trusts none of the fields: it checks and authorizes them as
@@ -89,7 +89,7 @@ impl KvOp {
 
 impl KvRequest<'_> {
     /// Whether it concerns one key, and an HTTP request could have said the same. No other is sent or accepted.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_single_key(&self) -> bool {
         // Without a branch, the loop is vectorised.
         let is_path = (self.path.bytes()).fold(true, |is, byte| {
             is & byte.is_ascii_graphic() & (byte != b'?') & (byte != b'#')

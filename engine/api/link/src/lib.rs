@@ -9,7 +9,7 @@
 //! - [`exchange`] sends it on the current one of a set of [`Links`], and again on the next where that is safe.
 //! - [`call`] does that for an internal route, which exists only on links ([`LinkRoutes`]).
 //! - [`relay`] does it for a request that this process has received, whose client may be slow to read.
-//! - [`relay_kv`] does that for a plain request for a key, which crosses the link as a command or query.
+//! - [`relay_kv`] does that for a single-key request, which crosses the link as a command or query.
 //!
 //! Invariant: a write is sent again only after [`LinkError::NotActedOn`].
 //!
@@ -18,6 +18,7 @@
 mod body;
 mod compact;
 mod handler;
+mod hyper_io;
 mod io;
 mod kv;
 mod receiver;
@@ -33,11 +34,12 @@ pub use body::{Broken, LinkBody};
 pub use compact::fuzz::check_frames;
 pub use compact::server::{KvCall, KvHandler};
 pub use handler::{Handler, RequestBody};
+pub use hyper_io::{ByteStream, HyperIo};
 pub use io::STREAMS_MAX;
 pub use kv::{KvOp, KvOutcome, KvRequest, KvResult, KvWrite};
 pub use receiver::serve;
 pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange, relay, relay_kv};
 pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VERSION};
-pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, explain_refusal, open};
+pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, check_rules, open};
 pub use routes::{ROUTES_PREFIX, internal_response};
 pub use sender::{Answer, Link, LinkError};

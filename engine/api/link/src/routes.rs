@@ -41,20 +41,25 @@ pub struct LinkPeer {
     pub closed: Latch,
 }
 
-impl LinkPeer {
-    /// Refuses a request of this caller if the server's `rules` apply to it, and forbid the request.
-    pub fn admit(&self, rules: &HttpRules, method: &Method, path: &str) -> Result<(), Failure> {
-        if self.is_authenticated {
-            return Ok(());
-        }
-        let ip = || self.address.map(|address| address.ip().to_canonical());
-        admit(rules, method, path, ip).map_err(|refusal| {
-            Failure::new(
-                FailureKind::Forbidden,
-                explain_refusal(rules, path, ip(), refusal),
-            )
-        })
+/// Refuses a request on a link if the server's `rules` apply to its caller, and forbid the request. `address` and
+/// `is_authenticated` are those of the [`LinkPeer`].
+pub fn check_rules(
+    rules: &HttpRules,
+    method: &Method,
+    path: &str,
+    address: Option<SocketAddr>,
+    is_authenticated: bool,
+) -> Result<(), Failure> {
+    if is_authenticated {
+        return Ok(());
     }
+    let ip = || address.map(|address| address.ip().to_canonical());
+    admit(rules, method, path, ip).map_err(|refusal| {
+        Failure::new(
+            FailureKind::Forbidden,
+            explain_refusal(rules, path, ip(), refusal),
+        )
+    })
 }
 
 /// A request to an internal route.
@@ -76,7 +81,14 @@ pub struct LinkCall {
 impl LinkCall {
     /// Refuses the call if `http_config` would refuse this equivalent request of the HTTP API.
     pub fn admit_as(&self, method: &Method, path: &str) -> Result<(), Failure> {
-        self.peer.admit(&self.rules, method, path)
+        let peer = &self.peer;
+        check_rules(
+            &self.rules,
+            method,
+            path,
+            peer.address,
+            peer.is_authenticated,
+        )
     }
 
     /// Reads the whole body, which must not exceed `bytes_max`.
@@ -99,7 +111,7 @@ impl LinkCall {
 
 /// Extends the text with which `rules` refuse `path` to the agent at `ip`. Without the rule and its owner, the
 /// operator would look at that agent's own settings.
-pub fn explain_refusal(rules: &HttpRules, path: &str, ip: Option<IpAddr>, refusal: &str) -> String {
+fn explain_refusal(rules: &HttpRules, path: &str, ip: Option<IpAddr>, refusal: &str) -> String {
     let ip = ip.map_or_else(|| "the agent".to_owned(), |ip| ip.to_string());
     let cause = match admit(rules, &Method::GET, path, || None) {
         Ok(()) => format!("allow_write_http_from does not include {ip}"),

@@ -82,7 +82,7 @@ impl Links for Vec<Link> {
     }
 }
 
-/// Relays a plain write. The result is whether it came back as a KV result.
+/// Relays a single-key write. The result is whether it came back as a KV result.
 async fn put_kv(links: &dyn Links, path: &str, value_bytes: usize) -> Result<bool, LinkError> {
     let request = request(Method::PUT, path, value_bytes);
     let op = KvOp::Write(KvWrite {

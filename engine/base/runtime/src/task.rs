@@ -9,11 +9,23 @@ use async_task::FallibleTask;
 
 use crate::executor::fallback;
 
+/// The size from which glommio boxes a future.
+const BOXED_BYTES_MIN: usize = 2048;
+
 /// Starts a task on this executor. It runs at once, up to its first wait.
 #[inline(always)]
-pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+pub fn spawn_local<F: Future + 'static>(future: F) -> Task<F::Output> {
+    if const { size_of::<F>() >= BOXED_BYTES_MIN } || fallback::is_running() {
+        return spawn_boxed(Box::pin(future));
+    }
+    Task(Handle::Glommio(glommio::spawn_local(future)))
+}
+
+/// The executor's code for a task is compiled once for all the futures that pass here.
+#[inline(never)]
+fn spawn_boxed<T: 'static>(future: Pin<Box<dyn Future<Output = T>>>) -> Task<T> {
     Task(match fallback::is_running() {
-        true => Handle::Fallback(fallback::spawn(Box::pin(future))),
+        true => Handle::Fallback(fallback::spawn(future)),
         false => Handle::Glommio(glommio::spawn_local(future)),
     })
 }

@@ -27,8 +27,8 @@ use curia_datapath::{
     driver::{event_loop, event_loop::EventLoop, status::StatusCache},
     reply::admission::{Admission, AdmissionLimits},
     routing::{
-        agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter, process::Process,
-        router::Router, upstream::Upstream,
+        agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter,
+        http::send_metrics, process::Process, router::Router, upstream::Upstream,
     },
     rpc::{
         dispatch::Serving,
@@ -303,7 +303,7 @@ impl Executor {
         let _reloading = curia_runtime::spawn_local(Rc::clone(&self).reload_on(signals.reload));
         let _balancing = curia_runtime::spawn_local(Rc::clone(&self).balance_http());
         let _watching = curia_runtime::spawn_local(Rc::clone(&self).reload_on_change());
-        let _sending = curia_runtime::spawn_local(self.service.clone().send_metrics());
+        let _sending = curia_runtime::spawn_local(send_metrics(&self.service));
         let _reporting = curia_runtime::spawn_local(Rc::clone(&self).report_ready());
         let result = match &self.gateway {
             AnyRouter::Client(router) => self.serve_as_client(router).await,

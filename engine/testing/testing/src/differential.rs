@@ -48,6 +48,11 @@ impl Pair {
         (self.0.each_ref()).map(|server| server.metric("curia.http.kv_commands"))
     }
 
+    /// How many gets of the last comparison each server has answered without a task.
+    pub fn gets_here(&self) -> [usize; 2] {
+        self.0.each_ref().map(|server| server.state().gets_here)
+    }
+
     /// Sends `input` to both servers, each with an empty store, and returns their responses with ASCII escapes.
     ///
     /// Some responses differ by themselves, such as random ids. So a difference counts only if it recurs unchanged.

@@ -7,10 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    AgentProcess, Answer, AnswerBody, ClusterRequests, ClusterView, Contacts, JoinError, RowStream,
-    ServerInfo, Written, auth::AccessState, metrics::Meter,
+    AgentProcess, Answer, AnswerBody, ClusterRequests, ClusterView, Contacts, Gateway, GotKey,
+    JoinError, RowStream, ServerInfo, ServerRequests, Written, auth::AccessState, metrics::Meter,
 };
 use curia_membership::{
     clients::{ClientNodes, Standing},
@@ -23,8 +24,8 @@ use curia_registry::{
 };
 use wire::{
     ChangeOp, ClusterStatus, Command, Cursor, Failure, FailureKind, Index, KvChange, KvChanges,
-    KvCommand, KvRow, KvVerb, Member, PeerSet, Query, QueryBody, ReadMode, ServerId, ShardId, Term,
-    TxnResult, Uuid, Wait, WatchFrom,
+    KvCommand, KvRow, KvVerb, Member, PeerSet, Query, QueryBody, ReadMode, ReplyMeta, ServerId,
+    ShardId, Term, TxnResult, Uuid, Wait, WatchFrom,
 };
 
 use crate::membership::Membership;
@@ -49,7 +50,9 @@ pub struct State {
     pub failure_after: Option<Failure>,
     /// The reads so far.
     pub reads: Vec<(ReadMode, QueryBody)>,
-    /// What each of them waited for.
+    /// The gets that were answered without a task.
+    pub gets_here: usize,
+    /// What each of the reads waited for.
     pub waits: Vec<Wait>,
     /// Blocking queries that wait now.
     pub waiting: usize,
@@ -87,6 +90,8 @@ pub struct State {
     /// A row stream fails after so many batches.
     pub fail_after_batches: Option<usize>,
     pub info: ServerInfo,
+    /// Read when the server starts: its timers and counters, if the test looks at them.
+    pub meter: Option<Meter>,
     pub status: ClusterStatus,
     pub membership: Membership,
     /// What is registered with the agent, and its clock.
@@ -128,6 +133,7 @@ impl Default for State {
             failure: None,
             failure_after: None,
             reads: Vec::new(),
+            gets_here: 0,
             waits: Vec::new(),
             waiting: 0,
             changes: Vec::new(),
@@ -164,6 +170,7 @@ impl Default for State {
                 dev_mode: false,
                 ..ServerInfo::default()
             },
+            meter: None,
             local: Local::new("s1"),
             events: Events::default(),
             now_ms: 0,
@@ -471,73 +478,6 @@ impl RowStream for FakeRows {
 impl ClusterRequests for Fake {
     type Rows = FakeRows;
 
-    async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
-        assert_eq!(shard, ShardId(0));
-        if let Ok(Command::Record(_)) = Command::decode(&command) {
-            return self.record(command).await;
-        }
-        self.0.lock().unwrap().held += 1;
-        while self.0.lock().unwrap().hold {
-            curia_runtime::timer::sleep(Duration::from_millis(1)).await;
-        }
-        let mut state = self.0.lock().unwrap();
-        state.held -= 1;
-        if let Some(failure) = &state.failure {
-            return Err(failure.clone());
-        }
-        let Ok(Command::Kv(kv)) = Command::decode(&command) else {
-            panic!("not a KV command: {command:?}");
-        };
-        state.index += 1;
-        state.writes += 1;
-        let ok = state.apply(kv)?;
-        match &state.failure_after {
-            Some(failure) => Err(failure.clone()),
-            None => Ok(Written {
-                ok,
-                index: Index(state.index),
-            }),
-        }
-    }
-
-    async fn record(&self, command: Bytes) -> Result<Written, Failure> {
-        let mut state = self.0.lock().unwrap();
-        let tries = state.records.iter().filter(|tried| **tried == command);
-        let tries = tries.count();
-        state.records.push(command);
-        if state.records.len() > state.records_max {
-            return Err(failure(FailureKind::NoLeader, "No cluster leader"));
-        }
-        if let Some(kind) = state.record_failures.get(tries) {
-            return Err(failure(*kind, ""));
-        }
-        state.index += 1;
-        Ok(Written {
-            ok: true,
-            index: Index(state.index),
-        })
-    }
-
-    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
-        self.record(command).await
-    }
-
-    async fn record_with_answer(&self, _command: Bytes) -> Result<(Index, Bytes), Failure> {
-        panic!("the fake keeps no records")
-    }
-
-    async fn txn(
-        &self,
-        command: Bytes,
-    ) -> Result<(Index, curia_gateway::txn_answer::TxnAnswer), Failure> {
-        let mut state = self.0.lock().unwrap();
-        if let Some(failure) = &state.failure {
-            return Err(failure.clone());
-        }
-        state.note_txn(&command);
-        Ok((Index(state.index), state.txn.clone().into()))
-    }
-
     async fn read(&self, query: Query) -> Result<Answer<FakeRows>, Failure> {
         {
             let mut state = self.0.lock().unwrap();
@@ -587,15 +527,6 @@ impl ClusterRequests for Fake {
         })
     }
 
-    async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<FakeRows>, Failure> {
-        assert_eq!(shard, ShardId(0), "the fake has one shard");
-        self.read(query).await
-    }
-
-    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
-        self.0.lock().unwrap().operate(operation)
-    }
-
     async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
         Ok(AccessState::Primary)
     }
@@ -609,7 +540,122 @@ impl ClusterRequests for Fake {
     }
 }
 
+impl ServerRequests for Fake {
+    async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
+        assert_eq!(shard, ShardId(0));
+        if let Ok(Command::Record(_)) = Command::decode(&command) {
+            return self.record(command).await;
+        }
+        self.0.lock().unwrap().held += 1;
+        while self.0.lock().unwrap().hold {
+            curia_runtime::timer::sleep(Duration::from_millis(1)).await;
+        }
+        let mut state = self.0.lock().unwrap();
+        state.held -= 1;
+        if let Some(failure) = &state.failure {
+            return Err(failure.clone());
+        }
+        let Ok(Command::Kv(kv)) = Command::decode(&command) else {
+            panic!("not a KV command: {command:?}");
+        };
+        state.index += 1;
+        state.writes += 1;
+        let ok = state.apply(kv)?;
+        match &state.failure_after {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(Written {
+                ok,
+                index: Index(state.index),
+            }),
+        }
+    }
+
+    async fn record(&self, command: Bytes) -> Result<Written, Failure> {
+        let mut state = self.0.lock().unwrap();
+        let tries = state.records.iter().filter(|tried| **tried == command);
+        let tries = tries.count();
+        state.records.push(command);
+        if state.records.len() > state.records_max {
+            return Err(failure(FailureKind::NoLeader, "No cluster leader"));
+        }
+        if let Some(kind) = state.record_failures.get(tries) {
+            return Err(failure(*kind, ""));
+        }
+        state.index += 1;
+        Ok(Written {
+            ok: true,
+            index: Index(state.index),
+        })
+    }
+
+    async fn record_with_answer(&self, _command: Bytes) -> Result<(Index, Bytes), Failure> {
+        panic!("the fake keeps no records")
+    }
+
+    async fn txn(
+        &self,
+        command: Bytes,
+    ) -> Result<(Index, curia_gateway::txn_answer::TxnAnswer), Failure> {
+        let mut state = self.0.lock().unwrap();
+        if let Some(failure) = &state.failure {
+            return Err(failure.clone());
+        }
+        state.note_txn(&command);
+        Ok((Index(state.index), state.txn.clone().into()))
+    }
+
+    fn get_here(&self, key: Bytes, mode: ReadMode, done: GotKey) {
+        let mut state = self.0.lock().unwrap();
+        let is_stale = mode == ReadMode::Stale;
+        if state.failure.is_some() && !is_stale {
+            drop(state);
+            return done(None);
+        }
+        let (row, body) = (state.rows.get(&key[..]).cloned(), QueryBody::KvGet { key });
+        let meta = ReplyMeta {
+            index: Index(state.query(&body).0),
+            known_leader: state.known_leader,
+            last_contact_ms: if is_stale { state.last_contact_ms } else { 0 },
+            more: false,
+            filtered: false,
+        };
+        state.gets_here += 1;
+        // The service gets a long value again with `read`, which lists it.
+        if (row.as_ref()).is_none_or(|row| row.value.len() <= ANSWER_PIECE_BYTES) {
+            state.reads.push((mode, body));
+            state.waits.push(Wait::default());
+        }
+        drop(state);
+        done(Some((&meta, row.as_ref().map(KvRow::borrow))));
+    }
+
+    async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<FakeRows>, Failure> {
+        assert_eq!(shard, ShardId(0), "the fake has one shard");
+        self.read(query).await
+    }
+
+    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
+        self.0.lock().unwrap().operate(operation)
+    }
+}
+
+impl Gateway for Fake {
+    type Server = Self;
+
+    fn server(&self) -> Result<&Self, Failure> {
+        Ok(self)
+    }
+}
+
 impl ClusterView for Fake {
+    fn info(&self) -> ServerInfo {
+        self.0.lock().unwrap().info.clone()
+    }
+
+    fn meter(&self) -> Meter {
+        self.0.lock().unwrap().meter.clone().unwrap_or_default()
+    }
+
     fn shard_of(&self, _: &[u8]) -> ShardId {
         ShardId(0)
     }
@@ -696,8 +742,8 @@ impl AgentProcess for Fake {
         }
     }
 
-    fn info(&self) -> ServerInfo {
-        self.0.lock().unwrap().info.clone()
+    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
+        self.record(command).await
     }
 
     async fn reload(&self) -> Result<(), String> {
@@ -716,10 +762,6 @@ impl AgentProcess for Fake {
 
     async fn auto_encrypt_authority(&self) -> Option<String> {
         None
-    }
-
-    fn meter(&self) -> Meter {
-        Meter::default()
     }
 
     fn metrics(&self) -> BTreeMap<String, f64> {

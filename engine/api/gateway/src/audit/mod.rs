@@ -33,12 +33,12 @@ use event::{Calendar, Payload, Time};
 pub use sink::{AuditLog, AuditWriter};
 
 use crate::{
-    Gateway,
+    Cluster,
     auth::{AclResolver, Principal},
 };
 
 /// The status of a request that ended without a response, because its client had gone. nginx uses the same.
-const STATUS_ABANDONED: u16 = 499;
+pub const STATUS_ABANDONED: u16 = 499;
 /// Most lookups of tokens that one executor runs for the audit log. Further events have no accessor.
 const LOOKUPS_MAX: usize = 1024;
 /// Between two warnings about a full queue.
@@ -51,7 +51,7 @@ trait Tokens {
     fn look_up<'a>(&'a self, secret: &'a str) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
 }
 
-impl<G: Gateway> Tokens for (Rc<AclResolver>, G) {
+impl<G: Cluster> Tokens for (Rc<AclResolver>, G) {
     fn resolver(&self) -> &AclResolver {
         &self.0
     }
@@ -79,7 +79,7 @@ pub struct Auditor {
 
 impl Auditor {
     /// The auditor of `executor`.
-    pub fn new<G: Gateway>(
+    pub fn new<G: Cluster>(
         log: Arc<AuditLog>,
         executor: u16,
         resolver: Option<Rc<AclResolver>>,

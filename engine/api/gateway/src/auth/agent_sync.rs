@@ -23,7 +23,7 @@ use super::{
     commands::must_register,
     resolver::{AclResolver, Principal},
 };
-use crate::Gateway;
+use crate::Cluster;
 
 /// On whose behalf the catalog is updated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub struct SyncAuthorizer<G> {
     gateway: G,
 }
 
-impl<G: Gateway> SyncAuthorizer<G> {
+impl<G: Cluster> SyncAuthorizer<G> {
     /// An authorizer that resolves tokens through `gateway`. Without a resolver, ACLs are off.
     pub fn new(acl_resolver: Option<Rc<AclResolver>>, gateway: G) -> Self {
         Self {

@@ -12,7 +12,7 @@ use super::{
     ready::{initial_management, until},
     resolver::{forbidden, internal},
 };
-use crate::Gateway;
+use crate::Cluster;
 
 /// Refuses a bootstrap that is not allowed. `reset_index` is the content of the reset file, or 0 without one.
 /// Returns whether the token must be a local one, because replication would delete a global one.
@@ -20,7 +20,7 @@ use crate::Gateway;
 /// # Errors
 /// `Forbidden` in a secondary datacenter and where the initial management token takes its place, and `Refused`
 /// after an earlier bootstrap or for a wrong index.
-pub async fn check_bootstrap<G: Gateway>(gateway: &G, reset_index: u64) -> Result<bool, Failure> {
+pub async fn check_bootstrap<G: Cluster>(gateway: &G, reset_index: u64) -> Result<bool, Failure> {
     use AccessState::*;
     let state = gateway.access_state(Kind::Token).await?;
     let required = match state {
@@ -55,7 +55,7 @@ pub async fn check_bootstrap<G: Gateway>(gateway: &G, reset_index: u64) -> Resul
 }
 
 /// The reset index of a primary datacenter; 0 if the first bootstrap is open to any caller.
-async fn last_bootstrap<G: Gateway>(gateway: &G) -> Result<u64, Failure> {
+async fn last_bootstrap<G: Cluster>(gateway: &G) -> Result<u64, Failure> {
     let info = gateway.info();
     let secret = initial_management(&info.acl);
     let is_decided =

@@ -30,11 +30,11 @@ use super::{
     keys::check_key,
     resolver::{Principal, ask, forbidden},
 };
-use crate::Gateway;
+use crate::Cluster;
 
 /// Refuses a command that its sender may not run. For a transaction the error is that of the first denied operation;
 /// [`wrong_ops`] lists all.
-pub async fn check_command<G: Gateway>(
+pub async fn check_command<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     op: &RecordOp,
@@ -87,7 +87,7 @@ pub async fn check_command<G: Gateway>(
     }
 }
 
-async fn session<G: Gateway>(
+async fn session<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     request: &SessionRequest,
@@ -109,7 +109,7 @@ async fn session<G: Gateway>(
 
 /// Requires write access to a query's old and new name. A query without a name is open to callers that know its id,
 /// unless it is a catch-all template.
-async fn query<G: Gateway>(
+async fn query<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     request: &QueryRequest,
@@ -149,7 +149,7 @@ pub fn must_register(principal: &Principal, service: &Service) -> Result<(), Fai
 }
 
 /// Authorizes the registration of a node with its service and checks.
-async fn register<G: Gateway>(
+async fn register<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     request: &RegisterRequest,
@@ -212,7 +212,7 @@ struct Found {
 
 /// The node with this UUID or, if `id` is empty, with this name. A transaction's `get` keeps the two
 /// apart; a catalog query would take one for the other.
-async fn held_node<G: Gateway>(gateway: &G, id: &str, name: &str) -> Result<Option<Held>, Failure> {
+async fn held_node<G: Cluster>(gateway: &G, id: &str, name: &str) -> Result<Option<Held>, Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Outcome {
@@ -232,7 +232,7 @@ async fn held_node<G: Gateway>(gateway: &G, id: &str, name: &str) -> Result<Opti
 }
 
 /// A node registered with the UUID of another replaces it, which needs `node:write` on that other.
-async fn must_rename<G: Gateway>(
+async fn must_rename<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     id: &str,
@@ -251,7 +251,7 @@ async fn must_rename<G: Gateway>(
 
 /// Whether a registration would create or change its node. As in Consul, repeating a node's fields needs no
 /// `node:write`. A missing node is created even with `SkipNodeUpdate`.
-async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Result<bool, Failure> {
+async fn changes_node<G: Cluster>(gateway: &G, request: &RegisterRequest) -> Result<bool, Failure> {
     let Some(held) = held_node(gateway, "", &request.node).await? else {
         return Ok(true);
     };
@@ -268,7 +268,7 @@ async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Res
 }
 
 /// Requires write access to the node, or to the service concerned.
-async fn owner<G: Gateway>(
+async fn owner<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     node: &str,
@@ -290,7 +290,7 @@ async fn owner<G: Gateway>(
 }
 
 /// Setting a check needs `service:write` on its service, or `node:write` if it has none.
-async fn check_owner<G: Gateway>(
+async fn check_owner<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     node: &str,
@@ -306,7 +306,7 @@ async fn check_owner<G: Gateway>(
     }
 }
 
-async fn service_of<G: Gateway>(
+async fn service_of<G: Cluster>(
     gateway: &G,
     node: &str,
     service_id: &str,
@@ -321,7 +321,7 @@ async fn service_of<G: Gateway>(
 }
 
 /// The errors of a transaction's denied operations. `Err` if a lookup fails.
-pub async fn wrong_ops<G: Gateway>(
+pub async fn wrong_ops<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     ops: &[MixedOp],
@@ -345,7 +345,7 @@ pub async fn wrong_ops<G: Gateway>(
 }
 
 /// The service of the check that this one would replace; empty for a node check.
-async fn held_check<G: Gateway>(
+async fn held_check<G: Cluster>(
     gateway: &G,
     node: &str,
     check: &Check,
@@ -363,7 +363,7 @@ async fn held_check<G: Gateway>(
 /// The names of the services that a transaction registers, by node and id.
 type Put = BTreeMap<(String, String), String>;
 
-async fn check_op<G: Gateway>(
+async fn check_op<G: Cluster>(
     gateway: &G,
     principal: &Principal,
     op: &MixedOp,

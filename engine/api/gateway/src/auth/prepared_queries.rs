@@ -21,7 +21,7 @@ use super::{
     filter::AclFilter,
     resolver::{AclResolver, Principal, internal},
 };
-use crate::{Gateway, json_elements::Elements, json_stream::JsonStream};
+use crate::{Cluster, json_elements::Elements, json_stream::JsonStream};
 
 /// The fields that decide who may see a query.
 #[derive(Default, Deserialize)]
@@ -99,7 +99,7 @@ pub struct Executed {
 
 /// Filters the result of an execution by the query's token, or else the caller's. Keeps at most `limit` instances;
 /// 0 for all. `None` if there is no such query.
-pub async fn executed<G: Gateway>(
+pub async fn executed<G: Cluster>(
     acl_resolver: Option<&AclResolver>,
     gateway: &G,
     principal: &Principal,

@@ -20,7 +20,7 @@ use super::{
     prepared_queries::{executed, found, hides_secrets, must_explain, must_see},
     resolver::{AclResolver, Principal, internal},
 };
-use crate::{Gateway, json_stream::JsonStream};
+use crate::{Cluster, json_stream::JsonStream};
 
 /// A read in the form that its caller may run.
 #[derive(Clone, Debug, PartialEq)]
@@ -241,7 +241,7 @@ fn authorize_acl_query(
 
 impl Shown {
     /// Filters a document, and returns whether anything was removed.
-    pub async fn document<G: Gateway>(
+    pub async fn document<G: Cluster>(
         self,
         acl_resolver: &AclResolver,
         gateway: &G,

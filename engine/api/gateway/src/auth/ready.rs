@@ -13,7 +13,7 @@ use curia_query::{AclQuery, RecordQuery, acl::Duties};
 use wire::{Failure, Index, ReadMode, Wait};
 
 use super::resolver::{ask, ask_after};
-use crate::Gateway;
+use crate::Cluster;
 
 /// The configured secret of the initial management token; empty for none. The anonymous token's secret
 /// counts as none, because every request without a token has it.
@@ -26,7 +26,7 @@ pub fn initial_management(options: &AclOptions) -> &str {
 }
 
 /// Waits for the anonymous token, which the leader creates last, unless this server has it.
-pub(super) async fn anonymous_token<G: Gateway>(gateway: &G) {
+pub(super) async fn anonymous_token<G: Cluster>(gateway: &G) {
     let here = ask::<_, Duties>(gateway, ReadMode::Stale, &initialization_query("")).await;
     if here.is_ok_and(|initialization_query| initialization_query.anonymous) {
         // Without a leader, the request goes on with the records that exist.
@@ -42,7 +42,7 @@ fn initialization_query(initial_management: &str) -> RecordQuery {
 }
 
 /// The leader's pending ACL tasks, once they satisfy `is_done` or `hold` is over.
-pub(super) async fn until<G: Gateway>(
+pub(super) async fn until<G: Cluster>(
     gateway: &G,
     initial_management: &str,
     hold: Duration,

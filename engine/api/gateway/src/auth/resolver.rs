@@ -49,7 +49,7 @@ use super::{
     lookups::{TokenLookups, Version},
     ready,
 };
-use crate::{AnswerBody, Gateway};
+use crate::{AnswerBody, Cluster};
 
 /// Most tokens that an executor caches: two for each of its blocking queries. One more evicts a random eighth.
 pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
@@ -80,7 +80,7 @@ struct Bearer {
 
 impl Bearer {
     /// Whether this agent has learned of no change since the lookup that may concern the token.
-    fn is_unchanged<G: Gateway>(&self, gateway: &G) -> bool {
+    fn is_unchanged<G: Cluster>(&self, gateway: &G) -> bool {
         match self.stamp.get() {
             Some(stamp) => stamp == gateway.token_stamp(&self.secret),
             None => self.index.get() == gateway.acl_index(),
@@ -300,7 +300,7 @@ impl AclResolver {
     }
 
     /// The current principal of a token. A long-running request calls this at each use.
-    pub async fn bearer_of<G: Gateway>(
+    pub async fn bearer_of<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
@@ -312,7 +312,7 @@ impl AclResolver {
         Box::pin(pacing::aside(Work::Acl, self.uncached(gateway, secret))).await
     }
 
-    async fn uncached<G: Gateway>(&self, gateway: &G, secret: &str) -> Result<Principal, Failure> {
+    async fn uncached<G: Cluster>(&self, gateway: &G, secret: &str) -> Result<Principal, Failure> {
         let permit = self.permit(gateway).await;
         // Another request may have looked it up while this one has waited.
         if let Some(known) = self.known(gateway, secret) {
@@ -325,7 +325,7 @@ impl AclResolver {
     }
 
     /// Waits for one of [`WATCHER_LOOKUPS_MAX`] where that applies, for at most the hold time.
-    async fn permit<G: Gateway>(&self, gateway: &G) -> Option<Permit<'_>> {
+    async fn permit<G: Cluster>(&self, gateway: &G) -> Option<Permit<'_>> {
         if pacing::current() != Some(Work::BlockingQuery) || gateway.client_state().is_some() {
             return None;
         }
@@ -338,7 +338,7 @@ impl AclResolver {
     }
 
     /// Looks a token up, and caches the result. The outer error is why it could not be looked up.
-    async fn resolve<G: Gateway>(
+    async fn resolve<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
@@ -436,7 +436,7 @@ impl AclResolver {
 
     /// On a client agent: a server has refused a request with this token, which may be deleted or have other
     /// rules. Looks a cached token up again, and drops it if that fails.
-    pub async fn note_refused<G: Gateway>(&self, gateway: &G, secret: &str) {
+    pub async fn note_refused<G: Cluster>(&self, gateway: &G, secret: &str) {
         if self.cached_for(secret).is_some_and(|it| it.is_latest())
             && self.resolve(gateway, secret, None).await.is_err()
         {
@@ -447,7 +447,7 @@ impl AclResolver {
 
     /// On a client agent: a server has answered a request with this token with [`ACL_NOT_FOUND`]. That may refer
     /// to another token, which the request names, so the leader is asked. The token is unknown until it answers.
-    pub async fn note_unknown<G: Gateway>(&self, gateway: &G, secret: &str) {
+    pub async fn note_unknown<G: Cluster>(&self, gateway: &G, secret: &str) {
         if !self.is_unknown(secret) {
             self.lookups.not_found(secret);
             let _ = self.resolve(gateway, secret, None).await;
@@ -474,7 +474,7 @@ impl AclResolver {
     }
 
     /// The principal of a token, if that needs no lookup.
-    pub fn known<G: Gateway>(
+    pub fn known<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
@@ -515,14 +515,16 @@ impl AclResolver {
 
     /// The request's token, else the agent's default token, else the anonymous one.
     pub fn token_of<'a>(&self, brought: Option<&'a str>) -> Cow<'a, str> {
-        match (brought, &self.tokens.now().default) {
-            (Some(brought), _) => Cow::Borrowed(brought),
-            (None, Some(own)) => Cow::Owned(own.expose().to_owned()),
-            (None, None) => Cow::Borrowed(ANONYMOUS_SECRET),
+        if let Some(brought) = brought {
+            return Cow::Borrowed(brought);
+        }
+        match &self.tokens.now().default {
+            Some(own) => Cow::Owned(own.expose().to_owned()),
+            None => Cow::Borrowed(ANONYMOUS_SECRET),
         }
     }
 
-    async fn look_up<G: Gateway>(
+    async fn look_up<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
@@ -643,7 +645,7 @@ impl AclResolver {
     }
 
     /// Applies `acl.down_policy` to a token whose lookup has failed.
-    fn while_down<G: Gateway>(
+    fn while_down<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
@@ -686,7 +688,7 @@ impl AclResolver {
 /// The permissions of a long-running request, resolved again at each use.
 pub struct Rights<G>(Option<(Rc<AclResolver>, G, String)>);
 
-impl<G: Gateway> Rights<G> {
+impl<G: Cluster> Rights<G> {
     /// The permissions of a request with this token.
     pub fn new(acl_resolver: Option<&Rc<AclResolver>>, gateway: &G, brought: Option<&str>) -> Self {
         Self(acl_resolver.map(|acl_resolver| {
@@ -706,7 +708,7 @@ impl<G: Gateway> Rights<G> {
 
 /// Resolves a token at the leader, and then in the primary datacenter. `is_initial` says that it is the initial
 /// management token, which the leader may still have to create.
-async fn ask_leader<G: Gateway>(
+async fn ask_leader<G: Cluster>(
     gateway: &G,
     secret: &str,
     is_initial: bool,
@@ -745,7 +747,7 @@ fn same(a: &str, b: &str) -> bool {
 }
 
 /// Runs a query for this agent's own use, without authorization.
-pub async fn ask<G: Gateway, T: serde::de::DeserializeOwned>(
+pub async fn ask<G: Cluster, T: serde::de::DeserializeOwned>(
     gateway: &G,
     mode: ReadMode,
     query: &RecordQuery,
@@ -754,7 +756,7 @@ pub async fn ask<G: Gateway, T: serde::de::DeserializeOwned>(
 }
 
 /// The same as a blocking query; also returns the index of the answer.
-pub(super) async fn ask_after<G: Gateway, T: serde::de::DeserializeOwned>(
+pub(super) async fn ask_after<G: Cluster, T: serde::de::DeserializeOwned>(
     gateway: &G,
     mode: ReadMode,
     wait: Wait,

@@ -23,4 +23,4 @@ pub(crate) use curia_gateway::auth::{
     selects_among_hidden, wrong_ops,
 };
 pub(crate) use permissions::{Permission, of as need_of, of_fixed as need_of_fixed};
-pub(crate) use token::presented_token;
+pub(crate) use token::{presented_token, token_on_link};

@@ -1,5 +1,6 @@
 //! Extracts the ACL token from a request.
 
+use curia_acl::ANONYMOUS_SECRET;
 use http::{HeaderMap, header};
 
 /// The request's token: `?token=`, else `X-Consul-Token`, else `Authorization: Bearer`.
@@ -18,6 +19,14 @@ pub(crate) fn presented_token<'a>(
         .filter(given)
         .or_else(|| header("x-consul-token").filter(given))
         .or_else(|| bearer().filter(given))
+}
+
+/// The token of a request on a link. Without one the caller is anonymous: this server's default token never applies.
+pub(crate) fn token_on_link(sent: &str) -> &str {
+    match sent {
+        "" => ANONYMOUS_SECRET,
+        token => token,
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use curia_gateway::audit::STATUS_ABANDONED;
 use curia_syntax::durations::print_duration;
 use http::{Method, StatusCode, Uri, request::Parts};
 use percent_encoding::percent_decode_str;
@@ -29,29 +30,13 @@ pub(crate) struct AccessLogLine {
     url: String,
     from: String,
     begun: Instant,
-    status: StatusCode,
+    status: u16,
 }
 
 impl AccessLogLine {
-    /// Whether requests are logged.
-    pub(crate) fn is_wanted() -> bool {
-        log::log_enabled!(target: TARGET, log::Level::Debug)
-    }
-
-    /// The line for a request with this status; `None` if debug logging is disabled.
-    pub(crate) fn new(
-        parts: &Parts,
-        connection: &Connection,
-        begun: Instant,
-        status: StatusCode,
-    ) -> Option<Box<Self>> {
-        Self::of(
-            &parts.method,
-            || shown(&parts.uri),
-            connection,
-            begun,
-            status,
-        )
+    /// The line of a request that has no status yet; `None` if debug logging is disabled.
+    pub(crate) fn new(parts: &Parts, connection: &Connection, begun: Instant) -> Option<Box<Self>> {
+        Self::of(&parts.method, || shown(&parts.uri), connection, begun)
     }
 
     /// The same for a request without an HTTP head. Its `url` must have no token.
@@ -60,17 +45,20 @@ impl AccessLogLine {
         url: impl FnOnce() -> String,
         connection: &Connection,
         begun: Instant,
-        status: StatusCode,
     ) -> Option<Box<Self>> {
-        Self::is_wanted().then(|| {
+        log::log_enabled!(target: TARGET, log::Level::Debug).then(|| {
             Box::new(Self {
                 method: method.clone(),
                 url: url(),
                 from: connection.client().to_owned(),
                 begun,
-                status,
+                status: STATUS_ABANDONED,
             })
         })
+    }
+
+    pub(crate) fn set_status(&mut self, status: StatusCode) {
+        self.status = status.as_u16();
     }
 }
 
@@ -85,7 +73,6 @@ impl Drop for AccessLogLine {
         } = self;
         let micros = i64::try_from(begun.elapsed().as_micros()).unwrap_or(i64::MAX / 1000);
         let latency = print_duration(micros * 1000);
-        let status = status.as_u16();
         log::debug!(
             target: TARGET,
             "Request finished: method={method} url={url} from={from} latency={latency} status={status}"

@@ -1,6 +1,6 @@
-//! Admission control for HTTP requests.
+//! The permits that limit the HTTP requests in flight.
 //!
-//! Each executor counts the requests in flight and the bytes of their bodies. A request is admitted before
+//! Each executor counts the requests in flight and the bytes of their bodies. A request gets its permit before
 //! its body is read. Whatever its outcome, it releases its share when its response has been handed to the
 //! socket.
 //!

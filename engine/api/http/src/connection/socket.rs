@@ -1,4 +1,4 @@
-//! One client's socket, its adapter for hyper, and the phase that timeouts use.
+//! One client's socket, its use by hyper, and the phase that timeouts use.
 //!
 //! [`Connection`] records the connection's current phase
 //! and when it began. One sweeper task per executor checks all connections a few times a second and shuts
@@ -11,15 +11,14 @@ use std::{
     io::IoSlice,
     mem::MaybeUninit,
     net::{IpAddr, Shutdown, SocketAddr},
-    pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use curia_link::ByteStream;
 use curia_runtime::stream::{Detached, Stream};
 use futures_lite::future::poll_fn;
-use hyper::rt::{Read, ReadBufCursor, Write};
 
 use super::request_target;
 
@@ -396,64 +395,47 @@ impl Connection {
     }
 }
 
-/// What hyper reads from and writes to.
-pub(crate) struct HyperIo<'c> {
+/// A connection while hyper serves it.
+pub(crate) struct LentConnection<'c> {
     pub(crate) connection: &'c Connection,
     /// Whether hyper's last read found no input.
     pub(crate) waits_for_input: &'c Cell<bool>,
 }
 
-impl Read for HyperIo<'_> {
-    fn poll_read(
-        self: Pin<&mut Self>,
+impl ByteStream for LentConnection<'_> {
+    fn poll_read<'b>(
+        &mut self,
         cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        // SAFETY: nothing is uninitialised in it that was not so before.
-        let polled = self.connection.poll_read(cx, unsafe { cursor.as_mut() });
+        buffer: &'b mut [MaybeUninit<u8>],
+    ) -> Poll<io::Result<&'b [u8]>> {
+        let polled = self.connection.poll_read(cx, buffer);
         self.waits_for_input.set(polled.is_pending());
         let read = ready!(polled)?;
         // SAFETY: so much was just read into it.
-        let bytes = unsafe { cursor.as_mut()[..read].assume_init_ref() };
+        let bytes = unsafe { buffer[..read].assume_init_ref() };
         self.connection.line_ends.update(|ends| ends.after(bytes));
-        // SAFETY: so many bytes were just written to its beginning.
-        unsafe { cursor.advance(read) };
-        Poll::Ready(Ok(()))
+        Poll::Ready(Ok(bytes))
     }
-}
 
-impl Write for HyperIo<'_> {
     fn poll_write(
-        self: Pin<&mut Self>,
+        &mut self,
         cx: &mut Context<'_>,
-        buf: &[u8],
+        pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+        match self.connection.hold_back(pieces) {
+            Some(held) => Poll::Ready(Ok(held)),
+            None => self.connection.poll_write(cx, pieces),
+        }
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.connection.flushed();
         Poll::Ready(Ok(()))
     }
 
-    /// The connection's owner closes it, see [`Connection::close`].
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The connection's owner closes it, with `Connection::close`.
         Poll::Ready(Ok(()))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.connection.hold_back(bufs) {
-            Some(held) => Poll::Ready(Ok(held)),
-            None => self.connection.poll_write(cx, bufs),
-        }
     }
 }
 

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::{operator::Operation, survey::Topic};
 use curia_runtime::timer::sleep;
 use curia_syntax::go_compat::{parse_uint, quote};
@@ -73,7 +73,8 @@ async fn of_leader<G: Gateway>(gateway: &G, after_s: u64) -> Option<Value> {
     if gateway.status().leader.is_empty() {
         return None;
     }
-    let answered = async { gateway.operate(Operation::Activity { after_s }).await.ok() };
+    let server = gateway.server().ok()?;
+    let answered = async { server.operate(Operation::Activity { after_s }).await.ok() };
     let timed_out = async {
         sleep(LEADER_TIMEOUT).await;
         None

@@ -28,7 +28,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     match name {
         "update" => update(call).await,
         "datacenters" => {
-            call.admit(false)?;
+            call.acquire(false)?;
             // Servers measure round trips, and compute no coordinates.
             let row =
                 |name| serde_json::json!({"Datacenter": name, "AreaID": "wan", "Coordinates": []});

@@ -6,7 +6,7 @@ use curia_fsm::{
     Feature,
     migration::{Attempt, MigrationStep, Phase, Report},
 };
-use curia_gateway::{AnswerBody, Gateway};
+use curia_gateway::{AnswerBody, Gateway, ServerRequests};
 use curia_query::migration::MigrationQuery;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -65,8 +65,8 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
             MigrationStep::Open { attempt, servers }
         }
     };
-    call.admit(false)?;
-    match gateway.write(ShardId(0), step.encode()).await {
+    call.acquire(false)?;
+    match gateway.server()?.write(ShardId(0), step.encode()).await {
         Ok(written) => Ok(reply(&call, &written.ok.into()).index(written.index.0)),
         Err(failure) if failure.kind == FailureKind::Refused => Err(conflict(failure.message)),
         Err(failure) => Err(failure.into()),
@@ -91,7 +91,7 @@ async fn read<G: Gateway>(
     query: MigrationQuery,
 ) -> Result<(Meta, Value), HttpError> {
     let asked = ReadOptions::parse(&call.params)?;
-    call.admit(asked.waits())?;
+    call.acquire(asked.waits())?;
     let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
     let answer = reads::read(gateway, call.connection, asked, &body).await?;
     let meta = Meta::of(&answer);
@@ -116,7 +116,7 @@ async fn status<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 /// Stages Consul's archive, and switches to it unless the attempt is a rehearsal.
 async fn restore<G: Gateway>(call: Call<'_, G>, number: u64) -> Outcome<G> {
     let (_, last) = read(&call, MigrationQuery::Attempt).await?;
-    drop(call.take_permit());
+    call.release();
     let last = serde_json::from_value::<Attempt>(last).unwrap_or_default();
     let purpose = match (last.number, last.phase) == (number, Phase::Open) {
         true if last.is_rehearsal => Purpose::Rehearsal,

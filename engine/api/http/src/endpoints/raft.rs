@@ -1,7 +1,7 @@
 //! `/v1/status/…` and `/v1/operator/raft/…`: the peer set, and operations that the leader decides.
 
 use bytes::Bytes;
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::operator::{Operation, Selector};
 use http::StatusCode;
 use serde::Serialize;
@@ -100,7 +100,7 @@ pub(crate) async fn remove_peer<G: Gateway>(
             ));
         }
     };
-    let removed = gateway.operate(Operation::Remove(selector)).await;
+    let removed = gateway.server()?.operate(Operation::Remove(selector)).await;
     removed.map(drop).map_err(operation_error)
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn transfer_leader<G: Gateway>(
 ) -> Result<Bytes, HttpError> {
     let id = params.get("id").filter(|id| !id.is_empty());
     let target = id.map(|id| Selector::NodeId(id.to_owned()));
-    let transferred = gateway.operate(Operation::Transfer(target)).await;
+    let transferred = gateway.server()?.operate(Operation::Transfer(target)).await;
     transferred.map_err(operation_error)?;
     Ok(document(&json!({ "Success": true }), style))
 }

@@ -26,7 +26,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     } else {
         Access::Read
     };
-    call.admit(false)?;
+    call.acquire(false)?;
     call.principal().await?.must(Resource::Acl, b"", access)?;
     let context = call.context;
     let Some(wan) = context.wan.get().filter(|wan| wan.state.is_secondary()) else {
@@ -57,7 +57,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
             "Missing id: pass the ConfirmationID of GET /v1/operator/replication as ?id=",
         ));
     };
-    if id != pending.id || !pending.accept(&context.gateway).await? {
+    if id != pending.id || !pending.accept(context.gateway.server()?).await? {
         return Err(HttpError::new(
             StatusCode::CONFLICT,
             "The id is not that of the current listing, and nothing was confirmed: list the objects again",
@@ -90,7 +90,7 @@ fn listing<G: Gateway>(
 
 /// `/v1/acl/replication`: Consul's `structs.ACLReplicationStatus`, as the leader has it.
 pub(crate) async fn acl_status<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let context = call.context;
     let wan = context.wan.get().filter(|wan| wan.state.is_secondary());
     let status = match wan {

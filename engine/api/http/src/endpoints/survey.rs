@@ -4,7 +4,7 @@
 
 use ahash::AHashMap;
 use curia_acl::{Access, Resource};
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::{
     operator::Operation,
     survey::{ClientVersions, Resources, Survey, Topic},
@@ -28,7 +28,7 @@ pub(super) async fn survey<G: Gateway, T: DeserializeOwned>(
     gateway: &G,
     topic: Topic,
 ) -> Result<Reports<T>, HttpError> {
-    let json = gateway.operate(Operation::Survey(topic)).await?;
+    let json = gateway.server()?.operate(Operation::Survey(topic)).await?;
     let mut all: Survey<T> = serde_json::from_slice(&json)
         .map_err(|error| HttpError::internal(format!("internal error: {error}")))?;
     all.sort_by(|a, b| a.0.cmp(&b.0));
@@ -46,7 +46,7 @@ pub(super) async fn survey<G: Gateway, T: DeserializeOwned>(
 }
 
 pub(crate) async fn servers<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let reports = survey::<G, Resources>(&call.context.gateway, Topic::Resources).await?;
     let servers = Vec::from_iter(reports.answered.iter().map(|(_, report)| report));
     let shown = serde_json::json!({ "Servers": servers, "Unreachable": reports.unreachable });
@@ -74,7 +74,7 @@ struct Client<'a> {
 }
 
 pub(crate) async fn clients<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let (context, principal) = (call.context, call.principal().await?);
     let reports = survey::<G, ClientVersions>(&context.gateway, Topic::Clients).await?;
     let mut heard = AHashMap::<&str, (&str, &str)>::new();

@@ -3,18 +3,16 @@
 //! Whatever is not known to be harmless is hidden: the rest of a path that is not served, and the values of
 //! parameters that are not listed here.
 
-use std::{borrow::Cow, net::SocketAddr, rc::Rc};
+use std::{borrow::Cow, net::SocketAddr};
 
-use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::{
-    Gateway,
-    audit::{Audited, AuditedRequest, Auditor, HIDDEN},
+    audit::{Audited, AuditedRequest, HIDDEN},
     route_table::ROUTES,
 };
 use http::{Method, StatusCode, header, request::Parts};
 use percent_encoding::percent_decode_str;
 
-use super::context::Context;
+use super::admit::BeginAudit;
 use crate::{
     auth,
     connection::socket::{Connection, address_text},
@@ -56,25 +54,21 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// Characters that are recorded of the ID of a prepared query. The whole ID permits its execution.
 const QUERY_ID_SHOWN_BYTES: usize = 8;
 
-/// Records the start of a request, if it is audited. `served` is its index in [`ROUTES`].
-pub(crate) fn begin(
-    auditor: &Rc<Auditor>,
+/// Describes an HTTP request to `begin`. `served` is its index in [`ROUTES`].
+pub(super) fn of_http(
     parts: &Parts,
     connection: &Connection,
     served: Option<usize>,
-) -> Option<Audited> {
-    auditor.covers(!parts.method.is_safe()).then(|| {
-        let path = decoded(parts.uri.path());
-        let endpoint = endpoint(&path, served.map(|at| ROUTES[at].pattern));
-        describe(parts, connection, &endpoint, |request| {
-            auditor.begin(request)
-        })
-    })
+    begin: BeginAudit<'_>,
+) -> Audited {
+    let path = decoded(parts.uri.path());
+    let endpoint = endpoint(&path, served.map(|at| ROUTES[at].pattern));
+    describe(parts, connection, &endpoint, begin)
 }
 
-/// Records the end of a request.
-pub(crate) fn complete(
-    mut audited: Audited,
+/// Adds what the status of an HTTP request shows to be harmless.
+pub(super) fn amend(
+    audited: &mut Audited,
     parts: &Parts,
     connection: &Connection,
     status: StatusCode,
@@ -86,38 +80,27 @@ pub(crate) fn complete(
             audited.restate(request)
         });
     }
-    audited.complete(status.as_u16());
 }
 
-/// Records the start of a request that has crossed a link as a command, if it is audited. `method` and `target`, the
-/// path and query, are those of its HTTP equivalent. The caller passes the status to [`Audited::complete`].
-pub(crate) fn begin_command<G: Gateway>(
-    context: &Context<G>,
+/// Describes a request that has crossed a link as a command to `begin`. `method` and `target`, the path and query, are
+/// those of its HTTP equivalent.
+pub(crate) fn of_command(
     method: &Method,
-    target: impl FnOnce() -> String,
+    target: &str,
     token: &str,
     peer: Option<SocketAddr>,
-) -> Option<Audited> {
-    let auditor = context
-        .auditor
-        .get()
-        .filter(|it| it.covers(!method.is_safe()))?;
-    let target = target();
-    let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+    begin: BeginAudit<'_>,
+) -> Audited {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let served = routes::place_of(&path::parse(method, path));
-    Some(auditor.begin(&AuditedRequest {
-        // This server's default token never applies to a link.
-        token: Some(if token.is_empty() {
-            ANONYMOUS_SECRET
-        } else {
-            token
-        }),
+    begin(&AuditedRequest {
+        token: Some(auth::token_on_link(token)),
         operation: method.as_str(),
         endpoint: &endpoint(&decoded(path), served.map(|at| ROUTES[at].pattern)),
         remote_addr: &address_text(peer),
         params: &params(query),
         ..AuditedRequest::default()
-    }))
+    })
 }
 
 fn describe<T>(

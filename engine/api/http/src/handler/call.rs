@@ -1,6 +1,6 @@
 //! The request handling that all endpoints about records share.
 //!
-//! A [`Call`] is one request to such an endpoint. It handles admission, reads the body, runs a query with
+//! A [`Call`] is one request to such an endpoint. It acquires the permit, reads the body, runs a query with
 //! Consul's headers or commits a command. Each endpoint family (such as `/v1/session/…`) has a module that
 //! gets the rest of the path and interprets the request.
 
@@ -9,7 +9,8 @@ use std::{borrow::Cow, cell::Cell, ops::Deref, rc::Rc, time::Duration};
 use bytes::Bytes;
 use curia_fsm::{records::RecordOp, sessions::SessionVerb};
 use curia_gateway::{
-    AnswerBody, Gateway, Written, auth::sees_all, json_stream::JsonStream, metrics::Timed,
+    AnswerBody, Gateway, ServerRequests, Written, auth::sees_all, json_stream::JsonStream,
+    metrics::Timed,
 };
 use curia_query::{RecordQuery, shared::Listing};
 use curia_runtime::timer::sleep;
@@ -25,7 +26,12 @@ use crate::{
     connection::socket::Phase,
     error::HttpError,
     request::{
-        body::Upload, json_text, lenient_json, params::Params, reads, reads::ReadOptions, tenant,
+        body::{BodyLimit, Upload},
+        json_text, lenient_json,
+        params::Params,
+        reads,
+        reads::ReadOptions,
+        tenant,
     },
     response::{
         json,
@@ -85,7 +91,8 @@ impl<G: Gateway> Call<'_, G> {
 
     /// The same for a body of at most `max` bytes.
     pub(crate) async fn body_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
-        let body = json_text::valid_utf8(self.request.read_body(self.body, max).await?, max)?;
+        let limit = BodyLimit::fixed(max);
+        let body = json_text::valid_utf8(self.request.read_body(self.body, limit).await?, max)?;
         tenant::only_in(&body)?;
         Ok(body)
     }
@@ -93,13 +100,13 @@ impl<G: Gateway> Call<'_, G> {
     /// Reads a body of any content.
     pub(crate) async fn payload(&mut self) -> Result<Bytes, HttpError> {
         (self.request)
-            .read_body(self.body, RECORD_BODY_BYTES_MAX)
+            .read_body(self.body, BodyLimit::fixed(RECORD_BODY_BYTES_MAX))
             .await
     }
 
     /// Refuses a body whose announced length exceeds `max` bytes.
     pub(crate) fn announced(&self, max: usize) -> Result<(), HttpError> {
-        self.body.announced(max).map(drop)
+        BodyLimit::fixed(max).check(self.body.announced()).map(drop)
     }
 
     /// The next piece of a streamed body; `None` at its end. The body timeout applies to each piece.
@@ -115,13 +122,13 @@ impl<G: Gateway> Call<'_, G> {
         if self.context.acl_resolver.is_none() || self.need == Permission::Nothing {
             return Ok(());
         }
-        self.admit(false)?;
+        self.acquire(false)?;
         let principal = self.principal().await?;
         let context = self.context;
         let node = &context.info.node_name;
         let checked = auth::check_path(&context.gateway, &principal, &self.need, node).await;
         // The handler acquires a permit for its own body or wait.
-        drop(self.take_permit());
+        self.release();
         Ok(checked?)
     }
 
@@ -229,7 +236,7 @@ impl<G: Gateway> Call<'_, G> {
         asked: ReadOptions,
         question: RecordQuery,
     ) -> Result<(Meta, JsonStream), HttpError> {
-        self.admit(asked.waits())?;
+        self.acquire(asked.waits())?;
         let body = QueryBody::Record(question.encode());
         let answer = reads::read(&self.context.gateway, self.connection, asked, &body).await?;
         let meta = Meta::of(&answer);
@@ -261,13 +268,13 @@ impl<G: Gateway> Call<'_, G> {
         &mut self,
         op: &RecordOp,
     ) -> Result<Result<Written, String>, HttpError> {
-        self.admit(false)?;
+        self.acquire(false)?;
         if self.need == Permission::Command {
             let principal = self.principal().await?;
             auth::check_command(&self.context.gateway, &principal, op).await?;
         }
         let _timer = timed(op).map(|what| self.context.meter.begin(what));
-        match self.context.gateway.record(op.encode()).await {
+        match self.context.gateway.server()?.record(op.encode()).await {
             Err(failure) if failure.kind == FailureKind::Refused => Ok(Err(failure.message)),
             written => Ok(Ok(written?)),
         }

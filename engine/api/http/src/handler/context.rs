@@ -8,36 +8,24 @@ use std::{
 
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, audit::Auditor, metrics::Meter};
-use curia_link::{LocalFuture, wan::Wan};
+use curia_link::wan::Wan;
 use curia_runtime::pacing;
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
-use super::{
-    acl_memo::AclMemo,
-    forward::Destination,
-    request::{Outcome, Request},
-};
+use super::{acl_memo::AclMemo, forward::Destination};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
     connection::{admission::Load, timeouts::Connections},
     error::HttpError,
     request::{
-        body::Upload,
         params::{Freshness, Params},
-        path::{Endpoint, Route},
+        path::Endpoint,
         reads,
     },
     response::{gzip::Gzip, json::Style, send::Sender, streams::Stopping},
 };
-
-/// A handler, which gets the route and its index in the route table.
-pub(crate) type RouteHandler<G> = for<'a> fn(
-    &'a Request<'a, G>,
-    &'a mut Upload,
-    (Route<'a>, Option<usize>),
-) -> LocalFuture<'a, Outcome<G>>;
 
 pub(crate) struct Context<G: Gateway> {
     pub(crate) gateway: G,
@@ -61,9 +49,6 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) uses_only_hyper: Cell<bool>,
     pub(crate) acl_memo: AclMemo,
     pub(crate) verifier: super::verifier::Verifier,
-    /// Answers every route but those of keys. Behind a pointer, these endpoints are compiled in the crate that
-    /// creates the service, and not in the one that serves connections.
-    pub(crate) other_routes: RouteHandler<G>,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,
     /// On a server: the other datacenters.
@@ -71,20 +56,14 @@ pub(crate) struct Context<G: Gateway> {
 }
 
 impl<G: Gateway> Context<G> {
-    /// Resolves the request's token. With ACLs disabled, everything is allowed.
-    pub(crate) async fn principal(
-        &self,
-        parts: &Parts,
-        params: &Params<'_>,
-    ) -> Result<Principal, HttpError> {
-        match &self.acl_resolver {
-            None => Ok(Principal::ANYONE),
-            Some(acl_resolver) => {
-                let presented_token = auth::presented_token(&parts.headers, params.get("token"));
-                let secret = acl_resolver.token_of(presented_token);
-                Ok(Box::pin(acl_resolver.bearer_of(&self.gateway, &secret)).await?)
-            }
-        }
+    /// Resolves the token of an HTTP request.
+    pub(crate) fn principal<'a>(
+        &'a self,
+        parts: &'a Parts,
+        params: &'a Params<'_>,
+    ) -> impl Future<Output = Result<Principal, HttpError>> {
+        let presented = |_| auth::presented_token(&parts.headers, params.get("token"));
+        self.principal_of(self.acl_resolver.as_ref().and_then(presented))
     }
 
     /// Tells a client agent's resolver what the response to a forwarded request shows about a token.

@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
+use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{
     Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
@@ -29,7 +30,7 @@ use wire::KvRow;
 use super::{
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
-    last_results::LastResults,
+    last_results::{CachedRead, LastResults},
     request::{Outcome, Request},
     shared_queries::SharedQueries,
 };
@@ -41,7 +42,7 @@ use crate::{
     },
     error::HttpError,
     request::{
-        body::Upload,
+        body::{BodyLimit, Upload},
         params::Params,
         path::{self, Family, Route},
     },
@@ -106,7 +107,7 @@ pub(super) fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
 }
 
 /// Answers a request with the response of a server of `destination`. `parts` is the head that is sent.
-/// `op` is what a plain request for a key asks for.
+/// `op` is what a single-key request asks for.
 pub(crate) async fn relay<G: Gateway>(
     request: &Request<'_, G>,
     parts: &Parts,
@@ -165,7 +166,39 @@ struct Relay<'r> {
     connection: &'r Connection,
 }
 
+/// What a forwarded request needs of this agent before it is sent.
+enum Kind {
+    /// Its body is streamed.
+    ArchiveRestore,
+    ArchiveSave,
+    /// Its body is read first, so that it can be sent again.
+    Write(BodyLimit),
+    Watch,
+    /// It waits for this long.
+    BlockingQuery(Duration),
+    Read,
+}
+
+impl Kind {
+    fn of(route: &Route<'_>, is_read: bool, params: &Params<'_>, limits: &HttpLimits) -> Self {
+        match (route, is_read) {
+            (Route::Family(Family::Snapshot, _), false) => Self::ArchiveRestore,
+            (Route::Family(Family::Snapshot, _), true) => Self::ArchiveSave,
+            (Route::Kv(_), false) => Self::Write(BodyLimit::of_value(limits)),
+            (Route::Txn, false) => Self::Write(BodyLimit::of_txn(limits)),
+            (_, false) => Self::Write(BodyLimit::fixed(RECORD_BODY_BYTES_MAX)),
+            (_, true) if params.watch => Self::Watch,
+            // The server refuses a malformed wait.
+            (_, true) => match params.wait().map_or(0, |wait| wait.ms) {
+                0 => Self::Read,
+                ms => Self::BlockingQuery(Duration::from_millis(ms.into())),
+            },
+        }
+    }
+}
+
 impl Relay<'_> {
+    /// Prepares the request as its [`Kind`] needs, and sends it.
     async fn run<G: Gateway>(
         &self,
         received: &Request<'_, G>,
@@ -177,63 +210,67 @@ impl Relay<'_> {
         let params = Params::parse(parts.uri.query())?.within(&context.limits());
         let route = path::parse(&parts.method, parts.uri.path());
         let mut request = self.request(parts, &params, &route);
-        if matches!(route, Route::Family(Family::Snapshot, _)) {
-            received.admit_as(Demand::Archive)?;
-            if !request.is_read {
+
+        let kind = Kind::of(&route, request.is_read, &params, &context.limits());
+        match kind {
+            Kind::ArchiveRestore => {
+                received.acquire_for(Demand::Archive)?;
                 let uploaded = Box::pin(self.upload(request, parts, body)).await;
                 return uploaded.map(Answer::Response);
             }
-        } else if !request.is_read {
-            let bytes_max = match route {
-                Route::Kv(_) => context.limits().value_bytes_max,
-                Route::Txn => context.limits().txn_bytes_max,
-                _ => RECORD_BODY_BYTES_MAX,
-            };
-            let named = |error: HttpError| match route {
-                Route::Kv(_) => error.limited_by("kv_max_value_size"),
-                Route::Txn => error.limited_by("txn_max_req_len"),
-                _ => error,
-            };
-            request.body = received.read_body(body, bytes_max).await.map_err(named)?;
-        } else if params.watch {
-            received.admit_as(Demand::Watch)?;
-        } else if let wait_ms @ 1.. = params.wait().map_or(0, |wait| wait.ms) {
-            received.admit_as(Demand::BlockingQuery)?;
-            request.wait_until = Some(Instant::now() + Duration::from_millis(wait_ms.into()));
-        } else {
-            received.admit_as(Demand::Request(0))?;
-        }
-        let Destination {
-            links,
-            last_results,
-            ..
-        } = self.destination;
-        let forward = async |hold| match request.wait_until {
-            Some(_) => Box::pin(self.wait(&request, &params, hold)).await,
-            None => curia_link::relay(&**links, &request, hold).await,
-        };
-        let is_client = context.upstream.get().is_some();
-        let response = if is_client && params.cached && request.is_read && !params.watch {
-            let (way, read) = (
-                (&**links, self.connection),
-                (&request, params.index().unwrap_or(0)),
-            );
-            Box::pin(last_results.read(context, way, read, forward)).await?
-        } else if request.wait_until.is_some() {
-            forward(self.info.hold).await?
-        } else {
-            let kv = op.and_then(|op| kv_request(op, parts, &params, &request));
-            match curia_link::relay_kv(&**links, &request, kv.as_ref(), self.info.hold).await? {
-                Answer::Response(response) => response,
-                result => return Ok(result),
+            Kind::ArchiveSave => received.acquire_for(Demand::Archive)?,
+            Kind::Write(limit) => request.body = received.read_body(body, limit).await?,
+            Kind::Watch => received.acquire_for(Demand::Watch)?,
+            Kind::BlockingQuery(wait) => {
+                received.acquire_for(Demand::BlockingQuery)?;
+                request.wait_until = Some(Instant::now() + wait);
             }
-        };
-        if is_client && context.acl_resolver.is_none() {
-            last_results.note_response(&request, response.status());
+            Kind::Read => received.acquire_for(Demand::Request(0))?,
         }
-        Ok(Answer::Response(response))
+
+        let (is_client, hold) = (context.upstream.get().is_some(), self.info.hold);
+        let is_cached = is_client && params.cached && request.is_read && !params.watch;
+        let answer = if is_cached {
+            Answer::Response(Box::pin(self.read_cached(context, &request, &params)).await?)
+        } else if request.wait_until.is_some() {
+            Answer::Response(Box::pin(self.wait(&request, &params, hold)).await?)
+        } else {
+            let command = op.and_then(|op| kv_request(op, parts, &params, &request));
+            let links = &*self.destination.links;
+            curia_link::relay_kv(links, &request, command.as_ref(), hold).await?
+        };
+
+        if let Answer::Response(response) = &answer
+            && is_client
+            && context.acl_resolver.is_none()
+        {
+            (self.destination.last_results).note_response(&request, response.status());
+        }
+        Ok(answer)
     }
 
+    /// Runs a `?cached` read of a client agent, which has the last result to fall back on.
+    async fn read_cached<G: Gateway>(
+        &self,
+        context: &Context<G>,
+        request: &LinkRequest,
+        params: &Params<'_>,
+    ) -> Result<Response<LinkBody>, HttpError> {
+        let links = &*self.destination.links;
+        let read = CachedRead {
+            links,
+            connection: self.connection,
+            request,
+            index: params.index().unwrap_or(0),
+        };
+        let forward = async |hold| match request.wait_until {
+            Some(_) => Box::pin(self.wait(request, params, hold)).await,
+            None => curia_link::relay(links, request, hold).await,
+        };
+        (self.destination.last_results.read(context, read, forward)).await
+    }
+
+    /// The request that is sent, without its body.
     fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
         let node = self.connection.origin_node(&self.info.node_name);
         let mut request =

@@ -94,14 +94,27 @@ impl Permissions {
     }
 }
 
+/// A `?cached` read that is to be forwarded.
+pub(super) struct CachedRead<'r> {
+    pub(super) links: &'r dyn Links,
+    /// That of the application.
+    pub(super) connection: &'r Connection,
+    pub(super) request: &'r LinkRequest,
+    /// The index that a blocking query has seen, or 0.
+    pub(super) index: u64,
+}
+
 impl LastResults {
-    /// Answers a `?cached` read. `forward` sends it, and waits for a server as long as its argument says. `index` is
-    /// that of a blocking query.
-    pub(crate) async fn read<G: Gateway>(
+    /// Answers a `?cached` read. `forward` sends it, and waits for a server as long as its argument says.
+    pub(super) async fn read<G: Gateway>(
         &self,
         context: &Context<G>,
-        (links, connection): (&dyn Links, &Connection),
-        (request, index): (&LinkRequest, u64),
+        CachedRead {
+            links,
+            connection,
+            request,
+            index,
+        }: CachedRead<'_>,
         forward: impl AsyncFn(Duration) -> Result<Response<LinkBody>, LinkError>,
     ) -> Result<Response<LinkBody>, HttpError> {
         // The server refuses an invalid header, on the endpoints where it counts.

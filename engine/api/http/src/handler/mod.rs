@@ -1,6 +1,7 @@
-//! What endpoints share: the executor context, the request, calls about records, rate limits and cached reads.
+//! What endpoints share: the executor context, admission, the request, calls about records, rate limits and cached reads.
 
 pub(crate) mod acl_memo;
+pub(crate) mod admit;
 pub(crate) mod audit;
 pub(crate) mod cached;
 pub(crate) mod call;

@@ -22,6 +22,8 @@ pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
         Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,
         Route::Family(Family::Clients | Family::Servers, _) => return None,
         Route::Family(Family::Event, rest) if rest == "list" => return None,
+        // It is answered with 405.
+        Route::Kv(_) if method == Method::POST => return None,
         Route::Kv(_) | Route::Family(..) => {}
         _ => return None,
     }
@@ -33,7 +35,7 @@ pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
 }
 
 /// Takes a token from the rate limit's bucket, or refuses the request.
-pub(crate) fn admit<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(), HttpError> {
+pub(crate) fn take<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(), HttpError> {
     let limits = context.limits().requests;
     if limits.mode == RateMode::Disabled || context.info.buckets.take(&limits, rated, boottime_ns())
     {
@@ -84,6 +86,7 @@ mod tests {
             (Method::GET, "/v1/operator/raft/configuration", None),
             (Method::PUT, "/v1/operator/autopilot/configuration", None),
             (Method::OPTIONS, "/v1/kv/a", None),
+            (Method::POST, "/v1/kv/a", None),
         ] {
             let route = path::parse(&method, path);
             assert_eq!(super::rated(&method, &route), rated, "{method} {path}");

@@ -1,124 +1,102 @@
-//! One HTTP request, and its admission permit.
+//! One admitted HTTP request, as its endpoint sees it.
 
-use std::{cell::Cell, rc::Rc};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use curia_gateway::{ClusterRequests, Gateway};
-use curia_runtime::pacing::Work;
-use http::request::Parts;
+use http::{StatusCode, request::Parts};
 
-use super::context::Context;
+use super::{admit::Admitted, context::Context};
 use crate::{
     connection::{
-        admission::{Demand, Permit},
+        admission::Demand,
         socket::{Connection, Phase},
     },
     error::HttpError,
-    request::{body::Upload, class::Class},
-    response::reply::Reply,
+    request::body::{BodyLimit, Upload},
+    response::reply::{Finished, Reply},
 };
-
-/// Essential requests that are admitted beyond a limit: one for each connection. Only links can bring more.
-const RESERVED_REQUESTS: usize = curia_config::http_limits::CONNECTIONS_MAX;
 
 /// The result of a handler.
 pub(crate) type Outcome<G> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
 
-impl<G: Gateway> Context<G> {
-    /// Admits a request of this class, or refuses it with status 429.
-    pub(crate) fn permit(&self, class: Class, demand: Demand) -> Result<Permit, HttpError> {
-        let mut limits = self.limits();
-        if class.is_essential {
-            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
-        }
-        // A blocking query counts as a request while it is authorized.
-        if class.is_essential || class.work == Work::BlockingQuery {
-            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
-        }
-        Permit::acquire(&self.load, &limits, demand)
-    }
-}
-
-/// A request that is being handled. It holds at most one permit, which passes to its response.
+/// A request that is being handled. Its endpoint acquires a permit before it reads the body or asks the cluster.
 pub(crate) struct Request<'r, G: Gateway> {
     pub(crate) context: &'r Context<G>,
     pub(crate) connection: &'r Rc<Connection>,
     pub(crate) parts: &'r Parts,
-    class: Class,
-    permit: Cell<Option<Permit>>,
+    pub(crate) admitted: Admitted<G>,
 }
 
-impl<'r, G: Gateway> Request<'r, G> {
-    /// A request that is not admitted yet.
-    pub(crate) fn new(
-        context: &'r Context<G>,
-        connection: &'r Rc<Connection>,
-        parts: &'r Parts,
-        class: Class,
-    ) -> Self {
-        Self {
-            context,
-            connection,
-            parts,
-            class,
-            permit: Cell::new(None),
-        }
-    }
-
+impl<G: Gateway> Request<'_, G> {
     /// Acquires a permit for `demand`, in place of any that the request holds.
-    pub(crate) fn admit_as(&self, demand: Demand) -> Result<(), HttpError> {
-        self.permit.set(None);
-        let permit = self.context.permit(self.class, demand)?;
-        self.permit.set(Some(permit));
-        Ok(())
+    pub(crate) fn acquire_for(&self, demand: Demand) -> Result<(), HttpError> {
+        self.admitted.acquire(demand)
     }
 
-    /// Admits a blocking query, or else a request without a body unless it holds a permit already.
-    pub(crate) fn admit(&self, blocks: bool) -> Result<(), HttpError> {
+    /// Acquires the permit of a blocking query, or else that of a request without a body unless it holds one already.
+    pub(crate) fn acquire(&self, blocks: bool) -> Result<(), HttpError> {
         if blocks {
-            return self.admit_as(Demand::BlockingQuery);
+            return self.acquire_for(Demand::BlockingQuery);
         }
-        match self.take_permit() {
-            None => self.admit_as(Demand::Request(0)),
+        match self.admitted.permit.take() {
+            None => self.acquire_for(Demand::Request(0)),
             held => {
-                self.permit.set(held);
+                self.admitted.permit.set(held);
                 Ok(())
             }
         }
     }
 
-    /// Takes the permit. Dropping it releases the request's share.
-    pub(crate) fn take_permit(&self) -> Option<Permit> {
-        self.permit.take()
+    /// Acquires the permit for the announced length of the body. One that is too long is refused before it is read,
+    /// and before `100 Continue` is sent.
+    pub(crate) fn acquire_for_body(
+        &self,
+        body: &Upload,
+        limit: BodyLimit,
+    ) -> Result<(), HttpError> {
+        self.admitted.acquire_for_body(body.announced(), limit)
     }
 
-    /// Admits the request with the length of its body, and reads a body of at most `max` bytes.
+    /// Releases the request's permit.
+    pub(crate) fn release(&self) {
+        self.admitted.permit.set(None);
+    }
+
+    /// Acquires the permit for the body, and reads it.
     pub(crate) async fn read_body(
         &self,
         body: &mut Upload,
-        max: usize,
+        limit: BodyLimit,
     ) -> Result<Bytes, HttpError> {
-        self.admit_as(Demand::Request(body.announced(max)?))?;
-        self.read_admitted_body(body, max).await
+        self.acquire_for_body(body, limit)?;
+        self.read_permitted_body(body, limit).await
     }
 
-    /// Reads the body of an admitted request. A chunked one is charged as it arrives.
-    pub(crate) async fn read_admitted_body(
+    /// Reads the body of a request that holds its permit. A chunked one is charged as it arrives.
+    pub(crate) async fn read_permitted_body(
         &self,
         body: &mut Upload,
-        max: usize,
+        limit: BodyLimit,
     ) -> Result<Bytes, HttpError> {
-        let admit = |bytes| {
-            let mut permit = self.take_permit();
+        let charge = |bytes| {
+            let mut permit = self.admitted.permit.take();
             let grown = permit
                 .as_mut()
                 .map(|it| it.grow_to(&self.context.limits(), bytes));
-            self.permit.set(permit);
+            self.admitted.permit.set(permit);
             grown.unwrap_or(Ok(()))
         };
         self.connection.enter(Phase::Body);
-        let body = body.read(self.connection, max, admit).await?;
+        let body = body.read(self.connection, limit.bytes_max, charge).await;
+        let body = body.map_err(|error| limit.explain(error))?;
         self.connection.enter(Phase::Serving);
         Ok(body)
+    }
+
+    /// As [`Admitted::finish`].
+    pub(crate) fn finish(mut self, status: StatusCode) -> Finished {
+        self.admitted.amend(self.parts, self.connection, status);
+        self.admitted.finish(status)
     }
 }

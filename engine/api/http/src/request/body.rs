@@ -7,7 +7,7 @@
 use std::{fmt::Display, pin::Pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use curia_config::http_limits::UNWANTED_BYTES_MAX;
+use curia_config::http_limits::{HttpLimits, UNWANTED_BYTES_MAX};
 use futures_lite::{FutureExt, future::poll_fn};
 use http::{HeaderMap, StatusCode, header};
 use hyper::body::{Body, Frame, Incoming};
@@ -21,6 +21,54 @@ const LATE: &str = "Request body was not received in time";
 const CLOSING: &str =
     "The agent was closing this connection when the request arrived; send it again";
 
+/// The longest body that a request may have.
+#[derive(Clone, Copy)]
+pub(crate) struct BodyLimit {
+    pub(crate) bytes_max: usize,
+    /// The configuration key that sets it.
+    key: Option<&'static str>,
+}
+
+impl BodyLimit {
+    /// A limit that cannot be configured.
+    pub(crate) fn fixed(bytes_max: usize) -> Self {
+        let key = None;
+        Self { bytes_max, key }
+    }
+
+    /// That of a key's value.
+    pub(crate) fn of_value(limits: &HttpLimits) -> Self {
+        Self {
+            bytes_max: limits.value_bytes_max,
+            key: Some("kv_max_value_size"),
+        }
+    }
+
+    /// That of a transaction.
+    pub(crate) fn of_txn(limits: &HttpLimits) -> Self {
+        Self {
+            bytes_max: limits.txn_bytes_max,
+            key: Some("txn_max_req_len"),
+        }
+    }
+
+    /// Returns `bytes`, or refuses a body of that length with status 413.
+    pub(crate) fn check(self, bytes: u64) -> Result<usize, HttpError> {
+        match bytes > self.bytes_max as u64 {
+            true => Err(self.explain(HttpError::body_too_large(bytes, self.bytes_max))),
+            false => Ok(bytes as usize),
+        }
+    }
+
+    /// Adds the configuration key to the refusal of a body that is too long. Other errors are unchanged.
+    pub(crate) fn explain(self, error: HttpError) -> HttpError {
+        match self.key {
+            Some(key) => error.limited_by(key),
+            None => error,
+        }
+    }
+}
+
 /// A request's body.
 pub(crate) struct Upload {
     source: Source,
@@ -33,14 +81,14 @@ pub(crate) struct Upload {
 enum Source {
     Hyper(Incoming),
     /// The part that came with the head, and the number of bytes that the connection has yet to yield.
-    Plain(Bytes, usize),
+    Sized(Bytes, usize),
 }
 
 impl Upload {
-    /// The body of a plain request.
-    pub(crate) fn plain(start: Bytes, missing_bytes: usize) -> Self {
+    /// A body of known length that hyper does not read.
+    pub(crate) fn sized(start: Bytes, missing_bytes: usize) -> Self {
         Self {
-            source: Source::Plain(start, missing_bytes),
+            source: Source::Sized(start, missing_bytes),
             waits: false,
             unread: None,
         }
@@ -61,24 +109,19 @@ impl Upload {
         self.unread = Some(body);
     }
 
-    /// The length of the body; 0 for a chunked one. One that announces more than `max` is refused before it is read, and
-    /// before `100 Continue` is sent.
-    pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
+    /// The length of the body; 0 for a chunked one.
+    pub(crate) fn announced(&self) -> u64 {
         let unread = self.unread.as_ref().map(|body| body.len() as u64);
-        match unread.or_else(|| self.source.remaining()) {
-            Some(length) if length > max as u64 => Err(HttpError::body_too_large(length, max)),
-            Some(length) => Ok(length as usize),
-            None => Ok(0),
-        }
+        unread.or_else(|| self.source.remaining()).unwrap_or(0)
     }
 
-    /// Reads the whole body. One that arrived with its header is not copied. `admit` gets the length so far before
+    /// Reads the whole body. One that arrived with its header is not copied. `charge` gets the length so far before
     /// more is awaited.
     pub(crate) async fn read(
         &mut self,
         connection: &Connection,
         max: usize,
-        admit: impl Fn(usize) -> Result<(), HttpError>,
+        charge: impl Fn(usize) -> Result<(), HttpError>,
     ) -> Result<Bytes, HttpError> {
         if let Some(body) = self.unread.take() {
             return match body.len() {
@@ -91,7 +134,7 @@ impl Upload {
         let mut whole = match next(body, connection).await? {
             None => return Ok(Bytes::new()),
             Some(first) if body.is_over() && first.len() <= max => {
-                return admit(first.len()).map(|()| first);
+                return charge(first.len()).map(|()| first);
             }
             Some(first) => {
                 let length = body.remaining().unwrap_or(0) as usize;
@@ -101,7 +144,7 @@ impl Upload {
             }
         };
         while whole.len() <= max {
-            admit(whole.len())?;
+            charge(whole.len())?;
             match next(body, connection).await? {
                 Some(more) => whole.extend_from_slice(&more),
                 None => return Ok(whole.freeze()),
@@ -149,14 +192,14 @@ impl Source {
     fn remaining(&self) -> Option<u64> {
         match self {
             Self::Hyper(incoming) => incoming.size_hint().exact(),
-            Self::Plain(start, missing) => Some((start.len() + missing) as u64),
+            Self::Sized(start, missing) => Some((start.len() + missing) as u64),
         }
     }
 
     fn is_over(&self) -> bool {
         match self {
             Self::Hyper(incoming) => incoming.is_end_stream(),
-            Self::Plain(..) => self.remaining() == Some(0),
+            Self::Sized(..) => self.remaining() == Some(0),
         }
     }
 }
@@ -165,9 +208,9 @@ impl Source {
 async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes>, HttpError> {
     let missing = match body {
         Source::Hyper(incoming) => return next_of_hyper(incoming, connection).await,
-        Source::Plain(start, _) if !start.is_empty() => return Ok(Some(std::mem::take(start))),
-        Source::Plain(_, 0) => return Ok(None),
-        Source::Plain(_, missing) => missing,
+        Source::Sized(start, _) if !start.is_empty() => return Ok(Some(std::mem::take(start))),
+        Source::Sized(_, 0) => return Ok(None),
+        Source::Sized(_, missing) => missing,
     };
     let copy = |bytes: &[u8]| (Bytes::copy_from_slice(bytes), bytes.len());
     match poll_fn(|cx| connection.poll_read_with(cx, *missing, copy)).await {

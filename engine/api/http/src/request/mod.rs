@@ -2,6 +2,7 @@
 
 pub(crate) mod body;
 pub(crate) mod class;
+pub(crate) mod command;
 pub(crate) mod head;
 pub(crate) mod ids;
 pub(crate) mod json_text;

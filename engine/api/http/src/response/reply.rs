@@ -211,8 +211,11 @@ impl<R: RowStream> Reply<R> {
     }
 }
 
+/// What remains of a finished request. Dropping it releases the permit, and writes the line of the access log.
+pub(crate) type Finished = (Option<Permit>, Option<Box<AccessLogLine>>);
+
 /// Guards that are held until the response body has been produced.
-pub(crate) type Hold = (Serving, Option<Permit>, Option<Box<AccessLogLine>>);
+pub(crate) type Hold = (Serving, Finished);
 
 /// A response body, produced piece by piece.
 pub(crate) struct ReplyBody<R: RowStream> {

@@ -1,7 +1,10 @@
 //! Tests that an application cannot tell whether its request for a key has crossed a link as HTTP or as a command.
 
 use curia_config::http_limits::{ANSWER_PIECE_BYTES, HttpLimits};
-use curia_testing::{State, differential::Pair, fake::failure, get, put, request};
+use curia_gateway::metrics::{Counted, Meter};
+use curia_testing::{
+    Client, Server, State, differential::Pair, eventually, fake::failure, get, put, request,
+};
 use proptest::{prelude::*, sample::select, test_runner::TestRunner};
 use wire::{
     Failure, FailureKind,
@@ -101,7 +104,7 @@ fn random_requests_get_the_same_responses() {
 }
 
 #[test]
-fn only_plain_requests_cross_as_commands() {
+fn only_single_key_requests_cross_as_commands() {
     let pair = pair();
     let long_key = "k".repeat(KEY_BYTES_MAX + 1);
     let long_session = format!("a?acquire={}", "s".repeat(SESSION_BYTES_MAX + 1));
@@ -125,6 +128,12 @@ fn only_plain_requests_cross_as_commands() {
     ] {
         let input = request(method, &format!("/v1/kv/{target}"), &[], b"");
         assert_eq!(compare(&pair, |_| {}, &input).1, commands, "{target}");
+        let needs_no_task = method == "GET" && commands == 1.0;
+        assert_eq!(
+            pair.gets_here(),
+            [usize::from(needs_no_task), 0],
+            "{target}"
+        );
     }
 }
 
@@ -186,7 +195,47 @@ fn values_on_both_sides_of_each_limit_get_the_same_responses() {
                 let (responses, commands) = compare(&pair, |_| {}, &input);
                 assert_eq!(responses.contains(" 413 "), length > VALUE_BYTES_MAX);
                 assert_eq!(commands, 4.0);
+                assert_eq!(pair.gets_here(), [if is_dev { 0 } else { 3 }, 0]);
             }
         }
     }
+}
+
+#[test]
+fn each_request_on_a_link_is_counted_once_however_it_ends() {
+    let meter = Meter::default();
+    let server = Server::with(HttpLimits::default(), |state| {
+        (state.has_client_agent, state.meter) = (true, Some(meter.clone()));
+    });
+    let counts = || {
+        let counts = meter.meters().totals().counts;
+        [Counted::Request, Counted::RequestError].map(|it| counts[it as usize])
+    };
+    let mut client = Client::connect(server.agent_address.unwrap());
+    eventually("a get needs no task", || {
+        client.get("/v1/kv/a");
+        server.state().gets_here > 0
+    });
+    let [mut requests, mut errors] = counts();
+    let long = "v".repeat(ANSWER_PIECE_BYTES + 1);
+    for (input, has_leader, status) in [
+        (get("/v1/kv/a"), true, 404),
+        (put("/v1/kv/a", long), true, 200),
+        // The event loop leaves these two to a task.
+        (get("/v1/kv/a"), true, 200),
+        (get("/v1/kv/a"), false, 500),
+        (get("/v1/kv/?keys"), true, 200),
+    ] {
+        server.state().failure = (!has_leader).then(|| failure(FailureKind::NoLeader, ""));
+        client.send(&input);
+        assert_eq!(client.read().status, status);
+        (requests, errors) = (requests + 1, errors + u64::from(!has_leader));
+        assert_eq!(counts(), [requests, errors]);
+    }
+
+    client.send(&get("/v1/kv/a?index=99&consistent"));
+    eventually("it waits", || server.state().waiting == 1);
+    drop(client);
+    // The agent cancels the query, and asks for the current result in case its client still reads.
+    eventually("both are counted", || counts() == [requests + 2, errors]);
 }

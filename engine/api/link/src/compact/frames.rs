@@ -31,7 +31,7 @@ pub(super) const CANCEL: u8 = 2;
 pub(super) const RESPONSE: u8 = 3;
 /// From the server: the response is ready to be fetched.
 pub(super) const HELD: u8 = 4;
-/// From the dialler: a plain request for a key. Any frame of the server may answer it.
+/// From the dialler: a single-key request. Any frame of the server may answer it.
 pub(super) const KV_REQUEST: u8 = 5;
 /// From the server: the result of such a request.
 pub(super) const KV_RESULT: u8 = 6;

@@ -31,7 +31,7 @@ const WRITE: u8 = 1;
 pub(super) fn request_fits(request: &KvRequest<'_>) -> bool {
     request.value.len() <= COMPACT_BODY_BYTES_MAX
         && request.path.len() + request.token.len() <= FIELDS_BYTES_MAX
-        && request.is_plain()
+        && request.is_single_key()
 }
 
 /// Whether a result fits a frame.
@@ -102,7 +102,7 @@ fn put_row(out: &mut Vec<u8>, row: &KvRowRef<'_>, bodies: &mut Sent) {
     out.extend_from_slice(value);
 }
 
-/// Decodes a request; `None` if it is malformed or not plain.
+/// Decodes a request; `None` if it is malformed or not a single-key request.
 pub(super) fn request(mut payload: &[u8]) -> Option<KvRequest<'_>> {
     let rest = &mut payload;
     let (path, token) = (utf8(rest)?, utf8(rest)?);
@@ -126,7 +126,7 @@ pub(super) fn request(mut payload: &[u8]) -> Option<KvRequest<'_>> {
         token,
         value: payload,
     };
-    request.is_plain().then_some(request)
+    request.is_single_key().then_some(request)
 }
 
 /// Decodes a result; `None` if it is malformed. `bodies` must see every response of the stream.

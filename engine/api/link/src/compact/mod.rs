@@ -4,7 +4,7 @@
 //! end. Here all frames of one round of tasks leave in one write. The dialler opens the stream with a request to
 //! [`OPEN_ROUTE`]. A server of release 0.2 refuses that, and then gets an HTTP/2 stream per request.
 //!
-//! A server that accepts the stream with [`TAKES_KV`] also takes plain requests for keys as commands and queries.
+//! A server that accepts the stream with [`TAKES_KV`] also takes single-key requests as commands and queries.
 //!
 //! Invariant: the dialler always reads this stream, so a slow reader stalls no other request. A long or streamed
 //! response is therefore not sent on it. The server holds it, and the dialler fetches it from [`FETCH_ROUTE`], on a

@@ -170,7 +170,7 @@ impl Server {
     }
 }
 
-/// A plain request for a key that has arrived on a compact stream. It must be answered once.
+/// A single-key request that has arrived on a compact stream. It must be answered once.
 pub struct KvCall {
     server: Rc<Server>,
     id: u64,

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use curia_gateway::{
-    Gateway,
+    Cluster,
     auth::{ExecutedParts, ask},
 };
 use curia_query::{
@@ -37,7 +37,7 @@ pub struct RemoteExecution {
 impl Wan {
     /// Takes `local`, the result of `how` here, which has no visible instance, and returns the result after failover.
     /// `token` is the caller's, which applies unless the query has its own.
-    pub async fn fail_over<G: Gateway>(
+    pub async fn fail_over<G: Cluster>(
         &self,
         gateway: &G,
         how: &Execution,

@@ -15,7 +15,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::{
-    Gateway,
+    Cluster,
     auth::{ask, unix_time_ns},
 };
 use curia_membership::wan::{NoRoute, WanStatus};
@@ -104,7 +104,7 @@ impl Wan {
 
     /// Sends `GET target` to another datacenter on behalf of `token`, as `?dc=` does. `target` is a path of the
     /// HTTP API with its query. The error is for a datacenter that is unknown or does not answer.
-    pub async fn get<G: Gateway>(
+    pub async fn get<G: Cluster>(
         &self,
         gateway: &G,
         datacenter: &str,
@@ -119,7 +119,7 @@ impl Wan {
 
     /// The token that other datacenters get in place of `secret`: the anonymous one for a local token and for
     /// the agent recovery token.
-    pub async fn outgoing_token<'s, G: Gateway>(
+    pub async fn outgoing_token<'s, G: Cluster>(
         &self,
         gateway: &G,
         secret: &'s str,
@@ -142,7 +142,7 @@ impl Wan {
 }
 
 /// Whether a query finds a local token. The leader is asked for one that this server does not have yet.
-pub async fn is_local_token<G: Gateway>(
+pub async fn is_local_token<G: Cluster>(
     gateway: &G,
     query: impl FnOnce(View) -> AclQuery,
 ) -> Result<bool, Failure> {

@@ -9,7 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use curia_fsm::replication::{Id, Kind, Object, Replication, Source, losses};
 use curia_gateway::{
-    AnswerBody, Gateway,
+    AnswerBody, Cluster, ServerRequests,
     auth::{AccessState, ask},
     json_stream::JsonStream,
 };
@@ -64,10 +64,10 @@ pub struct Pending {
 
 impl Pending {
     /// Starts replication. Returns false if an object has changed since the inspection.
-    pub async fn accept<G: Gateway>(&self, gateway: &G) -> Result<bool, Failure> {
+    pub async fn accept(&self, server: &impl ServerRequests) -> Result<bool, Failure> {
         let (source, index) = (self.source.clone(), self.index);
         let follow = Replication::Follow { source, index };
-        Ok(gateway.record(follow.encode()).await?.ok)
+        Ok(server.record(follow.encode()).await?.ok)
     }
 }
 
@@ -85,7 +85,7 @@ pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
 }
 
 /// Runs a query in this datacenter.
-pub async fn read<G: Gateway>(
+pub async fn read<G: Cluster>(
     gateway: &G,
     mode: ReadMode,
     wait: Wait,
@@ -106,7 +106,7 @@ pub async fn read<G: Gateway>(
 
 impl Wan {
     /// This datacenter's state of replication.
-    pub async fn replication_state<G: Gateway>(
+    pub async fn replication_state<G: Cluster>(
         &self,
         gateway: &G,
         mode: ReadMode,
@@ -117,7 +117,7 @@ impl Wan {
 
     /// The state of this datacenter for one kind of object. A primary does not read its state for this, and
     /// so is never [`AccessState::Promoted`] here.
-    pub async fn access_state<G: Gateway>(
+    pub async fn access_state<G: Cluster>(
         &self,
         gateway: &G,
         kind: Kind,
@@ -131,7 +131,7 @@ impl Wan {
 
     /// Resolves a global token that has not been replicated yet. `None` also if the primary cannot be asked: a
     /// datacenter that is cut off goes on with the tokens that it has.
-    pub async fn resolve<G: Gateway>(&self, gateway: &G, secret: &str) -> Option<Resolved> {
+    pub async fn resolve<G: Cluster>(&self, gateway: &G, secret: &str) -> Option<Resolved> {
         use AccessState::*;
         let primary = match self.access_state(gateway, Kind::Token).await.ok()? {
             Starting | Following => self.state.primary().ok()?,
@@ -147,7 +147,7 @@ impl Wan {
     }
 
     /// Whether this datacenter's token with this secret is a copy that the primary does not confirm now.
-    pub async fn is_unconfirmed<G: Gateway>(&self, gateway: &G, secret: &str) -> bool {
+    pub async fn is_unconfirmed<G: Cluster>(&self, gateway: &G, secret: &str) -> bool {
         use AccessState::*;
         match self.access_state(gateway, Kind::Token).await {
             Ok(Starting | Following | CutOff) | Err(_) => {}
@@ -165,7 +165,7 @@ impl Wan {
 
     /// The primary's objects of a kind, once they have changed after `index` or a wait has ended, and then this
     /// datacenter's. Returns the primary's index and what `compare` makes of the local and the primary's objects.
-    pub async fn compare<G: Gateway, T: Send + 'static>(
+    pub async fn compare<G: Cluster, T: Send + 'static>(
         &self,
         gateway: &G,
         source: &Source,
@@ -186,7 +186,7 @@ impl Wan {
     }
 
     /// Whether the primary datacenter has this object.
-    pub async fn primary_has<G: Gateway>(&self, gateway: &G, id: Id) -> Result<bool, Failure> {
+    pub async fn primary_has<G: Cluster>(&self, gateway: &G, id: Id) -> Result<bool, Failure> {
         let source = self.primary_source(gateway).await?;
         let (_, objects) = self.fetch(gateway, &source, id.kind, 0).await?;
         let has = self.worker.run(move || {
@@ -196,7 +196,7 @@ impl Wan {
         has.await.map_err(internal)?
     }
 
-    async fn fetch<G: Gateway>(
+    async fn fetch<G: Cluster>(
         &self,
         gateway: &G,
         source: &Source,
@@ -233,7 +233,7 @@ impl Wan {
     }
 
     /// The primary datacenter as it is now. The error says why it cannot be a source.
-    pub async fn primary_source<G: Gateway>(&self, gateway: &G) -> Result<Source, Failure> {
+    pub async fn primary_source<G: Cluster>(&self, gateway: &G) -> Result<Source, Failure> {
         let primary = self.state.primary().map_err(internal)?;
         let links = self.links(&primary.datacenter)?;
         let request = LinkRequest::internal(LAST_RESTORE_ROUTE, Bytes::new(), true);
@@ -242,7 +242,7 @@ impl Wan {
     }
 
     /// The effect that the start of replication would have on local objects; `None` if it has started.
-    pub async fn inspect<G: Gateway>(&self, gateway: &G) -> Result<Option<Pending>, Failure> {
+    pub async fn inspect<G: Cluster>(&self, gateway: &G) -> Result<Option<Pending>, Failure> {
         let state = self.replication_state(gateway, ReadMode::Default).await?;
         let own = &self.state.own;
         let source = match (self.primary_source(gateway).await, &state.source) {
@@ -271,7 +271,7 @@ impl Wan {
     }
 
     /// The status of replication on this datacenter's leader.
-    pub async fn leader_status<G: Gateway>(
+    pub async fn leader_status<G: Cluster>(
         &self,
         gateway: &G,
     ) -> Result<ReplicationStatus, Failure> {

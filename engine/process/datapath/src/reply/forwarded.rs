@@ -80,7 +80,7 @@ impl WriteResult {
         if is_copy && self.bytes() > PIECE_BYTES && sink.is_overloaded() {
             let why = format!("the command was committed, but its result was dropped: {UNREAD}");
             let failure = Failure::new(FailureKind::OutcomeUnknown, why);
-            return plain(Index(0), ReplyBody::Failed(failure));
+            return without_meta(Index(0), ReplyBody::Failed(failure));
         }
         sink.ready(self.bytes()).await;
         self.into_wire()
@@ -88,9 +88,11 @@ impl WriteResult {
 
     pub(crate) fn into_wire(self) -> WireReply {
         match self {
-            Self::Written(Written { ok, index }) => plain(index, ReplyBody::Written { ok, index }),
-            Self::Txn(index, result) => plain(index, ReplyBody::Txn(result.into_wire())),
-            Self::Document(index, json) => plain(index, ReplyBody::Document(json)),
+            Self::Written(Written { ok, index }) => {
+                without_meta(index, ReplyBody::Written { ok, index })
+            }
+            Self::Txn(index, result) => without_meta(index, ReplyBody::Txn(result.into_wire())),
+            Self::Document(index, json) => without_meta(index, ReplyBody::Document(json)),
         }
     }
 }
@@ -334,7 +336,7 @@ pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
 }
 
 /// A reply without the metadata of a read.
-pub fn plain(index: Index, body: ReplyBody) -> WireReply {
+pub fn without_meta(index: Index, body: ReplyBody) -> WireReply {
     WireReply {
         index,
         known_leader: true,

@@ -23,7 +23,7 @@ use wire::{
 
 use super::{
     admission::Permits,
-    forwarded::{Attempt, ReplySink, WriteResult, plain, relay_answer, unexpected_reply},
+    forwarded::{Attempt, ReplySink, WriteResult, relay_answer, unexpected_reply, without_meta},
     response::{Response, Whole, WholeBody},
     rows::{PIECE_BYTES, ROWS_PER_SLICE, Rows},
 };
@@ -127,7 +127,7 @@ impl NativeSink {
         let has_room = |bytes| self.write_buffer.has_room(bytes);
         match response {
             Response::Whole(Whole::Failed(failure)) => {
-                self.push(&plain(Index(0), ReplyBody::Failed(failure)));
+                self.push(&without_meta(Index(0), ReplyBody::Failed(failure)));
             }
             Response::Whole(Whole::Write(result))
                 if matches!(result, WriteResult::Written(_)) || has_room(result.bytes()) =>
@@ -153,7 +153,7 @@ impl NativeSink {
     }
 
     async fn fail(&self, failure: Failure) {
-        (self.reply(plain(Index(0), ReplyBody::Failed(failure)))).await;
+        (self.reply(without_meta(Index(0), ReplyBody::Failed(failure)))).await;
     }
 
     async fn read(&self, answer: Answer<Rows>) {

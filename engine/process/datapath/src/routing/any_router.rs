@@ -1,25 +1,23 @@
-//! One gateway type for servers and client agents, so that the HTTP API is compiled once. It only delegates.
+//! One gateway type for servers and client agents, so that the HTTP API is compiled once.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, ClusterRequests, ClusterView, Contacts, GotKey, Written, auth::AccessState,
-    txn_answer::TxnAnswer,
+    AgentProcess, Answer, ClusterRequests, ClusterView, Contacts, Gateway, JoinError, ServerInfo,
+    ServerRequests, Written, auth::AccessState, metrics::Meter,
 };
-use curia_membership::{
-    clients::{ClientNodes, Standing},
-    operator::Operation,
-};
+use curia_membership::clients::{ClientNodes, Standing};
 use curia_query::acl::Resolved;
+use curia_registry::request::{AgentReply, AgentRequest};
 use either::Either;
-use wire::{ClusterStatus, Failure, Index, PeerSet, Query, ReadMode, ShardId};
+use wire::{ClusterStatus, Failure, FailureKind, PeerSet, Query, ShardId};
 
 use super::{client_router::ClientRouter, process::Process, router::Router};
-use crate::reply::rows::Rows;
+use crate::{driver::event_loop::EventLoop, reply::rows::Rows};
 
-/// The [`Gateway`](curia_gateway::Gateway) of this agent, chosen at its start.
+/// The [`Gateway`] of this agent, chosen at its start.
 #[derive(Clone)]
 pub enum AnyRouter {
     /// On a server.
@@ -30,8 +28,8 @@ pub enum AnyRouter {
 
 /// Defines methods that call their namesakes in the variant.
 macro_rules! delegate {
-    ($($vis:vis fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
-        $vis fn $name(&self, $($argument: $type),*) -> $result {
+    ($(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
+        fn $name(&self, $($argument: $type),*) -> $result {
             match self {
                 Self::Server(router) => router.$name($($argument),*),
                 Self::Client(router) => router.$name($($argument),*),
@@ -51,7 +49,21 @@ macro_rules! delegate {
 
 impl AnyRouter {
     delegate! {
-        pub(super) fn process() -> &Process;
+        fn process() -> &Process;
+    }
+}
+
+impl Gateway for AnyRouter {
+    type Server = Router;
+
+    fn server(&self) -> Result<&Router, Failure> {
+        match self {
+            Self::Server(router) => Ok(router),
+            Self::Client(_) => {
+                let why = "a client agent has no state of its own";
+                Err(Failure::new(FailureKind::NotMember, why))
+            }
+        }
     }
 }
 
@@ -59,18 +71,7 @@ impl ClusterRequests for AnyRouter {
     type Rows = Rows;
 
     delegate! {
-        fn get_here(key: Bytes, mode: ReadMode, done: GotKey) -> ();
-    }
-
-    delegate! {
-        async fn write(shard: ShardId, command: Bytes) -> Result<Written, Failure>;
-        async fn record(command: Bytes) -> Result<Written, Failure>;
-        async fn sync(command: Bytes, tokens: Vec<String>) -> Result<Written, Failure>;
-        async fn record_with_answer(command: Bytes) -> Result<(Index, Bytes), Failure>;
-        async fn txn(command: Bytes) -> Result<(Index, TxnAnswer), Failure>;
         async fn read(query: Query) -> Result<Answer<Rows>, Failure>;
-        async fn read_shard(shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure>;
-        async fn operate(operation: Operation) -> Result<Bytes, Failure>;
         async fn access_state(kind: Kind) -> Result<AccessState, Failure>;
         async fn resolve_in_primary(secret: &str) -> Option<Resolved>;
         async fn is_unconfirmed_copy(secret: &str) -> bool;
@@ -79,6 +80,8 @@ impl ClusterRequests for AnyRouter {
 
 impl ClusterView for AnyRouter {
     delegate! {
+        fn info() -> ServerInfo;
+        fn meter() -> Meter;
         fn shard_of(key: &[u8]) -> ShardId;
         fn status() -> ClusterStatus;
         fn shard_status(shard: ShardId) -> ClusterStatus;
@@ -91,5 +94,42 @@ impl ClusterView for AnyRouter {
         fn acl_index() -> u64;
         fn token_stamp(secret: &str) -> u64;
         fn is_behind() -> bool;
+    }
+}
+
+impl AgentProcess for AnyRouter {
+    async fn agent(&self, request: AgentRequest) -> AgentReply {
+        self.process().calls.ask(request).await
+    }
+
+    async fn sync(&self, command: Bytes, tokens: Vec<String>) -> Result<Written, Failure> {
+        match self {
+            Self::Server(router) => router.record(command).await,
+            Self::Client(router) => router.upstream().sync(command, tokens).await,
+        }
+    }
+
+    async fn reload(&self) -> Result<(), String> {
+        self.process().control().reload().await
+    }
+
+    async fn join(&self, address: &str) -> Result<(), JoinError> {
+        self.process().control().join(address.to_owned()).await
+    }
+
+    async fn leave(&self) -> Result<(), Failure> {
+        self.process().control().leave().await
+    }
+
+    async fn auto_encrypt_authority(&self) -> Option<String> {
+        let channels = &self.process().event_loop.channels;
+        let asked = channels.ask(0, |first: Rc<EventLoop>| {
+            Box::pin(async move { first.peers.greeter().security.auto_encrypt_authority() })
+        });
+        asked.await?
+    }
+
+    fn metrics(&self) -> BTreeMap<String, f64> {
+        self.process().metrics()
     }
 }

@@ -1,26 +1,23 @@
-//! A client agent's gateway, which sends the agent's own reads and writes to its [`Upstream`].
+//! A client agent's router, which sends the agent's own reads to its [`Upstream`].
 //!
 //! The requests of applications do not pass here: the HTTP service forwards them with their own tokens.
 
 use std::{rc::Rc, sync::Arc};
 
-use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, ClusterRequests, ClusterView, Contacts, Written, auth::AccessState, metrics::Counted,
-    txn_answer::TxnAnswer,
+    Answer, ClusterRequests, ClusterView, Contacts, ServerInfo,
+    auth::AccessState,
+    metrics::{Counted, Meter},
 };
-use curia_membership::{
-    clients::{ClientNodes, Standing},
-    operator::Operation,
-};
+use curia_membership::clients::{ClientNodes, Standing};
 use curia_query::acl::Resolved;
-use wire::{ClusterStatus, Failure, FailureKind, Index, PeerSet, Query, ShardId};
+use wire::{ClusterStatus, Failure, PeerSet, Query, ShardId};
 
 use super::{process::Process, upstream::Upstream};
 use crate::reply::rows::Rows;
 
-/// A client agent's [`Gateway`](curia_gateway::Gateway).
+/// A client agent's [`Cluster`](curia_gateway::Cluster).
 #[derive(Clone)]
 pub struct ClientRouter {
     process: Rc<Process>,
@@ -44,46 +41,13 @@ impl ClientRouter {
     }
 }
 
-fn no_state() -> Failure {
-    let why = "a client agent has no state of its own";
-    Failure::new(FailureKind::NotMember, why)
-}
-
 impl ClusterRequests for ClientRouter {
     type Rows = Rows;
-
-    async fn write(&self, _: ShardId, _: Bytes) -> Result<Written, Failure> {
-        Err(no_state())
-    }
-
-    async fn record(&self, _: Bytes) -> Result<Written, Failure> {
-        Err(no_state())
-    }
-
-    async fn sync(&self, command: Bytes, tokens: Vec<String>) -> Result<Written, Failure> {
-        self.upstream.sync(command, tokens).await
-    }
-
-    async fn record_with_answer(&self, _: Bytes) -> Result<(Index, Bytes), Failure> {
-        Err(no_state())
-    }
-
-    async fn txn(&self, _: Bytes) -> Result<(Index, TxnAnswer), Failure> {
-        Err(no_state())
-    }
 
     async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
         let status_cache = &self.process.event_loop.status_cache;
         status_cache.meter().count(Counted::Query);
         self.upstream.read(query).await
-    }
-
-    async fn read_shard(&self, _: ShardId, _: Query) -> Result<Answer<Rows>, Failure> {
-        Err(no_state())
-    }
-
-    async fn operate(&self, _: Operation) -> Result<Bytes, Failure> {
-        Err(no_state())
     }
 
     async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
@@ -101,6 +65,14 @@ impl ClusterRequests for ClientRouter {
 }
 
 impl ClusterView for ClientRouter {
+    fn info(&self) -> ServerInfo {
+        self.process().info.borrow().clone()
+    }
+
+    fn meter(&self) -> Meter {
+        self.process().event_loop.status_cache.meter().clone()
+    }
+
     fn shard_of(&self, _: &[u8]) -> ShardId {
         ShardId(0)
     }

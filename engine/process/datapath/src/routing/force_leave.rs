@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use curia_gateway::ClusterRequests;
+use curia_gateway::ServerRequests;
 use curia_io::random::random_u64;
 use curia_membership::{
     clients::{FAILED_AFTER, TICK, Verdict, admission::removal_claim},

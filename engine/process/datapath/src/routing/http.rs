@@ -1,6 +1,12 @@
-//! Serves HTTP connections through the router.
+//! Starts the tasks of the HTTP service on the router.
+//!
+//! The handlers are generic over the gateway, so each crate that starts such a task compiles them. These functions are
+//! not generic, so only this crate does.
+
+use std::net::SocketAddr;
 
 use curia_http::HttpService;
+use curia_link::LocalFuture;
 use curia_runtime::{
     pacing::{self, Work},
     stream::{Detached, Stream},
@@ -21,4 +27,19 @@ pub fn spawn_connection(
             on_shed(connection);
         }
     });
+}
+
+/// Starts the task of a connection that a standby in this process relays for `client`.
+pub fn spawn_relayed(service: &HttpService<AnyRouter>, stream: Stream, client: Option<SocketAddr>) {
+    pacing::spawn(Work::KeyRequest, service.serve_relayed(stream, client));
+}
+
+/// Starts the task that tells a client that it has too many connections.
+pub fn spawn_refusal(service: &HttpService<AnyRouter>, stream: Stream) {
+    pacing::spawn(Work::OtherRequest, service.turn_away(stream));
+}
+
+/// As [`HttpService::send_metrics`].
+pub fn send_metrics(service: &HttpService<AnyRouter>) -> LocalFuture<'static, ()> {
+    Box::pin(service.clone().send_metrics())
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use curia_fsm::Feature;
-use curia_gateway::{AgentProcess, ClusterView};
+use curia_gateway::ClusterView;
 use curia_membership::operator::Operation;
 use curia_runtime::clock::unix_time;
 use curia_shard::Request;

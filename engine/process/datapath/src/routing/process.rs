@@ -7,25 +7,22 @@ use std::{
     rc::Rc,
 };
 
-use curia_gateway::{AgentProcess, JoinError, ServerInfo, metrics::Meter};
-use curia_registry::request::{AgentReply, AgentRequest};
+use curia_gateway::{JoinError, ServerInfo};
 use wire::Failure;
 
-use super::{
-    agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter, router::Router,
-};
+use super::agent_rpc::AgentRpc;
 use crate::driver::event_loop::EventLoop;
 
 /// The result of a [`Control`] request.
 pub type Pending<E> = Pin<Box<dyn Future<Output = Result<(), E>>>>;
 
-/// The requests of [`AgentProcess`] that a higher layer answers.
+/// The requests of [`AgentProcess`](curia_gateway::AgentProcess) that a higher layer answers.
 pub trait Control {
-    /// [`AgentProcess::reload`].
+    /// Reloads the configuration.
     fn reload(&self) -> Pending<String>;
-    /// [`AgentProcess::join`].
+    /// Contacts a server, so that the one without a cluster joins the other.
     fn join(&self, address: String) -> Pending<JoinError>;
-    /// [`AgentProcess::leave`].
+    /// Leaves the cluster, and stops.
     fn leave(&self) -> Pending<Failure>;
 }
 
@@ -53,54 +50,14 @@ impl Process {
         assert!(self.control.set(control).is_ok(), "it is set once");
     }
 
-    fn control(&self) -> &dyn Control {
+    pub(super) fn control(&self) -> &dyn Control {
         &**self.control.get().expect("it is set before any request")
     }
+
+    /// The counters and gauges of the whole process.
+    pub(super) fn metrics(&self) -> BTreeMap<String, f64> {
+        let mut metrics = self.event_loop.status_cache.metrics();
+        metrics.extend(self.event_loop.peers.greeter().security.gauges());
+        metrics
+    }
 }
-
-/// Implements [`AgentProcess`] for types whose method `process` returns a [`Process`].
-macro_rules! impl_agent_process {
-    ($($router:ty),*) => {$(
-        impl AgentProcess for $router {
-            async fn agent(&self, request: AgentRequest) -> AgentReply {
-                self.process().calls.ask(request).await
-            }
-
-            fn info(&self) -> ServerInfo {
-                self.process().info.borrow().clone()
-            }
-
-            async fn reload(&self) -> Result<(), String> {
-                self.process().control().reload().await
-            }
-
-            async fn join(&self, address: &str) -> Result<(), JoinError> {
-                self.process().control().join(address.to_owned()).await
-            }
-
-            async fn leave(&self) -> Result<(), Failure> {
-                self.process().control().leave().await
-            }
-
-            async fn auto_encrypt_authority(&self) -> Option<String> {
-                let asked = self.process().event_loop.channels.ask(0, |first: Rc<EventLoop>| {
-                    Box::pin(async move { first.peers.greeter().security.auto_encrypt_authority() })
-                });
-                asked.await?
-            }
-
-            fn meter(&self) -> Meter {
-                self.process().event_loop.status_cache.meter().clone()
-            }
-
-            fn metrics(&self) -> BTreeMap<String, f64> {
-                let event_loop = &self.process().event_loop;
-                let mut metrics = event_loop.status_cache.metrics();
-                metrics.extend(event_loop.peers.greeter().security.gauges());
-                metrics
-            }
-        }
-    )*};
-}
-
-impl_agent_process!(Router, ClientRouter, AnyRouter);

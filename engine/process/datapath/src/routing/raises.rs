@@ -5,7 +5,7 @@
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use curia_fsm::{Feature, watermark::IndexRaise};
-use curia_gateway::{ClusterRequests, ClusterView, Written, watermark::position};
+use curia_gateway::{ClusterView, ServerRequests, Written, watermark::position};
 use curia_query::spanning::start_raises;
 use curia_runtime::timer::sleep;
 use wire::{Failure, ReadMode, ShardId};

@@ -14,10 +14,13 @@ use std::{
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, ClusterRequests, ClusterView, GotKey, Written, auth::AccessState,
-    flow_control::ReplyStream, metrics::Counted, txn_answer::TxnAnswer,
+    Answer, ClusterRequests, ClusterView, GotKey, ServerInfo, ServerRequests, Written,
+    auth::AccessState,
+    flow_control::ReplyStream,
+    metrics::{Counted, Meter},
+    txn_answer::TxnAnswer,
 };
-use curia_link::wan::Wan;
+use curia_link::{LocalFuture, wan::Wan};
 use curia_membership::{
     clients::{ClientNodes, Standing},
     operator::Operation,
@@ -46,8 +49,8 @@ use crate::{
     },
     reply::{
         forwarded::{
-            Attempt, ReplySink, WriteResult, plain, relay_answer, rows_read, unexpected_reply,
-            written,
+            Attempt, ReplySink, WriteResult, relay_answer, rows_read, unexpected_reply,
+            without_meta, written,
         },
         rows::Rows,
     },
@@ -58,7 +61,7 @@ use crate::{
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// A server's [`Gateway`](curia_gateway::Gateway), on one executor.
+/// A server's [`Cluster`](curia_gateway::Cluster) and [`ServerRequests`], on one executor.
 #[derive(Clone)]
 pub struct Router(pub(super) Rc<Inner>);
 
@@ -362,19 +365,19 @@ impl Router {
             Request::Write(command) => {
                 sink.reply(match self.commit(shard, command).await {
                     Ok(carried) => carried.reply(sink).await,
-                    Err(failure) => plain(Index(0), ReplyBody::Failed(failure)),
+                    Err(failure) => without_meta(Index(0), ReplyBody::Failed(failure)),
                 })
                 .await;
             }
             Request::Operator(operation) => {
                 let body = self.run_operation(shard, &operation).await;
                 let body = body.map_or_else(ReplyBody::Failed, ReplyBody::Document);
-                sink.reply(plain(Index(0), body)).await;
+                sink.reply(without_meta(Index(0), body)).await;
             }
             Request::Read(query) => match self.hold_read(shard, &query).await {
                 Ok(answer) => relay_answer(answer, sink).await,
                 Err(failure) => {
-                    sink.reply(plain(Index(0), ReplyBody::Failed(failure)))
+                    sink.reply(without_meta(Index(0), ReplyBody::Failed(failure)))
                         .await;
                 }
             },
@@ -382,9 +385,7 @@ impl Router {
     }
 }
 
-impl ClusterRequests for Router {
-    type Rows = Rows;
-
+impl ServerRequests for Router {
     async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
         if self.is_spanning_delete(&command) {
             return self.delete_prefix(command).await;
@@ -400,10 +401,6 @@ impl ClusterRequests for Router {
         let shard = self.placement().of_command(&command)?;
         let _permit = self.0.costly_writes.enter(&command, self.0.hold).await;
         self.write(shard, command).await
-    }
-
-    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
-        self.record(command).await
     }
 
     async fn record_with_answer(&self, command: Bytes) -> Result<(Index, Bytes), Failure> {
@@ -422,22 +419,6 @@ impl ClusterRequests for Router {
         match self.commit(shard, command).await? {
             WriteResult::Txn(index, result) => Ok((index, result)),
             WriteResult::Written(_) | WriteResult::Document(..) => Err(unexpected_reply()),
-        }
-    }
-
-    #[expect(
-        clippy::manual_async_fn,
-        reason = "an `async fn` would store the query twice"
-    )]
-    fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Rows>, Failure>> {
-        async move {
-            self.0.event_loop.status_cache.meter().count(Counted::Query);
-            self.placed().await?;
-            if prefix_of(&query.body, self.shards()).is_some() {
-                return self.list_all_shards(query).await;
-            }
-            let shard = self.placement().of_query(&query)?;
-            self.hold_read(shard, &query).await
         }
     }
 
@@ -469,10 +450,33 @@ impl ClusterRequests for Router {
         self.hold_read(shard, &query).await
     }
 
-    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
-        match operation {
-            Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
-            _ => self.run_operation(ShardId(0), &operation).await,
+    fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>> {
+        // Behind `dyn`, this long and rare future is not compiled again in each crate that awaits it.
+        Box::pin(async move {
+            match operation {
+                Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
+                _ => self.run_operation(ShardId(0), &operation).await,
+            }
+        }) as LocalFuture<'_, _>
+    }
+}
+
+impl ClusterRequests for Router {
+    type Rows = Rows;
+
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an `async fn` would store the query twice"
+    )]
+    fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Rows>, Failure>> {
+        async move {
+            self.0.event_loop.status_cache.meter().count(Counted::Query);
+            self.placed().await?;
+            if prefix_of(&query.body, self.shards()).is_some() {
+                return self.list_all_shards(query).await;
+            }
+            let shard = self.placement().of_query(&query)?;
+            self.hold_read(shard, &query).await
         }
     }
 
@@ -490,6 +494,14 @@ impl ClusterRequests for Router {
 }
 
 impl ClusterView for Router {
+    fn info(&self) -> ServerInfo {
+        self.process().info.borrow().clone()
+    }
+
+    fn meter(&self) -> Meter {
+        self.process().event_loop.status_cache.meter().clone()
+    }
+
     fn shard_of(&self, key: &[u8]) -> ShardId {
         shard_of(key, self.shards())
     }

@@ -17,7 +17,7 @@ use curia_fsm::{
         shards::{OutboxStep, outbox::BATCH_SESSIONS_MAX},
     },
 };
-use curia_gateway::{AnswerBody, ClusterRequests, ClusterView, session_outbox::delivered};
+use curia_gateway::{AnswerBody, ClusterView, ServerRequests, session_outbox::delivered};
 use curia_query::outbox::OUTBOX_MARKER;
 use curia_runtime::timer::sleep;
 use curia_shard::{

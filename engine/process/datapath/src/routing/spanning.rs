@@ -25,7 +25,7 @@ use wire::{
 
 use super::router::Router;
 use crate::reply::{
-    forwarded::{ReplySink, WriteResult, plain, relay_answer, unexpected_reply},
+    forwarded::{ReplySink, WriteResult, relay_answer, unexpected_reply, without_meta},
     rows::Rows,
 };
 
@@ -74,7 +74,7 @@ impl Router {
             },
             Request::Operator(_) => unreachable!("only servers send operations"),
         };
-        sink.reply(plain(Index(0), ReplyBody::Failed(failure)))
+        sink.reply(without_meta(Index(0), ReplyBody::Failed(failure)))
             .await;
     }
 

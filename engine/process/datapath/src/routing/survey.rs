@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use curia_gateway::{AgentProcess, cluster_events::ClusterEvents};
+use curia_gateway::{ClusterView, cluster_events::ClusterEvents};
 use curia_membership::{
     operator::Operation,
     survey::{Resources, Topic},
@@ -40,7 +40,7 @@ impl Router {
     }
 
     fn resources(&self, uptime: Duration) -> Resources {
-        let (info, gauges) = (self.info(), self.metrics());
+        let (info, gauges) = (self.info(), self.process().metrics());
         let gauge = |name: &str| gauges.get(name).map(|value| *value as u64);
         Resources {
             name: info.node_name,

@@ -1,39 +1,37 @@
 //! Describes the requests of native clients for the audit log: their kind and their key, never a value.
 
-use std::{borrow::Cow, net::SocketAddr, rc::Rc};
+use std::{borrow::Cow, net::SocketAddr};
 
-use curia_gateway::audit::{Audited, AuditedRequest, Auditor, Protocol};
+use curia_gateway::audit::{Audited, AuditedRequest, Protocol};
+use curia_http::BeginAudit;
 use curia_query::RecordQuery;
 use wire::{Command, Frame, FrameKind, Query, QueryBody, Token};
 
-/// Records the start of a request, if it is audited. `own` is the connection's token.
-pub(super) fn begin(
-    auditor: &Rc<Auditor>,
+/// Describes a request to `begin`. `own` is the connection's token.
+pub(super) fn describe(
     frame: &Frame,
     own: &Token,
     client: Option<SocketAddr>,
-) -> Option<Audited> {
-    let is_write = frame.kind == FrameKind::Propose;
-    auditor.covers(is_write).then(|| {
-        let described = match is_write {
-            true => Command::decode(&frame.payload)
-                .ok()
-                .map(|it| of_command(&it)),
-            false => Query::decode(&frame.payload)
-                .ok()
-                .and_then(|it| of_query(&it.body)),
-        };
-        let (operation, endpoint) = described.unwrap_or(("Invalid".into(), String::new()));
-        let beside = Token::read(&frame.blob).unwrap_or_default();
-        let token = [&beside, own].into_iter().find(|token| !token.is_none());
-        auditor.begin(&AuditedRequest {
-            protocol: Protocol::Native,
-            token: token.map(Token::expose),
-            operation: &operation,
-            endpoint: &endpoint,
-            remote_addr: &client.map(|it| it.to_string()).unwrap_or_default(),
-            ..AuditedRequest::default()
-        })
+    begin: BeginAudit<'_>,
+) -> Audited {
+    let described = match frame.kind == FrameKind::Propose {
+        true => Command::decode(&frame.payload)
+            .ok()
+            .map(|it| of_command(&it)),
+        false => Query::decode(&frame.payload)
+            .ok()
+            .and_then(|it| of_query(&it.body)),
+    };
+    let (operation, endpoint) = described.unwrap_or(("Invalid".into(), String::new()));
+    let beside = Token::read(&frame.blob).unwrap_or_default();
+    let token = [&beside, own].into_iter().find(|token| !token.is_none());
+    begin(&AuditedRequest {
+        protocol: Protocol::Native,
+        token: token.map(Token::expose),
+        operation: &operation,
+        endpoint: &endpoint,
+        remote_addr: &client.map(|it| it.to_string()).unwrap_or_default(),
+        ..AuditedRequest::default()
     })
 }
 

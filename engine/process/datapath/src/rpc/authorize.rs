@@ -31,7 +31,7 @@ use wire::{
 
 use crate::{
     reply::{
-        forwarded::{ReplySink, WriteResult, plain, relay_answer, while_wanted},
+        forwarded::{ReplySink, WriteResult, relay_answer, while_wanted, without_meta},
         rows::Rows,
     },
     routing::router::Router,
@@ -100,7 +100,7 @@ impl NativeAuthorizer {
         let reply = match answered {
             Ok(Some(reply)) => reply,
             Ok(None) => return,
-            Err(why) => plain(Index(0), ReplyBody::Failed(why)),
+            Err(why) => without_meta(Index(0), ReplyBody::Failed(why)),
         };
         sink.reply(reply).await;
     }
@@ -363,12 +363,13 @@ impl<S: ReplySink> ReplySink for FilteredSink<'_, S> {
 /// The reply for a KV transaction with refused operations; `None` if there are none.
 fn failed_keys(errors: Vec<TxnError>) -> Option<WireReply> {
     let rows = Vec::new();
-    (!errors.is_empty()).then(|| plain(Index(0), ReplyBody::Txn(TxnResult { rows, errors })))
+    (!errors.is_empty()).then(|| without_meta(Index(0), ReplyBody::Txn(TxnResult { rows, errors })))
 }
 
 /// The same for a transaction with catalog operations.
 fn failed_ops(errors: &[TxnError]) -> Option<WireReply> {
-    (!errors.is_empty()).then(|| plain(Index(0), ReplyBody::Document(txn::failed(errors).into())))
+    (!errors.is_empty())
+        .then(|| without_meta(Index(0), ReplyBody::Document(txn::failed(errors).into())))
 }
 
 fn invalid(error: wire::WireError) -> Failure {

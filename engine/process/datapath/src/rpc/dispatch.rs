@@ -38,7 +38,7 @@ use crate::{
     driver::{calls::Responder, essential::is_essential, event_loop::EventLoop},
     reply::{
         admission::{Admission, AdmissionLimits, Share},
-        forwarded::{over_bounds, plain},
+        forwarded::{over_bounds, without_meta},
         native::{BACKLOG_PAUSE_BYTES, NativeResponder, NativeSink},
     },
     routing::{
@@ -192,11 +192,14 @@ impl Dispatcher {
         {
             return Err(format!("request {} is under way already", frame.request));
         }
-        let mut audited = match (serving.service.auditor(), &self.sender) {
-            (Some(auditor), Sender::Client(token)) => {
-                super::audit::begin(auditor, frame, token, self.address)
+        let mut audited = match &self.sender {
+            Sender::Client(token) => {
+                let is_write = frame.kind == FrameKind::Propose;
+                (serving.service).audit(is_write, |begin| {
+                    super::audit::describe(frame, token, self.address, begin)
+                })
             }
-            _ => None,
+            Sender::Peer(_) => None,
         };
         if let Err(why) = self.admit(serving, frame, &mut audited) {
             if let Some(audited) = audited {
@@ -389,7 +392,7 @@ fn invalid(error: wire::WireError) -> Failure {
 
 /// Answers a request with a failure, at the next flush.
 pub fn refuse(write_buffer: &Rc<WriteBuffer>, frame: &Frame, why: Failure) {
-    let reply = plain(Index(0), ReplyBody::Failed(why));
+    let reply = without_meta(Index(0), ReplyBody::Failed(why));
     write_buffer.push(|out| reply.encode_frame(frame.shard, frame.request, out));
 }
 

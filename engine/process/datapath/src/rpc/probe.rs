@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use curia_gateway::ClusterRequests;
+use curia_gateway::ServerRequests;
 use curia_membership::operator::Operation;
 use curia_runtime::{stream::Stream, timer::sleep, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
@@ -19,7 +19,7 @@ use super::{
     },
     slots::Slot,
 };
-use crate::reply::forwarded::plain;
+use crate::reply::forwarded::without_meta;
 
 impl RpcListener {
     pub(super) async fn probe(
@@ -110,7 +110,7 @@ impl RpcListener {
                 }
                 (FrameKind::BootstrapCommit, _) => {}
                 (FrameKind::Event, phase) if frame.flags & FLAG_OPERATION != 0 => {
-                    let reply = plain(Index(0), join(&phase, &frame).await);
+                    let reply = without_meta(Index(0), join(&phase, &frame).await);
                     write_buffer.push(|out| reply.encode_frame(frame.shard, frame.request, out));
                     write_buffer.flush();
                 }

@@ -4,7 +4,7 @@ use std::{iter, rc::Rc, sync::mpsc, time::Duration};
 
 use curia_config::{AgentConfig, http_limits::HttpLimits};
 use curia_datapath::{
-    routing::http::spawn_connection,
+    routing::http::{spawn_connection, spawn_refusal, spawn_relayed},
     transport::{
         connection_limit::{ClientTicket, TooMany},
         fronts::Seat,
@@ -72,8 +72,7 @@ impl Executor {
         while let Ok((Ok(first), rest)) = worker.run(move || (relayed.recv(), relayed)).await {
             for (socket, client) in iter::once(first).chain(rest.try_iter()) {
                 if let Ok(stream) = Stream::new(socket) {
-                    let serving = self.service.serve_relayed(stream, client);
-                    pacing::spawn(Work::KeyRequest, async { drop(serving.await) });
+                    spawn_relayed(&self.service, stream, client);
                 }
             }
             relayed = rest;
@@ -103,7 +102,7 @@ impl Executor {
 
     fn turn_away(&self, socket: Socket) {
         if let Ok(stream) = Stream::new(socket) {
-            pacing::spawn(Work::OtherRequest, self.service.turn_away(stream));
+            spawn_refusal(&self.service, stream);
         }
     }
 

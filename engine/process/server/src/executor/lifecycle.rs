@@ -14,7 +14,7 @@ use curia_datapath::{
     },
     transport::greeter::Greeted,
 };
-use curia_gateway::{ClusterRequests, ClusterView, JoinError};
+use curia_gateway::{ClusterView, JoinError, ServerRequests};
 use curia_membership::{
     Greeting,
     operator::{Operation, Selector},

@@ -16,7 +16,7 @@ use curia_fsm::{
     replication::Kind,
 };
 use curia_gateway::{
-    ClusterRequests,
+    ClusterRequests, ServerRequests,
     auth::{ask, initial_management, unix_time_ns},
 };
 use curia_http::management_token;

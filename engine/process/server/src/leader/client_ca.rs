@@ -10,7 +10,7 @@ use curia_fsm::{
     Feature,
     cluster_facts::{self, ClusterFact},
 };
-use curia_gateway::{AgentProcess, ClusterRequests, ClusterView, auth::AclResolver};
+use curia_gateway::{ClusterView, ServerRequests, auth::AclResolver};
 use curia_link::LocalFuture;
 use curia_membership::CertificateRequest;
 use curia_runtime::{

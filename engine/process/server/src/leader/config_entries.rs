@@ -12,7 +12,7 @@ use curia_fsm::{
     records::RecordOp,
     replication::Kind,
 };
-use curia_gateway::{ClusterRequests, auth::ask};
+use curia_gateway::{ClusterRequests, ServerRequests, auth::ask};
 use curia_query::{ConfigQuery, RecordQuery};
 use curia_runtime::timer::sleep;
 use curia_state::records::ConfigEntry;

@@ -12,7 +12,7 @@ use curia_datapath::{
 };
 use curia_fsm::Feature;
 use curia_gateway::{
-    AgentProcess, ClusterRequests, ClusterView,
+    ClusterView, ServerRequests,
     auth::{Principal, ask, check_command},
 };
 use curia_link::{LinkBody, LinkCall};

@@ -11,7 +11,7 @@ use curia_acl::{Access, Resource};
 use curia_datapath::routing::{any_router::AnyRouter, router::Router};
 use curia_fsm::{catalog::RegisterRequest, records, records::RecordOp};
 use curia_gateway::{
-    AnswerBody, ClusterRequests,
+    AnswerBody, ClusterRequests, ServerRequests,
     auth::{AclResolver, Principal, check_command},
 };
 use curia_http::{HttpService, status_of};

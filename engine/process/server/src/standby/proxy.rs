@@ -8,33 +8,33 @@
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
-    io,
+    io::{self, IoSlice},
+    mem::MaybeUninit,
     net::{IpAddr, SocketAddr},
-    pin::Pin,
     rc::Rc,
     sync::mpsc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use curia_config::{
     HttpAddress,
     http_rules::{HttpRules, admit},
 };
 use curia_http::escaped_target;
+use curia_link::{ByteStream, HyperIo};
 use curia_migration::standby::{Kind, Route};
 use curia_runtime::{
     dial::connect, owned_task::OwnedTask, security::Security, stream::Stream, timer::sleep,
 };
 use curia_syntax::durations::parse_duration;
-use futures_lite::{AsyncReadExt, AsyncWrite, FutureExt, future::poll_fn};
+use futures_lite::{AsyncReadExt, FutureExt, future::poll_fn};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{Either, Full};
 use hyper::{
     body::Incoming,
     client::conn::http1::{Builder, SendRequest},
-    rt::ReadBufCursor,
     server::conn::http1,
     service::service_fn,
 };
@@ -44,7 +44,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use super::gate::Gate;
 use crate::executor::Relayed;
 
-/// The most bytes of one read.
+/// The most bytes of the first read of a connection.
 const READ_BYTES_MAX: usize = 16 * 1024;
 /// The wait of a blocking query that names none.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
@@ -99,7 +99,10 @@ impl Onward {
         let mut builder = Builder::new();
         let handshake = builder
             .preserve_header_case(true)
-            .handshake(Io(Rc::new(stream.into()), Bytes::new()));
+            .handshake(HyperIo(SharedStream {
+                stream: Rc::new(stream.into()),
+                unread: Bytes::new(),
+            }));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // The request that an error concerns gets it too.
         let _driver = OwnedTask::spawn(async { drop(connection.await) });
@@ -144,7 +147,13 @@ impl Proxy {
             .title_case_headers(true)
             .auto_date_header(false);
         builder
-            .serve_connection(Io(stream, first), service)
+            .serve_connection(
+                HyperIo(SharedStream {
+                    stream,
+                    unread: first,
+                }),
+                service,
+            )
             .await
             .ok()
     }
@@ -288,8 +297,8 @@ async fn first_bytes(stream: &mut Stream) -> io::Result<Bytes> {
 fn refusal(status: StatusCode, text: String) -> Response<Body> {
     let mut response = Response::new(Either::Right(Full::from(text)));
     *response.status_mut() = status;
-    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, plain);
+    let text = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, text);
     response
 }
 
@@ -328,42 +337,40 @@ fn with_wait_left(uri: &Uri, waited: Duration) -> Option<Uri> {
         .ok()
 }
 
-/// A stream as hyper takes it, and bytes that were read from it before.
-struct Io(Rc<RefCell<Stream>>, Bytes);
-
-impl hyper::rt::Read for Io {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.1.has_remaining() {
-            let length = self.1.len().min(cursor.remaining());
-            cursor.put_slice(&self.1.split_to(length));
-        } else {
-            let buffer = &mut [0; READ_BYTES_MAX][..cursor.remaining().min(READ_BYTES_MAX)];
-            let length = ready!(Stream::poll_read(&mut self.0.borrow_mut(), cx, buffer))?;
-            cursor.put_slice(&buffer[..length]);
-        }
-        Poll::Ready(Ok(()))
-    }
+/// A stream that hyper shares with the proxy.
+struct SharedStream {
+    stream: Rc<RefCell<Stream>>,
+    /// Bytes that were read from it before.
+    unread: Bytes,
 }
 
-impl hyper::rt::Write for Io {
-    fn poll_write(
-        self: Pin<&mut Self>,
+impl ByteStream for SharedStream {
+    fn poll_read<'b>(
+        &mut self,
         cx: &mut Context<'_>,
-        bytes: &[u8],
+        buffer: &'b mut [MaybeUninit<u8>],
+    ) -> Poll<io::Result<&'b [u8]>> {
+        if self.unread.is_empty() {
+            return ByteStream::poll_read(&mut *self.stream.borrow_mut(), cx, buffer);
+        }
+        let first = self.unread.split_to(self.unread.len().min(buffer.len()));
+        Poll::Ready(Ok(buffer[..first.len()].write_copy_of_slice(&first)))
+    }
+
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(Pin::new(&mut *self.0.borrow_mut()), cx, bytes)
+        ByteStream::poll_write(&mut *self.stream.borrow_mut(), cx, pieces)
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.borrow_mut()).poll_flush(cx)
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.borrow_mut().poll_flush(cx)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.borrow_mut()).poll_close(cx)
+    fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.borrow_mut().poll_shutdown(cx)
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use curia_datapath::routing::router::Router;
 use curia_fsm::replication::{Kind, Replication, Source, plan};
-use curia_gateway::{ClusterRequests, auth::AccessState};
+use curia_gateway::{ServerRequests, auth::AccessState};
 use curia_link::wan::{ReplicationStatus, Wan};
 use curia_runtime::{log_throttle::LogThrottle, owned_task::OwnedTask, timer::sleep};
 use futures_lite::FutureExt;

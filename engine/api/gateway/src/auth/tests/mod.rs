@@ -20,7 +20,6 @@ use curia_query::{
     CatalogQuery, ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery,
     catalog::{About, Instances, Narrow},
 };
-use curia_registry::request::{AgentReply, AgentRequest};
 use curia_runtime::{
     latch::Latch,
     pacing::{Paced, Work},
@@ -40,7 +39,7 @@ use wire::{
 
 use super::{resolver::unix_time_ns, *};
 use crate::{
-    AgentProcess, Answer, AnswerBody, ClusterRequests, ClusterView, RowStream, ServerInfo, Written,
+    Answer, AnswerBody, ClusterRequests, ClusterView, RowStream, ServerInfo,
     json_stream::JsonStream,
 };
 
@@ -143,26 +142,6 @@ impl RowStream for NoRows {
 impl ClusterRequests for Fake {
     type Rows = NoRows;
 
-    async fn write(&self, _: ShardId, _: Bytes) -> Result<Written, Failure> {
-        unimplemented!("nothing is written")
-    }
-
-    async fn record(&self, _: Bytes) -> Result<Written, Failure> {
-        unimplemented!("nothing is written")
-    }
-
-    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
-        self.record(command).await
-    }
-
-    async fn record_with_answer(&self, _: Bytes) -> Result<(Index, Bytes), Failure> {
-        unimplemented!("nothing is written")
-    }
-
-    async fn txn(&self, _: Bytes) -> Result<(Index, crate::txn_answer::TxnAnswer), Failure> {
-        unimplemented!("nothing is written")
-    }
-
     async fn read(&self, query: Query) -> Result<Answer<NoRows>, Failure> {
         let gate = self.0.borrow().gate.clone();
         if let Some(gate) = gate {
@@ -206,14 +185,6 @@ impl ClusterRequests for Fake {
         })
     }
 
-    async fn read_shard(&self, _: ShardId, query: Query) -> Result<Answer<NoRows>, Failure> {
-        self.read(query).await
-    }
-
-    async fn operate(&self, _: curia_membership::operator::Operation) -> Result<Bytes, Failure> {
-        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
-    }
-
     async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
         Ok(self.0.borrow().state.unwrap_or(AccessState::Primary))
     }
@@ -228,6 +199,14 @@ impl ClusterRequests for Fake {
 }
 
 impl ClusterView for Fake {
+    fn info(&self) -> ServerInfo {
+        self.0.borrow().info.clone()
+    }
+
+    fn meter(&self) -> crate::metrics::Meter {
+        Default::default()
+    }
+
     fn shard_of(&self, _: &[u8]) -> ShardId {
         ShardId(0)
     }
@@ -276,40 +255,6 @@ impl ClusterView for Fake {
 
     fn is_behind(&self) -> bool {
         false
-    }
-}
-
-impl AgentProcess for Fake {
-    async fn agent(&self, _: AgentRequest) -> AgentReply {
-        unimplemented!("there is no agent")
-    }
-
-    fn info(&self) -> ServerInfo {
-        self.0.borrow().info.clone()
-    }
-
-    async fn reload(&self) -> Result<(), String> {
-        unimplemented!("nothing is reloaded")
-    }
-
-    async fn join(&self, _: &str) -> Result<(), crate::JoinError> {
-        Ok(())
-    }
-
-    async fn leave(&self) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    async fn auto_encrypt_authority(&self) -> Option<String> {
-        None
-    }
-
-    fn meter(&self) -> crate::metrics::Meter {
-        Default::default()
-    }
-
-    fn metrics(&self) -> BTreeMap<String, f64> {
-        BTreeMap::new()
     }
 }
 

@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use curia_fsm::{Feature, Refusal, login::LoginCommand};
-use curia_gateway::{AnswerBody, Gateway, Written, json_stream::JsonStream, metrics::Timed};
+use curia_gateway::{
+    AnswerBody, Gateway, ServerRequests, Written, json_stream::JsonStream, metrics::Timed,
+};
 use curia_login::{
     config::{Config, KeySource, check_type},
     fetch::fetch,
@@ -89,7 +91,7 @@ async fn read<G: Gateway>(
     options: ReadOptions,
     query: &LoginQuery,
 ) -> Result<(Option<Meta>, JsonStream), HttpError> {
-    call.admit(options.waits())?;
+    call.acquire(options.waits())?;
     let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
     let answer = match reads::read(gateway, call.connection, options, &body).await {
         // A leader of an earlier release does not know the query, and has no methods.
@@ -191,7 +193,7 @@ pub(super) async fn write<G: Gateway>(
     call: &mut Call<'_, G>,
     command: &LoginCommand,
 ) -> Result<Written, HttpError> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let gateway = &call.context.gateway;
     // A leader of an earlier release would fail the query.
     if !Feature::AuthMethods.is_on(gateway.feature_level()) {
@@ -201,7 +203,7 @@ pub(super) async fn write<G: Gateway>(
         )));
     }
     let _timer = call.context.meter.begin(Timed::AclApply);
-    let written = gateway.record(command.encode()).await;
+    let written = gateway.server()?.record(command.encode()).await;
     written.map_err(|failure| match failure.kind {
         FailureKind::Refused if Refusal::of(&failure.message) == Refusal::NoAuthMethod => {
             HttpError::new(StatusCode::NOT_FOUND, failure.message)

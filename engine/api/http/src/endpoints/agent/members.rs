@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use curia_config::BootstrapMode;
-use curia_gateway::{Answer, AnswerBody, Gateway, ServerInfo};
+use curia_gateway::{Answer, AnswerBody, Gateway, ServerInfo, ServerRequests};
 use curia_membership::{
     operator::{ClusterState, Operation},
     wan::WanStatus,
@@ -259,7 +259,8 @@ async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus)
         return Vec::new();
     }
     let state = async {
-        let json = context.gateway.operate(Operation::State).await.ok()?;
+        let server = context.gateway.server().ok()?;
+        let json = server.operate(Operation::State).await.ok()?;
         serde_json::from_slice::<ClusterState>(&json).ok()
     };
     let timeout = async {

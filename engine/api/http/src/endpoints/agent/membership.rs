@@ -5,7 +5,7 @@
 
 use curia_config::SERVER_PORT;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
-use curia_gateway::{Gateway, JoinError, ServerInfo};
+use curia_gateway::{Gateway, JoinError, ServerInfo, ServerRequests};
 use curia_membership::events::Occurrence;
 use curia_membership::operator::Operation;
 use curia_membership::wan::WanName;
@@ -29,7 +29,7 @@ const GOSSIP_PORTS: [&str; 2] = ["8301", "8302"];
 
 pub(super) async fn join<G: Gateway>(call: Call<'_, G>, address: &str) -> Outcome<G> {
     super::required(address, "Missing address to join")?;
-    call.admit(false)?;
+    call.acquire(false)?;
     let gateway = &call.context.gateway;
     let target = look_up(&call.context.info, &gateway.status(), address);
     if call.params.get("wan").is_some() && !call.params.denies("wan") {
@@ -80,15 +80,16 @@ fn force_leave_wan<G: Gateway>(context: &Context<G>, node: &str, prune: bool) ->
 }
 
 pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let left = call.context.gateway.leave().await;
     left.map_err(operation_error)?;
     Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
 pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let context = call.context;
+    let server = context.gateway.server()?;
     await_pending_scan(&context.gateway).await;
     let clients = context.gateway.client_nodes();
     if let Some((_, client)) = clients.named(node) {
@@ -97,13 +98,11 @@ pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Ou
                 node: client.name.clone(),
                 ..DeregisterRequest::default()
             });
-            context.gateway.record(op.encode()).await?;
+            server.record(op.encode()).await?;
             (context.info.events).record(Occurrence::force_left(&client.name));
         } else if clients.has_grace(client, unix_time().as_secs()) {
             let (name, prune) = (client.name.clone(), false);
-            let removal = context
-                .gateway
-                .operate(Operation::ForceLeave { name, prune });
+            let removal = server.operate(Operation::ForceLeave { name, prune });
             removal.await.map_err(operation_error)?;
         }
         return Ok(Reply::new(StatusCode::OK, Content::Empty));
@@ -117,7 +116,7 @@ pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Ou
         name: name.to_owned(),
         prune,
     };
-    match context.gateway.operate(operation).await {
+    match server.operate(operation).await {
         Ok(_) => {}
         Err(failure) if matches!(failure.kind, FailureKind::Invalid | FailureKind::NoLeader) => {
             force_leave_locally(context, name, failure).await?;

@@ -384,7 +384,7 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 
 /// `/v1/agent/metrics/stream`.
 pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    call.admit_as(Demand::Watch)?;
+    call.acquire_for(Demand::Watch)?;
     let source = Source::of(call.context);
     let initial = (source, call.lifeline(), false);
     let body = stream::unfold(initial, |(source, life, begun)| async move {

@@ -107,7 +107,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
 
 /// The CA of `auto_encrypt`, by which applications verify a client agent's HTTPS port.
 async fn ca_roots<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let Some(certificate) = call.context.gateway.auto_encrypt_authority().await else {
         let path = "/v1/agent/connect/ca/roots";
         return Err(crate::request::unsupported::refusal(path));
@@ -128,7 +128,7 @@ fn required(id: &str, missing: &'static str) -> Result<(), HttpError> {
 
 /// Sends a request to the agent, and responds with its reply.
 async fn ask<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let reply = call.context.gateway.agent(request).await;
     replied(&call, reply)
 }
@@ -321,7 +321,7 @@ async fn service<G: Gateway>(call: Call<'_, G>, id: &str) -> Outcome<G> {
     required(id, "Missing service ID")?;
     let hash = call.params.get("hash").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
-    call.admit(!hash.is_empty())?;
+    call.acquire(!hash.is_empty())?;
     let ask = |hash: String| {
         let id = id.to_owned();
         let request = AgentRequest::Service { id, hash, wait_ms };
@@ -391,7 +391,7 @@ async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let wait_ms = call.params.wait_ms()?;
     // Event indexes are not Raft indexes, so any number is valid.
     let index = call.params.index()?;
-    call.admit(index > 0)?;
+    call.acquire(index > 0)?;
     let ask = |index: u64| {
         let name = name.clone();
         let request = AgentRequest::Events {
@@ -422,7 +422,7 @@ async fn listing<G: Gateway>(
     let filter = call.params.get("filter").unwrap_or_default();
     let filter =
         Filter::parse(filter, shape).map_err(|error| HttpError::internal(error.to_string()))?;
-    call.admit(false)?;
+    call.acquire(false)?;
     let reply = call.context.gateway.agent(request).await;
     let reply = match reply {
         AgentReply::Document { json, .. } if !filter.is_empty() => {
@@ -479,7 +479,7 @@ async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
         }
         _ => return call.unknown(),
     };
-    call.admit(false)?;
+    call.acquire(false)?;
     let reply = call.context.gateway.agent(request).await;
     let AgentReply::Document { status, word, .. } = &reply else {
         return replied(&call, reply);
@@ -501,7 +501,7 @@ async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
 
 /// The endpoints that describe this agent.
 async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
-    call.admit(false)?;
+    call.acquire(false)?;
     let context = call.context;
     let style = context.style(call.params.pretty);
     let document = match name {

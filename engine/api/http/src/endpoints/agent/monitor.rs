@@ -40,7 +40,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
         Some(_) => Form::Json,
         None => Form::Text,
     };
-    call.admit_as(Demand::Watch)?;
+    call.acquire_for(Demand::Watch)?;
     let monitor = Monitor::new(level, form)
         .map_err(|error| HttpError::internal(format!("cannot stream the log: {error}")))?;
     let lines = Lines {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::operator::{ClusterState, Operation, Selector, ServerState, StopVerdict};
 use curia_state::records::{AutopilotConfig, catalog::SILENCE_NS_MAX};
 use http::StatusCode;
@@ -23,8 +23,9 @@ use crate::{
 const TIME_ZERO: &str = "0001-01-01T00:00:00Z";
 
 pub(super) async fn health<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
-    let (state, has_history) = match call.context.gateway.operate(Operation::State).await {
+    call.acquire(false)?;
+    let server = call.context.gateway.server()?;
+    let (state, has_history) = match server.operate(Operation::State).await {
         // Operators poll this route during a rolling upgrade, while the leader knows no operations yet.
         Err(failure) if failure.kind == FailureKind::Invalid => {
             let config = super::held(&mut call).await?;
@@ -63,12 +64,9 @@ pub(super) async fn may_stop<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
             ));
         }
     };
-    call.admit(false)?;
-    let result = call
-        .context
-        .gateway
-        .operate(Operation::MayStop(selector))
-        .await;
+    call.acquire(false)?;
+    let server = call.context.gateway.server()?;
+    let result = server.operate(Operation::MayStop(selector)).await;
     let StopVerdict { name, safe, reason } = parse(&result.map_err(operation_error)?)?;
     let document = json!({ "Node": name, "Safe": safe, "Reason": reason });
     verdict(&call, safe, &document)

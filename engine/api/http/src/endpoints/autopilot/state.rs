@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::operator::{ClusterState, Operation, ServerState};
 use curia_runtime::clock::unix_time;
 use curia_state::records::catalog::{CONSUL_VERSION, SILENCE_NS_MAX};
@@ -22,8 +22,9 @@ use crate::{
 
 /// The status is 200 also for an unhealthy cluster: Consul's clients read the document only then.
 pub(super) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    call.admit(false)?;
-    let result = call.context.gateway.operate(Operation::State).await;
+    call.acquire(false)?;
+    let server = call.context.gateway.server()?;
+    let result = server.operate(Operation::State).await;
     let document = document(&parse(&result.map_err(operation_error)?)?);
     Ok(Reply::json(Content::Whole(
         call.styled(document.to_string().into()),

@@ -5,7 +5,7 @@
 
 mod names;
 pub(crate) mod pages;
-pub(crate) mod plain;
+pub(crate) mod single_key;
 pub(crate) mod watch;
 
 use std::{borrow::Cow, rc::Rc};
@@ -13,7 +13,9 @@ use std::{borrow::Cow, rc::Rc};
 use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_fsm::Refusal;
-use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream, Written, metrics::Timed};
+use curia_gateway::{
+    Answer, AnswerBody, Gateway, RowBatch, RowStream, ServerRequests, Written, metrics::Timed,
+};
 use curia_link::KvWrite;
 use curia_syntax::go_compat::{parse_uint, quote};
 use http::{Method, StatusCode};
@@ -34,7 +36,13 @@ use crate::{
         datacenters,
         request::{Outcome, Request},
     },
-    request::{body::Upload, ids, params, params::Params, reads, reads::ReadOptions},
+    request::{
+        body::{BodyLimit, Upload},
+        ids, params,
+        params::Params,
+        reads,
+        reads::ReadOptions,
+    },
     response::{
         json::Style,
         kv_result,
@@ -80,21 +88,16 @@ pub(crate) async fn answer<G: Gateway>(
     match parts.method {
         Method::PUT => {
             let put = parse_put(&key, &params)?;
-            let max = context.limits().value_bytes_max;
-            let limited = |refusal: HttpError| refusal.limited_by("kv_max_value_size");
-            let announced = body.announced(max).map_err(limited)?;
-            request.admit_as(Demand::Request(announced))?;
+            let limit = BodyLimit::of_value(&context.limits());
+            request.acquire_for_body(body, limit)?;
             let principal = context.principal(parts, &params).await?;
             auth::must_change(&principal, KvVerb::Set, &key)?;
-            let value = request
-                .read_admitted_body(body, max)
-                .await
-                .map_err(limited)?;
+            let value = request.read_permitted_body(body, limit).await?;
             let written = write(context, &key, &put, &value).await?;
             Ok(written_reply(&written, context.style(params.pretty)))
         }
         Method::DELETE => {
-            request.admit(false)?;
+            request.acquire(false)?;
             let principal = context.principal(parts, &params).await?;
             let delete = parse_delete(&key, &params)?;
             auth::must_change(&principal, delete.verb, &key)?;
@@ -103,12 +106,12 @@ pub(crate) async fn answer<G: Gateway>(
         }
         _ if params.watch => {
             let begin = Begin::parse(&params, &parts.headers)?;
-            request.admit_as(Demand::Watch)?;
+            request.acquire_for(Demand::Watch)?;
             Box::pin(watch(request, key, &params, begin)).await
         }
         _ => {
             let asked = ReadOptions::parse(&params)?;
-            request.admit(asked.waits())?;
+            request.acquire(asked.waits())?;
             get(request, key, &params, asked).await
         }
     }
@@ -393,7 +396,8 @@ async fn write<G: Gateway>(
     })
     .encode();
     let shard = context.gateway.shard_of(key);
-    let written = context.gateway.write(shard, command).await;
+    let server = context.gateway.server()?;
+    let written = server.write(shard, command).await;
     written.map_err(|failure| with_uuid_error(failure.into(), &write.session))
 }
 

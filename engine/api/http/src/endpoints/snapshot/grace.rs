@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use curia_fsm::{Feature, cluster_facts::ClusterFact};
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, ServerRequests};
 use curia_runtime::clock::unix_time;
 use curia_syntax::durations::parse_duration;
 use wire::ShardId;
@@ -43,7 +43,7 @@ pub(super) async fn set<G: Gateway>(
     let until = unix_time() + grace;
     let (restore, until_s) = (restore.to_owned(), until.as_secs() + 1);
     let command = ClusterFact::RestoreGrace { restore, until_s }.encode();
-    gateway.write(ShardId(0), command).await?;
+    gateway.server()?.write(ShardId(0), command).await?;
     Ok(())
 }
 

@@ -25,7 +25,8 @@ use curia_archive::{
 };
 use curia_fsm::{Feature, restore::piecewise::RESTORED_INDEX_MAX};
 use curia_gateway::{
-    AnswerBody, Gateway, auth::unix_time_ns, json_stream::JsonStream, watermark::position,
+    AnswerBody, Gateway, ServerRequests, auth::unix_time_ns, json_stream::JsonStream,
+    watermark::position,
 };
 use curia_query::RecordQuery;
 use futures_lite::stream;
@@ -63,7 +64,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 }
 
 async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    call.admit_as(Demand::Archive)?;
+    call.acquire_for(Demand::Archive)?;
     let asked = ReadOptions::parse(&call.params)?.at_once().confirmed();
     let (meta, shards) = match call.context.gateway.info().shards {
         1 => {
@@ -105,13 +106,14 @@ async fn read_shards<G: Gateway>(
         wait: Wait::default(),
         body: QueryBody::Record(RecordQuery::Archive.encode()),
     };
+    let server = gateway.server()?;
     let has_watermark = Feature::Watermark.is_on(gateway.feature_level())
-        && position(gateway, ShardId(0), mode).await?.start.is_some();
+        && position(server, ShardId(0), mode).await?.start.is_some();
     let (mut metas, mut rows) = (Vec::new(), Vec::new());
     for shard in (0..shards).map(ShardId) {
-        let mut answer = gateway.read_shard(shard, query(mode)).await?;
+        let mut answer = server.read_shard(shard, query(mode)).await?;
         if max_stale_ms.is_some_and(|most| answer.last_contact_ms > most) {
-            answer = gateway.read_shard(shard, query(ReadMode::Default)).await?;
+            answer = server.read_shard(shard, query(ReadMode::Default)).await?;
         }
         metas.push(reply::Meta::of(&answer));
         let AnswerBody::Document(text) = answer.body else {
@@ -240,7 +242,7 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     }
     let grace = call.params.get("grace").map(grace::parse).transpose()?;
     let grace = grace.filter(|_| purpose != Purpose::Rehearsal);
-    call.admit_as(Demand::Archive)?;
+    call.acquire_for(Demand::Archive)?;
     let bytes_max = call.context.limits().archive_bytes_max;
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
     let spool = taken_in(&mut call, &workshop, bytes_max).await?;

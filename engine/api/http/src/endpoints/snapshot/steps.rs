@@ -15,7 +15,7 @@ use curia_fsm::{
         piecewise::{LOAD_BYTES, StagedStep},
     },
 };
-use curia_gateway::{Gateway, Written, session_outbox, watermark::position};
+use curia_gateway::{Gateway, ServerRequests, Written, session_outbox, watermark::position};
 use curia_runtime::timer::sleep;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 use xxhash_rust::xxh3::Xxh3;
@@ -48,7 +48,7 @@ pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpEr
 /// Waits until every shard knows the sessions of shard 0, if the cluster has a session outbox.
 pub(super) async fn sessions_delivered<G: Gateway>(gateway: &G, level: u32) -> Result<(), Failure> {
     match gateway.info().shards > 1 && Feature::ShardedSessions.is_on(level) {
-        true => session_outbox::delivered(gateway, TIMEOUT).await,
+        true => session_outbox::delivered(gateway.server()?, TIMEOUT).await,
         false => Ok(()),
     }
 }
@@ -61,7 +61,7 @@ async fn index_of<G: Gateway>(gateway: &G, shard: ShardId) -> Result<Index, Fail
         wait: Wait::default(),
         body: QueryBody::Status,
     };
-    Ok(gateway.read_shard(shard, query).await?.index)
+    Ok(gateway.server()?.read_shard(shard, query).await?.index)
 }
 
 /// What an archive is staged for.
@@ -158,7 +158,7 @@ impl<G: Gateway> Steps<G> {
         }
         let (gateway, until) = (&self.gateway, Instant::now() + self.gateway.info().hold);
         for shard in (0..gateway.info().shards).map(ShardId) {
-            while position(gateway, shard, ReadMode::Default)
+            while position(gateway.server()?, shard, ReadMode::Default)
                 .await?
                 .start
                 .is_none()
@@ -252,7 +252,7 @@ impl<G: Gateway> Steps<G> {
         let (shard, until) = (ShardId(shard as u16), Instant::now() + TIMEOUT);
         let mut unknown = None;
         loop {
-            let failure = match self.gateway.write(shard, command.clone()).await {
+            let failure = match self.gateway.server()?.write(shard, command.clone()).await {
                 Ok(written) => return Ok(written),
                 Err(failure) => failure,
             };

@@ -56,7 +56,7 @@ async fn read<G: Gateway>(
     asked: ReadOptions,
     query: InventoryQuery,
 ) -> Result<(Meta, JsonStream), HttpError> {
-    call.admit(asked.waits())?;
+    call.acquire(asked.waits())?;
     let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
     let answer = match reads::read(gateway, call.connection, asked, &body).await {
         // A leader of release 0.3 does not know the query.

@@ -11,7 +11,7 @@ mod value;
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
+use curia_gateway::{AnswerBody, Gateway, ServerRequests, metrics::Timed, rate_limit::Rated};
 use http::StatusCode;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -32,7 +32,12 @@ use crate::{
         datacenters, rate_limit,
         request::{Outcome, Request},
     },
-    request::{body::Upload, json_text, lenient_json, params::Params, reads, tenant},
+    request::{
+        body::{BodyLimit, Upload},
+        json_text, lenient_json,
+        params::Params,
+        reads, tenant,
+    },
     response::{
         json::Style,
         reply::{Content, Meta, Reply, level},
@@ -120,10 +125,9 @@ pub(crate) async fn answer<G: Gateway>(request: &Request<'_, G>, body: &mut Uplo
     if let Some(datacenter) = &params.dc {
         return datacenters::forward(request, body, datacenter).await;
     }
-    let max = context.limits().txn_bytes_max;
-    let limited = |refusal: HttpError| refusal.limited_by("txn_max_req_len");
-    let body = request.read_body(body, max).await.map_err(limited)?;
-    let body = json_text::valid_utf8(body, max).map_err(limited)?;
+    let limit = BodyLimit::of_txn(&context.limits());
+    let body = request.read_body(body, limit).await?;
+    let body = json_text::valid_utf8(body, limit.bytes_max).map_err(|it| limit.explain(it))?;
     let principal = context.principal(parts, &params).await?;
     put(context, &principal, &params, &body).await
 }
@@ -160,14 +164,14 @@ async fn put<G: Gateway>(
     let ops: Vec<_> = parsed.iter().map(Parsed::op).collect();
     let ops = TxnOps::new(&ops);
     let command = Command::Txn(ops).encode();
-    rate_limit::admit(context, Rated::of_txn(ops.reads_only()))?;
+    rate_limit::take(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
         let _stopwatch = context.meter.begin(Timed::TxnRead);
         return read(context, principal, params, command, style).await;
     }
     check_length(&command)?;
     let doing = context.meter.begin(Timed::TxnApply);
-    let (index, mut result) = context.gateway.txn(command).await?;
+    let (index, mut result) = context.gateway.server()?.txn(command).await?;
     drop(doing);
     auth::filter_rows(principal, &mut result);
     Ok(match result.errors.is_empty() {
@@ -225,7 +229,7 @@ async fn refused<G: Gateway>(
     if !reads_only {
         return Ok(failed(errors, None, style));
     }
-    rate_limit::admit(context, Rated::of_txn(true))?;
+    rate_limit::take(context, Rated::of_txn(true))?;
     // An empty transaction reads nothing but the index and the state of the leader.
     let empty = QueryBody::Txn(Command::Txn(TxnOps::new(&[])).encode());
     let freshness = params.freshness()?;

@@ -11,7 +11,7 @@ use curia_fsm::{
     records::RecordOp,
     txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
-use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
+use curia_gateway::{AnswerBody, Gateway, ServerRequests, metrics::Timed, rate_limit::Rated};
 use curia_query::{RecordQuery, txn::is_failure};
 use curia_state::records::{Node, Service};
 use http::StatusCode;
@@ -183,7 +183,7 @@ pub(crate) async fn put<G: Gateway>(
     style: Style,
 ) -> Result<Reply<G::Rows>, HttpError> {
     let ops = MixedTxn { ops };
-    rate_limit::admit(context, Rated::of_txn(ops.reads_only()))?;
+    rate_limit::take(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
         let question = QueryBody::Record(RecordQuery::Txn(ops).encode());
         let answer = reads::fresh(&context.gateway, freshness, question).await?;
@@ -200,7 +200,11 @@ pub(crate) async fn put<G: Gateway>(
     let _stopwatch = context.meter.begin(Timed::TxnApply);
     let command = RecordOp::Txn(ops).encode();
     check_length(&command)?;
-    let (index, document) = context.gateway.record_with_answer(command).await?;
+    let (index, document) = context
+        .gateway
+        .server()?
+        .record_with_answer(command)
+        .await?;
     let (document, is_filtered) = seen(principal, document)?;
     let reply = reply(document, style).filtered(is_filtered);
     Ok(match reply.status {

@@ -1,4 +1,4 @@
-//! The KV endpoint in two halves, for plain requests: a client agent parses one, and its server runs it.
+//! The KV endpoint in two halves, for single-key requests: a client agent parses one, and its server runs it.
 //!
 //! Both halves call the functions of the whole endpoint, so a request has the same outcome either way.
 
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// The parameters that a plain request may have.
+/// The parameters that a single-key request may have.
 const PARAMETERS: [&str; 9] = [
     "acquire",
     "cas",
@@ -43,7 +43,7 @@ const PARAMETERS: [&str; 9] = [
 /// A result with the batch whose first row was found.
 pub(crate) type Found<R> = KvResult<<R as RowStream>::Batch>;
 
-/// What a request asks for, if it is plain: valid, for one key of this datacenter, and with only [`PARAMETERS`].
+/// What a request asks for, if it is a single-key request: valid, for one key of this datacenter, and with only [`PARAMETERS`].
 pub(crate) fn op_of<G: Gateway>(
     context: &Context<G>,
     parts: &Parts,

@@ -1,0 +1,263 @@
+//! The admission of a request, and the record of its end.
+//!
+//! Every transport of the HTTP API calls [`admit`] once for a request, and [`Admitted::finish`] with its status:
+//!
+//! ```text
+//! admit            audit log, head, http_config, rate limit
+//! acquire          limit of the body, permit
+//! principal_of     token
+//! finish           audit log, metrics, access log
+//! ```
+//!
+//! A command says what it asks for, so [`admit`] acquires its permit too. For HTTP the endpoint does: only the
+//! parameters show whether a request blocks or belongs to another datacenter, and a malformed one is refused first.
+//!
+//! Invariant: each request that reaches [`admit`] is recorded exactly once, also if it is refused or dropped.
+
+use std::{cell::Cell, rc::Rc, time::Instant};
+
+use curia_config::http_rules;
+use curia_gateway::{
+    Gateway,
+    audit::{Audited, AuditedRequest},
+    metrics::Counted,
+    route_table::TIMED_ROUTES,
+};
+use curia_link::{KvRequest, check_rules};
+use curia_runtime::pacing::Work;
+use http::{Method, StatusCode, request::Parts};
+
+use super::{audit, context::Context, rate_limit};
+use crate::{
+    auth::Principal,
+    connection::{
+        access_log::AccessLogLine,
+        admission::{Demand, Permit},
+        socket::Connection,
+    },
+    error::HttpError,
+    request::{body::BodyLimit, class::Class, command, head, path::Route},
+    response::reply::Finished,
+};
+
+/// Essential requests that get a permit beyond a limit: one for each connection. Only links can bring more.
+const RESERVED_REQUESTS: usize = curia_config::http_limits::CONNECTIONS_MAX;
+
+/// Records the start of the request that it is given in the audit log.
+pub type BeginAudit<'a> = &'a dyn Fn(&AuditedRequest<'_>) -> Audited;
+
+/// The form in which a request has arrived.
+#[derive(Clone, Copy)]
+pub(crate) enum Form<'r> {
+    /// As HTTP, on a connection or on a link.
+    Http(&'r Parts),
+    /// As a command or query for one key, on a link.
+    Command(&'r KvRequest<'r>),
+}
+
+/// A request that a transport has received.
+pub(crate) struct Incoming<'r> {
+    pub(crate) form: Form<'r>,
+    pub(crate) connection: &'r Connection,
+    pub(crate) method: &'r Method,
+    pub(crate) route: &'r Route<'r>,
+    /// The index of `route` in the route table, if it is served.
+    pub(crate) served: Option<usize>,
+    pub(crate) class: Class,
+    pub(crate) begun: Instant,
+}
+
+/// A request that is being answered. Dropping it records that its client has gone.
+pub(crate) struct Admitted<G: Gateway> {
+    context: Rc<Context<G>>,
+    class: Class,
+    /// At most one, which passes to the response.
+    pub(super) permit: Cell<Option<Permit>>,
+    begun: Instant,
+    /// The index of its timer in [`TIMED_ROUTES`].
+    timer: Option<usize>,
+    is_server_error: bool,
+    audited: Option<Audited>,
+    line: Option<Box<AccessLogLine>>,
+}
+
+/// A request that was not admitted. It is finished already, and only needs its response.
+pub(crate) struct Refusal {
+    pub(crate) error: HttpError,
+    pub(crate) finished: Finished,
+}
+
+/// Begins the record of a request, and decides whether it is served.
+pub(crate) fn admit<G: Gateway>(
+    context: &Rc<Context<G>>,
+    request: &Incoming<'_>,
+) -> Result<Admitted<G>, Refusal> {
+    let admitted = Admitted {
+        context: Rc::clone(context),
+        class: request.class,
+        permit: Cell::new(None),
+        begun: request.begun,
+        timer: (request.served).and_then(|served| TIMED_ROUTES.name(served, request.method)),
+        is_server_error: false,
+        audited: context.audit(!request.method.is_safe(), |begin| request.audit(begin)),
+        line: request.access_log_line(),
+    };
+    match admitted.check(request) {
+        Ok(()) => Ok(admitted),
+        Err(error) => Err(Refusal {
+            finished: admitted.finish(error.status),
+            error,
+        }),
+    }
+}
+
+impl Incoming<'_> {
+    fn path(&self) -> &str {
+        match self.form {
+            Form::Http(parts) => parts.uri.path(),
+            Form::Command(command) => command.path,
+        }
+    }
+
+    fn audit(&self, begin: BeginAudit<'_>) -> Audited {
+        match self.form {
+            Form::Http(parts) => audit::of_http(parts, self.connection, self.served, begin),
+            Form::Command(command) => {
+                let peer = self.connection.origin().and_then(|origin| origin.address);
+                let target = command::target(command);
+                audit::of_command(self.method, &target, command.token, peer, begin)
+            }
+        }
+    }
+
+    fn access_log_line(&self) -> Option<Box<AccessLogLine>> {
+        let (connection, begun) = (self.connection, self.begun);
+        match self.form {
+            Form::Http(parts) => AccessLogLine::new(parts, connection, begun),
+            Form::Command(command) => {
+                AccessLogLine::of(self.method, || command::target(command), connection, begun)
+            }
+        }
+    }
+
+    /// Applies `http_config`.
+    fn check_rules(&self, rules: &http_rules::HttpRules) -> Result<(), HttpError> {
+        let (method, path) = (self.method, self.path());
+        match self.connection.origin() {
+            Some(link) => Ok(check_rules(
+                rules,
+                method,
+                path,
+                link.address,
+                link.is_authenticated,
+            )?),
+            None => http_rules::admit(rules, method, path, || self.connection.client_ip())
+                .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text)),
+        }
+    }
+}
+
+impl<G: Gateway> Admitted<G> {
+    fn check(&self, request: &Incoming<'_>) -> Result<(), HttpError> {
+        let context = &*self.context;
+        if let Form::Http(parts) = request.form {
+            head::check(parts)?;
+        }
+        request.check_rules(&context.rules.borrow())?;
+        if let Some(rated) = rate_limit::rated(request.method, request.route) {
+            rate_limit::take(context, rated)?;
+        }
+        if let Form::Command(command) = request.form {
+            let limit = BodyLimit::of_value(&context.limits());
+            self.acquire_for_body(command.value.len() as u64, limit)?;
+        }
+        Ok(())
+    }
+
+    /// Acquires a permit for `demand`, in place of any that the request holds, or refuses it with status 429.
+    pub(super) fn acquire(&self, demand: Demand) -> Result<(), HttpError> {
+        self.permit.set(None);
+        let mut limits = self.context.limits();
+        if self.class.is_essential {
+            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
+        }
+        // A blocking query counts as a request while it is authorized.
+        if self.class.is_essential || self.class.work == Work::BlockingQuery {
+            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
+        }
+        let permit = Permit::acquire(&self.context.load, &limits, demand)?;
+        self.permit.set(Some(permit));
+        Ok(())
+    }
+
+    /// Acquires the permit for a body of `bytes`, unless that exceeds `limit`.
+    pub(super) fn acquire_for_body(&self, bytes: u64, limit: BodyLimit) -> Result<(), HttpError> {
+        self.acquire(Demand::Request(limit.check(bytes)?))
+    }
+
+    /// Adds to the record of an HTTP request what was not known at its start.
+    pub(super) fn amend(&mut self, parts: &Parts, connection: &Connection, status: StatusCode) {
+        if let Some(audited) = &mut self.audited {
+            audit::amend(audited, parts, connection, status);
+        }
+        // The log level may have changed while a blocking query has waited.
+        if self.line.is_none() {
+            self.line = AccessLogLine::new(parts, connection, self.begun);
+        }
+    }
+
+    /// Records the end of the request. The result must be kept until the response's body has been produced.
+    pub(crate) fn finish(mut self, status: StatusCode) -> Finished {
+        self.is_server_error = status.is_server_error();
+        if let Some(audited) = self.audited.take() {
+            audited.complete(status.as_u16());
+        }
+        if let Some(line) = &mut self.line {
+            line.set_status(status);
+        }
+        (self.permit.take(), self.line.take())
+    }
+}
+
+impl<G: Gateway> Drop for Admitted<G> {
+    /// Counts the request. If it is not finished, its audit entry and its line record that when they are dropped.
+    fn drop(&mut self) {
+        let meter = &self.context.meter;
+        if let Some(timer) = self.timer {
+            meter.answered(timer, self.begun.elapsed());
+        }
+        meter.count(Counted::Request);
+        if self.is_server_error {
+            meter.count(Counted::RequestError);
+        }
+    }
+}
+
+impl<G: Gateway> Context<G> {
+    /// Begins the audit entry of a request of any protocol. `describe` is called only if such requests are audited.
+    pub(crate) fn audit(
+        &self,
+        is_write: bool,
+        describe: impl FnOnce(BeginAudit<'_>) -> Audited,
+    ) -> Option<Audited> {
+        let auditor = self.auditor.get().filter(|it| it.covers(is_write))?;
+        Some(describe(&|request| auditor.begin(request)))
+    }
+
+    /// Resolves a request's token, or the default token if it has none. With ACLs disabled, everything is allowed.
+    pub(crate) async fn principal_of(&self, token: Option<&str>) -> Result<Principal, HttpError> {
+        let Some(resolver) = &self.acl_resolver else {
+            return Ok(Principal::ANYONE);
+        };
+        let secret = resolver.token_of(token);
+        Ok(resolver.bearer_of(&self.gateway, &secret).await?)
+    }
+
+    /// The result of [`Self::principal_of`] for a valid token that needs no lookup.
+    pub(crate) fn known_principal_of(&self, token: &str) -> Option<Principal> {
+        match &self.acl_resolver {
+            Some(resolver) => resolver.known(&self.gateway, token)?.ok(),
+            None => Some(Principal::ANYONE),
+        }
+    }
+}
