@@ -13,6 +13,7 @@ RUN apt-get update \
  && groupadd --gid 8300 curia \
  && useradd --uid 8300 --gid curia --home-dir /var/lib/curia curia \
  && install -d -o curia -g curia -m 700 /var/lib/curia \
+ && install -d -o curia -g curia -m 750 /var/log/curia \
  && install -d /etc/curia.d
 COPY --from=unpacked /unpacked/curia-*/bin/curia /usr/local/bin/curia
 USER 8300:8300

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::options::LogFileOptions;
+use crate::{log_file::Mode, options::LogFileOptions};
 
 /// `audit`, if it is enabled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,8 +13,8 @@ pub struct AuditOptions {
     pub file: LogFileOptions,
     /// Whether the path is relative to the data directory, and not to the working directory.
     pub is_in_data_dir: bool,
-    /// The sink's `mode`: the permission bits of a new file.
-    pub mode: u32,
+    /// The sink's `mode`.
+    pub mode: Mode,
 }
 
 impl Default for AuditOptions {
@@ -29,7 +29,7 @@ impl Default for AuditOptions {
                 older_max: Some(3),
             },
             is_in_data_dir: true,
-            mode: 0o600,
+            mode: Mode::Default(0o600),
         }
     }
 }

@@ -24,6 +24,8 @@ const QUEUE_BYTES_MAX: usize = 8 << 20;
 const QUEUE_BYTES_KEPT: usize = 1 << 20;
 /// How long events gather before they are written.
 const GATHER_TIME: Duration = Duration::from_millis(5);
+/// How often an idle thread checks whether its file was renamed or deleted, so that the space becomes free.
+const IDLE_CHECK: Duration = Duration::from_secs(1);
 /// Between two warnings of one kind.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 /// How long a stopping agent waits for its last events to be written.
@@ -41,6 +43,8 @@ pub struct AuditLog {
 struct Shared {
     /// By executor.
     queues: Vec<Mutex<Queue>>,
+    /// Events that the thread has taken from a queue, and not counted yet.
+    taken: AtomicU64,
     written: AtomicU64,
     dropped: AtomicU64,
     is_stopping: AtomicBool,
@@ -74,6 +78,7 @@ impl AuditLog {
         }
         let shared = Arc::new(Shared {
             queues: (0..executors).map(|_| Mutex::default()).collect(),
+            taken: AtomicU64::new(0),
             written: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
             is_stopping: AtomicBool::new(false),
@@ -128,7 +133,14 @@ impl Drop for AuditWriter {
         self.log.shared.is_stopping.store(true, Ordering::Release);
         self.log.writer.unpark();
         if self.ended.recv_timeout(STOP_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
-            log::warn!(target: "agent.audit", "stopped before the audit log took the last events");
+            let shared = &self.log.shared;
+            let queued: u64 = shared.queues.iter().map(|it| lock(it).events).sum();
+            let count = queued + shared.taken.load(Ordering::Relaxed);
+            let total = count + shared.dropped.load(Ordering::Relaxed);
+            log::warn!(
+                target: "agent.audit",
+                "audit events were dropped, because the agent stops before the file has taken them: dropped_count={count} dropped_total={total}"
+            );
         }
     }
 }
@@ -151,13 +163,16 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
     let (mut taken, mut reported) = (Queue::default(), 0);
     loop {
         let is_last = shared.is_stopping.load(Ordering::Acquire);
+        file.take_if(|it| it.follow_path(SystemTime::now()).is_err());
         for queue in &shared.queues {
             mem::swap(&mut taken, &mut lock(queue));
+            shared.taken.store(taken.events, Ordering::Relaxed);
             let mut rest = &taken.lines[..];
             if let Err(error) = write(&mut file, options, &mut rest) {
                 fail(error);
             }
             let lost = rest.iter().filter(|it| **it == b'\n').count() as u64;
+            shared.taken.store(0, Ordering::Relaxed);
             shared.dropped.fetch_add(lost, Ordering::Relaxed);
             (shared.written).fetch_add(mem::take(&mut taken.events) - lost, Ordering::Relaxed);
             taken.lines.clear();
@@ -168,23 +183,21 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
             let count = dropped - mem::replace(&mut reported, dropped);
             log::warn!(target: "agent.audit", "audit events were dropped: dropped_count={count} dropped_total={dropped}");
         }
-        match (is_last, dropped > reported) {
-            (true, _) => return,
-            (false, true) => thread::park_timeout(WARNING_PAUSE),
-            (false, false) => thread::park(),
+        if is_last {
+            return;
         }
+        thread::park_timeout(IDLE_CHECK);
         thread::sleep(GATHER_TIME);
     }
 }
 
-/// Writes `lines`, and leaves there those that failed. The file is opened again after a failure.
+/// Writes `lines`, and leaves there those that failed.
 fn write(file: &mut Option<LogFile>, options: &AuditOptions, lines: &mut &[u8]) -> io::Result<()> {
-    if !lines.is_empty() {
-        let mut opened = file.take().map_or_else(|| open(options), Ok)?;
-        opened.write_lines(lines, SystemTime::now())?;
-        *file = Some(opened);
+    if lines.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let opened = file.take().map_or_else(|| open(options), Ok)?;
+    file.insert(opened).write_lines(lines, SystemTime::now())
 }
 
 fn open(options: &AuditOptions) -> io::Result<LogFile> {
@@ -195,8 +208,8 @@ fn open(options: &AuditOptions) -> io::Result<LogFile> {
             false => fs::create_dir_all(parent)?,
         }
     }
-    // A rotation would rename a pipe, a device or a link such as `/dev/stdout`.
-    if fs::symlink_metadata(&file.path).is_ok_and(|it| !it.is_file()) {
+    // The target of a link is left to whatever manages the link.
+    if file.path.is_symlink() {
         (file.bytes_max, file.age_max) = (None, Duration::MAX);
     }
     LogFile::open_with_mode(&file, options.mode, SystemTime::now())
@@ -257,5 +270,19 @@ mod tests {
         assert!(log.push(1, |out| out.extend_from_slice(b"kept\n")));
         wait_for_totals(&log, [1, 1]);
         assert_eq!(fs::read(obstacle.join("audit.json")).unwrap(), b"kept\n");
+    }
+
+    #[test]
+    fn a_deleted_directory_is_made_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, _writer) = start(dir.path());
+        assert!(log.push(0, |out| out.extend_from_slice(b"first\n")));
+        wait_for_totals(&log, [1, 0]);
+        let folder = dir.path().join("audit");
+        // The thread may create the file again while the directory is emptied.
+        while fs::remove_dir_all(&folder).is_err() {}
+        assert!(log.push(0, |out| out.extend_from_slice(b"second\n")));
+        wait_for_totals(&log, [2, 0]);
+        assert_eq!(fs::read(folder.join("audit.json")).unwrap(), b"second\n");
     }
 }

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use curia_config::{audit::AuditOptions, options::LogFileOptions};
+use curia_config::{audit::AuditOptions, log_file::Mode, options::LogFileOptions};
 use serde_json::Value;
 
 use super::{
@@ -29,7 +29,7 @@ const SINK_KEYS: [&str; 8] = [
     "rotate_duration",
     "rotate_max_files",
 ];
-/// As in Consul's `log_rotate_duration`.
+/// For a sink without a limit of size or age, as in Consul's `log_rotate_duration`.
 const AGE_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOptions> {
@@ -97,15 +97,18 @@ fn sink(value: &Value, at: &str, out: &mut Findings) -> Option<AuditOptions> {
     let age = fields.duration("rotate_duration");
     let older = fields.read("rotate_max_files", "a whole number", Value::as_i64);
     fields.close(&[], &SINK_KEYS);
+    let bytes_max = bytes.filter(|it| *it > 0);
+    // A rotation that was not asked for would use up `rotate_max_files`.
+    let age_default = bytes_max.map_or(AGE_DEFAULT, |_| Duration::MAX);
     Some(AuditOptions {
         file: LogFileOptions {
             path: path?.into(),
-            bytes_max: bytes.filter(|it| *it > 0),
-            age_max: age.filter(|it| !it.is_zero()).unwrap_or(AGE_DEFAULT),
+            bytes_max,
+            age_max: age.filter(|it| !it.is_zero()).unwrap_or(age_default),
             older_max: older.filter(|it| *it != 0).map(|it| it.max(0) as usize),
         },
         is_in_data_dir: false,
-        mode: mode.unwrap_or(AuditOptions::default().mode),
+        mode: mode.map_or(AuditOptions::default().mode, Mode::Exact),
         writes_only: false,
     })
 }
@@ -142,9 +145,13 @@ mod tests {
                 older_max: Some(5),
             },
             is_in_data_dir: false,
-            mode: 0o640,
+            mode: Mode::Exact(0o640),
         };
         assert_eq!(read(text), (Some(expected), Vec::new()));
+        let by_size = text.replace(r#"rotate_duration = "1h","#, "");
+        let age_max = |text: &str| read(text).0.unwrap().file.age_max;
+        assert_eq!(age_max(&by_size), Duration::MAX);
+        assert_eq!(age_max(&by_size.replace("1000", "0")), AGE_DEFAULT);
         assert_eq!(
             read(&text.replace("enabled = true", "")),
             (None, Vec::new())
