@@ -91,6 +91,12 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }}, or its CA, expires within 30 days."
 
+      - alert: CuriaAuditEventsDropped
+        expr: increase(curia_audit_dropped[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The audit log of {{ $labels.instance }} loses events."
+
       - alert: CuriaRequestsRefused
         expr: increase(curia_http_requests_refused[5m]) > 0 or increase(curia_http_connections_refused[5m]) > 0
         for: 10m
