@@ -68,7 +68,8 @@ impl<G: Gateway> Clone for HttpService<G> {
 impl<G: Gateway> HttpService<G> {
     /// A service on `gateway`. Call it on the executor that will run it.
     pub fn new(gateway: G, limits: HttpLimits) -> Self {
-        let load = Rc::new(Load::default());
+        let meter = gateway.meter();
+        let load = Rc::new(Load::of(&meter));
         let info = gateway.info();
         let (datacenter, node) = (&info.datacenter, &info.node_name);
         let acl_resolver = match &info.tokens {
@@ -79,7 +80,7 @@ impl<G: Gateway> HttpService<G> {
             None => AclResolver::new(&info.acl, datacenter, node),
         };
         Self(Rc::new(Context {
-            meter: gateway.meter(),
+            meter,
             acl_resolver,
             auditor: Default::default(),
             telemetry: RefCell::new(info.telemetry.clone()),
@@ -204,11 +205,6 @@ impl<G: Gateway> HttpService<G> {
     pub fn stop(&self) {
         self.0.stopping.begin();
         self.0.connections.cut_idle();
-    }
-
-    /// Counters and gauges of this executor's service by name.
-    pub fn metrics(&self) -> Vec<(&'static str, f64)> {
-        self.0.metrics()
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod activity;
 mod histogram;
+mod http;
 
 use std::{
     sync::{
@@ -20,6 +21,7 @@ use std::{
 use curia_runtime::timer::sleep;
 use histogram::BUCKETS;
 
+pub use self::http::{Figure, HttpFigures};
 use crate::route_table::TIMED_ROUTES;
 
 /// Length of an interval, as in Consul.
@@ -263,6 +265,7 @@ struct Block {
     /// By [`timers`].
     times: Box<[Cells]>,
     counts: Counts,
+    http: Arc<HttpFigures>,
 }
 
 impl Default for Block {
@@ -270,6 +273,7 @@ impl Default for Block {
         Self {
             times: timers().map(|_| Cells::default()).collect(),
             counts: Counts::default(),
+            http: Arc::default(),
         }
     }
 }
@@ -369,6 +373,11 @@ impl Meter {
     /// Adds `count` to a counter.
     pub fn count_many(&self, what: Counted, count: u64) {
         add(&self.block().counts.0[what as usize], count);
+    }
+
+    /// This executor's figures of the HTTP API.
+    pub fn http(&self) -> Arc<HttpFigures> {
+        Arc::clone(&self.block().http)
     }
 
     /// The meters of all executors.

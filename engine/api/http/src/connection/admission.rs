@@ -8,11 +8,14 @@
 
 use std::{
     cell::Cell,
+    ops::Deref,
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use curia_config::http_limits::HttpLimits;
+use curia_gateway::metrics::{Figure, HttpFigures, Meter};
 
 use crate::error::HttpError;
 
@@ -21,28 +24,22 @@ const REFUSAL_INTERVAL: Duration = Duration::from_micros(100);
 /// Longest pause of such a connection: the refusal's `Retry-After`.
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Counters and gauges of one executor's HTTP service.
+/// The load of one executor's HTTP service.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
-    pub(crate) connections: Cell<usize>,
+    figures: Arc<HttpFigures>,
     /// Connections to pass to another executor after their next response.
     pub(crate) connections_to_shed: Cell<usize>,
-    pub(crate) connections_refused: Cell<u64>,
-    pub(crate) requests: Cell<usize>,
-    /// Blocking queries, which are not among `requests`.
-    pub(crate) waiters: Cell<usize>,
-    /// Watches, which are not among `requests` either.
-    pub(crate) watchers: Cell<usize>,
-    /// Snapshot saves and restores in progress.
-    pub(crate) archives: Cell<usize>,
-    pub(crate) requests_total: Cell<u64>,
-    pub(crate) requests_refused: Cell<u64>,
-    /// Requests for keys that client agents have sent as commands or queries.
-    pub(crate) kv_commands: Cell<u64>,
-    pub(crate) body_bytes: Cell<usize>,
-    pub(crate) late: Cell<u64>,
     /// When the next refused connection may be read again.
     next_retry: Cell<Option<Instant>>,
+}
+
+impl Deref for Load {
+    type Target = HttpFigures;
+
+    fn deref(&self) -> &HttpFigures {
+        &self.figures
+    }
 }
 
 /// The class of a request for admission.
@@ -66,7 +63,16 @@ impl Demand {
 }
 
 impl Load {
-    fn count_of(&self, demand: Demand) -> &Cell<usize> {
+    /// The load of the executor that `meter` belongs to.
+    pub(crate) fn of(meter: &Meter) -> Self {
+        Self {
+            figures: meter.http(),
+            connections_to_shed: Cell::default(),
+            next_retry: Cell::default(),
+        }
+    }
+
+    fn count_of(&self, demand: Demand) -> &Figure {
         match demand {
             Demand::Request(_) => &self.requests,
             Demand::BlockingQuery => &self.waiters,

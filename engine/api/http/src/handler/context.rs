@@ -9,7 +9,6 @@ use std::{
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, audit::Auditor, metrics::Meter};
 use curia_link::wan::Wan;
-use curia_runtime::pacing;
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
@@ -133,36 +132,5 @@ impl<G: Gateway> Context<G> {
             AnswerBody::Status(status) => Ok(status),
             _ => Err(HttpError::internal("internal error: rows for a status")),
         }
-    }
-
-    pub(crate) fn metrics(&self) -> Vec<(&'static str, f64)> {
-        let load = &self.load;
-        let mut metrics = vec![
-            ("curia.http.connections", load.connections.get() as f64),
-            (
-                "curia.http.connections_refused",
-                load.connections_refused.get() as f64,
-            ),
-            ("curia.http.requests", load.requests_total.get() as f64),
-            ("curia.http.kv_commands", load.kv_commands.get() as f64),
-            ("curia.http.requests_in_flight", load.requests.get() as f64),
-            ("curia.http.requests_waiting", load.waiters.get() as f64),
-            ("curia.http.watches", load.watchers.get() as f64),
-            (
-                "curia.http.requests_refused",
-                load.requests_refused.get() as f64,
-            ),
-            (
-                "curia.http.body_bytes_in_flight",
-                load.body_bytes.get() as f64,
-            ),
-            ("curia.http.clients_late", load.late.get() as f64),
-            (
-                "curia.executor.longest_turn_ms",
-                pacing::longest_round().as_micros() as f64 / 1e3,
-            ),
-        ];
-        metrics.extend(self.auditor.get().into_iter().flat_map(|it| it.metrics()));
-        metrics
     }
 }

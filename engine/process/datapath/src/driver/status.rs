@@ -281,16 +281,7 @@ impl StatusCache {
                         f64::from(u8::from(replica.is_leader())),
                     ),
                     ("curia.raft.last_contact_ms", last_contact_ns as f64 / 1e6),
-                    (
-                        "curia.raft.entry_cache_bytes",
-                        replica.store().cache_bytes() as f64,
-                    ),
-                    (
-                        "curia.state.kv_entries",
-                        member.fsm().store().kv_len() as f64,
-                    ),
                     ("curia.raft.feature_level", f64::from(self.feature_level())),
-                    ("curia.requests.waiting", member.waiting() as f64),
                 ];
                 metrics.extend(gauges);
                 metrics.extend(consul_gauges(member));
@@ -332,6 +323,7 @@ impl StatusCache {
             ),
         ];
         metrics.extend(counters);
+        metrics.extend(shard_gauges(core));
         metrics.extend(storage_gauges(core));
         metrics.extend(memory_gauges(core));
         metrics.extend(follower_read_gauges(core));
@@ -406,7 +398,7 @@ impl StatusCache {
 }
 
 /// The gauges that Consul's dashboards use, with Consul's names and units.
-fn consul_gauges(member: &Shard) -> [(&'static str, f64); 7] {
+fn consul_gauges(member: &Shard) -> [(&'static str, f64); 6] {
     let replica = member.replica();
     let tables = member.fsm().store().tables();
     let servers = replica.configuration().members.len();
@@ -421,15 +413,24 @@ fn consul_gauges(member: &Shard) -> [(&'static str, f64); 7] {
         ),
         ("consul.raft.last_index", replica.last_index().0 as f64),
         ("consul.members.servers", servers as f64),
-        (
-            "consul.state.kv_entries",
-            member.fsm().store().kv_len() as f64,
-        ),
         ("consul.state.nodes", tables.nodes.len() as f64),
         (
             "consul.state.service_instances",
             tables.services.len() as f64,
         ),
+    ]
+}
+
+/// What every shard has a part of.
+fn shard_gauges(core: &Core) -> [(&'static str, f64); 4] {
+    let sum = |of: fn(&Shard) -> f64| core.members().map(|(_, it)| of(it)).sum();
+    let keys = sum(|it| it.fsm().store().kv_len() as f64);
+    let cached_bytes = sum(|it| it.replica().store().cache_bytes() as f64);
+    [
+        ("consul.state.kv_entries", keys),
+        ("curia.state.kv_entries", keys),
+        ("curia.raft.entry_cache_bytes", cached_bytes),
+        ("curia.requests.waiting", sum(|it| it.waiting() as f64)),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! `/v1/agent/metrics`: this server's metrics, in Consul's formats and with the configured names.
 //!
 //! ```text
-//! gauges     current values                   status cache, this executor's HTTP service, the process
+//! gauges     current values                   status cache, the executors' blocks, the process
 //! counters   of the last complete interval    curia_gateway::metrics (Prometheus: totals)
 //! samples    the same, in ms                  (Prometheus: totals, and quantiles of that interval)
 //!
@@ -17,15 +17,18 @@
 //! Consul metrics that have no meaning here (goroutines, garbage collection, gossip, BoltDB) or are not
 //! measured are omitted: an invented value is worse than a gap in a dashboard.
 
-use std::{collections::BTreeMap, fmt::Write, fs, sync::Arc};
+use std::{collections::BTreeMap, fmt::Write, fs, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
 use curia_gateway::{
     Gateway,
+    audit::Auditor,
     metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times, timers},
 };
-use curia_runtime::{executor::Backend, monitor::line::escape_controls, timer::sleep};
+use curia_runtime::{
+    executor::Backend, monitor::line::escape_controls, pacing::longest_round, timer::sleep,
+};
 use futures_lite::stream;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::Serialize;
@@ -364,7 +367,7 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
     let source = Source::of(context);
     let names = Names::new(&source.telemetry);
     if call.params.get("format") != Some("prometheus") && !wants_open_metrics(&call.parts.headers) {
-        let document = names.document(&source.gauges(context.metrics()), &source.meters.last());
+        let document = names.document(&source.gauges(), &source.meters.last());
         let document = info::document(&document, context.style(call.params.pretty));
         return Ok(Reply::json(Content::Whole(document)));
     }
@@ -375,7 +378,7 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
         ));
     }
     let (totals, last) = (source.meters.totals(), source.meters.last());
-    let gauges = source.gauges(context.metrics());
+    let gauges = source.gauges();
     let text = names.prometheus(&gauges, &totals, &last.figures) + &process();
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     let reply = Reply::new(StatusCode::OK, Content::Whole(text.into()));
@@ -399,11 +402,12 @@ pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::json(body).header(header::CACHE_CONTROL, no_store))
 }
 
-/// The source of a stream's metrics.
+/// The source of every format. It reports the whole process, on whichever executor it is read.
 pub(super) struct Source<G> {
     gateway: G,
     pub(super) telemetry: TelemetryOptions,
     meters: Arc<Meters>,
+    auditor: Option<Rc<Auditor>>,
 }
 
 impl<G: Gateway> Source<G> {
@@ -412,23 +416,31 @@ impl<G: Gateway> Source<G> {
             gateway: context.gateway.clone(),
             telemetry: context.telemetry.borrow().clone(),
             meters: Arc::clone(context.meter.meters()),
+            auditor: context.auditor.get().cloned(),
         }
     }
 
-    pub(super) fn gauges(&self, own: Vec<(&'static str, f64)>) -> BTreeMap<String, f64> {
-        let mut gauges = self.gateway.metrics();
+    pub(super) fn gauges(&self) -> BTreeMap<String, f64> {
         let on_io_uring = f64::from(Backend::current() == Backend::IoUring);
-        gauges.insert("curia.executor.io_uring".to_owned(), on_io_uring);
-        for (name, value) in own.into_iter().chain(memory()) {
-            gauges.entry(name.to_string()).or_insert(value);
-        }
+        let longest_turn_ms = longest_round().as_micros() as f64 / 1e3;
+        let executors = [
+            ("curia.executor.io_uring", on_io_uring),
+            ("curia.executor.longest_turn_ms", longest_turn_ms),
+        ];
+        let audit = self.auditor.iter().flat_map(|it| it.metrics());
+        let more = (self.meters.http().into_iter().chain(executors)).chain(memory());
+        let mut gauges = self.gateway.metrics();
+        gauges.extend(
+            more.chain(audit)
+                .map(|(name, value)| (name.to_owned(), value)),
+        );
         gauges
     }
 
     /// One line of a stream.
     fn line(&self) -> Bytes {
         let names = Names::new(&self.telemetry);
-        let document = names.document(&self.gauges(Vec::new()), &self.meters.last());
+        let document = names.document(&self.gauges(), &self.meters.last());
         let mut line = info::document(&document, Style::Compact).to_vec();
         line.push(b'\n');
         line.into()

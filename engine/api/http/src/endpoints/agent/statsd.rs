@@ -52,11 +52,7 @@ impl<G: Gateway> HttpService<G> {
                 continue;
             }
             let source = Source::of(&context);
-            let all = Arc::new((
-                source.gauges(context.metrics()),
-                last.figures,
-                source.telemetry,
-            ));
+            let all = Arc::new((source.gauges(), last.figures, source.telemetry));
             for sink in all.2.sinks.clone() {
                 let (address, all) = (sink.address.clone(), Arc::clone(&all));
                 let sending = move || {
