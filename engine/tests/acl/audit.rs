@@ -1,14 +1,28 @@
 //! Tests of the audit log on real agents: HTTP, links and the native protocol.
 
-use std::{fs, io::Write, net::TcpStream, os::unix::fs::PermissionsExt, path::Path};
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    os::{
+        fd::OwnedFd,
+        unix::{fs::PermissionsExt, net::UnixStream},
+    },
+    path::Path,
+    process::Command,
+};
 
+use curia_fsm::{acl::TokenDelete, records::RecordOp};
+use curia_harness::guard::ChildGuard;
 use engine::client::{ClientOptions, PutOptions, blocking::Client};
 use serde_json::{Value, json};
-use wire::ReadMode;
+use wire::{KvVerb, ReadMode, ShardId, TxnOp, TxnOps, TxnVerb};
 
 use crate::cluster::{
+    PATIENCE,
     acl::{ROOT, accessor, bearer, configured, delete, get, guarded_with, put},
     check,
+    group::Group,
     server::Server,
     wait_for,
 };
@@ -27,8 +41,8 @@ fn payloads(text: &str) -> Vec<Value> {
     events.map(|event| event["payload"].clone()).collect()
 }
 
-/// Waits for the end of a request, checks that its start precedes it, and returns its accessor and status.
-fn recorded(agent: &Server, operation: &str, endpoint: &str) -> (String, String) {
+/// Waits for the end of a request, checks that its start precedes it, and returns its payload.
+pub(super) fn end_of(agent: &Server, operation: &str, endpoint: &str) -> Value {
     wait_for(&format!("{operation} {endpoint} in the audit log"), || {
         let payloads = payloads(&text_of(agent));
         let is_end = |it: &Value| {
@@ -43,25 +57,40 @@ fn recorded(agent: &Server, operation: &str, endpoint: &str) -> (String, String)
         let end = &payloads[at];
         let start = payloads[..at]
             .iter()
-            .find(|it| it["id"] == end["id"])
+            .find(|it| it["id"] == end["request"]["id"])
             .expect("a start");
         assert_eq!(
             (&start["stage"], &start["auth"]),
             (&json!("OperationStart"), &end["auth"])
         );
         assert!(
-            end["request"]["remote_addr"]
-                .as_str()
-                .unwrap()
-                .starts_with("127."),
+            start["id"] != end["id"] && start["timestamp"] != end["timestamp"],
             "{end}"
         );
-        let text = |value: &Value| value.as_str().unwrap().to_owned();
-        Ok((
-            text(&end["auth"]["accessor_id"]),
-            text(&end["response"]["status"]),
-        ))
+        let address = end["request"]["remote_addr"].as_str().unwrap();
+        assert!(address.starts_with("127."), "{end}");
+        Ok(end.clone())
     })
+}
+
+/// The accessor and status of that end.
+fn recorded(agent: &Server, operation: &str, endpoint: &str) -> (String, String) {
+    let end = end_of(agent, operation, endpoint);
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    (
+        text(&end["auth"]["accessor_id"]),
+        text(&end["response"]["status"]),
+    )
+}
+
+/// Sends a request without a body, and returns its connection when the response has begun.
+fn send(agent: &Server, request: &str, token: &str) -> TcpStream {
+    let mut socket = TcpStream::connect(agent.http_address()).unwrap();
+    let head = format!("{request} HTTP/1.1\r\nHost: h\r\nX-Consul-Token: {token}\r\n\r\n");
+    socket.write_all(head.as_bytes()).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.peek(&mut [0]).unwrap();
+    socket
 }
 
 #[test]
@@ -95,6 +124,25 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
     get(server, &format!("/v1/acl/info/{app}"), ROOT);
     put(server, &mistaken, ROOT, "{}");
     delete(server, &mistaken, ROOT);
+    send(server, &format!("OPTIONS {mistaken}"), ROOT);
+    assert_eq!(
+        recorded(server, "OPTIONS", "/v1/acl/token/<hidden>").1,
+        "200"
+    );
+    send(server, &format!("{app} /v1/kv/method"), &app);
+    assert_eq!(recorded(server, "<hidden>", "/v1/kv/method"), by_app("405"));
+    send(server, &format!("GET /v1/kv/{app}?dc=%zz&token={app}"), "");
+    assert_eq!(recorded(server, "GET", "/v1/kv/<hidden>"), by_app("400"));
+    // A text that is no token blanks nothing.
+    for (method, path, token) in [
+        ("PUT", "/v1/acl/bootstrap", "/v1/acl/bootstrap"),
+        ("GET", "/v1/catalog/datacenters", "v1/catalog"),
+        ("GET", "/v1/agent/version", "127.0.0.1"),
+        ("DELETE", "/v1/kv/production", "production"),
+    ] {
+        send(server, &format!("{method} {path}"), token);
+        assert_eq!(recorded(server, method, path).0, "");
+    }
 
     let mut native = Client::connect(ClientOptions {
         seeds: vec![server.server_address()],
@@ -113,6 +161,25 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
     assert_eq!(recorded(server, "Set", "kv/app/n"), by_app("200"));
     assert_eq!(recorded(server, "Get", "kv/app/n"), by_app("200"));
     assert_eq!(recorded(server, "Delete", "kv/other"), by_app("403"));
+
+    let op = TxnOp {
+        verb: TxnVerb::Kv(KvVerb::Set),
+        key: b"app/t",
+        value: VALUE.as_bytes(),
+        flags: 0,
+        index: 0,
+        session: b"",
+    };
+    let txn = wire::Command::Txn(TxnOps::new(&[op])).encode();
+    native.execute(ShardId(0), txn).unwrap();
+    let key = json!({"kind": "kv", "operation": "set", "key": "app/t"});
+    assert_eq!(end_of(server, "Txn", "kv/")["objects"], json!([key]));
+    native.set_token(ROOT);
+    let ids = vec![app.clone()];
+    let mistaken = RecordOp::AclTokenDelete(TokenDelete { ids }).encode();
+    assert!(!native.propose(ShardId(0), mistaken).unwrap().ok);
+    let end = end_of(server, "AclTokenDelete", "records");
+    assert_eq!(end["objects"][0]["accessor_id"], "<hidden>");
 
     let (join, token) = (
         format!("-retry-join={}", group.ip(0)),
@@ -142,14 +209,47 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
         }
     }
 
+    let txn = json!([
+        {"kv": {"VERB": "set", "KEY": "app/t", "Value": "c2VjcmV0"}},
+        {"Node": {"Verb": "get", "Node": {"Node": "a"}}},
+    ]);
+    assert_eq!(put(&client, "/v1/txn", ROOT, txn.to_string()).status, 200);
+    let role = put(&client, "/v1/acl/role", ROOT, r#"{"Name":"r"}"#).json();
+    let cloning = format!("/v1/acl/token/{id}/clone");
+    let clone = put(&client, &cloning, ROOT, r#"{"Description":"copy"}"#).json();
+    let clone_secret = clone["SecretID"].as_str().unwrap();
+    put(&client, "/v1/kv/app/described", clone_secret, "");
+    for agent in [server, &client] {
+        let objects = |endpoint: &str| end_of(agent, "PUT", endpoint)["objects"].clone();
+        let node = json!({"kind": "node", "operation": "get", "node": "a"});
+        assert_eq!(objects("/v1/txn"), json!([key, node]));
+        let role = json!({"kind": "role", "operation": "set", "id": role["ID"], "name": "r"});
+        assert_eq!(objects("/v1/acl/role"), json!([role]));
+        let token =
+            json!({"kind": "token", "operation": "set", "accessor_id": clone["AccessorID"]});
+        assert_eq!(objects(&cloning), json!([token]));
+        assert_eq!(
+            end_of(agent, "PUT", "/v1/kv/app/described")["auth"],
+            json!({"accessor_id": clone["AccessorID"], "description": "copy", "create_time": clone["CreateTime"]})
+        );
+    }
+
     let removal = format!("/v1/acl/token/{id}");
-    assert_eq!(delete(server, &removal, ROOT).status, 200);
+    let escaped = removal.replace("token", "%74oken");
+    assert_eq!(delete(server, &escaped, ROOT).status, 200);
     assert_eq!(
         recorded(server, "DELETE", &removal),
         (root_id, "200".into())
     );
     for text in [text_of(server), text_of(&client)] {
-        for secret in [ROOT, &app, VALUE, "an-unknown-secret"] {
+        for secret in [
+            ROOT,
+            &app,
+            clone_secret,
+            VALUE,
+            "c2VjcmV0",
+            "an-unknown-secret",
+        ] {
             let line = text.lines().find(|line| line.contains(secret));
             assert_eq!(line, None);
         }
@@ -239,4 +339,41 @@ fn a_sink_that_cannot_be_written_stops_neither_the_start_nor_a_request() {
         check(dropped >= 6.0, || dropped.to_string())
     });
     assert_eq!(group[0].metric("curia.audit.written"), 0.0);
+}
+
+#[test]
+fn standard_output_may_be_a_socket_and_a_reset_blanks_no_address() {
+    let mut group = Group::empty();
+    let sink = r#"-hcl=audit { sink "s" { path = "/dev/stdout", rotate_bytes = 1 } }"#;
+    let server = &*group.add(
+        1,
+        &[ON, "-set=audit.writes_only=true", "-log-level=warn", sink],
+    );
+    let (ours, theirs) = UnixStream::pair().unwrap();
+    let mut command = Command::new(&server.program[0]);
+    command.arg("agent").args(&server.flags);
+    let child = ChildGuard::spawn(command.stdout(OwnedFd::from(theirs))).unwrap();
+    wait_for("a leader", || {
+        server.leader(PATIENCE).map_err(|it| it.to_string())
+    });
+
+    // Closing a socket with an unread response resets it. The stopped agent finds the request only after that.
+    let mut socket = send(server, "GET /v1/status/leader", "");
+    assert!(child.signal(libc::SIGSTOP));
+    wait_for("a stopped process", || {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", child.pid())).unwrap();
+        check(stat.contains(") T "), || stat)
+    });
+    socket
+        .write_all(b"DELETE /v1/kv/a HTTP/1.1\r\nHost: h\r\n\r\n")
+        .unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    drop(socket);
+    assert!(child.signal(libc::SIGCONT));
+
+    ours.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut lines = BufReader::new(ours).lines().map(Result::unwrap);
+    let event = lines.find(|it| it.contains("OperationComplete")).unwrap();
+    let event: Value = serde_json::from_str(&event).unwrap();
+    assert_eq!(event["payload"]["request"]["remote_addr"], address);
 }

@@ -158,6 +158,7 @@ fn logins_work_on_followers_and_clients_and_survive_a_restore() {
                 "-shards=2",
                 "-executors=2",
                 "-set=telemetry.prometheus_retention_time=1h",
+                "-set=audit.enabled=true",
             ],
         ),
     );
@@ -166,6 +167,7 @@ fn logins_work_on_followers_and_clients_and_survive_a_restore() {
     flags.extend([
         "-server=false".to_owned(),
         "-node=client".to_owned(),
+        "-set=audit.enabled=true".to_owned(),
         format!("-retry-join={}", follower.ip),
         format!("-set=acl.tokens.agent={ROOT}"),
     ]);
@@ -177,6 +179,13 @@ fn logins_work_on_followers_and_clients_and_survive_a_restore() {
     let client = clients.add_plain(&flags);
     client.start();
     client.wait_for_log("attached to server");
+    // The client agent has never looked this token up when it is logged out.
+    let secret = login(client, "m");
+    let accessor = own(follower, &secret).json()["AccessorID"].clone();
+    expect(logout(client, &secret), 200, "true");
+    let end = |endpoint| super::audit::end_of(client, "POST", endpoint);
+    assert_eq!(end("/v1/acl/login")["objects"][0]["accessor_id"], accessor);
+    assert_eq!(end("/v1/acl/logout")["auth"]["accessor_id"], accessor);
     for agent in [follower, &*client] {
         let secret = login(agent, "m");
         let token = expect(own(agent, &secret), 200, "\"Local\":true").json();
@@ -201,6 +210,11 @@ fn logins_work_on_followers_and_clients_and_survive_a_restore() {
             assert_eq!(register("web"), 403);
         }
     }
+    let end = super::audit::end_of(follower, "POST", "/v1/acl/login");
+    assert_eq!(
+        end["objects"][0]["accessor_id"].as_str().map(str::len),
+        Some(36)
+    );
     let (leader, secret) = (&group[group.wait_for_leader()], login(follower, "m"));
     let shown = || {
         let method = get(leader, "/v1/acl/auth-method/m", ROOT).json();

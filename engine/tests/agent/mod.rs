@@ -4,6 +4,7 @@ mod checks;
 mod child_processes;
 mod life_cycle;
 mod log_messages;
+mod metrics;
 mod monitor;
 mod planted_faults;
 mod registrations;

@@ -335,6 +335,9 @@ async fn answer<G: Gateway>(
         && (!forward::is_members(&route)
             || Box::pin(servers.lists_members(context, request.parts)).await)
     {
+        if route == Route::Txn && request.audited().is_some() {
+            Box::pin(txn::name_forwarded(request, body)).await?;
+        }
         let op = kv::single_key::op_of(context, request.parts, &route);
         return Box::pin(forward::relay(request, request.parts, body, servers, op)).await;
     }

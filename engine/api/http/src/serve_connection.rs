@@ -122,6 +122,9 @@ async fn serve<G: Gateway>(
         Box::pin(refuse(&context, &connection, FULL)).await;
         return None;
     }
+    if context.auditor.get().is_some() {
+        connection.keep_client().ok()?;
+    }
     let (mut parser, mut in_a_row) = (Parser::default(), 0);
     let error = 'requests: loop {
         pacing::set(Work::KeyRequest);

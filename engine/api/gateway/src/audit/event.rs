@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! {"created_at":…,"event_type":"audit","payload":{"id":…,"version":"1","type":"HTTPEvent","timestamp":…,
-//!  "auth":{"accessor_id":…},"request":{"operation":…,"endpoint":…,"remote_addr":…,"user_agent":…,"host":…,
-//!  "query_params":{…}},"response":{"status":"200"},"stage":"OperationComplete"}}
+//!  "auth":{"accessor_id":…,"description":…,"create_time":…},
+//!  "request":{"id":…,"operation":…,"endpoint":…,"remote_addr":…,"user_agent":…,"host":…,"query_params":{…}},
+//!  "objects":[…],"response":{"status":"200"},"stage":"OperationComplete"}}
 //! ```
 //!
-//! Both events of a request share most of this text, so it is rendered once.
+//! Both events of a request share `auth` and `request`, so those are rendered once.
 
 use std::{
     borrow::Cow,
@@ -15,10 +16,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-/// What stands in place of a text that is, or may be, a secret.
-pub const HIDDEN: &str = "<hidden>";
-/// A shorter secret is not searched for in a request, because it would match ordinary words.
-const SECRET_BYTES_MIN: usize = 8;
+use wire::limits::KEY_BYTES_MAX;
+
+use super::text::{TEXT_BYTES_MAX, string};
+
+/// Longest endpoint that is recorded whole, bytes. It holds any key, even one whose every byte is escaped.
+const ENDPOINT_BYTES_MAX: usize = 3 * KEY_BYTES_MAX + 64;
 
 /// The protocol of a request.
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,110 +83,102 @@ impl Calendar {
     }
 }
 
-/// The text that the events of one request share.
-pub(super) struct Payload {
-    text: Vec<u8>,
-    /// Where the accessor belongs, and where the request begins.
-    accessor_at: usize,
-    request_at: usize,
+/// The field `request`. Its `id` is that of the first event. `secret` is hidden in every text that a caller chooses.
+pub(super) fn request_json(id: u128, request: &AuditedRequest<'_>, secret: &str) -> Vec<u8> {
+    let mut text = Vec::with_capacity(256 + request.endpoint.len());
+    text.extend_from_slice(br#"{"id":""#);
+    text.extend_from_slice(&uuid(id));
+    for (start, value, secret, bytes_max) in [
+        (
+            r#"","operation":"#,
+            request.operation,
+            secret,
+            TEXT_BYTES_MAX,
+        ),
+        (
+            r#","endpoint":"#,
+            request.endpoint,
+            secret,
+            ENDPOINT_BYTES_MAX,
+        ),
+        (
+            r#","remote_addr":"#,
+            request.remote_addr,
+            "",
+            TEXT_BYTES_MAX,
+        ),
+        (
+            r#","user_agent":"#,
+            request.user_agent,
+            secret,
+            TEXT_BYTES_MAX,
+        ),
+        (r#","host":"#, request.host, secret, TEXT_BYTES_MAX),
+    ] {
+        text.extend_from_slice(start.as_bytes());
+        string(&mut text, value, secret, bytes_max);
+    }
+    for (at, (name, value)) in request.params.iter().enumerate() {
+        text.extend_from_slice(if at == 0 {
+            br#","query_params":{"#
+        } else {
+            b","
+        });
+        string(&mut text, name, secret, TEXT_BYTES_MAX);
+        text.push(b':');
+        string(&mut text, value, secret, TEXT_BYTES_MAX);
+    }
+    text.extend_from_slice(if request.params.is_empty() {
+        b"}"
+    } else {
+        b"}}"
+    });
+    text
 }
 
-impl Payload {
-    /// `secret` is hidden wherever the request holds it.
-    pub(super) fn new(
-        id: u128,
-        time: &Time,
-        accessor: &str,
-        request: &AuditedRequest<'_>,
-        secret: &str,
-    ) -> Self {
-        let mut text = Vec::with_capacity(384 + request.endpoint.len());
-        text.extend_from_slice(br#"","event_type":"audit","payload":{"id":""#);
-        text.extend_from_slice(&uuid(id));
-        text.extend_from_slice(match request.protocol {
+/// One event. Its byte strings are JSON.
+pub(super) struct Event<'e> {
+    pub(super) id: u128,
+    pub(super) protocol: Protocol,
+    pub(super) time: &'e Time,
+    pub(super) auth: &'e [u8],
+    pub(super) request: &'e [u8],
+    /// At the end of a request: the fields about its objects, each after a comma, and its status.
+    pub(super) end: Option<(&'e [u8], u16)>,
+}
+
+impl Event<'_> {
+    pub(super) fn append_to(&self, out: &mut Vec<u8>) {
+        let kind: &[u8] = match self.protocol {
             Protocol::Http => br#"","version":"1","type":"HTTPEvent","timestamp":""#,
             Protocol::Native => br#"","version":"1","type":"NativeEvent","timestamp":""#,
-        });
-        text.extend_from_slice(time);
-        text.extend_from_slice(br#"","auth":{"accessor_id":"#);
-        let accessor_at = text.len();
-        string(&mut text, accessor, "");
-        let mut payload = Self {
-            request_at: text.len(),
-            text,
-            accessor_at,
         };
-        payload.set_request(request, secret);
-        payload
-    }
-
-    pub(super) fn set_accessor(&mut self, accessor: &str) {
-        let request = self.text.split_off(self.request_at);
-        self.text.truncate(self.accessor_at);
-        string(&mut self.text, accessor, "");
-        self.request_at = self.text.len();
-        self.text.extend_from_slice(&request);
-    }
-
-    pub(super) fn set_request(&mut self, request: &AuditedRequest<'_>, secret: &str) {
-        let text = &mut self.text;
-        text.truncate(self.request_at);
-        for (start, value) in [
-            (r#"},"request":{"operation":"#, request.operation),
-            (r#","endpoint":"#, request.endpoint),
-            (r#","remote_addr":"#, request.remote_addr),
-            (r#","user_agent":"#, request.user_agent),
-            (r#","host":"#, request.host),
-        ] {
-            text.extend_from_slice(start.as_bytes());
-            string(text, value, secret);
+        let parts: [&[u8]; 10] = [
+            br#"{"created_at":""#,
+            self.time,
+            br#"","event_type":"audit","payload":{"id":""#,
+            &uuid(self.id),
+            kind,
+            self.time,
+            br#"","auth":"#,
+            self.auth,
+            br#","request":"#,
+            self.request,
+        ];
+        for part in parts {
+            out.extend_from_slice(part);
         }
-        for (at, (name, value)) in request.params.iter().enumerate() {
-            text.extend_from_slice(if at == 0 {
-                br#","query_params":{"#
-            } else {
-                b","
-            });
-            string(text, name, secret);
-            text.push(b':');
-            string(text, value, secret);
-        }
-        text.extend_from_slice(if request.params.is_empty() {
-            b"}"
-        } else {
-            b"}}"
-        });
-    }
-
-    /// Appends the event of the request's start, or with a `status` that of its end.
-    pub(super) fn append_event(&self, out: &mut Vec<u8>, time: &Time, status: Option<u16>) {
-        out.extend_from_slice(br#"{"created_at":""#);
-        out.extend_from_slice(time);
-        out.extend_from_slice(&self.text);
-        match status {
+        match self.end {
             None => out.extend_from_slice(b",\"stage\":\"OperationStart\"}}\n"),
-            Some(status) => {
+            Some((objects, status)) => {
                 let mut digits = [0; 3];
                 decimal(&mut digits, status.into());
+                out.extend_from_slice(objects);
                 out.extend_from_slice(br#","response":{"status":""#);
                 out.extend_from_slice(&digits);
                 out.extend_from_slice(b"\"},\"stage\":\"OperationComplete\"}}\n");
             }
         }
-    }
-}
-
-/// Appends a JSON string, with `secret` hidden.
-fn string(out: &mut Vec<u8>, text: &str, secret: &str) {
-    let is_plain = |byte: u8| (byte >= b' ') & (byte != b'"') & (byte != b'\\');
-    if secret.len() >= SECRET_BYTES_MIN && text.contains(secret) {
-        string(out, &text.replace(secret, HIDDEN), "");
-    } else if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
-        out.push(b'"');
-        out.extend_from_slice(text.as_bytes());
-        out.push(b'"');
-    } else {
-        serde_json::to_writer(out, text).expect("a string into memory");
     }
 }
 
@@ -233,11 +228,19 @@ mod tests {
             ],
             ..AuditedRequest::default()
         };
-        let mut payload = Payload::new(0xab << 120 | 1, &began, "", &request, "the-secret");
-        payload.set_accessor("a-1");
+        let id = 0xab << 120 | 1;
+        let mut event = Event {
+            id,
+            protocol: Protocol::Http,
+            time: &began,
+            auth: br#"{"accessor_id":"a-1"}"#,
+            request: &request_json(id, &request, "the-secret"),
+            end: None,
+        };
         let mut out = Vec::new();
-        payload.append_event(&mut out, &began, None);
-        payload.append_event(&mut out, &ended, Some(403));
+        event.append_to(&mut out);
+        (event.id, event.time, event.end) = (id + 1, &ended, Some((&[][..], 403)));
+        event.append_to(&mut out);
         let lines = std::str::from_utf8(&out).unwrap().lines();
         let events: Vec<Value> = lines.map(|it| serde_json::from_str(it).unwrap()).collect();
         let start = json!({
@@ -250,6 +253,7 @@ mod tests {
                 "timestamp": "2000-03-01T00:00:00.000000005Z",
                 "auth": {"accessor_id": "a-1"},
                 "request": {
+                    "id": "ab000000-0000-0000-0000-000000000001",
                     "operation": "PUT",
                     "endpoint": "/v1/kv/a\"}\n\\\u{1b}\u{e9}/<hidden>",
                     "remote_addr": "10.0.0.1:7",
@@ -262,8 +266,23 @@ mod tests {
         });
         let mut end = start.clone();
         end["created_at"] = json!("2000-03-01T00:00:01.000000000Z");
+        end["payload"]["timestamp"] = json!("2000-03-01T00:00:01.000000000Z");
+        end["payload"]["id"] = json!("ab000000-0000-0000-0000-000000000002");
         end["payload"]["response"] = json!({"status": "403"});
         end["payload"]["stage"] = json!("OperationComplete");
         assert_eq!(events, [start, end]);
+    }
+
+    #[test]
+    fn an_endpoint_is_cut_at_endpoint_bytes_max_and_the_address_is_never_hidden() {
+        let longest = "k".repeat(ENDPOINT_BYTES_MAX);
+        let request = AuditedRequest {
+            endpoint: &format!("{longest}k"),
+            remote_addr: "127.0.0.1:7",
+            ..AuditedRequest::default()
+        };
+        let json: Value = serde_json::from_slice(&request_json(0, &request, "127.0.0.1")).unwrap();
+        assert_eq!(json["endpoint"], longest + "<cut>");
+        assert_eq!(json["remote_addr"], "127.0.0.1:7");
     }
 }

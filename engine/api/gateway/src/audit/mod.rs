@@ -1,21 +1,28 @@
 //! The audit log: two events for each request of a client, at its start and at its end.
 //!
 //! ```text
-//! event   the text of the events
-//! sink    the queues, and the thread that writes the file
+//! text         what a caller has sent, as bounded text without its token
+//! objects      the keys of a transaction, the object of an ACL write
+//! identities   the accessor and description of a token
+//! event        the lines
+//! sink         the queues, and the thread that writes the file
 //! ```
 //!
-//! An event names the accessor of the request's token. If that token is not cached at the start, both events are
-//! queued after the end, when it usually is.
+//! If a token's identity is not cached, a task looks it up beside the request, and the events wait for that task.
 //!
-//! Invariant: no request waits for the audit log, neither for its file nor for the lookup of a token.
+//! The request's token is hidden wherever the request repeats it. A caller could use that to blank its event, so it
+//! applies only to a UUID, which is part of no route, and to another text that may be a real token.
+//!
+//! Invariant: no request waits for the file, and only a logout for the lookup of its token.
 
 mod event;
+mod identities;
+mod objects;
 mod sink;
+mod text;
 
 use std::{
-    cell::Cell,
-    pin::Pin,
+    cell::{Cell, OnceCell, RefCell},
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
@@ -28,49 +35,31 @@ use curia_runtime::{
     log_throttle::{LogThrottle, left_out},
     pacing::{self, Work},
 };
-pub use event::{AuditedRequest, HIDDEN, Protocol};
-use event::{Calendar, Payload, Time};
+pub use event::{AuditedRequest, Protocol};
+use event::{Calendar, Event, Time, request_json};
+use identities::{Cache, Identities, Identity};
+pub use objects::Object;
 pub use sink::{AuditLog, AuditWriter};
+pub use text::{HIDDEN, abbreviated, text_of};
+use wire::Uuid;
 
-use crate::{
-    Cluster,
-    auth::{AclResolver, Principal},
-};
+use crate::{Cluster, auth::AclResolver};
 
 /// The status of a request that ended without a response, because its client had gone. nginx uses the same.
 pub const STATUS_ABANDONED: u16 = 499;
-/// Most lookups of tokens that one executor runs for the audit log. Further events have no accessor.
+/// Most lookups of tokens that one executor runs for the audit log. Further events have what the resolver knows.
 const LOOKUPS_MAX: usize = 1024;
 /// Between two warnings about a full queue.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
-
-/// The resolver and its gateway. It is a trait so that [`Audited`] need not be generic.
-trait Tokens {
-    fn resolver(&self) -> &AclResolver;
-    fn known(&self, secret: &str) -> Option<Principal>;
-    fn look_up<'a>(&'a self, secret: &'a str) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
-}
-
-impl<G: Cluster> Tokens for (Rc<AclResolver>, G) {
-    fn resolver(&self) -> &AclResolver {
-        &self.0
-    }
-
-    fn known(&self, secret: &str) -> Option<Principal> {
-        self.0.known(&self.1, secret)?.ok()
-    }
-
-    fn look_up<'a>(&'a self, secret: &'a str) -> Pin<Box<dyn Future<Output = ()> + 'a>> {
-        Box::pin(async move { drop(self.0.bearer_of(&self.1, secret).await) })
-    }
-}
+/// The field `auth` for an unknown token, and with ACLs off.
+const NO_IDENTITY: &[u8] = br#"{"accessor_id":""}"#;
 
 /// Records the requests of one executor.
 pub struct Auditor {
     log: Arc<AuditLog>,
     executor: u16,
     /// `None` with ACLs off.
-    tokens: Option<Box<dyn Tokens>>,
+    identities: Option<Box<dyn Identities>>,
     next_id: Cell<u128>,
     calendar: Calendar,
     lookups: Cell<usize>,
@@ -88,7 +77,7 @@ impl Auditor {
         Rc::new(Self {
             log,
             executor,
-            tokens: resolver.map(|it| Box::new((it, gateway)) as Box<dyn Tokens>),
+            identities: resolver.map(|it| Box::new(Cache::new(it, gateway)) as Box<dyn Identities>),
             next_id: Cell::new(u128::from(random_u64()) << 64 | u128::from(random_u64())),
             calendar: Calendar::default(),
             lookups: Cell::new(0),
@@ -103,36 +92,48 @@ impl Auditor {
 
     /// Records the start of a request.
     pub fn begin(self: &Rc<Self>, request: &AuditedRequest<'_>) -> Audited {
-        let began = self.calendar.format(unix_time());
-        let id = self.next_id.replace(self.next_id.get().wrapping_add(1));
-        let (mut principal, mut unresolved) = (None, None);
-        if let Some(tokens) = &self.tokens {
-            let secret = tokens.resolver().token_of(request.token);
-            principal = tokens.known(&secret);
-            unresolved = principal.is_none().then(|| (secret.into_owned(), began));
-        }
-        let accessor = principal.as_ref().map_or("", Principal::accessor);
-        let payload = Payload::new(id, &began, accessor, request, self.secret_of(request));
-        if unresolved.is_none() {
-            self.push(&payload, &began, None);
-        }
-        Audited(Box::new(Entry {
+        let mut entry = Entry {
             auditor: Rc::clone(self),
-            payload,
-            unresolved,
-            end: None,
-        }))
+            id: self.next_id.replace(self.next_id.get().wrapping_add(2)),
+            protocol: request.protocol,
+            began: self.calendar.format(unix_time()),
+            identity: OnceCell::new(),
+            uncached: None,
+            request: RefCell::default(),
+            is_start_recorded: Cell::new(false),
+            objects: Cell::default(),
+            has_effect: Cell::new(true),
+            end: Cell::new(None),
+        };
+        let mut is_worth_lookup = false;
+        if let Some(identities) = &self.identities {
+            let secret = identities.resolver().token_of(request.token);
+            match identities.known(&secret) {
+                Some(identity) => entry.identity = identity.into(),
+                None => {
+                    is_worth_lookup = !identities.resolver().is_unknown(&secret);
+                    entry.uncached = Some(secret.into_owned());
+                }
+            }
+        }
+        entry.describe(request);
+        let entry = Rc::new(entry);
+        if entry.uncached.is_none() {
+            entry.record_start();
+        } else if is_worth_lookup && self.lookups.get() < LOOKUPS_MAX {
+            self.lookups.update(|count| count + 1);
+            let entry = Rc::clone(&entry);
+            pacing::spawn(Work::OtherRequest, async move {
+                entry.identify().await;
+                entry.auditor.lookups.update(|count| count - 1);
+            });
+        }
+        Audited(entry)
     }
 
-    /// The text to hide in a request. With ACLs off any token is accepted, and could hide what a request has done.
-    fn secret_of<'r>(&self, request: &AuditedRequest<'r>) -> &'r str {
-        let is_secret = |token: &&str| self.tokens.is_some() && *token != ANONYMOUS_SECRET;
-        request.token.filter(is_secret).unwrap_or_default()
-    }
-
-    fn push(&self, payload: &Payload, time: &Time, status: Option<u16>) {
+    fn push(&self, event: &Event<'_>) {
         // The writer's thread counts the drops in the log too, but not while it is blocked.
-        if !(self.log).push(self.executor, |out| payload.append_event(out, time, status))
+        if !self.log.push(self.executor, |out| event.append_to(out))
             && let Some(others) = self.warnings.speak(Instant::now())
         {
             log::warn!(
@@ -154,59 +155,147 @@ impl Auditor {
 }
 
 /// A request whose end is yet to be recorded. Dropping it records that the client has gone.
-pub struct Audited(Box<Entry>);
-
-struct Entry {
-    auditor: Rc<Auditor>,
-    payload: Payload,
-    /// If the start is not recorded yet: the token, and the time.
-    unresolved: Option<(String, Time)>,
-    /// The time and status of the response.
-    end: Option<(Time, u16)>,
-}
+pub struct Audited(Rc<Entry>);
 
 impl Audited {
     /// Replaces the description of the request, in the events that are still to be recorded.
     pub fn restate(&mut self, request: &AuditedRequest<'_>) {
-        let secret = self.0.auditor.secret_of(request);
-        self.0.payload.set_request(request, secret);
+        self.0.describe(request);
+    }
+
+    /// Names the request's objects, in place of any earlier ones.
+    pub fn name(&self, objects: Vec<Object>) {
+        self.0.objects.set(objects);
+    }
+
+    /// Notes that a write has changed nothing, although its status is 200.
+    pub fn note_no_effect(&self) {
+        self.0.has_effect.set(false);
+    }
+
+    /// Waits for the identity of the request's token. A request that deletes this token calls it first.
+    pub async fn identify(&self) {
+        self.0.identify().await;
     }
 
     /// Records the end of the request, with its HTTP status or the equivalent of its outcome.
     pub fn complete(self, status: u16) {
-        let mut entry = self.0;
-        let auditor = &entry.auditor;
-        entry.end = Some((auditor.calendar.format(unix_time()), status));
-        // A client agent forwards a token without looking it up, and some endpoints need none.
-        if let (Some((secret, _)), Some(tokens)) = (&entry.unresolved, &auditor.tokens)
-            && tokens.known(secret).is_none()
-            && !(status == 403 && tokens.resolver().is_unknown(secret))
-            && auditor.lookups.get() < LOOKUPS_MAX
+        self.0.end(status);
+    }
+}
+
+impl Drop for Audited {
+    fn drop(&mut self) {
+        self.0.end(STATUS_ABANDONED);
+    }
+}
+
+/// What is known of a request. Dropping it queues the events that are still missing.
+struct Entry {
+    auditor: Rc<Auditor>,
+    /// That of the first event. The second has the next one.
+    id: u128,
+    protocol: Protocol,
+    began: Time,
+    identity: OnceCell<Rc<Identity>>,
+    /// The token, if its identity was not cached.
+    uncached: Option<String>,
+    request: RefCell<Described>,
+    is_start_recorded: Cell<bool>,
+    objects: Cell<Vec<Object>>,
+    has_effect: Cell<bool>,
+    /// The time and status of the response.
+    end: Cell<Option<(Time, u16)>>,
+}
+
+/// The field `request`.
+#[derive(Default)]
+struct Described {
+    json: Vec<u8>,
+    /// The same with the token left in, while that may turn out to be no secret.
+    unhidden: Option<Vec<u8>>,
+}
+
+impl Entry {
+    /// The text to hide. With ACLs off any token is accepted, and none is hidden.
+    fn secret(&self) -> &str {
+        let known = self.identity.get().map(|it| &*it.secret);
+        let token = known.or(self.uncached.as_deref());
+        token.filter(|it| *it != ANONYMOUS_SECRET).unwrap_or("")
+    }
+
+    fn describe(&self, request: &AuditedRequest<'_>) {
+        let is_in_doubt = (self.uncached.as_ref()).is_some_and(|it| Uuid::parse(it).is_none());
+        self.request.replace(Described {
+            json: request_json(self.id, request, self.secret()),
+            unhidden: is_in_doubt.then(|| request_json(self.id, request, "")),
+        });
+    }
+
+    async fn identify(&self) {
+        if let (None, Some(secret)) = (self.identity.get(), &self.uncached)
+            && let Some(identities) = &self.auditor.identities
+            && let Some(identity) = identities.look_up(secret).await
         {
-            auditor.lookups.update(|count| count + 1);
-            pacing::spawn(Work::OtherRequest, async move {
-                if let (Some((secret, _)), Some(tokens)) =
-                    (&entry.unresolved, &entry.auditor.tokens)
-                {
-                    tokens.look_up(secret).await;
-                }
-                entry.auditor.lookups.update(|count| count - 1);
-                drop(entry);
-            });
+            self.identity.get_or_init(|| identity);
+            self.record_start();
+        }
+    }
+
+    fn end(&self, status: u16) {
+        if self.end.get().is_none() {
+            let time = self.auditor.calendar.format(unix_time());
+            self.end.set(Some((time, status)));
+        }
+    }
+
+    fn record_start(&self) {
+        if !self.is_start_recorded.replace(true) {
+            self.record(self.id, &self.began, None);
+        }
+    }
+
+    fn record(&self, id: u128, time: &Time, end: Option<(&[u8], u16)>) {
+        self.auditor.push(&Event {
+            id,
+            protocol: self.protocol,
+            time,
+            auth: self.identity.get().map_or(NO_IDENTITY, |it| &it.json),
+            request: &self.request.borrow().json,
+            end,
+        });
+    }
+
+    /// Decides what stands for a token that no lookup has found.
+    fn settle_token(&mut self, status: u16) {
+        let (None, Some(secret), Some(identities)) = (
+            self.identity.get(),
+            &self.uncached,
+            &self.auditor.identities,
+        ) else {
+            return;
+        };
+        if let Some(identity) = identities.last_seen(secret) {
+            self.identity = identity.into();
+            return;
+        }
+        // A request that has succeeded with such a token has needed none.
+        if (status == 200 || identities.resolver().is_unknown(secret))
+            && let Some(unhidden) = self.request.get_mut().unhidden.take()
+        {
+            self.request.get_mut().json = unhidden;
+            self.uncached = None;
         }
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let auditor = &self.auditor;
-        if let (Some((secret, began)), Some(tokens)) = (&self.unresolved, &auditor.tokens) {
-            let principal = (tokens.known(secret)).or_else(|| tokens.resolver().last_seen(secret));
-            (self.payload).set_accessor(principal.as_ref().map_or("", Principal::accessor));
-            auditor.push(&self.payload, began, None);
-        }
-        let abandoned = || (auditor.calendar.format(unix_time()), STATUS_ABANDONED);
-        let (time, status) = self.end.unwrap_or_else(abandoned);
-        auditor.push(&self.payload, &time, Some(status));
+        let (time, status) = self.end.get().unwrap_or((self.began, STATUS_ABANDONED));
+        self.settle_token(status);
+        self.record_start();
+        let objects = self.objects.take();
+        let objects = objects::json(&objects, self.secret(), status, self.has_effect.get());
+        self.record(self.id.wrapping_add(1), &time, Some((&objects, status)));
     }
 }

@@ -132,7 +132,6 @@ impl Permit {
         limits: &HttpLimits,
         demand: Demand,
     ) -> Result<Self, HttpError> {
-        load.requests_total.set(load.requests_total.get() + 1);
         let (max, what) = match demand {
             Demand::Request(_) => (limits.requests_max, "requests in flight"),
             Demand::BlockingQuery => (limits.waiters_max, "blocking queries"),
@@ -194,10 +193,7 @@ mod tests {
         assert_eq!(requests.retry_after_s, Some(1));
         drop((first, second));
         assert_eq!((load.requests.get(), load.body_bytes.get()), (0, 0));
-        assert_eq!(
-            (load.requests_total.get(), load.requests_refused.get()),
-            (4, 2)
-        );
+        assert_eq!(load.requests_refused.get(), 2);
     }
 
     #[test]

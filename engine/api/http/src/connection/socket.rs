@@ -167,13 +167,13 @@ impl Connection {
         node.unwrap_or(own)
     }
 
-    fn address(&self) -> Option<SocketAddr> {
+    fn address(&self) -> io::Result<Option<SocketAddr>> {
         let address = match &self.transport {
             _ if self.relayed_for.is_some() => self.relayed_for.as_deref().copied(),
-            Transport::Socket(stream) => stream.borrow().socket().peer_addr().ok()?.as_socket(),
+            Transport::Socket(stream) => stream.borrow().socket().peer_addr()?.as_socket(),
             Transport::Link(origin) => origin.address,
         };
-        address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()))
+        Ok(address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port())))
     }
 
     pub(crate) fn enter(&self, phase: Phase) {
@@ -186,12 +186,20 @@ impl Connection {
 
     /// The client's IP address; `None` on a Unix socket.
     pub(crate) fn client_ip(&self) -> Option<IpAddr> {
-        self.address().map(|address| address.ip())
+        self.address().ok()?.map(|address| address.ip())
     }
 
     /// The client's address and port, for the log.
     pub(crate) fn client(&self) -> &str {
-        (self.client).get_or_init(|| address_text(self.address()).into())
+        (self.client).get_or_init(|| address_text(self.address().ok().flatten()).into())
+    }
+
+    /// Keeps the result of [`Self::client`], because a socket that was reset still yields its requests, but no address.
+    /// Fails if it is reset already.
+    pub(crate) fn keep_client(&self) -> io::Result<()> {
+        let address = self.address()?;
+        self.client.get_or_init(|| address_text(address).into());
+        Ok(())
     }
 
     pub(crate) fn phase(&self) -> Phase {

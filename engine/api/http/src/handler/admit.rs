@@ -77,7 +77,7 @@ pub(crate) struct Admitted<G: Gateway> {
     /// The index of its timer in [`TIMED_ROUTES`].
     timer: Option<usize>,
     is_server_error: bool,
-    audited: Option<Audited>,
+    pub(super) audited: Option<Audited>,
     line: Option<Box<AccessLogLine>>,
 }
 
@@ -92,6 +92,7 @@ pub(crate) fn admit<G: Gateway>(
     context: &Rc<Context<G>>,
     request: &Incoming<'_>,
 ) -> Result<Admitted<G>, Refusal> {
+    context.load.requests_total.update(|count| count + 1);
     let admitted = Admitted {
         context: Rc::clone(context),
         class: request.class,

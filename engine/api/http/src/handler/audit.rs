@@ -6,28 +6,34 @@
 use std::{borrow::Cow, net::SocketAddr};
 
 use curia_gateway::{
-    audit::{Audited, AuditedRequest, HIDDEN},
+    audit::{Audited, AuditedRequest, HIDDEN, Object, abbreviated, text_of},
     route_table::ROUTES,
 };
+use curia_link::{LinkBody, LinkError};
 use http::{Method, StatusCode, header, request::Parts};
 use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use wire::Uuid;
 
-use super::admit::BeginAudit;
+use super::{admit::BeginAudit, call::RECORD_BODY_BYTES_MAX};
 use crate::{
     auth,
     connection::socket::{Connection, address_text},
     request::{params::Params, path, routes},
 };
 
-/// The parameters whose values are recorded.
-const SHOWN_PARAMS: [&str; 23] = [
+/// The parameters whose values are recorded. Every parameter that decides what a write changes is among them.
+const SHOWN_PARAMS: &[&str] = &[
     "acquire",
     "address",
     "cas",
     "consistent",
+    "datacenter",
     "dc",
     "enable",
     "flags",
+    "global",
+    "grace",
     "id",
     "index",
     "keys",
@@ -38,21 +44,24 @@ const SHOWN_PARAMS: [&str; 23] = [
     "raw",
     "recurse",
     "release",
+    "replace-existing-checks",
     "resource",
     "separator",
+    "seperator",
     "service",
     "stale",
+    "start-after",
     "tag",
     "wait",
+    "watch",
 ];
 /// Most parameters that are recorded beside those.
 const OTHER_PARAMS_MAX: usize = 16;
 /// Longest name of another parameter that is recorded, bytes. A longer one may be a secret.
 const NAME_BYTES_MAX: usize = 24;
-/// Longest header or parameter that is recorded whole, bytes. It is longer than any token.
-const TEXT_BYTES_MAX: usize = 1024;
-/// Characters that are recorded of the ID of a prepared query. The whole ID permits its execution.
-const QUERY_ID_SHOWN_BYTES: usize = 8;
+/// Longest response to a forwarded ACL write that is searched for its object, bytes. JSON may escape each byte of a
+/// body with six.
+const WRITTEN_BYTES_MAX: usize = 8 * RECORD_BODY_BYTES_MAX;
 
 /// Describes an HTTP request to `begin`. `served` is its index in [`ROUTES`].
 pub(super) fn of_http(
@@ -73,13 +82,60 @@ pub(super) fn amend(
     connection: &Connection,
     status: StatusCode,
 ) {
-    // Success shows that the path holds an accessor, and not a secret that was mistaken for one.
-    let path = parts.uri.path();
-    if status == StatusCode::OK && path.starts_with(TOKENS) {
-        describe(parts, connection, &decoded(path), |request| {
-            audited.restate(request)
-        });
+    // Success shows that the path holds an accessor, and not a secret that was mistaken for one. `OPTIONS` succeeds
+    // for any path.
+    if status == StatusCode::OK && parts.method != Method::OPTIONS {
+        let path = decoded(parts.uri.path());
+        if path.starts_with(TOKENS) {
+            describe(parts, connection, &path, |request| audited.restate(request));
+        }
     }
+}
+
+/// Whether a request deletes its own token.
+pub(super) fn is_logout(parts: &Parts) -> bool {
+    parts.method == Method::POST && decoded(parts.uri.path()) == "/v1/acl/logout"
+}
+
+/// Names the object that a forwarded request has written, which only the body of its successful `response` shows.
+pub(super) async fn name_written(
+    audited: &Audited,
+    parts: &Parts,
+    response: &mut LinkBody,
+) -> Result<(), LinkError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Written {
+        #[serde(rename = "AccessorID")]
+        accessor: String,
+        #[serde(rename = "ID")]
+        id: String,
+        #[serde(rename = "Name")]
+        name: String,
+    }
+    let path = decoded(parts.uri.path());
+    let name = path
+        .strip_prefix("/v1/acl/")
+        .and_then(|it| it.split('/').next());
+    let kind = match name.filter(|_| matches!(parts.method, Method::PUT | Method::POST)) {
+        Some("token" | "bootstrap" | "login") => "token",
+        Some("policy") => "policy",
+        Some("role") => "role",
+        Some("auth-method") => "auth-method",
+        Some("binding-rule") => "binding-rule",
+        _ => return Ok(()),
+    };
+    response.buffer(WRITTEN_BYTES_MAX).await.map_err(|why| {
+        LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
+    })?;
+    if let Ok(Written { accessor, id, name }) =
+        serde_json::from_slice(&response.complete().unwrap_or_default())
+    {
+        // The `ID` of a bootstrap is the secret.
+        let id = if kind == "token" { accessor } else { id };
+        audited.name(vec![Object::written(kind, &id, &name)]);
+    }
+    Ok(())
 }
 
 /// Describes a request that has crossed a link as a command to `begin`. `method` and `target`, the path and query, are
@@ -109,42 +165,32 @@ fn describe<T>(
     endpoint: &str,
     take: impl FnOnce(&AuditedRequest<'_>) -> T,
 ) -> T {
-    let parsed = parts
-        .uri
-        .query()
-        .and_then(|query| Params::parse(Some(query)).ok());
-    let text = |name| {
-        let value = parts
-            .headers
-            .get(name)
-            .map(|it| it.as_bytes())
-            .unwrap_or_default();
-        bounded(String::from_utf8_lossy(value))
-    };
+    let query = parts.uri.query().unwrap_or_default();
+    // Each pair alone, so that a malformed one does not make the token unknown.
+    let token = query.split('&').find_map(|pair| {
+        let params = Params::parse(Some(pair)).ok()?;
+        params.get("token").map(str::to_owned)
+    });
+    let header = |name| parts.headers.get(name).map(|it| text_of(it.as_bytes()));
+    // HTTP/2 has no `Host`. On a link the authority is not the application's.
+    let authority = (parts.uri.authority()).filter(|_| connection.origin().is_none());
+    let authority = authority.and_then(|it| it.as_str().rsplit('@').next());
     take(&AuditedRequest {
-        token: auth::presented_token(
-            &parts.headers,
-            parsed.as_ref().and_then(|it| it.get("token")),
-        ),
+        token: auth::presented_token(&parts.headers, token.as_deref()),
         operation: parts.method.as_str(),
         endpoint,
         remote_addr: connection.client(),
-        user_agent: &text(header::USER_AGENT),
-        host: &text(header::HOST),
-        params: &params(parts.uri.query().unwrap_or_default()),
+        user_agent: &header(header::USER_AGENT).unwrap_or_default(),
+        host: &header(header::HOST).unwrap_or(authority.unwrap_or_default().into()),
+        params: &params(query),
         ..AuditedRequest::default()
     })
 }
 
 fn decoded(text: &str) -> Cow<'_, str> {
-    percent_decode_str(text).decode_utf8_lossy()
-}
-
-/// A text that is too long is replaced, because a part of it could hold a part of a secret.
-fn bounded(text: Cow<'_, str>) -> Cow<'_, str> {
-    match text.len() <= TEXT_BYTES_MAX {
-        true => text,
-        false => HIDDEN.into(),
+    match Cow::from(percent_decode_str(text)) {
+        Cow::Borrowed(bytes) => text_of(bytes),
+        Cow::Owned(bytes) => text_of(&bytes).into_owned().into(),
     }
 }
 
@@ -154,38 +200,53 @@ const QUERIES: &str = "/v1/query/";
 /// What is recorded of a decoded path, which matches the route `pattern`.
 fn endpoint<'p>(path: &'p str, pattern: Option<&str>) -> Cow<'p, str> {
     match pattern {
-        None => match path.match_indices('/').nth(2) {
-            Some((at, _)) => without_token(&format!("{}/{HIDDEN}", &path[..at]))
-                .into_owned()
-                .into(),
-            None => without_token(path),
-        },
+        None => {
+            let start = match path.match_indices('/').nth(2) {
+                Some((at, _)) => format!("{}/{HIDDEN}", &path[..at]),
+                None => path.to_owned(),
+            };
+            without_uuids(&without_token(&start)).into()
+        }
+        Some("/v1/agent/token/{kind}") => without_uuids(&without_token(path)).into(),
         Some(pattern) if pattern.starts_with("/v1/acl/token/{id}") => {
             pattern.replace("{id}", HIDDEN).into()
         }
         Some(_) => {
+            // The whole ID of a prepared query permits its execution.
             let id = path
                 .strip_prefix(QUERIES)
                 .and_then(|rest| rest.split('/').next());
-            match id.filter(|id| wire::Uuid::parse(id).is_some()) {
-                Some(id) => path.replace(&id[QUERY_ID_SHOWN_BYTES..], HIDDEN).into(),
+            match id.filter(|id| Uuid::parse(id).is_some()) {
+                Some(id) => path.replace(id, &abbreviated(id)).into(),
                 None => without_token(path),
             }
         }
     }
 }
 
-/// Hides a token that has become part of another text, by a wrong separator or by escaping.
+/// Hides the segments that are UUIDs, in a path that has no place for one.
+fn without_uuids(path: &str) -> String {
+    let segments = path.split('/');
+    Vec::from_iter(segments.map(|it| Uuid::parse(it).map_or(it, |_| HIDDEN))).join("/")
+}
+
+/// Hides a token that has become part of another text, by a wrong separator or by escaping. What follows the token
+/// stays, or a caller could blank the rest of a key.
 fn without_token(text: &str) -> Cow<'_, str> {
-    let mut ends = text.match_indices('=').map(|(at, _)| at + 1);
-    let is_parameter = |end: &usize| {
-        let before = text[..*end].strip_suffix("token=");
-        before.is_some_and(|it| it.ends_with(['?', '&', ';']))
-    };
-    match ends.find(is_parameter) {
-        Some(end) => format!("{}{HIDDEN}", &text[..end]).into(),
-        None => text.into(),
+    const SEPARATORS: [char; 3] = ['?', '&', ';'];
+    if !text.contains("token=") {
+        return text.into();
     }
+    let mut shown = String::with_capacity(text.len());
+    for piece in text.split_inclusive(|it| it == '/' || SEPARATORS.contains(&it)) {
+        if piece.starts_with("token=") && shown.ends_with(SEPARATORS) {
+            let end = piece.trim_end_matches(|it| it == '/' || SEPARATORS.contains(&it));
+            shown.extend(["token=", HIDDEN, &piece[end.len()..]]);
+        } else {
+            shown.push_str(piece);
+        }
+    }
+    shown.into()
 }
 
 fn params(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
@@ -198,7 +259,7 @@ fn params(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
             continue;
         }
         if SHOWN_PARAMS.contains(&&*name) {
-            let value = without_token(&bounded(decoded(value))).into_owned();
+            let value = without_token(&decoded(value)).into_owned();
             params.push((name, value.into()));
         } else if others < OTHER_PARAMS_MAX
             && name.len() <= NAME_BYTES_MAX
@@ -214,6 +275,7 @@ fn params(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::params::{OF_AGENTS, OF_EVENTS, OF_KEYS};
 
     const ID: &str = "8f246b77-f3e1-ff88-5b48-8ec93abf3e05";
 
@@ -224,6 +286,14 @@ mod tests {
             ("/v1/kv/a&token=ID", "/v1/kv/a&token=<hidden>"),
             ("/v1/kv/a%3Ftoken=ID", "/v1/kv/a?token=<hidden>"),
             ("/v1/kv/token=1", "/v1/kv/token=1"),
+            (
+                "/v1/kv/a;token=ID/b&token=1",
+                "/v1/kv/a;token=<hidden>/b&token=<hidden>",
+            ),
+            ("/v1/kv/%FF%3Chidden%3E", "/v1/kv/%FF%3Chidden>"),
+            ("/v1/ID", "/v1/<hidden>"),
+            ("/v1/agent/token/ID", "/v1/agent/token/<hidden>"),
+            ("/v1/agent/token/default", "/v1/agent/token/default"),
             ("/v1/acl/info/ID", "/v1/acl/<hidden>"),
             ("/v1/acl/%69nfo/ID", "/v1/acl/<hidden>"),
             ("//v1/acl/token/ID", "//v1/<hidden>"),
@@ -254,11 +324,13 @@ mod tests {
             )),
             "cas=7 token=<hidden> note=<hidden> pretty= dc=a?token=<hidden>"
         );
-        let (longest, name) = ("x".repeat(TEXT_BYTES_MAX), "n".repeat(NAME_BYTES_MAX));
+        let name = "n".repeat(NAME_BYTES_MAX);
         assert_eq!(
-            shown(&format!("dc={longest}&tag={longest}x&{name}&{name}n")),
-            format!("dc={longest} tag=<hidden> {name}=")
+            shown(&format!("datacenter=b&{name}&{name}n")),
+            format!("datacenter=b {name}=")
         );
+        let decisive = [OF_AGENTS, OF_EVENTS, OF_KEYS].concat();
+        assert!(decisive.iter().all(|name| SHOWN_PARAMS.contains(name)));
         let many = Vec::from_iter(('a'..='z').map(String::from)).join("&") + "&recurse";
         let many = params(&many);
         assert_eq!(

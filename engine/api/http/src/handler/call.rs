@@ -9,8 +9,8 @@ use std::{borrow::Cow, cell::Cell, ops::Deref, rc::Rc, time::Duration};
 use bytes::Bytes;
 use curia_fsm::{records::RecordOp, sessions::SessionVerb};
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, Written, auth::sees_all, json_stream::JsonStream,
-    metrics::Timed,
+    AnswerBody, Gateway, ServerRequests, Written, audit::Object, auth::sees_all,
+    json_stream::JsonStream, metrics::Timed,
 };
 use curia_query::{RecordQuery, shared::Listing};
 use curia_runtime::timer::sleep;
@@ -269,6 +269,9 @@ impl<G: Gateway> Call<'_, G> {
         op: &RecordOp,
     ) -> Result<Result<Written, String>, HttpError> {
         self.acquire(false)?;
+        if let Some(audited) = self.audited() {
+            audited.name(Object::of_record(op));
+        }
         if self.need == Permission::Command {
             let principal = self.principal().await?;
             auth::check_command(&self.context.gateway, &principal, op).await?;

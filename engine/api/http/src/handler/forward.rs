@@ -28,6 +28,7 @@ use http::{
 use wire::KvRow;
 
 use super::{
+    audit,
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
     last_results::{CachedRead, LastResults},
@@ -121,6 +122,9 @@ pub(crate) async fn relay<G: Gateway>(
         destination,
         connection: request.connection,
     };
+    if let Some(audited) = request.audited().filter(|_| audit::is_logout(parts)) {
+        Box::pin(audited.identify()).await;
+    }
     let replaced = match context.refused_token(parts) {
         Some(secret) => Box::pin(context.replace_token(parts, &secret)).await,
         None => None,
@@ -141,6 +145,9 @@ pub(crate) async fn relay<G: Gateway>(
         Box::pin(context.note_unknown_token(parts, response.body_mut())).await?;
     }
     context.note_revocation(parts, response.status()).await;
+    if let (Some(audited), StatusCode::OK) = (request.audited(), response.status()) {
+        Box::pin(audit::name_written(audited, parts, response.body_mut())).await?;
+    }
     Ok(reply(response))
 }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use curia_gateway::{ClusterRequests, Gateway};
+use curia_gateway::{ClusterRequests, Gateway, audit::Audited};
 use http::{StatusCode, request::Parts};
 
 use super::{admit::Admitted, context::Context};
@@ -29,6 +29,11 @@ pub(crate) struct Request<'r, G: Gateway> {
 }
 
 impl<G: Gateway> Request<'_, G> {
+    /// The request's entry in the audit log, if it is audited.
+    pub(crate) fn audited(&self) -> Option<&Audited> {
+        self.admitted.audited.as_ref()
+    }
+
     /// Acquires a permit for `demand`, in place of any that the request holds.
     pub(crate) fn acquire_for(&self, demand: Demand) -> Result<(), HttpError> {
         self.admitted.acquire(demand)

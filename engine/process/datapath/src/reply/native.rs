@@ -103,6 +103,9 @@ pub struct NativeSink {
 impl NativeSink {
     fn push(&self, reply: &WireReply) {
         if let Some(audited) = self.audited.take() {
+            if matches!(reply.body, ReplyBody::Written { ok: false, .. }) {
+                audited.note_no_effect();
+            }
             audited.complete(match &reply.body {
                 ReplyBody::Failed(failure) => curia_http::status_of(failure),
                 ReplyBody::Txn(result) if !result.errors.is_empty() => 409,

@@ -12,7 +12,7 @@ use curia_datapath::routing::{any_router::AnyRouter, router::Router};
 use curia_fsm::{catalog::RegisterRequest, records, records::RecordOp};
 use curia_gateway::{
     AnswerBody, ClusterRequests, ServerRequests,
-    auth::{AclResolver, Principal, check_command},
+    auth::{AclResolver, Principal, check_command, unix_time_ns},
 };
 use curia_http::{HttpService, status_of};
 use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
@@ -20,7 +20,7 @@ use curia_membership::{
     clients::CatalogWrite,
     events::{EventKind, Occurrence},
 };
-use curia_query::{AclQuery, AgentQuery, RecordQuery};
+use curia_query::{AclQuery, AgentQuery, RecordQuery, acl::View};
 use http::Method;
 use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Uuid, Wait, limits};
 
@@ -100,6 +100,16 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
         RecordQuery::Acl(AclQuery::Resolve { secret, .. }) => {
             call.admit_as(&Method::GET, "/v1/acl/token/self")?;
             token = (query.mode != ReadMode::Stale).then_some(secret);
+        }
+        // For the audit log of a client agent. This server's clock decides whether the token has expired.
+        RecordQuery::Acl(AclQuery::TokenSelf { secret, .. }) => {
+            call.admit_as(&Method::GET, "/v1/acl/token/self")?;
+            let view = View {
+                now_ns: unix_time_ns(),
+                hide_secrets: true,
+            };
+            let own = RecordQuery::from(AclQuery::TokenSelf { secret, view });
+            query.body = QueryBody::Record(own.encode());
         }
         RecordQuery::Agent(AgentQuery::Node { node }) => {
             call.admit_as(&Method::GET, &format!("/v1/catalog/node/{node}"))?;

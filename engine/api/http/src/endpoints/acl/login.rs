@@ -135,9 +135,8 @@ pub(super) async fn logout<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         let why = "Supplied token does not exist: send the token to log out";
         return Err(HttpError::new(StatusCode::UNAUTHORIZED, why));
     }
-    if context.auditor.get().is_some() {
-        // The audit log takes the accessor from the cache, since the token is about to be deleted.
-        let _ = call.principal().await;
+    if let Some(audited) = call.audited() {
+        audited.identify().await;
     }
     let view = whole();
     let query = AclQuery::TokenSelf { secret, view }.into();

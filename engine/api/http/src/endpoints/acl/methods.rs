@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use curia_fsm::{Feature, Refusal, login::LoginCommand};
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, Written, json_stream::JsonStream, metrics::Timed,
+    AnswerBody, Gateway, ServerRequests, Written, audit::Object, json_stream::JsonStream,
+    metrics::Timed,
 };
 use curia_login::{
     config::{Config, KeySource, check_type},
@@ -201,6 +202,9 @@ pub(super) async fn write<G: Gateway>(
             "auth methods need feature level {}, which the cluster has not reached: upgrade every server",
             Feature::AuthMethods.level()
         )));
+    }
+    if let Some(audited) = call.audited() {
+        audited.name(vec![Object::of_login(command)]);
     }
     let _timer = call.context.meter.begin(Timed::AclApply);
     let written = gateway.server()?.record(command.encode()).await;

@@ -4,12 +4,14 @@
 //! of them, and nothing is changed. A read-only transaction does not enter the log; it honours `stale` and
 //! `consistent` and reports how fresh its result is, also when it fails.
 
+mod audit;
 mod results;
 mod txn_catalog;
 mod value;
 
 use std::borrow::Cow;
 
+pub(crate) use audit::name_forwarded;
 use bytes::Bytes;
 use curia_gateway::{AnswerBody, Gateway, ServerRequests, metrics::Timed, rate_limit::Rated};
 use http::StatusCode;
@@ -123,23 +125,26 @@ pub(crate) async fn answer<G: Gateway>(request: &Request<'_, G>, body: &mut Uplo
     let (context, parts) = (request.context, request.parts);
     let params = Params::of(parts, Some(&context.info.datacenter), &[])?;
     if let Some(datacenter) = &params.dc {
+        name_forwarded(request, body).await?;
         return datacenters::forward(request, body, datacenter).await;
     }
     let limit = BodyLimit::of_txn(&context.limits());
     let body = request.read_body(body, limit).await?;
     let body = json_text::valid_utf8(body, limit.bytes_max).map_err(|it| limit.explain(it))?;
     let principal = context.principal(parts, &params).await?;
-    put(context, &principal, &params, &body).await
+    put(request, &principal, &params, &body).await
 }
 
 async fn put<G: Gateway>(
-    context: &Context<G>,
+    request: &Request<'_, G>,
     principal: &Principal,
     params: &Params<'_>,
     body: &[u8],
 ) -> Outcome<G> {
+    let context = request.context;
     let style = context.style(params.pretty);
     let items = parse(body, context.limits().txn_ops_max)?;
+    audit::name(request, &items);
     if items.iter().any(|item| item.kv.is_none()) {
         return mixed(context, principal, params, &items, style).await;
     }

@@ -1,0 +1,194 @@
+//! Finds and caches what an event says of a token: its accessor, its description and the time of its creation.
+//!
+//! The resolver knows only the accessor, so the token is read once more, and again after it has changed. An identity
+//! names a caller, and never authorizes one.
+
+use std::{cell::RefCell, pin::Pin, rc::Rc};
+
+use ahash::{AHashMap, RandomState};
+use curia_query::{AclQuery, acl::View};
+use serde::Deserialize;
+use subtle::ConstantTimeEq;
+use wire::{FailureKind, ReadMode, Uuid};
+
+use super::text::{TEXT_BYTES_MAX, string};
+use crate::{
+    Cluster,
+    auth::{AclResolver, ask, unix_time_ns},
+};
+
+/// Most identities that an executor caches. One more evicts them all.
+const IDENTITIES_MAX: usize = 16 * 1024;
+
+/// A token as its events show it.
+pub(super) struct Identity {
+    pub(super) secret: Box<str>,
+    /// The field `auth`.
+    pub(super) json: Vec<u8>,
+    validity: Validity,
+}
+
+/// For how long an identity holds.
+enum Validity {
+    /// It was read from the state, and holds while the token has this stamp.
+    Stamp(u64),
+    /// Only the resolver knows the token. It holds while the token has this stamp and this accessor.
+    Resolved(u64, Box<str>),
+}
+
+/// The fields of a token that are recorded.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Token {
+    #[serde(rename = "AccessorID")]
+    accessor: String,
+    description: Option<String>,
+    create_time: Option<String>,
+}
+
+impl Identity {
+    fn new(secret: &str, token: &Token, validity: Validity) -> Rc<Self> {
+        let mut json = br#"{"accessor_id":"#.to_vec();
+        string(&mut json, &token.accessor, secret, TEXT_BYTES_MAX);
+        for (start, value) in [
+            (r#","description":"#, &token.description),
+            (r#","create_time":"#, &token.create_time),
+        ] {
+            if let Some(value) = value {
+                json.extend_from_slice(start.as_bytes());
+                string(&mut json, value, secret, TEXT_BYTES_MAX);
+            }
+        }
+        json.push(b'}');
+        Rc::new(Self {
+            secret: secret.into(),
+            json,
+            validity,
+        })
+    }
+
+    fn of_accessor(secret: &str, accessor: &str, stamp: u64) -> Rc<Self> {
+        let token = Token {
+            accessor: accessor.to_owned(),
+            ..Token::default()
+        };
+        Self::new(secret, &token, Validity::Resolved(stamp, accessor.into()))
+    }
+}
+
+/// One executor's identities. It is a trait so that an entry of the audit log need not be generic.
+pub(super) trait Identities {
+    fn resolver(&self) -> &AclResolver;
+
+    /// The identity of a token, if that needs no lookup.
+    fn known(&self, secret: &str) -> Option<Rc<Identity>>;
+
+    /// The identity that the resolver last saw for a token, even if that is revoked.
+    fn last_seen(&self, secret: &str) -> Option<Rc<Identity>>;
+
+    fn look_up<'a>(
+        &'a self,
+        secret: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Option<Rc<Identity>>> + 'a>>;
+}
+
+pub(super) struct Cache<G> {
+    resolver: Rc<AclResolver>,
+    gateway: G,
+    hasher: RandomState,
+    by_hash: RefCell<AHashMap<u64, Rc<Identity>>>,
+}
+
+impl<G: Cluster> Cache<G> {
+    pub(super) fn new(resolver: Rc<AclResolver>, gateway: G) -> Self {
+        Self {
+            resolver,
+            gateway,
+            hasher: RandomState::new(),
+            by_hash: RefCell::default(),
+        }
+    }
+
+    fn insert(&self, identity: Rc<Identity>) -> Rc<Identity> {
+        let mut by_hash = self.by_hash.borrow_mut();
+        if by_hash.len() >= IDENTITIES_MAX {
+            by_hash.clear();
+        }
+        by_hash.insert(
+            self.hasher.hash_one(&*identity.secret),
+            Rc::clone(&identity),
+        );
+        identity
+    }
+
+    async fn read(&self, secret: &str) -> Option<Rc<Identity>> {
+        let (resolver, gateway) = (&self.resolver, &self.gateway);
+        let stamp = gateway.token_stamp(secret);
+        let resolved = |accessor: &str| Identity::of_accessor(secret, accessor, stamp);
+        // The recovery token is not stored, and must not leave this agent.
+        if let Some(Ok(principal)) = resolver.known(gateway, secret)
+            && Uuid::parse(principal.accessor()).is_none()
+        {
+            return Some(self.insert(resolved(principal.accessor())));
+        }
+        let query = AclQuery::TokenSelf {
+            secret: secret.to_owned(),
+            view: View {
+                now_ns: unix_time_ns(),
+                hide_secrets: true,
+            },
+        };
+        match ask::<_, Option<Token>>(gateway, ReadMode::Stale, &query.into()).await {
+            Ok(Some(token)) => {
+                Some(self.insert(Identity::new(secret, &token, Validity::Stamp(stamp))))
+            }
+            Err(why) if !matches!(why.kind, FailureKind::Invalid | FailureKind::Forbidden) => None,
+            // The leader or the primary datacenter may have it, and servers before 0.5 refuse this query on a link.
+            Ok(None) | Err(_) => {
+                let principal = resolver.bearer_of(gateway, secret).await.ok()?;
+                let accessor = Some(principal.accessor()).filter(|it| !it.is_empty())?;
+                Some(self.insert(resolved(accessor)))
+            }
+        }
+    }
+}
+
+impl<G: Cluster> Identities for Cache<G> {
+    fn resolver(&self) -> &AclResolver {
+        &self.resolver
+    }
+
+    fn known(&self, secret: &str) -> Option<Rc<Identity>> {
+        let by_hash = self.by_hash.borrow();
+        let identity = by_hash.get(&self.hasher.hash_one(secret))?;
+        let now = self.gateway.token_stamp(secret);
+        let holds = match &identity.validity {
+            Validity::Stamp(stamp) => *stamp == now,
+            Validity::Resolved(stamp, accessor) => {
+                let principal = self.resolver.known(&self.gateway, secret)?.ok()?;
+                *stamp == now && principal.accessor() == &**accessor
+            }
+        };
+        let is_same = bool::from(identity.secret.as_bytes().ct_eq(secret.as_bytes()));
+        (holds && is_same).then(|| Rc::clone(identity))
+    }
+
+    fn last_seen(&self, secret: &str) -> Option<Rc<Identity>> {
+        let known = self.resolver.known(&self.gateway, secret);
+        let principal = (known.and_then(Result::ok)).or_else(|| self.resolver.last_seen(secret))?;
+        Some(Identity::of_accessor(secret, principal.accessor(), 0))
+    }
+
+    fn look_up<'a>(
+        &'a self,
+        secret: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Option<Rc<Identity>>> + 'a>> {
+        Box::pin(async move {
+            // Another request may have looked it up meanwhile.
+            match self.known(secret) {
+                None => self.read(secret).await,
+                known => known,
+            }
+        })
+    }
+}
