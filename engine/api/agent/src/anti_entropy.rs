@@ -22,8 +22,7 @@ use curia_gateway::{
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_registry::local::{Item, Origin};
-use curia_runtime::timer::sleep;
-use futures_lite::FutureExt;
+use curia_runtime::timer::{self, sleep};
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
 use crate::{
@@ -117,7 +116,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 Err(failure) => {
                     self.seen = None;
                     log::debug!(target: "agent", "cannot sync the catalog: {}", failure.message);
-                    self.agent.retry.rung().or(sleep(pause)).await;
+                    timer::timeout(pause, self.agent.retry.rung()).await;
                     pause = (pause * 2).min(RETRY_LONGEST);
                 }
             }
@@ -127,15 +126,11 @@ impl<G: Gateway> AntiEntropy<G> {
     /// Waits for a change, or until everything is due: changes that keep coming do not put that off.
     async fn wait(&mut self) {
         let left = Duration::from_millis(self.full_at_ms.saturating_sub(now_ms()));
-        let due = async {
-            sleep(if self.withheld {
-                left.min(LEVEL_INTERVAL)
-            } else {
-                left
-            })
-            .await;
+        let left = match self.withheld {
+            true => left.min(LEVEL_INTERVAL),
+            false => left,
         };
-        self.agent.changed.rung().or(due).await;
+        timer::timeout(left, self.agent.changed.rung()).await;
         if self.withheld && Feature::Locality.is_on(self.gateway.feature_level()) {
             (self.withheld, self.seen) = (false, None);
         }

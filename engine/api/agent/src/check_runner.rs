@@ -22,10 +22,10 @@ use curia_runtime::{
     dial::{DialError, connect},
     owned_task::OwnedTask,
     stream::Stream,
-    timer::sleep,
+    timer,
 };
 use curia_syntax::go_compat::quote;
-use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
+use futures_lite::{AsyncRead, AsyncWrite, future::poll_fn};
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::{
@@ -90,11 +90,8 @@ pub(crate) async fn tcp(reach: &Reach, check: &TcpCheck, timeout: Duration) -> C
             Err(why) => (Status::Critical, why),
         }
     };
-    let late = async {
-        sleep(timeout).await;
-        (Status::Critical, format!("dial tcp {address}: i/o timeout"))
-    };
-    run.or(late).await
+    let late = || (Status::Critical, format!("dial tcp {address}: i/o timeout"));
+    timer::timeout(timeout, run).await.unwrap_or_else(late)
 }
 
 /// Asks by HTTP: 2xx is passing, 429 warning, anything else critical.
@@ -107,12 +104,9 @@ pub(crate) async fn http(
     let started = Instant::now();
     let (method, url) = (&check.method, redacted(&check.url));
     let mut location = url.clone();
-    let late = async {
-        sleep(timeout).await;
-        Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".to_owned())
-    };
-    let answer = exchange(reach, check, &mut location).or(late).await;
-    let answer = match answer {
+    let late = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
+    let answer = timer::timeout(timeout, exchange(reach, check, &mut location)).await;
+    let answer = match answer.unwrap_or_else(|| Err(late.to_owned())) {
         Ok(answer) => answer,
         Err(why) => {
             let mut name = method.to_ascii_lowercase();
@@ -178,17 +172,12 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> Option<Result<Stream, String
         let finished = poll_fn(|cx| {
             for (at, attempt) in attempts.iter_mut().enumerate() {
                 if let Poll::Ready(result) = attempt.as_mut().poll(cx) {
-                    return Poll::Ready(Some((at, result)));
+                    return Poll::Ready((at, result));
                 }
             }
             Poll::Pending
         });
-        let slow = async {
-            sleep(FALLBACK_DELAY).await;
-            None
-        };
-        let finished = finished.or(slow).await;
-        match finished {
+        match timer::timeout(FALLBACK_DELAY, finished).await {
             Some((_, Ok(stream))) => return Some(Ok(stream)),
             Some((at, Err(why))) => {
                 drop(attempts.remove(at));
@@ -291,10 +280,7 @@ async fn tail(mut held: Held, bytes_max: usize, timeout: Duration) -> String {
             }
         }
     };
-    let late = async {
-        sleep(timeout).await;
-    };
-    reading.or(late).await;
+    timer::timeout(timeout, reading).await;
     kept.drain(..kept.len().saturating_sub(bytes_max));
     String::from_utf8_lossy(&kept).into_owned()
 }

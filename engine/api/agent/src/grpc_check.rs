@@ -22,8 +22,8 @@ use curia_registry::{
     local::{GrpcCheck, Status},
     target::split_host_port,
 };
-use curia_runtime::{owned_task::OwnedTask, timer::sleep};
-use futures_lite::{FutureExt, future::poll_fn};
+use curia_runtime::{owned_task::OwnedTask, timer};
+use futures_lite::future::poll_fn;
 use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Body, client::conn::http2, rt::Executor};
@@ -47,12 +47,10 @@ const CODES: &str = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFou
 
 /// Passing if the service reports `SERVING`, otherwise critical. The output matches Consul's.
 pub(crate) async fn run(reach: &Reach, check: &GrpcCheck, timeout: Duration) -> CheckResult {
-    let late = async {
-        sleep(timeout).await;
-        Err(rpc_error("DeadlineExceeded", "context deadline exceeded"))
-    };
     let target = &check.target;
-    match connect_and_call(reach, check).or(late).await {
+    let late = || Err(rpc_error("DeadlineExceeded", "context deadline exceeded"));
+    let status = timer::timeout(timeout, connect_and_call(reach, check)).await;
+    match status.unwrap_or_else(late) {
         Ok("SERVING") => (Status::Passing, format!("gRPC check {target}: success")),
         Ok(other) => (
             Status::Critical,

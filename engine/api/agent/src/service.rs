@@ -27,10 +27,9 @@ use curia_runtime::{
     notify::{News, Signal},
     pacing::{self, Work},
     sync::Semaphore,
-    timer::sleep,
+    timer::{self, sleep},
     worker_thread::WorkerThread,
 };
-use futures_lite::FutureExt;
 
 pub use crate::slots::RUNS_IN_FLIGHT_MAX;
 use crate::{
@@ -216,10 +215,7 @@ impl Agent {
                 self.told_news.next().await;
             }
         };
-        let late = async {
-            sleep(TOLD_WITHIN).await;
-        };
-        told.or(late).await;
+        timer::timeout(TOLD_WITHIN, told).await;
     }
 
     /// Persists the changes that no request waits for.
@@ -340,11 +336,8 @@ impl Agent {
                 self.event_news.next().await;
             }
         };
-        let late = async {
-            sleep(Duration::from_millis(wait_ms.into())).await;
-        };
         if index > 0 {
-            differs.or(late).await;
+            timer::timeout(Duration::from_millis(wait_ms.into()), differs).await;
         }
         listing()
     }
@@ -412,10 +405,7 @@ impl Agent {
                 }
             }
         };
-        let late = async {
-            sleep(Duration::from_millis(wait_ms.into())).await;
-        };
-        differs.or(late).await;
+        timer::timeout(Duration::from_millis(wait_ms.into()), differs).await;
     }
 
     /// Expires TTL checks.
@@ -427,10 +417,7 @@ impl Agent {
                 None => rung.await,
                 Some(next_ms) => {
                     let left = Duration::from_millis(next_ms.saturating_sub(now_ms()));
-                    let due = async {
-                        sleep(left).await;
-                    };
-                    rung.or(due).await;
+                    timer::timeout(left, rung).await;
                 }
             }
             let expired = self.with_local(|local| local.expire(now_ms()));

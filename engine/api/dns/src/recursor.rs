@@ -11,8 +11,8 @@ use std::{
 
 use curia_config::dns::DnsOptions;
 use curia_io::random::random_u64;
-use curia_runtime::{dial::connect, fd_limit, stream::Stream, timer::sleep};
-use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt};
+use curia_runtime::{dial::connect, fd_limit, stream::Stream, timer};
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use hickory_proto::{
     op::{Header, MessageType, ResponseCode},
     serialize::binary::BinDecodable,
@@ -47,11 +47,9 @@ impl Recursors {
         let mut failure = "there are no recursors".to_owned();
         let shuffled = options.shuffle_recursors.then_some(options.recursors.len());
         for recursor in permutation(&options.recursors, shuffled.as_slice()) {
-            let late = async {
-                sleep(options.recursor_timeout).await;
-                Err(ErrorKind::TimedOut.into())
-            };
-            match exchange(*recursor, request).or(late).await {
+            let response =
+                timer::timeout(options.recursor_timeout, exchange(*recursor, request)).await;
+            match response.unwrap_or(Err(ErrorKind::TimedOut.into())) {
                 Ok(response) => return Ok(response),
                 Err(why) => failure = format!("recursor {recursor}: {why}"),
             }

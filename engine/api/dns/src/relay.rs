@@ -16,7 +16,7 @@ use crate::{
     datagrams::{BATCH_MAX, DatagramSocket, Inbox},
     recursor::{open, read_datagram, read_message, write_message},
     request::Transport,
-    service::{CONNECTIONS_MAX, Listener, REQUESTS_MAX, timed_out},
+    service::{CONNECTIONS_MAX, Listener, REQUESTS_MAX, in_time},
 };
 
 /// Relays the requests of `listener` to `server` until `ended` is set. Requests under way are still answered.
@@ -57,7 +57,7 @@ async fn relay_udp(socket: Rc<DatagramSocket>, mut readable: Readiness, server: 
                 socket.send(&[response], &mut [peer]);
                 Ok(())
             };
-            curia_runtime::spawn_local(exchange.or(timed_out())).detach();
+            curia_runtime::spawn_local(in_time(exchange)).detach();
         }
         match is_drained {
             true => readable.ready(socket.fd()).await,
@@ -69,18 +69,18 @@ async fn relay_udp(socket: Rc<DatagramSocket>, mut readable: Readiness, server: 
 async fn relay_tcp(socket: Socket, server: SocketAddr, ended: Latch) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     let mut client = Stream::new(socket)?;
-    let mut request = read_message(&mut client).or(timed_out()).await?;
-    let mut upstream = open(server, Transport::Tcp).or(timed_out()).await?;
+    let mut request = in_time(read_message(&mut client)).await?;
+    let mut upstream = in_time(open(server, Transport::Tcp)).await?;
     loop {
         let exchange = async {
             write_message(&mut upstream, &request).await?;
             write_message(&mut client, &read_message(&mut upstream).await?).await
         };
-        exchange.or(timed_out()).await?;
+        in_time(exchange).await?;
         let closed = async {
             ended.wait().await;
             Err(io::ErrorKind::ConnectionAborted.into())
         };
-        request = closed.or(read_message(&mut client)).or(timed_out()).await?;
+        request = in_time(closed.or(read_message(&mut client))).await?;
     }
 }

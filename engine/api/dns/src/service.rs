@@ -12,9 +12,8 @@ use curia_runtime::{
     pacing::{self, Work},
     reactor,
     stream::Stream,
-    timer::sleep,
+    timer,
 };
-use futures_lite::FutureExt;
 use socket2::Socket;
 
 use crate::{
@@ -201,7 +200,7 @@ impl DnsService {
         socket.set_tcp_nodelay(true)?;
         let mut stream = Stream::new(socket)?;
         loop {
-            let message = read_message(&mut stream).or(timed_out()).await?;
+            let message = in_time(read_message(&mut stream)).await?;
             let responses = match Request::parse(&message, source, Transport::Tcp) {
                 Ok(request) => {
                     let route = self.resolver.route(&request);
@@ -211,16 +210,15 @@ impl DnsService {
                 Err(None) => return Ok(()),
             };
             for response in responses {
-                write_message(&mut stream, &response)
-                    .or(timed_out())
-                    .await?;
+                in_time(write_message(&mut stream, &response)).await?;
             }
             reactor::let_others_run().await;
         }
     }
 }
 
-pub(crate) async fn timed_out<T>() -> io::Result<T> {
-    sleep(CONNECTION_TIMEOUT).await;
-    Err(io::ErrorKind::TimedOut.into())
+/// Fails if `work` takes longer than [`CONNECTION_TIMEOUT`].
+pub(crate) async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let result = timer::timeout(CONNECTION_TIMEOUT, work).await;
+    result.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
 }

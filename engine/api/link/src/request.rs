@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_runtime::timer::sleep;
+use curia_runtime::timer;
 use futures_lite::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 
@@ -170,7 +170,7 @@ async fn exchange_buffering(
             Err(error @ LinkError::OutcomeUnknown(_)) if !request.is_read => return Err(error),
             Err(error) => error,
         };
-        Box::pin(link.unusable().or(sleep(LINK_FAILURE_LAG))).await;
+        Box::pin(timer::timeout(LINK_FAILURE_LAG, link.unusable())).await;
         if link.is_usable() || Instant::now() >= deadline {
             return Err(error);
         }

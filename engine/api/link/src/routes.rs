@@ -12,7 +12,6 @@ use std::{
 use bytes::Bytes;
 use curia_config::http_rules::{HttpRules, admit};
 use curia_runtime::latch::Latch;
-use futures_lite::FutureExt;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use wire::{Failure, FailureKind, limits};
 
@@ -93,20 +92,26 @@ impl LinkCall {
 
     /// Reads the whole body, which must not exceed `bytes_max`.
     pub async fn payload(&mut self, bytes_max: usize) -> Result<Bytes, Failure> {
-        let late = self.late();
-        let whole = self.body.whole(bytes_max).or(late).await;
+        let whole = in_time(self.body_timeout, self.body.whole(bytes_max)).await;
         whole.map_err(|Broken(why)| Failure::new(FailureKind::Invalid, why))
     }
 
-    /// Fails once the time for receiving a body is over.
-    pub fn late<T>(&self) -> impl Future<Output = Result<T, Broken>> + use<T> {
-        let timeout = self.body_timeout;
-        async move {
-            curia_runtime::timer::sleep(timeout).await;
-            let why = format!("the body was not received within {timeout:?}");
-            Err(Broken(why))
-        }
+    /// Awaits `read`, which fails once the time for receiving a body is over.
+    pub async fn in_time<T>(
+        &self,
+        read: impl Future<Output = Result<T, Broken>>,
+    ) -> Result<T, Broken> {
+        in_time(self.body_timeout, read).await
     }
+}
+
+async fn in_time<T>(
+    limit: Duration,
+    read: impl Future<Output = Result<T, Broken>>,
+) -> Result<T, Broken> {
+    let late = || Broken(format!("the body was not received within {limit:?}"));
+    let result = curia_runtime::timer::timeout(limit, read).await;
+    result.ok_or_else(late)?
 }
 
 /// Extends the text with which `rules` refuse `path` to the agent at `ip`. Without the rule and its owner, the

@@ -12,11 +12,11 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use curia_io::{Interest, Readiness};
-use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt};
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use socket2::{Domain, Protocol, Socket, Type};
 use wire::{Frame, FrameDecoder, FrameKind, Hello, RequestId, ShardId, WireError};
 
-use crate::{reactor, stream::Stream, timer::sleep};
+use crate::{reactor, stream::Stream, timer};
 
 /// How long connecting and the first exchange may take.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,11 +53,8 @@ pub async fn dial(
     address: SocketAddr,
     bind: Option<IpAddr>,
 ) -> Result<(Socket, Stream), DialError> {
-    let late = async {
-        sleep(DIAL_TIMEOUT).await;
-        Err(DialError::Timeout)
-    };
-    connect(address, bind).or(late).await
+    let connected = timer::timeout(DIAL_TIMEOUT, connect(address, bind)).await;
+    connected.ok_or(DialError::Timeout)?
 }
 
 /// As [`dial`], for a caller with its own timeout.
@@ -118,11 +115,8 @@ pub async fn next_frame(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
 ) -> Result<Frame, DialError> {
-    let late = async {
-        sleep(DIAL_TIMEOUT).await;
-        Err(DialError::Timeout)
-    };
-    read_frame(stream, decoder).or(late).await
+    let frame = timer::timeout(DIAL_TIMEOUT, read_frame(stream, decoder)).await;
+    frame.ok_or(DialError::Timeout)?
 }
 
 /// Waits for the next frame, without a time limit.

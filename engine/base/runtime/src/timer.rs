@@ -3,8 +3,10 @@
 use std::{
     pin::Pin,
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
+
+use pin_project_lite::pin_project;
 
 use crate::executor::fallback;
 
@@ -38,5 +40,72 @@ impl Future for Sleep {
                 State::Fallback(timer) => return timer.poll(cx),
             };
         }
+    }
+}
+
+/// The result of `work`; `None` if it takes longer than `duration`, counted from the first poll.
+///
+/// `work` is polled first: its result counts if both are ready, and no timer is set if it is ready at once.
+#[inline]
+pub fn timeout<F: Future>(duration: Duration, work: F) -> Timeout<F> {
+    let sleep = sleep(duration);
+    Timeout { work, sleep }
+}
+
+/// [`timeout`] with the time that is left until `deadline` at this call. `work` is polled once even after it.
+pub fn timeout_at<F: Future>(deadline: Instant, work: F) -> Timeout<F> {
+    timeout(deadline.saturating_duration_since(Instant::now()), work)
+}
+
+pin_project! {
+    /// The future of [`timeout`]. An `async fn` would store `work` twice.
+    #[must_use = "a future does nothing until it is polled"]
+    pub struct Timeout<F> {
+        #[pin]
+        work: F,
+        sleep: Sleep,
+    }
+}
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Option<F::Output>;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        match this.work.poll(cx) {
+            Poll::Ready(result) => Poll::Ready(Some(result)),
+            Poll::Pending => Pin::new(this.sleep).poll(cx).map(|()| None),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+    use crate::executor::block_on;
+
+    const SHORT: Duration = Duration::from_millis(2);
+
+    #[test]
+    fn work_that_takes_too_long_is_given_up() {
+        block_on(async {
+            let begun = Instant::now();
+            assert_eq!(timeout(SHORT, pending::<()>()).await, None);
+            assert!(begun.elapsed() >= SHORT);
+            assert_eq!(timeout_at(begun, pending::<()>()).await, None);
+            let long = Duration::from_secs(3600);
+            assert_eq!(timeout(long, sleep(SHORT)).await, Some(()));
+        });
+    }
+
+    #[test]
+    fn work_that_is_ready_wins_after_the_deadline() {
+        block_on(async {
+            assert_eq!(timeout(Duration::ZERO, ready(1)).await, Some(1));
+            assert_eq!(timeout_at(Instant::now(), ready(2)).await, Some(2));
+        });
     }
 }

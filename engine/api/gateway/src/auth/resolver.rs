@@ -38,9 +38,8 @@ use curia_runtime::{
     pacing::{self, Work},
     reactor::yield_round,
     sync::{Permit, Semaphore},
-    timer::sleep,
+    timer,
 };
-use futures_lite::FutureExt;
 use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
@@ -330,11 +329,7 @@ impl AclResolver {
             return None;
         }
         let permit = async { self.watcher_lookups.acquire_permit(1).await.ok() };
-        let late = async {
-            sleep(gateway.info().hold).await;
-            None
-        };
-        permit.or(late).await
+        timer::timeout(gateway.info().hold, permit).await.flatten()
     }
 
     /// Looks a token up, and caches the result. The outer error is why it could not be looked up.

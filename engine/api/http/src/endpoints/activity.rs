@@ -10,9 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::{operator::Operation, survey::Topic};
-use curia_runtime::timer::sleep;
+use curia_runtime::timer;
 use curia_syntax::go_compat::{parse_uint, quote};
-use futures_lite::FutureExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wire::ShardId;
@@ -73,13 +72,8 @@ async fn of_leader<G: Gateway>(gateway: &G, after_s: u64) -> Option<Value> {
     if gateway.status().leader.is_empty() {
         return None;
     }
-    let server = gateway.server().ok()?;
-    let answered = async { server.operate(Operation::Activity { after_s }).await.ok() };
-    let timed_out = async {
-        sleep(LEADER_TIMEOUT).await;
-        None
-    };
-    let json = answered.or(timed_out).await?;
+    let answered = gateway.server().ok()?.operate(Operation::Activity { after_s });
+    let json = timer::timeout(LEADER_TIMEOUT, answered).await?.ok()?;
     serde_json::from_slice(&json).ok().filter(Value::is_object)
 }
 

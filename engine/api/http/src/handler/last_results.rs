@@ -18,7 +18,7 @@ use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::{Gateway, auth::Principal};
 use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN};
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::{self, sleep};
 use futures_lite::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
@@ -78,7 +78,7 @@ impl Permissions {
         };
         if links.link(Instant::now()).await.is_ok() {
             let resolved = async { drop(resolver.bearer_of(&context.gateway, token).await) };
-            resolved.or(sleep(SERVER_TIMEOUT)).await;
+            timer::timeout(SERVER_TIMEOUT, resolved).await;
         }
         resolver.extendable(token).map(Self::Resolved)
     }

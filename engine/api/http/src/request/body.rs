@@ -8,7 +8,7 @@ use std::{fmt::Display, pin::Pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use curia_config::http_limits::{HttpLimits, UNWANTED_BYTES_MAX};
-use futures_lite::{FutureExt, future::poll_fn};
+use futures_lite::future::poll_fn;
 use http::{HeaderMap, StatusCode, header};
 use hyper::body::{Body, Frame, Incoming};
 
@@ -243,12 +243,9 @@ async fn next_within(
     body: &mut Incoming,
     timeout: Duration,
 ) -> Result<Option<hyper::Result<Frame<Bytes>>>, HttpError> {
-    let late = async {
-        curia_runtime::timer::sleep(timeout).await;
-        Err(HttpError::timeout(LATE))
-    };
-    let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx).map(Ok));
-    frame.or(late).await
+    let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx));
+    let frame = curia_runtime::timer::timeout(timeout, frame).await;
+    frame.ok_or_else(|| HttpError::timeout(LATE))
 }
 
 /// The next piece; trailers are skipped.

@@ -20,7 +20,11 @@ use curia_gateway::{
 };
 use curia_membership::wan::{NoRoute, WanStatus};
 use curia_query::{AclQuery, acl::View};
-use curia_runtime::{sync::Semaphore, timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{
+    sync::Semaphore,
+    timer::{self, sleep},
+    worker_thread::WorkerThread,
+};
 use futures_lite::FutureExt;
 use http::{Method, Response};
 use wire::{Failure, FailureKind, ReadMode};
@@ -36,15 +40,6 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 pub const PING_ROUTE: &str = "wan/ping";
 /// A link that takes longer to answer a ping is closed. Pings queue behind large responses, unlike probes.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The result of `work`; `None` if it takes longer than `timeout`.
-pub async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Option<T> {
-    let late = async {
-        sleep(timeout).await;
-        None
-    };
-    async { Some(work.await) }.or(late).await
-}
 
 /// The operations that need the server's transport.
 pub trait WanControl {
@@ -216,8 +211,7 @@ impl Links for Remote {
             if let Some(link) = self.usable() {
                 return Ok(link);
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            let dialled = within(left, self.dial()).await;
+            let dialled = timer::timeout_at(deadline, self.dial()).await;
             let dialled = dialled.unwrap_or(Err(NoRoute::Unreachable));
             dialled.map_err(|no_route| no_route.text().to_owned())
         })
@@ -239,7 +233,7 @@ async fn watch(state: Arc<WanState>, address: SocketAddr, link: Link) {
     };
     let silent = async {
         let ping = LinkRequest::internal(PING_ROUTE, Bytes::new(), true);
-        while let Some(Ok(_)) = within(PING_TIMEOUT, link.send(&ping)).await {
+        while let Some(Ok(_)) = timer::timeout(PING_TIMEOUT, link.send(&ping)).await {
             sleep(PING_TIMEOUT / 3).await;
         }
     };

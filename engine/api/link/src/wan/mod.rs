@@ -13,7 +13,7 @@ mod state;
 
 pub use failover::{EXECUTE_ROUTE, RemoteExecution};
 pub use links::is_local_token;
-pub use links::{PING_ROUTE, PROBE_INTERVAL, PROBE_TIMEOUT, Wan, WanControl, within};
+pub use links::{PING_ROUTE, PROBE_INTERVAL, PROBE_TIMEOUT, Wan, WanControl};
 pub use primary::{
     LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, Pending, RESOLVE_ROUTE, STATUS_ROUTE, parse,
     read,

@@ -18,12 +18,13 @@ use curia_query::{
     acl::{Resolved, View},
     wan::{ReplicationState, WanQuery},
 };
+use curia_runtime::timer;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait, limits};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    links::{PROBE_TIMEOUT, Wan, within},
+    links::{PROBE_TIMEOUT, Wan},
     state::ReplicationStatus,
 };
 use crate::{Broken, LinkRequest};
@@ -141,7 +142,8 @@ impl Wan {
         let links = self.links(&primary.datacenter).ok()?;
         let datacenter = Bytes::from(self.state.own.name.datacenter.clone());
         let request = LinkRequest::internal(RESOLVE_ROUTE, datacenter, true).with_token(secret);
-        let resolved = within(PROBE_TIMEOUT, crate::call(&*links, &request, PROBE_TIMEOUT)).await?;
+        let resolved =
+            timer::timeout(PROBE_TIMEOUT, crate::call(&*links, &request, PROBE_TIMEOUT)).await?;
         let resolved: Option<Resolved> = parse(&resolved.ok()?).ok()?;
         resolved.filter(|resolved| resolved.secret == secret)
     }
@@ -294,7 +296,7 @@ impl Wan {
                     .map_err(internal)?,
             )
         };
-        (within(PROBE_TIMEOUT, asked).await).unwrap_or_else(|| Err(no_leader()))
+        (timer::timeout(PROBE_TIMEOUT, asked).await).unwrap_or_else(|| Err(no_leader()))
     }
 }
 

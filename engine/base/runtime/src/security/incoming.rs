@@ -13,7 +13,7 @@ use curia_tls::{
     Claim, Credentials, HANDSHAKE_RECORD, Policy, Port, TlsError,
     cluster_key::{ClusterKey, Nonce, Transcript, nonce},
 };
-use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt, io};
+use futures_lite::{AsyncReadExt, AsyncWriteExt, io};
 use socket2::Socket;
 use wire::{Frame, FrameDecoder};
 
@@ -24,7 +24,7 @@ use super::{
 use crate::{
     dial::{DialError, read_frame},
     stream::{Detached, Stream},
-    timer::sleep,
+    timer,
 };
 
 /// How long a refused connection stays open, and how many bytes it may still send. Closing a socket with
@@ -77,11 +77,9 @@ impl Security {
             self.https_handshakes.accept(&mut stream, session).await
         };
         let timeout = policy.settings().https.handshake_timeout;
-        let late = async {
-            sleep(timeout).await;
-            Err(late_handshake(timeout, "https"))
-        };
-        match self.https_handshakes.bounded(accept.or(late)).await {
+        let late = || Err(late_handshake(timeout, "https"));
+        let accept = async { timer::timeout(timeout, accept).await.unwrap_or_else(late) };
+        match self.https_handshakes.bounded(accept).await {
             Ok(()) => stream.detach().ok(),
             Err(error) => {
                 self.end(Port::Https, from, &mut stream, error).await;
@@ -119,14 +117,11 @@ impl Security {
             identify(&policy, stream, decoder).await
         };
         let timeout = policy.settings().rpc.handshake_timeout;
-        let late = async {
-            sleep(timeout).await;
-            Err(match is_handshaking.get() {
-                true => late_handshake(timeout, "rpc"),
-                false => DialError::Timeout,
-            })
+        let late = || match is_handshaking.get() {
+            true => Err(late_handshake(timeout, "rpc")),
+            false => Err(DialError::Timeout),
         };
-        match accept.or(late).await {
+        match timer::timeout(timeout, accept).await.unwrap_or_else(late) {
             Ok(caller) => Ok(caller),
             Err(error) => Err(self.end(Port::Rpc, from, stream, error).await),
         }
@@ -181,7 +176,7 @@ impl Security {
             let discard = async {
                 let _ = io::copy(stream.take(LINGER_BYTES_MAX), io::sink()).await;
             };
-            discard.or(sleep(LINGER)).await;
+            timer::timeout(LINGER, discard).await;
         }
         DialError::Refused(why)
     }

@@ -11,7 +11,7 @@ use curia_tls::{
     Policy, TlsError,
     cluster_key::{ClusterKey, Transcript, nonce},
 };
-use futures_lite::{AsyncWriteExt, FutureExt};
+use futures_lite::AsyncWriteExt;
 use wire::{Frame, FrameDecoder, FrameKind, Hello, limits};
 
 use super::{
@@ -22,7 +22,7 @@ use super::{
 use crate::{
     dial::{DIAL_TIMEOUT, DialError, dial, next_frame},
     stream::Stream,
-    timer::sleep,
+    timer,
 };
 
 /// A connection to a server that has shown its credentials.
@@ -101,11 +101,8 @@ async fn introduce(
     hello: &Frame,
 ) -> Result<Answered, DialError> {
     if let Some(session) = policy.connect(datacenter).map_err(DialError::Refused)? {
-        let late = async {
-            sleep(DIAL_TIMEOUT).await;
-            Err(DialError::Timeout)
-        };
-        handshake(&mut stream, session, None).or(late).await?;
+        let done = timer::timeout(DIAL_TIMEOUT, handshake(&mut stream, session, None)).await;
+        done.ok_or(DialError::Timeout)??;
         // Before anything is sent: the CA of `auto_encrypt` may have been put into `ca_file`.
         if let Some(certificate) = stream
             .remote_certificate()

@@ -26,11 +26,11 @@ use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_
 use curia_runtime::{
     latch::Latch,
     log_throttle::{LogThrottle, left_out},
-    timer::sleep,
+    timer::{self, sleep},
 };
 use curia_shard::Request;
 use futures_channel::{mpsc, oneshot};
-use futures_lite::{FutureExt, future::zip};
+use futures_lite::future::zip;
 use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
 
 use super::event_loop::EventLoop;
@@ -185,11 +185,7 @@ impl ClientAgents {
         let (decide, decided) = oneshot::channel();
         self.claims.borrow_mut().insert(number, decide);
         self.send(leader, PresenceMessage::Claim(number, claim));
-        let late = async {
-            sleep(DECISION_TIMEOUT).await;
-            None
-        };
-        async { decided.await.ok() }.or(late).await
+        timer::timeout(DECISION_TIMEOUT, decided).await?.ok()
     }
 
     /// Logs why a client is refused its node. A refused client keeps trying.

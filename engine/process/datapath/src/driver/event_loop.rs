@@ -20,11 +20,11 @@ use curia_link::LocalFuture;
 use curia_runtime::{
     clock::boottime_ns,
     pacing::{ShardTurn, describe_shard_work},
-    timer::sleep,
+    timer::{self, sleep},
 };
 use curia_shard::{Core, Effects, Event, Notice, Transfer};
 use futures_channel::oneshot;
-use futures_lite::{FutureExt, future::yield_now};
+use futures_lite::future::yield_now;
 use wire::{ServerId, ShardId};
 
 use super::{
@@ -278,11 +278,10 @@ async fn turns(
         let more = match due.map(Duration::from_nanos).filter(|due| *due < tick) {
             None => event_loop.gathered(&mut events).await,
             Some(due) => {
-                let late = async {
-                    sleep(due.max(DUTY_PAUSE_MIN)).await;
-                    false
-                };
-                event_loop.gathered(&mut events).or(late).await
+                let gathered = event_loop.gathered(&mut events);
+                timer::timeout(due.max(DUTY_PAUSE_MIN), gathered)
+                    .await
+                    .unwrap_or(false)
             }
         };
         let turn = ShardTurn::begin();

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use curia_runtime::{
     sync::{Permit, Semaphore},
-    timer::sleep,
+    timer,
 };
-use futures_lite::FutureExt;
 use wire::{Command, RecordKind};
 
 /// Most costly commands in flight, divided between a server's executors. One counts once more for each KiB.
@@ -49,12 +48,8 @@ impl CostlyWrites {
             let _next = self.next.acquire_permit(1).await.ok()?;
             self.room.acquire_permit(units).await.ok()
         };
-        let late = async {
-            sleep(patience).await;
-            None
-        };
         // Boxed, so that it does not enlarge the future of other writes.
-        Box::pin(admitted.or(late)).await
+        Box::pin(timer::timeout(patience, admitted)).await.flatten()
     }
 }
 

@@ -29,10 +29,9 @@ use curia_query::{acl::Resolved, spanning::prefix_of};
 use curia_registry::events::UserEvent;
 use curia_runtime::{
     pacing::{self, Work},
-    timer::sleep,
+    timer,
 };
 use curia_shard::{Event, Request, follower_may_answer};
-use futures_lite::FutureExt;
 use wire::{
     ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, QueryBody, ReadMode,
     ReplyBody, ShardId, Wait, shard_of,
@@ -270,7 +269,7 @@ impl Router {
             }
             let changed = self.0.event_loop.leader_changes.after(leader_changes);
             // Boxed, so that the timer does not enlarge every request's future.
-            Box::pin(changed.or(sleep(pause))).await;
+            Box::pin(timer::timeout(pause, changed)).await;
             pause = (pause * 2).min(HOLD_PAUSE_MAX);
         }
     }

@@ -9,8 +9,7 @@ use curia_membership::{
     survey::{Resources, Topic},
 };
 use curia_query::json;
-use curia_runtime::{memory::resident_bytes, pacing::longest_round, timer::sleep};
-use futures_lite::FutureExt;
+use curia_runtime::{memory::resident_bytes, pacing::longest_round, timer};
 use wire::{FrameKind, ShardId};
 
 use super::router::Router;
@@ -72,7 +71,10 @@ impl Router {
                 }
             };
             if server.node_id.to_string() != info.node_id {
-                asked.push((server.name, until(deadline, sent).await));
+                asked.push((
+                    server.name,
+                    timer::timeout_at(deadline, sent).await.flatten(),
+                ));
             }
         }
         let pair =
@@ -85,18 +87,9 @@ impl Router {
                     _ => None,
                 }
             };
-            let report = until(deadline, report).await;
+            let report = timer::timeout_at(deadline, report).await.flatten();
             pairs.push(pair(&name, report.as_deref().unwrap_or(b"null")));
         }
         [b"[", &pairs.join(&b',')[..], b"]"].concat().into()
     }
-}
-
-/// The result of `work` if it is ready at the deadline, or at once after it.
-async fn until<T>(deadline: Instant, work: impl Future<Output = Option<T>>) -> Option<T> {
-    let late = async {
-        sleep(deadline.saturating_duration_since(Instant::now())).await;
-        None
-    };
-    work.or(late).await
 }

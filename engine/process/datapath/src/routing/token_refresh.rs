@@ -12,8 +12,7 @@ use curia_gateway::{
     ClusterView,
     auth::{AccessState, AclResolver},
 };
-use curia_runtime::timer::sleep;
-use futures_lite::FutureExt;
+use curia_runtime::timer::{self, sleep};
 use wire::FailureKind;
 
 use super::client_router::ClientRouter;
@@ -34,7 +33,7 @@ pub async fn keep(router: ClientRouter, resolver: Rc<AclResolver>) {
         };
         if outdated.is_empty() {
             // A lookup that was in progress during the change is found at the next interval.
-            upstream.changed().or(sleep(LOOKUP_INTERVAL)).await;
+            timer::timeout(LOOKUP_INTERVAL, upstream.changed()).await;
         }
         for secret in outdated {
             sleep(pace.delay(started.elapsed())).await;

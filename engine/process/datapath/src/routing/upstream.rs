@@ -18,8 +18,7 @@ use curia_link::{Link, LinkRequest, Links, LocalFuture, call};
 use curia_membership::clients::{CatalogWrite, ClusterNews, Standing, advice::AclMode};
 use curia_query::RecordQuery;
 use curia_registry::tokens::Tokens;
-use curia_runtime::{latch::Latch, timer::sleep};
-use futures_lite::FutureExt;
+use curia_runtime::{latch::Latch, timer};
 use wire::{Failure, FailureKind, Index, Query, QueryBody};
 
 use crate::reply::rows::Rows;
@@ -154,7 +153,7 @@ impl Upstream {
         let deadline = given_up.map_or(deadline, |given_up| given_up.min(deadline));
         let left = deadline.saturating_duration_since(Instant::now());
         if !left.is_zero() {
-            self.changed().or(sleep(left)).await;
+            timer::timeout(left, self.changed()).await;
         }
         !left.is_zero()
     }

@@ -9,9 +9,9 @@ use std::{
 use curia_gateway::flow_control::Windows;
 use curia_link::LinkPeer;
 use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
-use curia_runtime::{stream::Stream, timer::sleep, write_buffer::WriteBuffer};
+use curia_runtime::{stream::Stream, timer, write_buffer::WriteBuffer};
 use curia_shard::{Event, Transfer};
-use futures_lite::{FutureExt, future::yield_now};
+use futures_lite::future::yield_now;
 use wire::{
     Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, ServerId,
     Token, decode_raft_frame, limits,
@@ -243,11 +243,9 @@ pub(super) async fn turn_away(
         }
         Ok(())
     };
-    let enough = async {
-        sleep(HELLO_TIMEOUT).await;
-        Ok(())
-    };
-    answer.or(enough).await
+    timer::timeout(HELLO_TIMEOUT, answer)
+        .await
+        .unwrap_or(Ok(()))
 }
 
 async fn next_limited(

@@ -19,7 +19,7 @@ use curia_query::RecordQuery;
 use curia_runtime::{
     cancellation::{Cancels, Entered},
     pacing::{Paced, Work},
-    timer::sleep,
+    timer::{self, sleep},
     write_buffer::WriteBuffer,
 };
 use curia_shard::Request;
@@ -27,7 +27,7 @@ use futures_channel::{
     mpsc::{self, UnboundedReceiver, UnboundedSender},
     oneshot,
 };
-use futures_lite::{FutureExt, StreamExt};
+use futures_lite::StreamExt;
 use wire::{
     Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
     ReplyBody, RequestId, Token, limits,
@@ -97,8 +97,7 @@ impl Dispatcher {
     pub async fn pause_if_behind(&self) {
         // Otherwise a request could find its token cached, and overtake earlier ones that still look it up.
         if let Some(lookup) = self.lookup.take() {
-            let resolved = async { lookup.await.unwrap_or(()) };
-            resolved.or(sleep(LOOKUP_PAUSE_MAX)).await;
+            timer::timeout(LOOKUP_PAUSE_MAX, lookup).await;
         }
         if self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES {
             while self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES / 2

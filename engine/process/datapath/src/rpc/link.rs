@@ -3,8 +3,8 @@
 use std::io;
 
 use curia_link::LinkPeer;
-use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream, timer::sleep};
-use futures_lite::{AsyncReadExt, FutureExt};
+use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream, timer};
+use futures_lite::AsyncReadExt;
 
 use super::dispatch::Serving;
 use crate::transport::link::START;
@@ -12,11 +12,8 @@ use crate::transport::link::START;
 /// Serves a link whose Hello was accepted, until it closes.
 pub(super) async fn serve(serving: Serving, mut stream: Stream, peer: LinkPeer) -> io::Result<()> {
     let mut start = [0];
-    let late = async {
-        sleep(DIAL_TIMEOUT).await;
-        Err(io::ErrorKind::TimedOut.into())
-    };
-    stream.read_exact(&mut start).or(late).await?;
+    let read = timer::timeout(DIAL_TIMEOUT, stream.read_exact(&mut start)).await;
+    read.ok_or(io::ErrorKind::TimedOut)??;
     if start != [START] {
         return Err(io::ErrorKind::InvalidData.into());
     }

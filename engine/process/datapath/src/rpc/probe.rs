@@ -4,8 +4,7 @@ use std::rc::Rc;
 
 use curia_gateway::ServerRequests;
 use curia_membership::operator::Operation;
-use curia_runtime::{stream::Stream, timer::sleep, write_buffer::WriteBuffer};
-use futures_lite::FutureExt;
+use curia_runtime::{stream::Stream, timer, write_buffer::WriteBuffer};
 use socket2::Socket;
 use wire::{
     Bootstrap, BootstrapAnswer, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder,
@@ -144,9 +143,6 @@ async fn next_in_time(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
 ) -> Result<Option<Frame>, End> {
-    let late = async {
-        sleep(HELLO_TIMEOUT).await;
-        Err(End::Late)
-    };
-    next(stream, decoder).or(late).await
+    let frame = timer::timeout(HELLO_TIMEOUT, next(stream, decoder)).await;
+    frame.ok_or(End::Late)?
 }

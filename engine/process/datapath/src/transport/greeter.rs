@@ -11,8 +11,7 @@ use std::{
 };
 
 use curia_membership::{Admission, Directory, Greeting};
-use curia_runtime::{dial::DialError, security::Security, stream::Stream, timer::sleep};
-use futures_lite::FutureExt;
+use curia_runtime::{dial::DialError, security::Security, stream::Stream, timer};
 use wire::{FrameDecoder, Hello, Role};
 
 /// The error for the clients of a removed server.
@@ -173,11 +172,9 @@ impl Greeter {
             Admission::Refuse(why) => return Err(why),
             Admission::Verify(old_address) => old_address,
         };
-        let late = async {
-            sleep(OLD_ADDRESS_TIMEOUT).await;
-            None
-        };
-        let found = self.identify(&old_address).or(late).await;
+        let found = timer::timeout(OLD_ADDRESS_TIMEOUT, self.identify(&old_address))
+            .await
+            .flatten();
         (self.directory).with(|directory| directory.verified(theirs, found.as_ref()))
     }
 }

@@ -16,8 +16,13 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use curia_gateway::flow_control::ReplyStream;
 use curia_runtime::{
-    latch::Latch, log_throttle::LogThrottle, notify::Signal, reactor::let_others_run,
-    stream::Stream, timer::sleep, write_buffer::WriteBuffer,
+    latch::Latch,
+    log_throttle::LogThrottle,
+    notify::Signal,
+    reactor::let_others_run,
+    stream::Stream,
+    timer::{self, sleep},
+    write_buffer::WriteBuffer,
 };
 use futures_lite::{AsyncReadExt, FutureExt};
 use socket2::TcpKeepalive;
@@ -200,7 +205,7 @@ impl PeerPool {
     ) -> Result<ReplyStream, NotSent> {
         let forwarder = self.forwarder(to).ok_or(NotSent)?;
         if !self.0.has_shards && forwarder.write_buffer().is_none() {
-            Box::pin(self.dial(to).or(sleep(DIAL_TIMEOUT))).await;
+            Box::pin(timer::timeout(DIAL_TIMEOUT, self.dial(to))).await;
         }
         forwarder.forward(kind, shard, payload, waits).await
     }

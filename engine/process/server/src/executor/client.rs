@@ -20,7 +20,10 @@ use curia_io::{Dir, replace_file};
 use curia_link::LocalFuture;
 use curia_membership::clients::{KNOWN_SERVERS_FILE, KnownServers, TokenChanges, advice::AclMode};
 use curia_registry::events::UserEvent;
-use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{
+    timer::{self, sleep},
+    worker_thread::WorkerThread,
+};
 use curia_state::records::Node;
 use futures_lite::FutureExt;
 
@@ -181,11 +184,11 @@ impl Executor {
             let left = upstream.deregister(&self.config.node_name).await;
             left.map_err(|failure| failure.message)
         };
-        let late = async {
-            sleep(LEAVE_TIMEOUT).await;
-            Err(format!("no answer within {LEAVE_TIMEOUT:?}"))
-        };
-        match left.or(late).await {
+        let late = || Err(format!("no answer within {LEAVE_TIMEOUT:?}"));
+        match timer::timeout(LEAVE_TIMEOUT, left)
+            .await
+            .unwrap_or_else(late)
+        {
             Ok(()) => log::info!(target: "agent.client", "this agent has left the cluster"),
             Err(why) => log::warn!(
                 target: "agent.client",

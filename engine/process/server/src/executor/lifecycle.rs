@@ -19,7 +19,10 @@ use curia_membership::{
     Greeting,
     operator::{Operation, Selector},
 };
-use curia_runtime::{reactor, timer::sleep};
+use curia_runtime::{
+    reactor,
+    timer::{self, sleep},
+};
 use futures_lite::FutureExt;
 use wire::{Failure, FailureKind, PeerSet, Role, ShardId};
 
@@ -50,7 +53,7 @@ async fn until_listed(is_listed: impl AsyncFn() -> bool) {
             sleep(STOP_POLL).await;
         }
     };
-    listed.or(sleep(LISTING_TIMEOUT)).await;
+    timer::timeout(LISTING_TIMEOUT, listed).await;
 }
 
 /// The gateway's handle on its executor.
@@ -307,7 +310,7 @@ impl Executor {
                 }
             }
         }
-        self.hand_over().or(sleep(HANDOVER_TIMEOUT)).await;
+        timer::timeout(HANDOVER_TIMEOUT, self.hand_over()).await;
         self.stop();
     }
 

@@ -24,7 +24,7 @@ use curia_membership::events::{EventKind, Occurrence};
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_runtime::{
     pacing::{self, Work},
-    timer::sleep,
+    timer,
 };
 use curia_state::records::Node;
 use futures_channel::mpsc;
@@ -59,7 +59,7 @@ pub(super) async fn answer(
         return Err(Failure::new(FailureKind::NotMember, why));
     }
     let mut heartbeats = Lines::new(std::mem::take(&mut call.body));
-    let first = heartbeats.next().or(call.late()).await.map_err(invalid)?;
+    let first = call.in_time(heartbeats.next()).await.map_err(invalid)?;
     let node: Node = serde_json::from_slice(&first).map_err(invalid)?;
     let id = Uuid::parse(&node.id).ok_or_else(|| invalid("the node has no id"))?;
     if node.datacenter != routes.router.info().datacenter {
@@ -168,11 +168,9 @@ impl Claim {
             Err(failure) if failure.kind == FailureKind::Refused => return Some(failure.message),
             Ok(_) | Err(_) => return None,
         };
-        let late = async {
-            sleep(MOVE_TIMEOUT).await;
-            None
-        };
-        let decision = async { self.ask_leader(false).await.ok() }.or(late).await;
+        let decision = timer::timeout(MOVE_TIMEOUT, self.ask_leader(false))
+            .await
+            .and_then(Result::ok);
         let holder = decision.unwrap_or(Err(holder)).err()?;
         Some(clone_refusal(&self.node, &holder))
     }

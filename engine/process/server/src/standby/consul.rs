@@ -9,8 +9,7 @@ use curia_config::{
     definitions::CheckKind,
 };
 use curia_registry::{consul_dir::Imported, tokens::Tokens};
-use curia_runtime::{clock::unix_time, timer::sleep};
-use futures_lite::FutureExt;
+use curia_runtime::{clock::unix_time, timer};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Either, Full, Limited};
 use serde_json::{Value, json};
@@ -200,11 +199,10 @@ impl Client<'_> {
                 serde_json::from_slice(&body).unwrap_or_default(),
             ))
         };
-        let late = async {
-            sleep(ANSWER_TIMEOUT).await;
-            Err(format!("no answer within {ANSWER_TIMEOUT:?}").into())
-        };
-        let answer: Result<_, Box<dyn Error + Send + Sync>> = asked.or(late).await;
+        let late = || Err(format!("no answer within {ANSWER_TIMEOUT:?}").into());
+        let answer: Result<_, Box<dyn Error + Send + Sync>> = timer::timeout(ANSWER_TIMEOUT, asked)
+            .await
+            .unwrap_or_else(late);
         answer.map_err(|why| format!("Consul's client at {}: {why}", self.address))
     }
 }

@@ -27,7 +27,10 @@ use curia_migration::{
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_registry::{consul_dir::Imported, tokens::Tokens};
 use curia_runtime::{
-    log_throttle::LogThrottle, security::Security, timer::sleep, worker_thread::WorkerThread,
+    log_throttle::LogThrottle,
+    security::Security,
+    timer::{self, sleep},
+    worker_thread::WorkerThread,
 };
 use futures_lite::FutureExt;
 use http::Method;
@@ -277,17 +280,12 @@ impl Control {
     async fn drain(&self, attempt: &Attempt) -> Result<(), String> {
         // Half, so that the problem is reported while the command still waits.
         let limit = Duration::from_millis(attempt.timeout_ms) / 2;
-        let late = async {
-            sleep(limit).await;
-            Err(format!(
+        let drained = timer::timeout(limit, self.gate.drained()).await;
+        drained.ok_or_else(|| {
+            format!(
                 "a write has not finished within {limit:?}, because its client or Consul is slow; run the command again"
-            ))
-        };
-        let drained = async {
-            self.gate.drained().await;
-            Ok(())
-        };
-        drained.or(late).await
+            )
+        })
     }
 
     async fn import(&self, writes: bool) -> Result<Imported, String> {
@@ -360,7 +358,7 @@ impl Control {
                 .await
                 .map_err(|it| it.0)
         };
-        let rows = NodeRows::decode(&asked.or(late(Duration::ZERO)).await?);
+        let rows = NodeRows::decode(&in_time(Duration::ZERO, asked).await??);
         let mut statuses = Imported::default();
         for check in rows.map_err(|error| error.to_string())?.checks {
             statuses.add_status(&check.check_id, &check.status, &check.output);
@@ -403,10 +401,12 @@ async fn ask(link: &Link, request: &LinkRequest, wait: Duration) -> Result<(u64,
             body,
         ))
     };
-    asked.or(late(wait)).await
+    in_time(wait, asked).await?
 }
 
-async fn late<T>(wait: Duration) -> Result<T, String> {
-    sleep(wait + ANSWER_TIMEOUT).await;
-    Err(format!("no answer within {:?}", wait + ANSWER_TIMEOUT))
+/// Waits for the answer to a request that may block for `wait`.
+async fn in_time<T>(wait: Duration, asked: impl Future<Output = T>) -> Result<T, String> {
+    let limit = wait + ANSWER_TIMEOUT;
+    let answer = timer::timeout(limit, asked).await;
+    answer.ok_or_else(|| format!("no answer within {limit:?}"))
 }

@@ -26,7 +26,7 @@ use curia_http::escaped_target;
 use curia_link::{ByteStream, HyperIo};
 use curia_migration::standby::{Kind, Route};
 use curia_runtime::{
-    dial::connect, owned_task::OwnedTask, security::Security, stream::Stream, timer::sleep,
+    dial::connect, owned_task::OwnedTask, security::Security, stream::Stream, timer,
 };
 use curia_syntax::durations::parse_duration;
 use futures_lite::{AsyncReadExt, FutureExt, future::poll_fn};
@@ -236,11 +236,8 @@ impl Client {
     async fn route(&self, kind: Kind) -> Result<Route, String> {
         let gate = &self.proxy.gate;
         let limit = Duration::from_millis(gate.standby().record().timeout_ms) + self.proxy.grace;
-        let late = async {
-            sleep(limit).await;
-            None
-        };
-        gate.other_route(kind, None).or(late).await.ok_or_else(|| {
+        let route = timer::timeout(limit, gate.other_route(kind, None)).await;
+        route.flatten().ok_or_else(|| {
             format!(
                 "the move from Consul is not decided after {limit:?}, and the request was not applied; \
                  this agent must reach curia's leader"

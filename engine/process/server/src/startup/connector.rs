@@ -22,7 +22,12 @@ use curia_membership::clients::{
     advice::{self, AclMode},
 };
 use curia_runtime::latch::Latch;
-use curia_runtime::{clock::unix_time, log_throttle::LogThrottle, notify::Signal, timer::sleep};
+use curia_runtime::{
+    clock::unix_time,
+    log_throttle::LogThrottle,
+    notify::Signal,
+    timer::{self, sleep},
+};
 use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
@@ -134,14 +139,14 @@ impl Connector {
             // No request may reach the old cluster once the join has returned.
             self.install(None);
             self.start_over.ring();
-            self.store().or(sleep(STORE_TIMEOUT)).await;
+            timer::timeout(STORE_TIMEOUT, self.store()).await;
         }
         let decided = async {
             while self.upstream.standing() == Standing::Pending {
                 self.upstream.changed().await;
             }
         };
-        decided.or(sleep(HEARTBEAT_TIMEOUT)).await;
+        timer::timeout(HEARTBEAT_TIMEOUT, decided).await;
         Ok(())
     }
 
@@ -191,7 +196,7 @@ impl Connector {
             self.install(None);
             self.complain(format!("not attached to a server: {problem}"));
             self.upstream.set_problem(problem);
-            self.search_now.rung().or(sleep(jittered(pause))).await;
+            timer::timeout(jittered(pause), self.search_now.rung()).await;
             pause = (2 * pause).min(SEARCH_PAUSE_MAX);
         }
     }
@@ -201,7 +206,7 @@ impl Connector {
         loop {
             let address = attached.address;
             let stored = self.learn(attached.incarnation, std::mem::take(&mut attached.cluster));
-            stored.or(sleep(STORE_TIMEOUT)).await;
+            timer::timeout(STORE_TIMEOUT, stored).await;
             log::info!(target: "agent.client", "attached to server {}", attached.link.server());
             self.install(Some(attached.link.clone()));
             self.upstream.set_problem(String::new());
@@ -241,11 +246,9 @@ impl Connector {
                 _ => Err(STOPPING.to_owned()),
             }
         };
-        let late = async {
-            sleep(HEARTBEAT_TIMEOUT).await;
-            Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"))
-        };
-        let opened = opened.or(late).await.inspect_err(|_| link.close());
+        let late = || Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"));
+        let opened = timer::timeout(HEARTBEAT_TIMEOUT, opened).await;
+        let opened = opened.unwrap_or_else(late).inspect_err(|_| link.close());
         let (news, cluster) = opened.map_err(|why| format!("{address}: {why}"))?;
         if let Some(warning) = dialled.warning {
             log::warn!(target: "agent.client", "{warning}");

@@ -9,9 +9,9 @@ use curia_membership::Greeting;
 use curia_membership::operator::Operation;
 use curia_runtime::{
     dial::{DIAL_TIMEOUT, DialError, frame, next_frame},
-    timer::sleep,
+    timer::{self, sleep},
 };
-use futures_lite::{AsyncWriteExt, FutureExt, StreamExt};
+use futures_lite::{AsyncWriteExt, StreamExt};
 use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
 
 use super::retry_join::{look_up, seed, seeds};
@@ -136,11 +136,8 @@ pub async fn refuse_copy(
     found.take_if(|it| !it.is_twin_of(&own));
     // Other members would refuse a copy. The only member has none, and its copy may already list the new address.
     if found.is_none() && peers.members.len() == 1 {
-        let late = async {
-            sleep(SEEDS_TIMEOUT).await;
-            None
-        };
-        found = duplicate_among_seeds(config, greeter, &own).or(late).await;
+        let asked = duplicate_among_seeds(config, greeter, &own);
+        found = timer::timeout(SEEDS_TIMEOUT, asked).await.flatten();
     }
     found.map_or(Ok(()), |Greeting { hello, .. }| {
         Err(format!(

@@ -21,7 +21,7 @@ use curia_link::wan::WanState;
 use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
-use curia_runtime::{latch::Latch, timer::sleep};
+use curia_runtime::{latch::Latch, timer};
 use curia_shard::{
     Core, CoreConfig, Effects, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
     bootstrap_log,
@@ -30,7 +30,6 @@ use curia_shard::{
 };
 use curia_state::{locality, records::catalog::SILENCE_NS_MAX};
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
-use futures_lite::FutureExt;
 use wire::{PeerSet, ServerId, ShardId};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.
@@ -323,11 +322,8 @@ async fn open(
             }
             Ok::<bool, String>(true)
         };
-        let silence = async {
-            sleep(REPAIR_ROUND).await;
-            Ok(false)
-        };
-        if !answered.or(silence).await? {
+        let answered = timer::timeout(REPAIR_ROUND, answered).await;
+        if !answered.unwrap_or(Ok(false))? {
             startup.round_over(disks)?;
         }
     };

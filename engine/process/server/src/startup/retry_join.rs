@@ -18,9 +18,8 @@ use std::{
 
 use curia_config::{AgentConfig, join_program::JoinProgram};
 use curia_runtime::{
-    log_throttle::LogThrottle, resolve::resolve, timer::sleep, worker_thread::WorkerThread,
+    log_throttle::LogThrottle, resolve::resolve, timer, worker_thread::WorkerThread,
 };
-use futures_lite::FutureExt;
 
 use super::join_program;
 
@@ -202,7 +201,7 @@ pub async fn look_up(seeds: &[Rc<Seed>], patience: Duration) {
             answer.await;
         }
     };
-    all.or(sleep(patience)).await;
+    timer::timeout(patience, all).await;
 }
 
 #[cfg(test)]
@@ -251,7 +250,7 @@ mod tests {
     async fn until_known(seed: &Seed, seeds: &[Rc<Seed>]) {
         while seed.addresses().is_none() {
             look_up(seeds, MOMENT).await;
-            sleep(MOMENT).await;
+            timer::sleep(MOMENT).await;
         }
     }
 

@@ -24,10 +24,13 @@ use curia_membership::{
     clients::{Choice, KnownServers, ServerAnswer},
 };
 use curia_runtime::{
-    dial::DIAL_TIMEOUT, owned_task::OwnedTask, security::auto_encrypt::AutoEncrypt, timer::sleep,
+    dial::DIAL_TIMEOUT,
+    owned_task::OwnedTask,
+    security::auto_encrypt::AutoEncrypt,
+    timer::{self, sleep},
 };
 use futures_channel::mpsc;
-use futures_lite::{FutureExt, StreamExt};
+use futures_lite::StreamExt;
 
 use super::{
     discovery::ONLY_SERVERS,
@@ -299,11 +302,8 @@ async fn has_restored_node(link: &Link, id: &str) -> bool {
         let mut body = open(link, &request, id.into()).await.ok()?;
         body.whole("false".len()).await.ok()
     };
-    let late = async {
-        sleep(DIAL_TIMEOUT).await;
-        None
-    };
-    asked.or(late).await.is_some_and(|answer| answer == "true")
+    let answer = timer::timeout(DIAL_TIMEOUT, asked).await.flatten();
+    answer.is_some_and(|answer| answer == "true")
 }
 
 fn shuffled(addresses: &[SocketAddr]) -> Vec<SocketAddr> {

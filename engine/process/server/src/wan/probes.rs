@@ -19,14 +19,17 @@ use curia_config::{SERVER_PORT, wan::WAN_GOSSIP_PORT};
 use curia_datapath::transport::{greeter::Greeter, link::dial};
 use curia_link::{
     Link, LinkRequest, LocalFuture,
-    wan::{PROBE_INTERVAL, PROBE_TIMEOUT, WanControl, WanState, parse, within},
+    wan::{PROBE_INTERVAL, PROBE_TIMEOUT, WanControl, WanState, parse},
 };
 use curia_membership::{
     LinkDetails,
     wan::{HINTS_MAX, WanReport, WanServer},
 };
 use curia_runtime::{
-    log_throttle::LogThrottle, resolve::resolve, timer::sleep, worker_thread::WorkerThread,
+    log_throttle::LogThrottle,
+    resolve::resolve,
+    timer::{self, sleep},
+    worker_thread::WorkerThread,
 };
 use wire::{Failure, FailureKind, Hello, limits};
 
@@ -171,7 +174,7 @@ impl Prober {
                     polled.map(|(at, it)| it.as_mut().poll(cx).map(|joined| (at, joined)));
                 polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
             });
-            let Some((at, joined)) = within(TICK, ended).await else {
+            let Some((at, joined)) = timer::timeout(TICK, ended).await else {
                 continue;
             };
             drop(attempts.remove(at));
@@ -353,7 +356,9 @@ impl Prober {
             Ok((report, sent.elapsed()))
         };
         let late = || Err(format!("no answer within {PROBE_TIMEOUT:?}"));
-        within(PROBE_TIMEOUT, exchange).await.unwrap_or_else(late)
+        timer::timeout(PROBE_TIMEOUT, exchange)
+            .await
+            .unwrap_or_else(late)
     }
 
     /// Opens a link to a server of `datacenter`, or of any.
@@ -399,7 +404,7 @@ impl WanControl for Prober {
         Box::pin(async move {
             let resolver = WorkerThread::new("curia-names");
             if let Some(joined) = self.join_by(&resolver, address).await?
-                && within(PROBE_TIMEOUT, self.until_listed(joined))
+                && timer::timeout(PROBE_TIMEOUT, self.until_listed(joined))
                     .await
                     .is_none()
             {

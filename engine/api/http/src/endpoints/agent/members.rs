@@ -12,7 +12,6 @@ use curia_membership::{
 use curia_query::{AgentQuery, NodeHealth, RecordQuery};
 use curia_state::records::catalog::{CONSUL_VERSION, SERF_HEALTH};
 use curia_syntax::filter::Filter;
-use futures_lite::FutureExt;
 use serde::Serialize;
 use wire::{ClusterStatus, Member, PeerSet, QueryBody, ReadMode};
 
@@ -263,11 +262,8 @@ async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus)
         let json = server.operate(Operation::State).await.ok()?;
         serde_json::from_slice::<ClusterState>(&json).ok()
     };
-    let timeout = async {
-        curia_runtime::timer::sleep(LEADER_TIMEOUT).await;
-        None
-    };
-    let servers = state.or(timeout).await.unwrap_or_default().servers;
+    let state = curia_runtime::timer::timeout(LEADER_TIMEOUT, state).await;
+    let servers = state.flatten().unwrap_or_default().servers;
     let replicas = servers.iter().filter(|server| server.read_replica);
     replicas.map(|server| server.raft_id).collect()
 }
