@@ -3,7 +3,7 @@
 //! A blocking query that was not woken is answered at its deadline, and looks like one for which nothing
 //! changed. Only an observer that sees both the state and the blocked queries can tell them apart.
 
-use curia_query::wan::ShardQuery;
+use curia_query::ShardQuery;
 use curia_state::Tables;
 use wire::{Index, Query, QueryBody};
 

@@ -35,7 +35,7 @@ use curia_fsm::{
     Fsm, prefix_part, read_only,
     restore::{piecewise::replaced_index, restored_index},
 };
-use curia_query::{CatalogCache, TooLong, spanning, wan::ShardQuery};
+use curia_query::{CatalogCache, ShardQuery, TooLong, spanning};
 use curia_state::Store;
 #[cfg(test)]
 pub(crate) use follower::GROUP_WAIT_NS_MAX;

@@ -15,9 +15,8 @@ use serde_json::value::RawValue;
 use wire::Index;
 
 use crate::{
-    Document, Subject, TooLong, append, json,
+    Document, QueryFamily, Subject, TooLong, append, json,
     list::{Made, Rows},
-    wan::MARKER,
 };
 
 /// A query on auth methods or binding rules. The result for a missing object is `null`.
@@ -47,9 +46,9 @@ pub struct Bindings {
 }
 
 impl LoginQuery {
-    /// The body of a record query. No [`crate::RecordQuery`] or [`crate::wan::WanQuery`] begins as it does.
+    /// The body of a record query.
     pub fn encode(&self) -> Bytes {
-        [&[MARKER, MARKER][..], &packed(self)].concat().into()
+        QueryFamily::Login.tagged(&packed(self))
     }
 
     pub(crate) fn subject(&self) -> Subject {

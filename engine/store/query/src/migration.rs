@@ -6,10 +6,7 @@ use curia_state::{Tables, schema::SystemMetadatas, table::TableDef};
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use crate::{Document, Subject, TooLong, json, list::Made, wan::MARKER};
-
-/// The first bytes of an encoded [`MigrationQuery`].
-pub(crate) const MIGRATION_MARKER: [u8; 2] = [MARKER, 0xc4];
+use crate::{Document, QueryFamily, Subject, TooLong, json, list::Made};
 
 /// A query about the move. Only a change of the attempt ends a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +20,7 @@ pub enum MigrationQuery {
 impl MigrationQuery {
     /// The body of a record query.
     pub fn encode(self) -> Bytes {
-        [&MIGRATION_MARKER[..], &packed(&self)].concat().into()
+        QueryFamily::Migration.tagged(&packed(&self))
     }
 
     pub(crate) fn index(tables: &Tables) -> Index {

@@ -1,6 +1,5 @@
 //! Queries about the session outbox (`curia_fsm::sessions::shards`). Only servers send them.
 
-use bytes::Bytes;
 use curia_fsm::{
     records::packed,
     sessions::shards::{Cursor, inbox, outbox},
@@ -9,10 +8,7 @@ use curia_state::{Tables, schema::SystemMetadatas, table::TableDef};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
-use crate::{Document, Subject, TooLong, json, list::Made, wan::MARKER};
-
-/// The first bytes of an encoded [`OutboxQuery`]. The second is nil in MessagePack, which no other query starts with.
-pub const OUTBOX_MARKER: [u8; 2] = [MARKER, 0xc0];
+use crate::{Document, QueryFamily, Subject, TooLong, json, list::Made};
 
 /// A query about the session outbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +31,7 @@ pub enum OutboxQuery {
 impl OutboxQuery {
     /// The query as a shard takes it.
     pub fn query(&self, mode: ReadMode, wait: Wait) -> Query {
-        let body = Bytes::from([&OUTBOX_MARKER[..], &packed(self)].concat());
+        let body = QueryFamily::Outbox.tagged(&packed(self));
         Query {
             mode,
             min_index: Index(0),

@@ -1,7 +1,6 @@
 //! Queries that servers make for other datacenters: replication, and the failover of prepared queries.
 //!
-//! [`RecordQuery`] is released and takes no new variant. So these queries start with a byte that MessagePack
-//! never uses, and a shard decodes either kind as a [`ShardQuery`]. Native clients cannot send them.
+//! Only servers send them.
 
 use bytes::Bytes;
 use curia_fsm::{
@@ -15,22 +14,14 @@ use curia_state::{
     table::TableDef,
 };
 use serde::{Deserialize, Serialize};
-use wire::{Index, WireError};
+use wire::Index;
 
 use crate::{
-    Document, RecordQuery, Subject, TooLong, append,
-    catalog::{self, INVENTORY_MARKER, InventoryQuery},
-    json,
+    Document, QueryFamily, Subject, TooLong, append, json,
     list::{Made, Rows},
-    migration::{self, MIGRATION_MARKER, MigrationQuery},
-    outbox::{self, OUTBOX_MARKER, OutboxQuery},
     prepared,
     prepared::{Definition, Execution},
-    spanning::{POSITION_MARKER, PositionQuery},
 };
-
-/// The first byte of an encoded [`WanQuery`].
-pub(crate) const MARKER: u8 = 0xc1;
 
 /// A query on behalf of another datacenter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,10 +73,10 @@ impl ReplicationState {
 impl WanQuery {
     /// The body of a record query.
     pub fn encode(&self) -> Bytes {
-        [&[MARKER][..], &packed(self)].concat().into()
+        QueryFamily::Wan.tagged(&packed(self))
     }
 
-    fn subject(&self) -> Subject {
+    pub(crate) fn subject(&self) -> Subject {
         Subject::table(match self {
             Self::Objects(Kind::Policy) => AclPolicies::ID,
             Self::Objects(Kind::Role) => AclRoles::ID,
@@ -94,7 +85,7 @@ impl WanQuery {
         })
     }
 
-    fn index(&self, tables: &Tables) -> Index {
+    pub(crate) fn index(&self, tables: &Tables) -> Index {
         match self {
             Self::Objects(kind) => tables.max_index(&[kind.table()]),
             Self::State | Self::Execute(_) => replication::tables_index(tables),
@@ -158,97 +149,4 @@ fn any<D: InSchema>(tables: &Tables, is_wanted: fn(&D::Row) -> bool) -> bool {
         })
     {}
     found
-}
-
-/// Any query on records that a shard answers.
-#[derive(Clone, Debug, PartialEq)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "there is one at a time, where it is read"
-)]
-pub enum ShardQuery {
-    /// One that clients can send too.
-    Record(RecordQuery),
-    /// One that only servers send.
-    Wan(WanQuery),
-    /// One about the session outbox, which only servers send.
-    Outbox(OutboxQuery),
-    /// One on auth methods, which only servers send too.
-    Login(crate::login::LoginQuery),
-    /// One for a listing across shards, which only servers send too.
-    Position(PositionQuery),
-    /// One for the summaries of the catalog, which only servers send too.
-    Inventory(InventoryQuery),
-    /// One about a move from Consul, which only servers send too.
-    Migration(MigrationQuery),
-}
-
-impl ShardQuery {
-    /// Decodes a query, with the errors of [`RecordQuery::decode`].
-    #[inline]
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let [MARKER, body @ ..] = bytes else {
-            return RecordQuery::decode(bytes).map(Self::Record);
-        };
-        if let Some(prefix) = bytes.strip_prefix(&POSITION_MARKER) {
-            let prefix = Bytes::copy_from_slice(prefix);
-            return Ok(Self::Position(PositionQuery { prefix }));
-        }
-        let query = match (bytes.strip_prefix(&OUTBOX_MARKER), body) {
-            (Some(body), _) => rmp_serde::from_slice(body).map(Self::Outbox),
-            _ if bytes.starts_with(&INVENTORY_MARKER) => {
-                rmp_serde::from_slice(&body[1..]).map(Self::Inventory)
-            }
-            _ if bytes.starts_with(&MIGRATION_MARKER) => {
-                rmp_serde::from_slice(&body[1..]).map(Self::Migration)
-            }
-            (None, [MARKER, body @ ..]) => rmp_serde::from_slice(body).map(Self::Login),
-            (None, _) => rmp_serde::from_slice(body).map(Self::Wan),
-        };
-        query.map_err(|error| WireError::Malformed {
-            what: "question",
-            why: error.to_string(),
-        })
-    }
-
-    /// The first slice of the result. Panics for a position, which needs [`PositionQuery::begin`].
-    pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
-        match self {
-            Self::Record(query) => query.begin(tables),
-            Self::Wan(query) => query.begin(tables),
-            Self::Outbox(query) => query.begin(tables),
-            Self::Login(query) => query.begin(tables),
-            Self::Inventory(query) => query.begin(tables),
-            Self::Migration(query) => query.begin(tables),
-            Self::Position(_) => unreachable!("a position is not in the tables"),
-        }
-    }
-
-    /// Whose changes can change the result.
-    pub fn subject(&self) -> Subject {
-        match self {
-            Self::Record(query) => query.subject(),
-            Self::Wan(query) => query.subject(),
-            Self::Outbox(_) => outbox::subject(),
-            Self::Login(query) => query.subject(),
-            Self::Migration(_) => migration::subject(),
-            Self::Inventory(_) => catalog::everything(),
-            // It waits only for its `min_index`.
-            Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
-        }
-    }
-
-    /// The index of the result.
-    #[inline]
-    pub fn index(&self, tables: &Tables) -> Index {
-        match self {
-            Self::Record(query) => query.index(tables),
-            Self::Wan(query) => query.index(tables),
-            Self::Outbox(query) => query.index(tables),
-            Self::Login(query) => query.index(tables),
-            Self::Migration(_) => MigrationQuery::index(tables),
-            Self::Inventory(_) => InventoryQuery::index(tables),
-            Self::Position(query) => query.index(tables),
-        }
-    }
 }

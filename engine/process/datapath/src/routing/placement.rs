@@ -9,10 +9,7 @@ use curia_fsm::{
     txn_catalog::{MixedOp, MixedTxn},
 };
 use curia_membership::operator::Operation;
-use curia_query::{
-    RecordQuery,
-    spanning::{POSITION_MARKER, prefix_of},
-};
+use curia_query::{QueryFamily, RecordQuery, spanning::prefix_of};
 use curia_shard::Request;
 use wire::{
     Command, Failure, FailureKind, KvVerb, Query, QueryBody, RecordKind, ShardId, TxnVerb,
@@ -71,7 +68,7 @@ impl Placement {
     fn is_for_any_shard(&self, query: &Query) -> bool {
         match &query.body {
             QueryBody::Status => true,
-            QueryBody::Record(it) if it.starts_with(&POSITION_MARKER) => true,
+            QueryBody::Record(it) if QueryFamily::of(it) == QueryFamily::Position => true,
             QueryBody::Record(it) => RecordQuery::decode(it) == Ok(RecordQuery::Archive),
             body => prefix_of(body, self.0).is_some(),
         }

@@ -18,7 +18,7 @@ use curia_fsm::{
     },
 };
 use curia_gateway::{AnswerBody, ClusterView, ServerRequests, session_outbox::delivered};
-use curia_query::outbox::OUTBOX_MARKER;
+use curia_query::QueryFamily;
 use curia_runtime::timer::sleep;
 use curia_shard::{
     Request,
@@ -48,7 +48,7 @@ pub(super) fn is_outbox_call(request: &Request) -> bool {
             matches!(Command::decode(command), Ok(Command::Record(it)) if OutboxStep::decode(&it).is_some())
         }
         Request::Read(query) => {
-            matches!(&query.body, QueryBody::Record(it) if it.starts_with(&OUTBOX_MARKER))
+            matches!(&query.body, QueryBody::Record(it) if QueryFamily::of(it) == QueryFamily::Outbox)
         }
         Request::Operator(_) => false,
     }

@@ -35,7 +35,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_fault::mutant;
 use curia_fsm::restore;
-use curia_query::{catalog::Elsewhere, subjects::touched, wan::ShardQuery};
+use curia_query::{ShardQuery, catalog::Elsewhere, subjects::touched};
 use curia_state::{
     KvRow, Tables, name_end,
     schema::{Change, RowChange},

@@ -1,9 +1,7 @@
 //! The kind of [work](crate::work) that a read is, and its units.
 
 use curia_query::{
-    AclQuery, RecordQuery, SessionQuery,
-    migration::MigrationQuery,
-    wan::{ShardQuery, WanQuery},
+    AclQuery, RecordQuery, SessionQuery, ShardQuery, migration::MigrationQuery, wan::WanQuery,
 };
 use wire::{Query, QueryBody};
 

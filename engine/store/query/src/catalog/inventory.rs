@@ -22,14 +22,11 @@ use super::{
     About, CatalogQuery, Narrow, Order, Plan, ShownCheck, ShownNode, ShownService, select::Narrowed,
 };
 use crate::{
-    Document, TooLong, append,
+    Document, QueryFamily, TooLong, append,
     list::{Rows, SLICE_BYTES, SLICE_ROWS, Slices},
-    wan::MARKER,
     work,
 };
 
-/// The first bytes of an encoded [`InventoryQuery`].
-pub(crate) const INVENTORY_MARKER: [u8; 2] = [MARKER, 0xc3];
 /// Most of a failing check's name, and of the first line of its output, that a row has; bytes.
 pub(super) const EXCERPT_BYTES_MAX: usize = 200;
 
@@ -128,7 +125,7 @@ fn excerpt(text: &str) -> &str {
 impl InventoryQuery {
     /// The body of a record query.
     pub fn encode(self) -> Bytes {
-        [&INVENTORY_MARKER[..], &packed(&self)].concat().into()
+        QueryFamily::Inventory.tagged(&packed(&self))
     }
 
     pub(crate) fn index(tables: &Tables) -> Index {

@@ -52,7 +52,6 @@ use curia_state::{
 };
 use curia_syntax::filter::{FilterError, Shape, shapes};
 pub use dependents::Elsewhere;
-pub(crate) use inventory::INVENTORY_MARKER;
 pub use inventory::{FailingCheck, Health, InventoryQuery, InventoryRow};
 pub(crate) use json::{ShownCheck, ShownNode, ShownService};
 pub(crate) use plan::{Order, Plan, Planned};

@@ -15,7 +15,7 @@ mod tests;
 use bytes::Bytes;
 use curia_fsm::Feature;
 pub use merge::{Merge, Named};
-pub use position::{POSITION_MARKER, Position, PositionQuery, start_raises};
+pub use position::{Position, PositionQuery, start_raises};
 pub use rounds::{Call, Next, Part, Rounds, Until};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, spans_shards};
 

@@ -9,11 +9,7 @@ use curia_state::{Store, Tables};
 use serde::{Deserialize, Serialize};
 use wire::{Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
-use crate::{Document, TooLong, json, list::Made, wan::MARKER};
-
-/// The first bytes of an encoded [`PositionQuery`]; its prefix follows. The second is `false` in MessagePack, which no
-/// other query starts with.
-pub const POSITION_MARKER: [u8; 2] = [MARKER, 0xc2];
+use crate::{Document, QueryFamily, TooLong, json, list::Made};
 
 /// Asks a shard for its [`Position`]. The answer's index is the shard's part for the prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,12 +36,12 @@ pub struct Position {
 impl PositionQuery {
     /// The query as a shard takes it.
     pub fn query(&self, mode: ReadMode) -> Query {
-        let body = [&POSITION_MARKER[..], &self.prefix].concat();
+        let body = QueryFamily::Position.tagged(&self.prefix);
         Query {
             mode,
             min_index: Index(0),
             wait: Wait::default(),
-            body: QueryBody::Record(body.into()),
+            body: QueryBody::Record(body),
         }
     }
 

@@ -2,9 +2,8 @@
 
 use curia_fsm::queries::{QueryRequest, QueryVerb};
 use curia_query::{
-    CatalogCache,
+    CatalogCache, ShardQuery,
     prepared::{Definition, Execution},
-    wan::ShardQuery,
 };
 
 use super::*;

@@ -33,11 +33,8 @@ use rendering::{Rendering, Slot};
 
 use super::{InventoryQuery, plan::Plan};
 use crate::{
-    Document, PreparedQueryRead, RecordQuery, TooLong,
-    list::Made,
-    prepared,
-    shared::Memory,
-    wan::{ShardQuery, WanQuery},
+    Document, PreparedQueryRead, RecordQuery, ShardQuery, TooLong, list::Made, prepared,
+    shared::Memory, wan::WanQuery,
 };
 
 /// Most changed owners for which a short list is updated; rendering it again costs less. For a longer list the

@@ -1,0 +1,103 @@
+//! Any query on records, as one decoded type.
+
+use bytes::Bytes;
+use curia_state::{Tables, table::TableDef};
+use wire::{Index, WireError};
+
+use crate::{
+    Document, QueryFamily, RecordQuery, Subject, TooLong,
+    catalog::{self, InventoryQuery},
+    login::LoginQuery,
+    migration::{self, MigrationQuery},
+    outbox::{self, OutboxQuery},
+    spanning::PositionQuery,
+    wan::WanQuery,
+};
+
+/// Any query on records that a shard answers.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "there is one at a time, where it is read"
+)]
+pub enum ShardQuery {
+    /// One that clients can send too.
+    Record(RecordQuery),
+    /// One that only servers send.
+    Wan(WanQuery),
+    /// One about the session outbox, which only servers send.
+    Outbox(OutboxQuery),
+    /// One on auth methods, which only servers send too.
+    Login(LoginQuery),
+    /// One for a listing across shards, which only servers send too.
+    Position(PositionQuery),
+    /// One for the summaries of the catalog, which only servers send too.
+    Inventory(InventoryQuery),
+    /// One about a move from Consul, which only servers send too.
+    Migration(MigrationQuery),
+}
+
+impl ShardQuery {
+    /// Decodes a query, with the errors of [`RecordQuery::decode`].
+    #[inline]
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let (family, body) = QueryFamily::split(bytes);
+        let query = match family {
+            QueryFamily::Record => return RecordQuery::decode(body).map(Self::Record),
+            QueryFamily::Position => {
+                let prefix = Bytes::copy_from_slice(body);
+                return Ok(Self::Position(PositionQuery { prefix }));
+            }
+            QueryFamily::Outbox => rmp_serde::from_slice(body).map(Self::Outbox),
+            QueryFamily::Login => rmp_serde::from_slice(body).map(Self::Login),
+            QueryFamily::Inventory => rmp_serde::from_slice(body).map(Self::Inventory),
+            QueryFamily::Migration => rmp_serde::from_slice(body).map(Self::Migration),
+            QueryFamily::Wan => rmp_serde::from_slice(body).map(Self::Wan),
+        };
+        query.map_err(|error| WireError::Malformed {
+            what: "question",
+            why: error.to_string(),
+        })
+    }
+
+    /// The first slice of the result. Panics for a position, which needs [`PositionQuery::begin`].
+    pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
+        match self {
+            Self::Record(query) => query.begin(tables),
+            Self::Wan(query) => query.begin(tables),
+            Self::Outbox(query) => query.begin(tables),
+            Self::Login(query) => query.begin(tables),
+            Self::Inventory(query) => query.begin(tables),
+            Self::Migration(query) => query.begin(tables),
+            Self::Position(_) => unreachable!("a position is not in the tables"),
+        }
+    }
+
+    /// Whose changes can change the result.
+    pub fn subject(&self) -> Subject {
+        match self {
+            Self::Record(query) => query.subject(),
+            Self::Wan(query) => query.subject(),
+            Self::Outbox(_) => outbox::subject(),
+            Self::Login(query) => query.subject(),
+            Self::Migration(_) => migration::subject(),
+            Self::Inventory(_) => catalog::everything(),
+            // It waits only for its `min_index`.
+            Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
+        }
+    }
+
+    /// The index of the result.
+    #[inline]
+    pub fn index(&self, tables: &Tables) -> Index {
+        match self {
+            Self::Record(query) => query.index(tables),
+            Self::Wan(query) => query.index(tables),
+            Self::Outbox(query) => query.index(tables),
+            Self::Login(query) => query.index(tables),
+            Self::Migration(_) => MigrationQuery::index(tables),
+            Self::Inventory(_) => InventoryQuery::index(tables),
+            Self::Position(query) => query.index(tables),
+        }
+    }
+}
