@@ -337,7 +337,7 @@ impl World {
                     "client agents: leader {at} fails agent {agent} {why}"
                 ));
             }
-            let write = Request::Write(verdict.command().encode());
+            let write = Request::write(verdict.command().encode());
             self.ask_as(Asker::Leader, PRIMARY, at, write);
         }
         if let Some(report) = report {

@@ -339,16 +339,16 @@ impl World {
             }
             Body::Lock(_, operation, command) => {
                 self.lockers.tickets.push((*operation, ticket));
-                Request::Write(command.clone())
+                Request::write(command.clone())
             }
             Body::Restore(at, command) => {
                 self.restorers.asks(*at, ticket);
-                Request::Write(command.clone())
+                Request::write(command.clone())
             }
             Body::Outbox(_, request) | Body::Datacenter(_, request) => request.clone(),
-            Body::Raise(raise) => Request::Write(raise.encode()),
+            Body::Raise(raise) => Request::write(raise.encode()),
             Body::Read(_, query) => Request::Read(query.clone()),
-            Body::Command(command) | Body::Scenario(_, command) => Request::Write(command.clone()),
+            Body::Command(command) | Body::Scenario(_, command) => Request::write(command.clone()),
         };
         let places = (asking.aim..self.servers.len()).chain(0..asking.aim);
         let mut offered = places.filter(|at| self.servers[*at].is_offered());

@@ -221,7 +221,7 @@ impl World {
         let (mut commands, servers) = (commands.into(), self.servers.len() as u64);
         if let Some(first) = commands.pop_front() {
             let aim = self.datacenters().draw.below(servers) as usize;
-            self.ask_as(Asker::Client(commands), shard, aim, Request::Write(first));
+            self.ask_as(Asker::Client(commands), shard, aim, Request::write(first));
         }
     }
 

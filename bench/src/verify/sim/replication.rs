@@ -150,7 +150,7 @@ impl Port {
     }
 
     async fn write(&self, command: &Replication) -> Option<()> {
-        let write = Request::Write(command.encode());
+        let write = Request::write(command.encode());
         self.wait(Wanted::Reply(SECONDARY, write)).await;
         matches!(self.reply.take()?, Reply::Written { ok: true, .. }).then_some(())
     }

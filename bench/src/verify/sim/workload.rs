@@ -338,11 +338,11 @@ impl Wanted {
                     key: Bytes::copy_from_slice(key.as_bytes()),
                 },
             }),
-            Call::Step(step) => Request::Write(Command::Kv(command(step)).encode()),
-            Call::Txn(steps) => Request::Write(txn(steps)),
-            Call::CreateSession => Request::Write(session(SessionVerb::Create, &self.session)),
+            Call::Step(step) => Request::write(Command::Kv(command(step)).encode()),
+            Call::Txn(steps) => Request::write(txn(steps)),
+            Call::CreateSession => Request::write(session(SessionVerb::Create, &self.session)),
             Call::DestroySession { session: id } => {
-                Request::Write(session(SessionVerb::Destroy, id))
+                Request::write(session(SessionVerb::Destroy, id))
             }
         }
     }

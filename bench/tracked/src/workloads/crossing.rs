@@ -1,5 +1,6 @@
 //! Benchmark of the bookkeeping by which a call crosses from a front to its shard and back.
 
+use curia_fsm::command::ClassifiedCommand;
 use curia_shard::{
     Event, Request,
     crossing::{Batches, Callee, Caller, Origin},
@@ -14,7 +15,7 @@ const FRONT: u16 = 1;
 
 /// Sends [`BATCH`] calls at a time, and returns each call's number as its answer.
 pub fn calls() -> Measured {
-    let command = command(0);
+    let command = ClassifiedCommand::trusted(command(0));
     let (mut caller, mut callee) = (Caller::new(CALLS_PER_BATCH), Callee::<()>::default());
     let (mut answers, mut events) = (Batches::new(CALLS_PER_BATCH), Vec::new());
     let mut round = || {

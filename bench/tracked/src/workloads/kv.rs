@@ -1,13 +1,19 @@
 //! Benchmarks of the write path and the read path, on three servers.
 
 use bytes::Bytes;
+use curia_fsm::command::ClassifiedCommand;
 use curia_shard::{ReadBody, Reply, Request};
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
-use super::{BATCH, KEYS, VALUE, cluster::Cluster, command, key};
+use super::{BATCH, KEYS, VALUE, cluster::Cluster, key};
 use crate::counters::{Measured, measure};
 
-fn write(cluster: &mut Cluster, commands: Vec<Bytes>, batch: u64) {
+/// A command as it reaches a shard. Its entry has decoded it, which `frames/client` counts.
+fn command(number: u64) -> ClassifiedCommand {
+    ClassifiedCommand::trusted(super::command(number))
+}
+
+fn write(cluster: &mut Cluster, commands: Vec<ClassifiedCommand>, batch: u64) {
     let mut requests = commands.into_iter().map(Request::Write);
     while requests.len() > 0 {
         cluster.ask(requests.by_ref().take(batch as usize), |reply| {

@@ -19,7 +19,7 @@ pub const BYTES_PER_REQUEST: usize = 4096;
 /// How many requests one counts as.
 pub fn weight(request: &Request) -> usize {
     match request {
-        Request::Write(command) => 1 + command.len() / BYTES_PER_REQUEST,
+        Request::Write(command) => 1 + command.bytes().len() / BYTES_PER_REQUEST,
         _ => 1,
     }
 }
@@ -249,7 +249,7 @@ mod tests {
     const SHARD: ShardId = ShardId(0);
 
     fn write(bytes: usize) -> Request {
-        Request::Write(vec![0; bytes].into())
+        Request::write(vec![0; bytes].into())
     }
 
     fn blocking() -> Request {

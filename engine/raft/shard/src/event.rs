@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use curia_consensus::Outgoing;
-use curia_fsm::TxnOutcome;
+use curia_fsm::{TxnOutcome, command::ClassifiedCommand};
 use curia_io::{FileDone, FileOp, LogDone, LogOp};
 use curia_membership::operator::Operation;
 use curia_membership::{PeerSets, Profile, Report};
@@ -27,12 +27,22 @@ pub struct Ticket(pub u64);
 /// What a client may ask of a shard.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// An encoded command.
-    Write(Bytes),
+    /// A command.
+    Write(ClassifiedCommand),
     /// A read.
     Read(Query),
     /// An operation on the peer set. It is answered like a write, or with a document.
     Operator(Box<Operation>),
+}
+
+// The class of a command takes no room in the queues.
+const _: () = assert!(size_of::<Request>() == size_of::<Query>());
+
+impl Request {
+    /// The write of a command that the caller has encoded itself.
+    pub fn write(command: Bytes) -> Self {
+        Self::Write(ClassifiedCommand::trusted(command))
+    }
 }
 
 /// An input of the core.

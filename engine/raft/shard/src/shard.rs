@@ -17,7 +17,7 @@ use bytes::Bytes;
 pub(crate) use compaction::descriptor;
 use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
-use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome};
+use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, command::ClassifiedCommand};
 use curia_query::CatalogCache;
 use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
@@ -252,19 +252,20 @@ impl Shard {
                     return effects.fail(ticket, failure);
                 }
                 let admission = &mut self.admission;
-                if !admission.held.is_empty() || !admission.admits_any(command.len(), room) {
+                if !admission.held.is_empty() || !admission.admits_any(command.bytes().len(), room)
+                {
                     return admission.held.push_back((now_ns, ticket, command));
                 }
-                self.commands.push(command);
+                self.commands.push(command.into_bytes());
                 self.proposers.push(Some(ticket));
             }
         }
     }
 
     /// The refusal of a command that needs a higher feature level than the cluster has.
-    fn above_level(&self, command: &[u8]) -> Option<Failure> {
+    fn above_level(&self, command: &ClassifiedCommand) -> Option<Failure> {
         let level = Some(self.fsm.feature_level()).filter(|level| *level < FEATURE_LEVEL)?;
-        let feature = curia_fsm::level::required(command).filter(|it| !it.is_on(level))?;
+        let feature = command.feature().filter(|it| !it.is_on(level))?;
         let (needed, feature) = (feature.level(), feature.subject());
         let why = format!(
             "{feature} needs feature level {needed}, and the cluster is at level {level}; upgrade and start all \

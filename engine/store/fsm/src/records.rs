@@ -195,7 +195,14 @@ pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireE
 /// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts the commands
 /// that only servers may send.
 pub fn check(bytes: &[u8]) -> Result<(), WireError> {
-    match Command::decode(bytes)? {
+    check_forwarded(&Command::decode(bytes)?)
+}
+
+/// [`check`] for a caller that needs the decoded command too.
+#[doc(hidden)]
+#[inline]
+pub fn check_forwarded(command: &Command<'_>) -> Result<(), WireError> {
+    match *command {
         Command::Kv(_) => Ok(()),
         command => match LogCommand::of(command)?.sender() {
             Sender::Client | Sender::Server(_) => Ok(()),

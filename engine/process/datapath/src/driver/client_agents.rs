@@ -373,7 +373,7 @@ impl ClientAgents {
             let event_loop = Rc::clone(&self.event_loop);
             curia_runtime::spawn_local(async move {
                 // Not through the router: a deposed leader must not forward its verdict to the next one.
-                let write = Request::Write(verdict.command().encode());
+                let write = Request::write(verdict.command().encode());
                 let (what, client) = match &verdict {
                     Verdict::Fail(client) => ("failed, marking health critical", client),
                     Verdict::Reap(client) => ("reaped, deregistering it", client),

@@ -3,21 +3,16 @@
 //! Go's client takes a refused read of its key for the loss of its lock, and a session ends without renewals. The
 //! admission of each protocol bounds their number.
 
-use curia_fsm::{records::RecordOp, sessions::SessionVerb};
+use curia_fsm::{command::CommandClass, sessions::SessionVerb};
 use curia_query::{AclQuery, RecordQuery, SessionQuery};
 use curia_shard::Request;
-use wire::{Command, Query, QueryBody, RecordKind};
+use wire::{Query, QueryBody};
 
 /// Whether a request is the renewal of a session, or an [essential read](is_essential_read).
 pub fn is_essential(request: &Request) -> bool {
     match request {
         Request::Read(query) => is_essential_read(query),
-        Request::Write(command) => match Command::decode(command) {
-            Ok(Command::Record(record)) if record.kind == RecordKind::Session => {
-                matches!(RecordOp::decode(&record), Ok(RecordOp::Session(it)) if it.op == SessionVerb::Renew)
-            }
-            _ => false,
-        },
+        Request::Write(command) => command.class() == CommandClass::Session(SessionVerb::Renew),
         Request::Operator(_) => false,
     }
 }
@@ -40,7 +35,7 @@ pub fn is_essential_read(query: &Query) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use curia_fsm::sessions::SessionRequest;
+    use curia_fsm::{records::RecordOp, sessions::SessionRequest};
     use wire::{Index, ReadMode, Wait};
 
     use super::*;
@@ -77,7 +72,7 @@ mod tests {
                 op,
                 session: Default::default(),
             };
-            is_essential(&Request::Write(RecordOp::Session(request).encode()))
+            is_essential(&Request::write(RecordOp::Session(request).encode()))
         };
         assert!(session(SessionVerb::Renew) && !session(SessionVerb::Create));
     }

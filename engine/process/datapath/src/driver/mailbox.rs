@@ -75,7 +75,7 @@ mod tests {
         Event::Request {
             ticket: Ticket(number as u64),
             shard: ShardId(0),
-            request: Request::Write(bytes::Bytes::new()),
+            request: Request::write(bytes::Bytes::new()),
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
             mailbox.put(Event::Request {
                 ticket: Ticket(number),
                 shard: ShardId(0),
-                request: Request::Write(command.clone()),
+                request: Request::write(command.clone()),
             });
         }
         let mut events = Vec::new();

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use curia_fsm::command::{ClassifiedCommand, CommandClass};
 use curia_runtime::{
     sync::{Permit, Semaphore},
     timer,
 };
-use wire::{Command, RecordKind};
 
 /// Most costly commands in flight, divided between a server's executors. One counts once more for each KiB.
 const COSTLY_WRITES_MAX: u64 = 64;
@@ -35,15 +35,18 @@ impl CostlyWrites {
     }
 
     /// Waits until `command` may be sent, and at most for `patience`: without a leader, the waits would add up.
-    pub(super) async fn enter(&self, command: &[u8], patience: Duration) -> Option<Permit<'_>> {
-        let is_costly = matches!(
-            Command::decode(command),
-            Ok(Command::Record(it)) if matches!(it.kind, RecordKind::Deregister | RecordKind::Txn)
-        );
-        if !is_costly {
+    pub(super) async fn enter(
+        &self,
+        command: &ClassifiedCommand,
+        patience: Duration,
+    ) -> Option<Permit<'_>> {
+        if !matches!(
+            command.class(),
+            CommandClass::Deregistration | CommandClass::MixedTxn
+        ) {
             return None;
         }
-        let units = self.part.min(1 + command.len() as u64 / 1024);
+        let units = self.part.min(1 + command.bytes().len() as u64 / 1024);
         let admitted = async {
             let _next = self.next.acquire_permit(1).await.ok()?;
             self.room.acquire_permit(units).await.ok()
@@ -67,7 +70,8 @@ mod tests {
         curia_runtime::executor::block_on(async {
             assert_eq!(CostlyWrites::new(64).part, PART_MIN);
             let (writes, long) = (CostlyWrites::new(2), Duration::from_secs(60));
-            let costly = RecordOp::Deregister(Default::default()).encode();
+            let costly =
+                ClassifiedCommand::trusted(RecordOp::Deregister(Default::default()).encode());
             let mut permits = Vec::new();
             for _ in 0..COSTLY_WRITES_MAX / 2 {
                 permits.push(writes.enter(&costly, long).await.unwrap());
@@ -75,6 +79,7 @@ mod tests {
             let mut waiting = pin!(writes.enter(&costly, long));
             assert!(poll_once(&mut waiting).await.is_none());
             let other = RecordOp::LeaseClock(curia_fsm::sessions::Tick { elapsed_ms: 1 }).encode();
+            let other = ClassifiedCommand::trusted(other);
             assert!(poll_once(writes.enter(&other, long)).await.is_some());
             assert!(
                 writes

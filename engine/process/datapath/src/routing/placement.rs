@@ -4,7 +4,7 @@
 //! shards is refused with an error that names the cause. Listings and recursive deletes [go to all](super::spanning).
 
 use curia_fsm::{
-    command::LogCommand,
+    command::{ClassifiedCommand, CommandClass, LogCommand},
     records::RecordOp,
     txn_catalog::{MixedOp, MixedTxn},
 };
@@ -12,11 +12,11 @@ use curia_membership::operator::Operation;
 use curia_query::{QueryFamily, RecordQuery, spanning::prefix_of};
 use curia_shard::Request;
 use wire::{
-    Command, Failure, FailureKind, KvVerb, Query, QueryBody, RecordKind, ShardId, TxnVerb,
-    shard_of, spans_shards,
+    Failure, FailureKind, KvVerb, Query, QueryBody, ShardId, TxnVerb, WireError, shard_of,
+    spans_shards,
 };
 
-use super::{sessions::is_outbox_call, spanning::deleted_prefix};
+use super::spanning::deletes_in_all;
 
 /// Most bytes of a key that an error message quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -43,20 +43,16 @@ impl Placement {
             return Ok(());
         }
         let wanted = match request {
+            Request::Write(command) if command.class() == CommandClass::PerShard => return Ok(()),
+            // Each shard deletes its own keys of the prefix.
+            Request::Write(command) if deletes_in_all(command, self.0) => return Ok(()),
             Request::Write(command) => self.of_command(command)?,
             Request::Operator(it) if matches!(**it, Operation::Transfer(_)) => return Ok(()),
             Request::Operator(_) => ShardId(0),
             Request::Read(query) if self.is_for_any_shard(query) => return Ok(()),
             Request::Read(query) => self.of_query(query)?,
         };
-        // Each shard restores its own part of an archive, raises its own index, and deletes its own keys of a prefix.
-        let is_for_any = |command| {
-            is_restore(command) || is_raise(command) || deleted_prefix(command, self.0).is_some()
-        };
-        if wanted == shard
-            || matches!(request, Request::Write(command) if is_for_any(command))
-            || is_outbox_call(request)
-        {
+        if wanted == shard {
             return Ok(());
         }
         let shards = self.0;
@@ -64,30 +60,34 @@ impl Placement {
         Err(Failure::new(FailureKind::Invalid, why))
     }
 
-    /// Each shard has a status, and its own part of an archive and of a listing.
+    /// Each shard has a status, a cursor in the session outbox, and its own part of an archive and of a listing.
     fn is_for_any_shard(&self, query: &Query) -> bool {
         match &query.body {
             QueryBody::Status => true,
-            QueryBody::Record(it) if QueryFamily::of(it) == QueryFamily::Position => true,
-            QueryBody::Record(it) => RecordQuery::decode(it) == Ok(RecordQuery::Archive),
+            QueryBody::Record(it) => match QueryFamily::of(it) {
+                QueryFamily::Position | QueryFamily::Outbox => true,
+                _ => RecordQuery::decode(it) == Ok(RecordQuery::Archive),
+            },
             body => prefix_of(body, self.0).is_some(),
         }
     }
 
     /// The shard that a command's key belongs to.
-    pub(crate) fn of_command(&self, command: &[u8]) -> Result<ShardId, Failure> {
-        let malformed =
-            |error: wire::WireError| Failure::new(FailureKind::Internal, error.to_string());
-        match Command::decode(command).map_err(malformed)? {
-            Command::Kv(kv) => Ok(shard_of(kv.key, self.0)),
+    pub(crate) fn of_command(&self, command: &ClassifiedCommand) -> Result<ShardId, Failure> {
+        match command.class() {
             _ if self.0 == 1 => Ok(ShardId(0)),
-            Command::Txn(ops) => self.of_txn(ops.iter().map(|op| Operand::Key(op.verb, op.key))),
-            Command::Record(record) if record.kind == RecordKind::Txn => {
-                match RecordOp::decode(&record).map_err(malformed)? {
-                    RecordOp::Txn(txn) => self.of_mixed_txn(&txn),
-                    _ => Ok(ShardId(0)),
-                }
+            CommandClass::Kv(_) => Ok(shard_of(command.key(), self.0)),
+            CommandClass::KvTxn | CommandClass::MixedTxn => self.of_encoded_txn(command.bytes()),
+            _ => Ok(ShardId(0)),
+        }
+    }
+
+    fn of_encoded_txn(&self, txn: &[u8]) -> Result<ShardId, Failure> {
+        match LogCommand::decode(txn).map_err(malformed)? {
+            LogCommand::KvTxn(ops) => {
+                self.of_txn(ops.iter().map(|op| Operand::Key(op.verb, op.key)))
             }
+            LogCommand::Record(RecordOp::Txn(txn)) => self.of_mixed_txn(&txn),
             _ => Ok(ShardId(0)),
         }
     }
@@ -146,7 +146,7 @@ impl Placement {
                 Ok(RecordQuery::Txn(txn)) => self.of_mixed_txn(&txn),
                 _ => Ok(ShardId(0)),
             },
-            QueryBody::Txn(command) => self.of_command(command),
+            QueryBody::Txn(txn) => self.of_encoded_txn(txn),
             QueryBody::KvWatch { prefix, .. } if spans_shards(prefix, self.0) => refusal(format!(
                 "a watch cannot span shards: {}, or use a blocking query",
                 incomplete(prefix)
@@ -180,12 +180,9 @@ fn quoted(key: &[u8]) -> String {
     format!("{:?}{rest}", String::from_utf8_lossy(shown))
 }
 
-fn is_raise(command: &[u8]) -> bool {
-    matches!(LogCommand::decode(command), Ok(LogCommand::RaiseIndex(_)))
-}
-
-fn is_restore(command: &[u8]) -> bool {
-    matches!(Command::decode(command), Ok(Command::Record(it)) if it.kind == RecordKind::Restore)
+/// The failure for a command that this server has encoded or verified, and cannot decode.
+pub(super) fn malformed(error: WireError) -> Failure {
+    Failure::new(FailureKind::Internal, error.to_string())
 }
 
 #[cfg(test)]

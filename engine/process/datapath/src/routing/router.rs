@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_fsm::replication::Kind;
+use curia_fsm::{command::ClassifiedCommand, replication::Kind};
 use curia_gateway::{
     Answer, ClusterRequests, ClusterView, GotKey, ServerInfo, ServerRequests, Written,
     auth::AccessState,
@@ -38,8 +38,11 @@ use wire::{
 };
 
 use super::{
-    costly_writes::CostlyWrites, placement::Placement, process::Process, raises::Raises,
-    spanning::deleted_prefix,
+    costly_writes::CostlyWrites,
+    placement::{Placement, malformed},
+    process::Process,
+    raises::Raises,
+    spanning::deletes_in_all,
 };
 use crate::{
     driver::{
@@ -79,6 +82,11 @@ pub(super) struct Inner {
 /// The failure of a request to an executor that has ended.
 pub(super) fn stopping() -> Failure {
     Failure::new(FailureKind::ShuttingDown, "this server is shutting down")
+}
+
+/// Classifies a command that a handler or a task of this server has encoded.
+fn classify(command: Bytes) -> Result<ClassifiedCommand, Failure> {
+    ClassifiedCommand::decode(command).map_err(malformed)
 }
 
 impl Router {
@@ -171,8 +179,8 @@ impl Router {
     }
 
     /// Whether a command is a recursive delete that needs all shards, or may need them while the cluster is unknown.
-    pub(super) fn is_spanning_delete(&self, command: &[u8]) -> bool {
-        self.0.shards.get() != 1 && deleted_prefix(command, 2).is_some()
+    pub(super) fn is_spanning_delete(&self, command: &ClassifiedCommand) -> bool {
+        self.0.shards.get() != 1 && deletes_in_all(command, 2)
     }
 
     /// Waits until the cluster is known.
@@ -274,14 +282,18 @@ impl Router {
         }
     }
 
-    pub(super) async fn try_write(&self, shard: ShardId, command: Bytes) -> Attempt<WriteResult> {
+    pub(super) async fn try_write(
+        &self,
+        shard: ShardId,
+        command: ClassifiedCommand,
+    ) -> Attempt<WriteResult> {
         let event_loop = &self.0.event_loop;
         if event_loop.leader(shard).here {
             let response = event_loop.call(shard, Request::Write(command)).await;
             return response.into_written();
         }
         match self
-            .forward(FrameKind::Propose, shard, command, false)
+            .forward(FrameKind::Propose, shard, command.into_bytes(), false)
             .await
         {
             Some(pieces) => written(pieces).await,
@@ -342,7 +354,11 @@ impl Router {
     }
 
     /// Commits and applies a command, here or on the leader.
-    pub async fn commit(&self, shard: ShardId, command: Bytes) -> Result<WriteResult, Failure> {
+    pub async fn commit(
+        &self,
+        shard: ShardId,
+        command: ClassifiedCommand,
+    ) -> Result<WriteResult, Failure> {
         let shard = match self.0.shards.get() {
             0 => {
                 self.placed().await?;
@@ -356,6 +372,27 @@ impl Router {
         }
         self.hold(shard, || self.try_write(shard, command.clone()))
             .await
+    }
+
+    /// [`ClusterRequests::write`] for a command that has its class.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an `async fn` would store the command twice"
+    )]
+    pub(super) fn write_classified(
+        &self,
+        shard: ShardId,
+        command: ClassifiedCommand,
+    ) -> impl Future<Output = Result<Written, Failure>> {
+        async move {
+            if self.is_spanning_delete(&command) {
+                return self.delete_prefix(command).await;
+            }
+            match self.commit(shard, command).await? {
+                WriteResult::Written(written) => Ok(written),
+                WriteResult::Txn(..) | WriteResult::Document(..) => Err(unexpected_reply()),
+            }
+        }
     }
 
     /// Answers a request by way of the router, in one or more pieces.
@@ -386,24 +423,21 @@ impl Router {
 
 impl ServerRequests for Router {
     async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
-        if self.is_spanning_delete(&command) {
-            return self.delete_prefix(command).await;
-        }
-        match self.commit(shard, command).await? {
-            WriteResult::Written(written) => Ok(written),
-            WriteResult::Txn(..) | WriteResult::Document(..) => Err(unexpected_reply()),
-        }
+        let written = self.write_classified(shard, classify(command)?);
+        written.await
     }
 
     async fn record(&self, command: Bytes) -> Result<Written, Failure> {
         self.placed().await?;
+        let command = classify(command)?;
         let shard = self.placement().of_command(&command)?;
         let _permit = self.0.costly_writes.enter(&command, self.0.hold).await;
-        self.write(shard, command).await
+        self.write_classified(shard, command).await
     }
 
     async fn record_with_answer(&self, command: Bytes) -> Result<(Index, Bytes), Failure> {
         self.placed().await?;
+        let command = classify(command)?;
         let shard = self.placement().of_command(&command)?;
         let _permit = self.0.costly_writes.enter(&command, self.0.hold).await;
         match self.commit(shard, command).await? {
@@ -414,6 +448,7 @@ impl ServerRequests for Router {
 
     async fn txn(&self, command: Bytes) -> Result<(Index, TxnAnswer), Failure> {
         self.placed().await?;
+        let command = classify(command)?;
         let shard = self.placement().of_command(&command)?;
         match self.commit(shard, command).await? {
             WriteResult::Txn(index, result) => Ok((index, result)),

@@ -8,25 +8,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use curia_fsm::{
     Feature,
-    records::RecordOp,
+    command::{ClassifiedCommand, CommandClass},
     sessions::{
-        SessionVerb,
-        shards::{OutboxStep, outbox::BATCH_SESSIONS_MAX},
+        SessionVerb::{Create, Destroy},
+        shards::outbox::BATCH_SESSIONS_MAX,
     },
 };
-use curia_gateway::{AnswerBody, ClusterView, ServerRequests, session_outbox::delivered};
-use curia_query::QueryFamily;
+use curia_gateway::{AnswerBody, ClusterView, session_outbox::delivered};
 use curia_runtime::timer::sleep;
 use curia_shard::{
     Request,
     leader_tasks::outbox::{Call, CallOutcome, OutboxSender},
 };
-use wire::{
-    Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, RecordKind, ShardId, Wait,
-};
+use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
 use super::router::Router;
 use crate::reply::forwarded::WriteResult;
@@ -41,36 +37,19 @@ const IDLE_WAIT_MS: u32 = 5_000;
 /// The sender of one term of leadership; `None` once that has ended.
 type SharedSender = Rc<RefCell<Option<OutboxSender>>>;
 
-/// Whether a request is one of the outbox's sender, which addresses every shard.
-pub(super) fn is_outbox_call(request: &Request) -> bool {
-    match request {
-        Request::Write(command) => {
-            matches!(Command::decode(command), Ok(Command::Record(it)) if OutboxStep::decode(&it).is_some())
-        }
-        Request::Read(query) => {
-            matches!(&query.body, QueryBody::Record(it) if QueryFamily::of(it) == QueryFamily::Outbox)
-        }
-        Request::Operator(_) => false,
-    }
-}
-
-fn creates_or_destroys(command: &[u8]) -> bool {
-    match Command::decode(command) {
-        Ok(Command::Record(record)) if record.kind == RecordKind::Session => {
-            matches!(RecordOp::decode(&record), Ok(RecordOp::Session(it)) if it.op != SessionVerb::Renew)
-        }
-        _ => false,
-    }
-}
-
 impl Router {
     /// Whether the answer to a command must wait for the other shards.
-    pub(crate) fn awaits_shards(&self, shard: ShardId, command: &[u8]) -> bool {
-        self.shards() > 1 && shard == ShardId(0) && creates_or_destroys(command)
+    pub(crate) fn awaits_shards(&self, shard: ShardId, command: &ClassifiedCommand) -> bool {
+        self.shards() > 1
+            && shard == ShardId(0)
+            && matches!(command.class(), CommandClass::Session(Create | Destroy))
     }
 
     /// Commits a command that [awaits the shards](Self::awaits_shards).
-    pub(super) async fn change_session(&self, command: Bytes) -> Result<WriteResult, Failure> {
+    pub(super) async fn change_session(
+        &self,
+        command: ClassifiedCommand,
+    ) -> Result<WriteResult, Failure> {
         self.require_level().await?;
         let attempt = || self.try_write(ShardId(0), command.clone());
         let written = self.hold(ShardId(0), attempt).await?;
@@ -165,7 +144,9 @@ impl Router {
 
     async fn call_shard(&self, shard: ShardId, request: Request) -> Result<CallOutcome, Failure> {
         Ok(match request {
-            Request::Write(command) => CallOutcome::Written(self.write(shard, command).await?.ok),
+            Request::Write(command) => {
+                CallOutcome::Written(self.write_classified(shard, command).await?.ok)
+            }
             Request::Read(query) => {
                 let answer = self.hold_read(shard, &query).await?;
                 match answer.body {

@@ -10,7 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_fsm::Feature;
+use curia_fsm::{
+    Feature,
+    command::{ClassifiedCommand, CommandClass},
+};
 use curia_gateway::{
     Answer, AnswerBody, ClusterView, Written, key_stream::KeyStream, watermark::position_in,
 };
@@ -19,8 +22,7 @@ use curia_runtime::timer::sleep;
 use curia_shard::Request;
 use futures_lite::FutureExt;
 use wire::{
-    Command, Failure, FailureKind, Index, KvVerb, Query, ReadMode, ReplyBody, ShardId, Wait,
-    spans_shards,
+    Failure, FailureKind, Index, KvVerb, Query, ReadMode, ReplyBody, ShardId, Wait, spans_shards,
 };
 
 use super::router::Router;
@@ -33,14 +35,9 @@ use crate::reply::{
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
-/// The prefix of a recursive delete that needs all of `shards` shards; `None` for any other command.
-pub(super) fn deleted_prefix(command: &[u8], shards: u16) -> Option<&[u8]> {
-    match Command::decode(command) {
-        Ok(Command::Kv(kv)) if kv.verb == KvVerb::DeleteTree && spans_shards(kv.key, shards) => {
-            Some(kv.key)
-        }
-        _ => None,
-    }
+/// Whether a command is a recursive delete that needs all of `shards` shards.
+pub(super) fn deletes_in_all(command: &ClassifiedCommand, shards: u16) -> bool {
+    command.class() == CommandClass::Kv(KvVerb::DeleteTree) && spans_shards(command.key(), shards)
 }
 
 impl Router {
@@ -49,7 +46,7 @@ impl Router {
         match (self.shards(), request) {
             (1, _) | (_, Request::Operator(_)) => false,
             (shards, Request::Read(query)) => prefix_of(&query.body, shards).is_some(),
-            (shards, Request::Write(command)) => deleted_prefix(command, shards).is_some(),
+            (shards, Request::Write(command)) => deletes_in_all(command, shards),
         }
     }
 
@@ -94,7 +91,7 @@ impl Router {
     pub(crate) async fn write_for_client(
         &self,
         shard: ShardId,
-        command: Bytes,
+        command: ClassifiedCommand,
     ) -> Result<WriteResult, Failure> {
         if self.is_spanning_delete(&command) {
             return Ok(WriteResult::Written(self.delete_prefix(command).await?));
@@ -106,13 +103,12 @@ impl Router {
     /// writes.
     pub(super) fn delete_prefix(
         &self,
-        command: Bytes,
+        command: ClassifiedCommand,
     ) -> impl Future<Output = Result<Written, Failure>> {
         Box::pin(async move {
             self.placed().await?;
-            if let Some(prefix) = deleted_prefix(&command, self.shards()) {
-                let prefix = Bytes::copy_from_slice(prefix);
-                return self.delete_in_all_shards(prefix, command).await;
+            if deletes_in_all(&command, self.shards()) {
+                return self.delete_in_all_shards(command).await;
             }
             match self.commit(ShardId(0), command).await? {
                 WriteResult::Written(written) => Ok(written),
@@ -234,18 +230,14 @@ impl Router {
     }
 
     /// The result has the greatest of the shards' indexes.
-    async fn delete_in_all_shards(
-        &self,
-        prefix: Bytes,
-        command: Bytes,
-    ) -> Result<Written, Failure> {
+    async fn delete_in_all_shards(&self, command: ClassifiedCommand) -> Result<Written, Failure> {
         // Nothing is deleted unless every shard has a leader and the feature level.
         let query = Query {
             mode: ReadMode::Default,
             // Without one, a shard takes the query for the part of a sum.
             min_index: Index(1),
             wait: Wait::default(),
-            body: probe(prefix),
+            body: probe(Bytes::copy_from_slice(command.key())),
         };
         all_ok((0..self.shards()).map(|shard| self.read_part(shard, query.clone()))).await?;
 

@@ -15,7 +15,10 @@ use std::{cell::Cell, rc::Rc};
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_fsm::records::RecordOp;
+use curia_fsm::{
+    command::{ClassifiedCommand, CommandClass, LogCommand},
+    records::RecordOp,
+};
 use curia_gateway::{
     Answer, AnswerBody, ClusterRequests, auth,
     auth::{AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility},
@@ -47,10 +50,10 @@ pub fn at_once(
     let known = || acl_resolver.known(router, secret);
     match request {
         Request::Operator(_) => unreachable!("only servers send operations"),
-        Request::Write(command) => match Command::decode(command) {
-            Ok(Command::Kv(kv)) => {
-                Some(known()?.and_then(|principal| auth::must_change(&principal, kv.verb, kv.key)))
-            }
+        Request::Write(command) => match command.class() {
+            CommandClass::Kv(verb) => Some(
+                known()?.and_then(|principal| auth::must_change(&principal, verb, command.key())),
+            ),
             _ => None,
         },
         Request::Read(query) => match &query.body {
@@ -116,29 +119,29 @@ impl NativeAuthorizer {
     async fn write(
         &self,
         shard: ShardId,
-        command: Bytes,
+        command: ClassifiedCommand,
         sink: &impl ReplySink,
     ) -> Result<Option<WireReply>, Failure> {
         let principal = self.principal().await?;
-        match Command::decode(&command).map_err(invalid)? {
-            Command::Kv(kv) => auth::must_change(&principal, kv.verb, kv.key)?,
-            Command::Txn(ops) => {
+        match command.content().map_err(invalid)? {
+            LogCommand::Kv(kv) => auth::must_change(&principal, kv.verb, kv.key)?,
+            LogCommand::KvTxn(ops) => {
                 if let Some(failed) = failed_keys(auth::wrong_keys(&principal, &ops)) {
                     return Ok(Some(failed));
                 }
             }
-            Command::Record(record) => match RecordOp::decode(&record).map_err(invalid)? {
-                RecordOp::Txn(txn) => {
-                    let wrong = auth::wrong_ops(&self.router, &principal, &txn.ops).await?;
-                    if let Some(failed) = failed_ops(&wrong) {
-                        return Ok(Some(failed));
-                    }
+            LogCommand::Record(RecordOp::Txn(txn)) => {
+                let wrong = auth::wrong_ops(&self.router, &principal, &txn.ops).await?;
+                if let Some(failed) = failed_ops(&wrong) {
+                    return Ok(Some(failed));
                 }
-                op => auth::check_command(&self.router, &principal, &op).await?,
-            },
-            // Internal commands are restricted to the operator.
-            Command::DigestCheck { .. } | Command::Ignorable => {
-                principal.must(Resource::Operator, b"", Access::Write)?;
+            }
+            LogCommand::Record(op) => auth::check_command(&self.router, &principal, &op).await?,
+            // `records::check_sent` has refused these already.
+            _ => {
+                return Err(auth::forbidden(
+                    "Permission denied: no client may send this command",
+                ));
             }
         }
         let mut written = self.router.write_for_client(shard, command).await?;

@@ -7,7 +7,7 @@
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
-use curia_fsm::{records, records::RecordOp};
+use curia_fsm::{command::ClassifiedCommand, records, records::RecordOp};
 use curia_gateway::{
     audit::Audited,
     auth::AclResolver,
@@ -212,15 +212,23 @@ impl Dispatcher {
     fn parse(&self, serving: &Serving, frame: &Frame) -> Result<Request, Failure> {
         match frame.kind {
             FrameKind::Propose => {
-                // Verified once, here; what follows trusts the bytes.
-                match self.sender {
+                // Verified and classified once, here; what follows trusts the bytes.
+                let bytes = &frame.payload;
+                let command = match self.sender {
                     Sender::Client(_) => {
-                        let (command, op) = records::check_sent(&frame.payload).map_err(invalid)?;
+                        let (command, op) = records::check_sent(bytes).map_err(invalid)?;
                         serving.service.check_sent(&command, op.as_ref())?;
+                        command
                     }
-                    Sender::Peer(_) => records::check(&frame.payload).map_err(invalid)?,
-                }
-                Ok(Request::Write(frame.payload.clone()))
+                    Sender::Peer(_) => {
+                        let command = Command::decode(bytes).map_err(invalid)?;
+                        records::check_forwarded(&command).map_err(invalid)?;
+                        command
+                    }
+                };
+                Ok(Request::Write(ClassifiedCommand::of_decoded(
+                    bytes, &command,
+                )))
             }
             FrameKind::Query => {
                 let query = Query::decode(&frame.payload).map_err(invalid)?;

@@ -114,7 +114,7 @@ impl OutboxSender {
             true if through > self.trimmed => OutboxStep::Trim { epoch, through },
             true => return None,
         };
-        let request = Request::Write(self.own_step.insert(step).encode());
+        let request = Request::write(self.own_step.insert(step).encode());
         let (about, to) = (ShardId(0), ShardId(0));
         Some(Call { about, to, request })
     }
@@ -140,7 +140,7 @@ impl OutboxSender {
                 };
                 (ShardId(0), Request::Read(next.query(mode, wait)))
             }
-            Stage::Propose(_, step) => (about, Request::Write(step.encode())),
+            Stage::Propose(_, step) => (about, Request::write(step.encode())),
         };
         Call { about, to, request }
     }

@@ -5,7 +5,7 @@
 
 use curia_fsm::{
     catalog::{CatalogVerb, RegisterRequest},
-    command::LogCommand,
+    command::{ClassifiedCommand, LogCommand},
     login::LoginCommand,
     records::RecordOp,
     replication::{Object, Replication},
@@ -50,13 +50,14 @@ pub enum Need {
 }
 
 impl Need {
-    /// Classifies an encoded command.
-    pub fn of(command: &[u8], tables: &Tables) -> Self {
+    /// The need of a command.
+    pub fn of(command: &ClassifiedCommand, tables: &Tables) -> Self {
+        let command_bytes = command.bytes().len();
         let classifier = Classifier {
             tables,
-            command_bytes: command.len(),
+            command_bytes,
         };
-        match LogCommand::decode(command) {
+        match command.content() {
             Ok(LogCommand::Kv(kv)) => {
                 classifier.key(TxnVerb::Kv(kv.verb), kv.key, kv.value, kv.flags)
             }
@@ -66,7 +67,7 @@ impl Need {
                     .map(|op| classifier.key(op.verb, op.key, op.value, op.flags));
                 needs.fold(Self::Nothing, Self::max)
             }
-            Ok(record) => match record.growth(command.len()) {
+            Ok(record) => match record.growth(command_bytes) {
                 Growth::Shrinks | Growth::Keeps => Self::Nothing,
                 Growth::Coordinates => Self::Coordination,
                 Growth::Grows => classifier.record(&record),

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use arrayvec::ArrayVec;
-use bytes::Bytes;
+use curia_fsm::command::ClassifiedCommand;
 use curia_membership::Disk;
 use wire::{Failure, FailureKind, limits::MEMBERS_MAX};
 
@@ -53,7 +53,7 @@ pub(super) struct Admission {
     /// Bytes of commands that this server and a quorum can take; `None` before the first tick.
     credit: Option<i64>,
     /// Writes that wait, with the time of their arrival.
-    pub held: VecDeque<(u64, Ticket, Bytes)>,
+    pub held: VecDeque<(u64, Ticket, ClassifiedCommand)>,
     pub memory: MemoryAdmission,
     applied: AppliedBytes,
     share: Option<Share>,
@@ -171,10 +171,10 @@ impl Shard {
                 effects.fail(ticket, refusal);
                 continue;
             }
-            let (growth, hold_ns) = (Growth::of(&command), self.hold_ns());
+            let (growth, hold_ns) = (command.growth(), self.hold_ns());
             let admission = &mut self.admission;
-            if admission.admits(growth, command.len(), room) {
-                self.commands.push(command);
+            if admission.admits(growth, command.bytes().len(), room) {
+                self.commands.push(command.into_bytes());
                 self.proposers.push(Some(ticket));
                 continue;
             }

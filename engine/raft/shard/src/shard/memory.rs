@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
+use curia_fsm::command::ClassifiedCommand;
 use curia_membership::Memory;
 use wire::{Failure, FailureKind, ServerId, limits::MEMBERS_MAX};
 
@@ -185,7 +186,7 @@ impl Shard {
     }
 
     /// Whether the voters have memory for a command.
-    pub(super) fn judge_memory(&mut self, command: &[u8]) -> Verdict {
+    pub(super) fn judge_memory(&mut self, command: &ClassifiedCommand) -> Verdict {
         let admission = &mut self.admission.memory;
         if admission.admits_any() {
             return Verdict::Fits;

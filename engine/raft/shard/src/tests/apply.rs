@@ -24,7 +24,7 @@ fn answers_by_turn(runs: usize) -> Vec<(usize, bool)> {
         .map(|ticket| Event::Request {
             ticket: Ticket(ticket),
             shard: SHARD,
-            request: Request::Write(command.encode()),
+            request: Request::write(command.encode()),
         })
         .collect();
     let node = &mut world.nodes[0];

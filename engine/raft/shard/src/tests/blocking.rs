@@ -17,7 +17,7 @@ pub(super) fn set<'a>(key: &'a str, value: &'a [u8]) -> Request {
         index: 0,
         session: b"",
     };
-    Request::Write(Command::Kv(command).encode())
+    Request::write(Command::Kv(command).encode())
 }
 
 pub(super) fn get(key: &str, mode: ReadMode, index: u64, ms: u32) -> Query {
@@ -300,7 +300,7 @@ fn an_index_of_the_cluster_that_was_restored_is_answered_at_once() {
         last_index: THEIRS,
     };
     for step in [begin, commit] {
-        let write = world.ask(leader, Request::Write(RecordOp::Restore(step).encode()));
+        let write = world.ask(leader, Request::write(RecordOp::Restore(step).encode()));
         let written = world.answer(write);
         assert!(matches!(written, Ok(Reply::Written { ok: true, .. })));
     }

@@ -110,7 +110,7 @@ fn deleted_rows_are_freed_in_slices_within_the_budget() {
         index: 0,
         session: b"",
     });
-    let deletion = world.ask(leader, Request::Write(delete.encode()));
+    let deletion = world.ask(leader, Request::write(delete.encode()));
     let mut slices = 0;
     for _ in 0..200 {
         world.now += MS;

@@ -47,7 +47,7 @@ fn register(service: Option<Service>, check: Option<Check>) -> Request {
         check,
         ..RegisterRequest::default()
     };
-    Request::Write(RecordOp::Register(request).encode())
+    Request::write(RecordOp::Register(request).encode())
 }
 
 fn service(name: String, tags: usize) -> Request {
@@ -115,7 +115,7 @@ fn renewals_of_a_large_session() {
             node_checks: vec!["c".into(); checks],
             ..Session::default()
         };
-        Request::Write(RecordOp::Session(SessionRequest { op, session }).encode())
+        Request::write(RecordOp::Session(SessionRequest { op, session }).encode())
     };
     let setup = [check("", "passing"), session(SessionVerb::Create, 10_000)];
     assert_divided(setup, |_| session(SessionVerb::Renew, 0));
@@ -124,7 +124,7 @@ fn renewals_of_a_large_session() {
 #[test]
 fn recursive_deletes_that_are_rolled_back() {
     let command = failing(TxnVerb::Kv(KvVerb::DeleteTree));
-    assert_divided(keys(1000), |_| Request::Write(command.clone()));
+    assert_divided(keys(1000), |_| Request::write(command.clone()));
 }
 
 #[test]

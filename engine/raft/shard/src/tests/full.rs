@@ -19,7 +19,7 @@ impl World {
         self.nodes[0].events.push(Event::Request {
             ticket: Ticket(self.next_ticket),
             shard: SHARD,
-            request: Request::Write(command),
+            request: Request::write(command),
         });
     }
 

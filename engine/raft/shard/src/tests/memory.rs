@@ -94,7 +94,7 @@ impl Cluster {
             world
                 .asked
                 .insert((*leader, world.next_ticket), world.next_ticket.to_string());
-            let (ticket, request) = (Ticket(world.next_ticket), Request::Write(command));
+            let (ticket, request) = (Ticket(world.next_ticket), Request::write(command));
             world.nodes[*leader].events.push(Event::Request {
                 ticket,
                 shard: SHARD,

@@ -459,7 +459,7 @@ impl World {
         self.nodes[at].events.push(Event::Request {
             ticket: Ticket(self.next_ticket),
             shard: SHARD,
-            request: Request::Write(command),
+            request: Request::write(command),
         });
     }
 
@@ -695,7 +695,7 @@ fn a_leaders_appends_leave_while_its_own_disk_is_still_writing() {
             })
             .encode();
             world.next_ticket += 1;
-            let (ticket, request) = (Ticket(world.next_ticket), Request::Write(command));
+            let (ticket, request) = (Ticket(world.next_ticket), Request::write(command));
             world.nodes[leader].events.push(Event::Request {
                 ticket,
                 shard: SHARD,

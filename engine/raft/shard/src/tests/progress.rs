@@ -37,7 +37,7 @@ fn write() -> Request {
         index: 0,
         session: b"",
     });
-    Request::Write(command.encode())
+    Request::write(command.encode())
 }
 
 #[test]

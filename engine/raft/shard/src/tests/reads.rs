@@ -74,7 +74,7 @@ fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
     world.nodes[leader].events.push(Event::Request {
         ticket: Ticket(998),
         shard: SHARD,
-        request: Request::Write(command),
+        request: Request::write(command),
     });
     world.asked.insert((leader, 998), "k".into());
     world.turn(leader);

@@ -33,7 +33,7 @@ impl World {
         self.nodes[at].events.push(Event::Request {
             ticket: Ticket(self.next_ticket),
             shard: SHARD,
-            request: Request::Write(command.encode()),
+            request: Request::write(command.encode()),
         });
     }
 

@@ -172,7 +172,7 @@ fn command(draw: &mut Rng) -> Request {
         index: 0,
         session: b"",
     };
-    Request::Write(Command::Kv(command).encode())
+    Request::write(Command::Kv(command).encode())
 }
 
 /// Watchers look for an answer with `diligence` percent each millisecond. Returns how often one had
@@ -304,7 +304,7 @@ impl World {
             index: 0,
             session: b"",
         };
-        let ticket = self.ask(at, Request::Write(Command::Kv(command).encode()));
+        let ticket = self.ask(at, Request::write(Command::Kv(command).encode()));
         for _ in 0..3_000 {
             if let Some(found) = self.answers.iter().position(|(of, _)| *of == ticket) {
                 match self.answers.swap_remove(found).1 {

@@ -86,7 +86,7 @@ impl Growth {
         }
     }
 
-    fn with_length(self, bytes: usize) -> Self {
+    pub(super) fn with_length(self, bytes: usize) -> Self {
         match self {
             _ if bytes <= COORDINATION_COMMAND_BYTES_MAX => self,
             // A release also writes a value.
@@ -96,7 +96,7 @@ impl Growth {
         }
     }
 
-    fn of_verb(verb: KvVerb) -> Self {
+    pub(super) fn of_verb(verb: KvVerb) -> Self {
         match verb {
             KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => Self::Shrinks,
             KvVerb::Unlock => Self::Keeps,
@@ -105,13 +105,17 @@ impl Growth {
         }
     }
 
+    pub(super) fn of_session(verb: SessionVerb) -> Self {
+        match verb {
+            SessionVerb::Create => Self::Coordinates,
+            SessionVerb::Renew => Self::Keeps,
+            SessionVerb::Destroy => Self::Shrinks,
+        }
+    }
+
     fn of_record(op: &RecordOp) -> Self {
         match op {
-            RecordOp::Session(request) => match request.op {
-                SessionVerb::Create => Self::Coordinates,
-                SessionVerb::Renew => Self::Keeps,
-                SessionVerb::Destroy => Self::Shrinks,
-            },
+            RecordOp::Session(request) => Self::of_session(request.op),
             RecordOp::ConfigEntry(request)
                 if matches!(request.op, ConfigVerb::Delete | ConfigVerb::DeleteCas) =>
             {

@@ -10,8 +10,9 @@
 //! ```
 //!
 //! A new family needs a variant of [`LogCommand`] and a name in `decode_system`. The compiler then asks for its
-//! sender, its feature, its growth and how it is applied.
+//! sender, its feature, its growth and how it is applied. If it goes to other shards than 0, it needs a [`CommandClass`] too.
 
+mod class;
 mod feature;
 pub mod growth;
 mod sender;
@@ -21,6 +22,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+pub use class::{ClassifiedCommand, CommandClass};
 pub use sender::Sender;
 use serde::Serialize;
 use wire::{Command, Index, KvCommand, RecordCommand, RecordKind, TxnOps, WireError};

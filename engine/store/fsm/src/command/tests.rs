@@ -1,7 +1,15 @@
 //! Tests of how commands are told apart, and of who may send them.
 
-use super::*;
-use crate::{Feature, level, records, replication::Source, restore::RestoreStep};
+use wire::KvVerb;
+
+use super::{growth::Growth, *};
+use crate::{
+    Feature, level, records,
+    replication::Source,
+    restore::RestoreStep,
+    sessions::{SessionRequest, SessionVerb},
+    txn_catalog::MixedTxn,
+};
 
 /// One command of each name, its feature, and whether a server may send it.
 fn named_commands() -> Vec<(Bytes, Option<Feature>, bool)> {
@@ -82,4 +90,83 @@ fn the_error_names_a_command_of_a_later_version() {
             .to_string()
             .contains("\"Later\" is not known")
     );
+}
+
+/// The class of a command. Each way to classify it must agree, and so must the rules on the decoded command.
+fn classified(bytes: &Bytes) -> ClassifiedCommand {
+    let command = ClassifiedCommand::decode(bytes.clone()).unwrap();
+    let of_decoded = ClassifiedCommand::of_decoded(bytes, &Command::decode(bytes).unwrap());
+    for other in [of_decoded, ClassifiedCommand::trusted(bytes.clone())] {
+        assert_eq!(
+            (other.class(), other.key()),
+            (command.class(), command.key())
+        );
+    }
+    assert_eq!(command.feature(), level::required(bytes));
+    assert_eq!(command.growth(), Growth::of(bytes));
+    command
+}
+
+#[test]
+fn a_kv_command_keeps_its_verb_and_its_key() {
+    let longest = vec![b'k'; wire::limits::KEY_BYTES_MAX];
+    let keys = KvVerb::ALL
+        .into_iter()
+        .flat_map(|verb| [(verb, &b"a/b"[..]), (verb, &longest)]);
+    for (verb, key) in keys.chain([(KvVerb::DeleteTree, &b""[..])]) {
+        let kv = KvCommand {
+            verb,
+            key,
+            value: b"value",
+            flags: 1,
+            index: 2,
+            session: b"session",
+        };
+        let command = classified(&Command::Kv(kv).encode());
+        assert_eq!(
+            (command.class(), command.key()),
+            (CommandClass::Kv(verb), key)
+        );
+    }
+}
+
+#[test]
+fn each_record_command_has_its_class() {
+    use CommandClass::{Deregistration, Other, PerShard, Session};
+    let class = |bytes: Bytes| classified(&bytes).class();
+    for op in [
+        SessionVerb::Create,
+        SessionVerb::Destroy,
+        SessionVerb::Renew,
+    ] {
+        let session = Default::default();
+        let request = SessionRequest { op, session };
+        // A native client may leave out the names of the fields.
+        let body = &rmp_serde::to_vec(&(op, BTreeMap::<u8, u8>::new())).unwrap();
+        let kind = RecordKind::Session;
+        let unnamed = Command::Record(RecordCommand { kind, body }).encode();
+        assert_eq!(ClassifiedCommand::trusted(unnamed).class(), Session(op));
+        assert_eq!(class(RecordOp::Session(request).encode()), Session(op));
+    }
+    let txn = RecordOp::Txn(MixedTxn { ops: Vec::new() });
+    assert_eq!(class(txn.encode()), CommandClass::MixedTxn);
+    assert_eq!(
+        class(RecordOp::Deregister(Default::default()).encode()),
+        Deregistration
+    );
+    assert_eq!(
+        class(RecordOp::Register(Default::default()).encode()),
+        Other
+    );
+    for (bytes, ..) in named_commands() {
+        let expected = match LogCommand::decode(&bytes).unwrap() {
+            LogCommand::Outbox(_)
+            | LogCommand::RaiseIndex(_)
+            | LogCommand::StagedRestore(_)
+            | LogCommand::Record(RecordOp::Restore(_)) => PerShard,
+            _ => Other,
+        };
+        assert_eq!(class(bytes), expected);
+    }
+    assert!(ClassifiedCommand::decode(Bytes::new()).is_err());
 }

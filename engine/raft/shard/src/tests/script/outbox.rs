@@ -53,7 +53,7 @@ impl Cluster {
             if let Request::Write(command) = &call.request
                 && call.to != SHARD
             {
-                self.delivery.last = Some((call.to, command.clone()));
+                self.delivery.last = Some((call.to, command.bytes().clone()));
             }
             let ticket = self.send(leader, call.to, call.request);
             self.delivery.calls.push((call.about, ticket));

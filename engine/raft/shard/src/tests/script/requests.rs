@@ -64,7 +64,7 @@ fn kv(verb: KvVerb, key: &str, value: &str, session: &str) -> (ShardId, Request)
         index: 0,
         session: session.as_bytes(),
     };
-    (shard_of(key), Request::Write(Command::Kv(command).encode()))
+    (shard_of(key), Request::write(Command::Kv(command).encode()))
 }
 
 fn session(op: SessionVerb, id: &str, delay_ms: u64) -> (ShardId, Request) {
@@ -77,7 +77,7 @@ fn session(op: SessionVerb, id: &str, delay_ms: u64) -> (ShardId, Request) {
     };
     (
         SHARD,
-        Request::Write(RecordOp::Session(SessionRequest { op, session }).encode()),
+        Request::write(RecordOp::Session(SessionRequest { op, session }).encode()),
     )
 }
 
@@ -95,7 +95,7 @@ impl Cluster {
 
     pub fn write(&mut self, shard: ShardId, command: Bytes) -> String {
         let at = self.leader(shard).expect("a leader");
-        let ticket = self.send(at, shard, Request::Write(command));
+        let ticket = self.send(at, shard, Request::write(command));
         self.answer(at, ticket)
     }
 
