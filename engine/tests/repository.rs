@@ -500,3 +500,217 @@ fn only_the_table_of_releases_names_their_commits() {
         }
     }
 }
+
+/// The frozen texts, which are the only ones of ours that code may compare.
+const TEXTS: &str = "wire/frames/src/texts.rs";
+
+/// The prose that code compares and that is no message of ours: a file, and the start of the text or constant.
+const FOREIGN_TEXTS: &[(&str, &str)] = &[
+    // serde's errors.
+    ("syntax/src/hints.rs", "invalid escape"),
+    ("endpoints/txn/mod.rs", "unknown field"),
+    ("commands/kv/import.rs", " at line "),
+    // The errors of the regex crate, of the standard library and of the browser.
+    ("filter/bind.rs", "error: "),
+    ("agent/src/check_runner.rs", " (os error"),
+    ("access/kinds.js", "exec"),
+    // File formats and protocols.
+    ("agent/metrics.rs", "btime "),
+    ("connection/request_target.rs", " HTTP/1."),
+    ("tls/src/pem.rs", "-----"),
+    ("s3/http.rs", "<Error "),
+    ("ui/src/lib.rs", "text/"),
+    // The names of a certificate and of checks.
+    ("tls/src/auto_encrypt.rs", "CA_NAME"),
+    ("catalog/agents.rs", "CHECK_NAME"),
+    ("snapshot/agent/health.rs", "ALIVE"),
+    // The flags of go-sockaddr's templates.
+    ("config/templates.rs", "global unicast"),
+    ("config/templates.rs", "link-local unicast"),
+];
+
+/// The operations of Rust and JavaScript that compare a text, or search in it.
+const COMPARISONS: &str = ".contains( .starts_with( .ends_with( .strip_prefix( .strip_suffix( .trim_start_matches( \
+    .trim_end_matches( .find( .rfind( .split( .split_once( .rsplit_once( .includes( .startsWith( \
+    .endsWith( .indexOf( .match( .search( == !=";
+
+/// Whether a text has words and spaces, unlike a key, a path or a name.
+fn is_prose(text: &str) -> bool {
+    text.contains(' ') && text.contains(char::is_alphabetic)
+}
+
+/// The content of the string literal that `code` starts with, up to its first quote.
+fn literal(code: &str) -> Option<&str> {
+    let code = code.trim_start_matches("format!(").trim_start();
+    let code = code.trim_start_matches(['b', 'r', '#']);
+    code.strip_prefix(['"', '`'])?.split(['"', '`']).next()
+}
+
+/// Whether `code` ends with the name of a message.
+fn ends_with_message(code: &str) -> bool {
+    let views = [".0", ".as_str()", ".to_string()", ".trim()"];
+    let code = views
+        .iter()
+        .fold(code, |code, view| code.trim_end_matches(view));
+    let name = code
+        .rsplit(|c: char| c != '_' && !c.is_alphanumeric())
+        .next();
+    let names = [
+        "message", "why", "error", "failure", "refusal", "reason", "problem", "cause",
+    ];
+    name.is_some_and(|name| names.contains(&name))
+}
+
+/// The names and values of the string constants in Rust or JavaScript.
+fn text_constants(code: &str) -> impl Iterator<Item = (&str, &str)> {
+    code.split("const ").skip(1).filter_map(|rest| {
+        let (declared, value) = rest.split_once('=')?;
+        let name = declared.split(':').next()?.trim();
+        let is_constant = name.chars().all(|c| c == '_' || c.is_ascii_uppercase());
+        Some((name, literal(value.trim_start()).filter(|_| is_constant)?))
+    })
+}
+
+fn prose_constants(code: &str) -> impl Iterator<Item = &str> {
+    text_constants(code).filter_map(|(name, text)| is_prose(text).then_some(name))
+}
+
+/// What `code` compares that looks like a message: prose, as a literal or as one of `prose_constants`, and any text or
+/// pattern that a message is searched for. The constants of the module `texts` do not count.
+fn compared_messages<'c>(code: &'c str, prose_constants: &BTreeSet<&str>) -> Vec<&'c str> {
+    let mut found = Vec::new();
+    for (at, operation) in COMPARISONS.split(' ').flat_map(|it| code.match_indices(it)) {
+        let line = code[..at].rsplit('\n').next().unwrap_or_default();
+        if line.replace("\\\"", "").matches('"').count() % 2 == 1 {
+            // It is part of a string.
+            continue;
+        }
+        let before = code[..at].trim_end();
+        let after = code[at + operation.len()..].trim_start_matches(['=', '&', '*', ' ', '\n']);
+        let mut path = after.split(|c: char| !"_:.".contains(c) && !c.is_alphanumeric());
+        let path = path.next().unwrap_or_default();
+        let name = path.rsplit([':', '.']).next().unwrap_or_default();
+        let is_frozen = path.split([':', '.']).any(|part| part == "texts");
+        let is_message = ends_with_message(before);
+        let on_left = before
+            .strip_suffix('"')
+            .and_then(|it| it.rsplit('"').next());
+        found.extend(on_left.filter(|text| is_prose(text) && operation.ends_with('=')));
+        match literal(after) {
+            Some(text) if is_prose(text) || is_message && text.contains(char::is_alphanumeric) => {
+                found.push(text)
+            }
+            None if !is_frozen && prose_constants.contains(name) => found.push(name),
+            None if is_message && after.starts_with('/') => found.push(operation),
+            _ => {}
+        }
+    }
+    for method in ["exec", "test", "is_match", "captures"] {
+        for call in code.split(&format!(".{method}(")).skip(1) {
+            let argument = call.split(')').next().unwrap_or_default();
+            found.extend(ends_with_message(argument).then_some(method));
+        }
+    }
+    for (pattern, _) in code.lines().filter_map(|line| line.split_once(" =>")) {
+        let pattern = pattern
+            .trim()
+            .trim_start_matches("Some(")
+            .trim_start_matches("Err(");
+        found.extend(literal(pattern).filter(|text| is_prose(text)));
+    }
+    found
+}
+
+#[test]
+fn comparisons_with_messages_are_found_in_rust_and_javascript() {
+    let compared = |code: &'static str| compared_messages(code, &prose_constants(code).collect());
+    for (code, text) in [
+        (r#"what.ends_with("is already held")"#, "is already held"),
+        (r#"match why.starts_with("403") {"#, "403"),
+        ("error.to_string()\n    .contains(\n \"gone\")", "gone"),
+        (r#"body == b"No leader""#, "No leader"),
+        (r#""No leader" != text"#, "No leader"),
+        (r#"Some("No leader") => retry(),"#, "No leader"),
+        (
+            r#"const GONE: &str = "is gone"; text.contains(GONE)"#,
+            "GONE",
+        ),
+        (r#"error.message === "ACL not found""#, "ACL not found"),
+        ("/lacks (.+)/s.exec(error.message)", "exec"),
+        ("message.match(/lacks/)", ".match("),
+    ] {
+        assert_eq!(compared(code), [text], "{code}");
+    }
+    for code in [
+        r#"const GONE: &str = "is gone"; why.contains(texts::GONE) || why === texts.GONE"#,
+        r#"path.starts_with("/v1/") && line.split(" ").count() == 2"#,
+        r#"Kind::Gone => "is gone","#,
+        r#"say("==> Saved it"); say("more")"#,
+    ] {
+        assert!(compared(code).is_empty(), "{code}");
+    }
+}
+
+/// A message can be reworded only if no code depends on it.
+#[test]
+fn no_code_decides_by_the_text_of_our_messages() {
+    let mut paths = files(&["engine", "wire"], "rs");
+    paths.extend(files(&["engine/api/ui/assets"], "js"));
+    let supports_tests = |path: &Path| {
+        path.strip_prefix(root())
+            .unwrap()
+            .iter()
+            .any(|part| part == "testing" || part == "fault_tests")
+    };
+    paths.retain(|path| !is_test_file(path) && !supports_tests(path));
+    let shipped = |path: &PathBuf| {
+        let text = read(path);
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let is_comment = |line: &str| {
+            ["//", "/*", "* "]
+                .iter()
+                .any(|it| line.trim_start().starts_with(it))
+        };
+        Vec::from_iter(code.lines().filter(|line| !is_comment(line))).join("\n")
+    };
+    let codes: Vec<String> = paths.iter().map(shipped).collect();
+    let prose: BTreeSet<&str> = codes
+        .iter()
+        .flat_map(|code| prose_constants(code))
+        .collect();
+    let (mut wrong, mut unused) = (Vec::new(), FOREIGN_TEXTS.to_vec());
+    for (path, code) in paths.iter().zip(&codes) {
+        // A file's own constant hides the others of its name.
+        let mut prose = prose.clone();
+        for declaration in code.split("const ").skip(1) {
+            prose.remove(declaration.split([':', ' ']).next().unwrap_or_default());
+        }
+        prose.extend(prose_constants(code));
+        for text in compared_messages(code, &prose) {
+            let is_it =
+                |(file, start): &(&str, &str)| path.ends_with(file) && text.starts_with(start);
+            unused.retain(|foreign| !is_it(foreign));
+            if !FOREIGN_TEXTS.iter().any(is_it) {
+                wrong.push(format!("{}: {text}", path.display()));
+            }
+        }
+    }
+    assert!(
+        wrong.is_empty(),
+        "decide by a status, a typed error or a header. A text of Consul or of an earlier release belongs in {TEXTS}, \
+         and that of another program in FOREIGN_TEXTS: {wrong:#?}"
+    );
+    assert!(unused.is_empty(), "no code compares {unused:#?}");
+}
+
+#[test]
+fn the_dashboard_has_copies_of_the_frozen_texts() {
+    let (frozen, copies) = (read(TEXTS), read("engine/api/ui/assets/texts.js"));
+    let frozen: BTreeSet<_> = text_constants(&frozen).collect();
+    let copies: BTreeSet<_> = text_constants(&copies).collect();
+    assert!(!copies.is_empty(), "texts.js was not understood");
+    assert_eq!(copies.difference(&frozen).next(), None);
+}

@@ -140,7 +140,9 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
         )
     );
     let bad = json!({"Name": "p2", "Rules": "key \"a\" { policy = \"wirte\" }"}).to_string();
-    let (status, why) = said(&put(server, "/v1/acl/policy", ROOT, bad));
+    let refused = put(server, "/v1/acl/policy", ROOT, bad);
+    assert_eq!(refused.header("x-curia-error-line"), "1");
+    let (status, why) = said(&refused);
     assert_eq!(status, 500);
     assert!(
         why.starts_with("Failed to parse ACL rules: key \"a\": policy: \"wirte\""),

@@ -102,7 +102,7 @@ fn probe_refusal(server: &Server, config: &Value, is_server: bool, datacenter: &
         };
         let link = match dial(&greeter, server.server_address(), own).await {
             Ok((link, _)) => link,
-            Err(why) => return why,
+            Err(why) => return why.to_string(),
         };
         let request = LinkRequest::internal("wan/probe", Bytes::new(), true);
         let answer = open(&link, &request, Bytes::new().into()).await;

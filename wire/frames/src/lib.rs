@@ -28,6 +28,8 @@ mod raft_batch;
 mod raft_checks;
 mod record;
 mod reply;
+#[doc(hidden)]
+pub mod texts;
 mod token;
 #[cfg(feature = "peers")]
 mod transfer;

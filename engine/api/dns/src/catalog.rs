@@ -13,7 +13,6 @@ use curia_gateway::{
     json_stream::JsonStream,
 };
 use curia_link::{LinkBody, X_CURIA_VERSION};
-use curia_membership::wan::NoRoute;
 use curia_query::{
     catalog::address_filter,
     shared::{Version, digest},
@@ -22,7 +21,7 @@ use curia_syntax::go_compat::is_print;
 use futures_lite::stream;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use wire::{Failure, FailureKind, limits::DOCUMENT_BYTES_MAX};
+use wire::{Failure, FailureKind, limits::DOCUMENT_BYTES_MAX, texts};
 
 /// Reads the catalog for DNS.
 pub trait Catalog {
@@ -191,7 +190,7 @@ impl Document {
             StatusCode::NOT_FOUND => return Err(ReadError::NotFound),
             StatusCode::FORBIDDEN => return Err(ReadError::Denied(text())),
             // Consul's API has no status or header for an unknown datacenter: this body is its encoding.
-            StatusCode::INTERNAL_SERVER_ERROR if body == NoRoute::Unknown.text() => {
+            StatusCode::INTERNAL_SERVER_ERROR if body == texts::NO_PATH_TO_DATACENTER => {
                 return Err(ReadError::NotFound);
             }
             _ => return Err(ReadError::Failed(text())),

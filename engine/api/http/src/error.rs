@@ -3,10 +3,10 @@
 //! Status codes and texts are exactly Consul's where it has them, since client libraries match on them.
 //! Otherwise the text is the failure's own message. The body is plain text without a newline.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, num::NonZeroU32};
 
 use http::StatusCode;
-use wire::{Failure, FailureKind};
+use wire::{Failure, FailureKind, texts};
 
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct HttpError {
     pub(crate) retry_after_s: Option<u32>,
     /// Closes the connection after the response, without reading the rest of the request.
     pub(crate) close: bool,
+    /// `X-Curia-Error-Line`: the line of a policy's rules that the error is about.
+    pub(crate) line: Option<NonZeroU32>,
 }
 
 impl HttpError {
@@ -26,6 +28,7 @@ impl HttpError {
             text: text.into(),
             retry_after_s: None,
             close: false,
+            line: None,
         }
     }
 
@@ -123,10 +126,12 @@ impl From<Failure> for HttpError {
             },
             FailureKind::SpansShards => Self::bad(said("the request spans shards")),
             FailureKind::Refused => {
-                Self::internal(format!("raft apply failed: {}", said("refused")))
+                Self::internal(format!("{}{}", texts::APPLY_FAILED, said("refused")))
             }
             FailureKind::Internal => Self::internal(said("internal error")),
-            FailureKind::Forbidden => Self::new(StatusCode::FORBIDDEN, said("Permission denied")),
+            FailureKind::Forbidden => {
+                Self::new(StatusCode::FORBIDDEN, said(texts::PERMISSION_DENIED))
+            }
         };
         if failure.retry_after_ms > 0 {
             refusal.retry_after_s = Some(failure.retry_after_ms.div_ceil(1000));

@@ -73,7 +73,7 @@ fn start<G: Gateway>(
         });
     }
     if path::parse(&parts.method, parts.uri.path()).is_local() {
-        let why = "this endpoint is served only at an agent's own HTTP address";
+        let why = wire::texts::LOCAL_ROUTE;
         let mut refusal = Response::new(bytes::Bytes::from(why).into());
         *refusal.status_mut() = StatusCode::FORBIDDEN;
         return Box::pin(ready(refusal));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use curia_config::http_rules::{HttpRules, admit};
 use curia_runtime::latch::Latch;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
-use wire::{Failure, FailureKind, limits};
+use wire::{Failure, FailureKind, limits, texts};
 
 use super::{
     body::{Broken, LinkBody},
@@ -123,8 +123,9 @@ fn explain_refusal(rules: &HttpRules, path: &str, ip: Option<IpAddr>, refusal: &
         Err(_) => format!("block_endpoints covers {path}"),
     };
     format!(
-        "{refusal}: the server's http_config.{cause}; change that rule, or authenticate the agent with TLS or \
-         encrypt, which exempts it"
+        "{refusal}: the server's {}.{cause}; change that rule, or authenticate the agent with TLS or \
+         encrypt, which exempts it",
+        texts::HTTP_RULE
     )
 }
 

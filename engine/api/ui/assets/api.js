@@ -1,6 +1,7 @@
 // Calls the HTTP API with the user's token, which travels only in a header.
 
 import { datacenter } from "./routes.js";
+import * as texts from "./texts.js";
 
 const TOKEN_ITEM = "curia.token";
 /** How long a request that does not block may take. The server holds one for 7 s while there is no leader. */
@@ -11,12 +12,20 @@ export class ApiError extends Error {
   /**
    * @param {number} status 0 if no response arrived
    * @param {string} message
+   * @param {number} [line] the line of a policy's rules that the error is about
    */
-  constructor(status, message) {
+  constructor(status, message, line) {
     super(message);
     this.status = status;
+    this.line = line;
   }
 }
+
+/**
+ * Whether a request failed because a token does not exist: the user's own, or the one that it asked for.
+ * @param {unknown} error
+ */
+export const isUnknownToken = (error) => error instanceof ApiError && error.message === texts.ACL_NOT_FOUND;
 
 /** Whether the agent has ACLs enabled. Both are false until it has answered. */
 export const acls = { enabled: false, areDisabled: false };
@@ -100,7 +109,9 @@ export async function request(path, options = {}) {
     throw new ApiError(0, `The agent at ${location.host} does not answer.${outcome}`);
   }
   const isMissing = response.status === 404 && method === "GET" && response.headers.has("X-Consul-Index");
-  if (!response.ok && !isMissing) throw new ApiError(response.status, text.trim());
+  if (!response.ok && !isMissing) {
+    throw new ApiError(response.status, text.trim(), Number(response.headers.get("X-Curia-Error-Line")) || undefined);
+  }
   return {
     data: isMissing || text === "" ? null : parse(text),
     index: response.headers.get("X-Consul-Index") ?? "",

@@ -1,6 +1,6 @@
 // What surrounds every page: navigation, the choice of datacenter, the login, and the banner about the agent.
 
-import { ApiError, acls, request, setToken, token } from "./api.js";
+import { ApiError, acls, isUnknownToken, request, setToken, token } from "./api.js";
 import { h, patch } from "./dom.js";
 import { clock } from "./format.js";
 import { agent, refresh, repeat } from "./live.js";
@@ -170,7 +170,7 @@ export class Shell {
       try {
         await request("acl/token/self", { secret: given, query: { stale: true } });
       } catch (error) {
-        const isUnknown = error instanceof ApiError && error.message === "ACL not found";
+        const isUnknown = isUnknownToken(error);
         return patch(outcome, isUnknown ? notice("bad", "Unknown token.", "Give its SecretID.") : errorNotice(error));
       }
       dialog.close();

@@ -1,10 +1,11 @@
 // The parts that several pages share: headings, notices, tables, lists and dialogs.
 
-import { ApiError, acls, token } from "./api.js";
+import { ApiError, acls, isUnknownToken, token } from "./api.js";
 import { h, patch, svg } from "./dom.js";
 import { integer } from "./format.js";
 import { follow } from "./live.js";
 import { currentRoute, href, setParams } from "./routes.js";
+import * as texts from "./texts.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Options, Reply } from "./api.js" */
@@ -115,14 +116,14 @@ export const isDenied = (error) => error instanceof ApiError && error.status ===
 export function errorNotice(error) {
   if (!(error instanceof ApiError)) return notice("bad", "The dashboard failed.", String(error));
   if (error.status === 0) return notice("bad", "No response.", error.message);
-  if (error.message === "ACL not found") {
+  if (isUnknownToken(error)) {
     return notice("bad", "Unknown token.", "It has expired, was deleted, or is of another datacenter. Log in again.");
   }
   // A server before release 0.4 says this to a client agent of every route that it lacks.
-  if (error.message === "this endpoint is served only at an agent's own HTTP address") {
+  if (error.message === texts.LOCAL_ROUTE) {
     return notice("warn", "Not available yet.", "This page needs a newer release on the servers.");
   }
-  const [, right] = /lacks permission (.+?)(\. The anonymous token.*)?$/s.exec(error.message) ?? [];
+  const right = error.message.split(texts.LACKS_PERMISSION)[1]?.split(texts.ANONYMOUS_HINT)[0];
   if (right) {
     const remedy = token() ? "Your token lacks it." : "Log in with a token that has it.";
     return notice("warn", "Permission denied.", `This needs ${right}. ${remedy}`);

@@ -61,6 +61,7 @@ static ASSETS: &[Asset] = assets! {
         "resources.js",
         "routes.js",
         "shell.js",
+        "texts.js",
         "types.js",
         "widgets.js",
     ],

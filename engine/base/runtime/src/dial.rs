@@ -43,7 +43,7 @@ pub enum DialError {
     /// Another frame than expected.
     #[error("an unexpected frame of kind {0:?}")]
     Unexpected(FrameKind),
-    /// One side does not accept the other's certificate or cluster key.
+    /// One side does not accept the other's certificate or cluster key, or the server refuses a link.
     #[error("{0}")]
     Refused(String),
 }

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use curia_wire::{
     ClusterStatus, Command, Frame, FrameKind, Index, KvCommand, KvRow, KvVerb, Query, QueryBody,
     ReadMode, Reply, ReplyBody, RequestId, ShardId, Token, Wait, encode_propose_frame, limits,
-    shard_of,
+    shard_of, texts,
 };
 
 use crate::ClientError;
@@ -63,9 +63,6 @@ const FRAME_OVERHEAD_BYTES: usize = 160;
 /// Longest encoded query. A server closes the connection at a longer frame, with all requests in flight.
 const QUERY_BYTES_MAX: usize =
     limits::CLIENT_FRAME_BYTES_MAX - FRAME_OVERHEAD_BYTES - limits::TOKEN_BYTES_MAX;
-
-/// How the JSON result of a failed transaction on records begins.
-const FAILED_TXN: &[u8] = br#"{"Results":null"#;
 
 /// A KV write.
 pub struct Write<'a> {
@@ -270,7 +267,7 @@ pub fn written(reply: Reply) -> Result<Written, ClientError> {
             index,
         }),
         ReplyBody::Document(json) => Ok(Written {
-            ok: !json.starts_with(FAILED_TXN),
+            ok: !json.starts_with(texts::FAILED_TXN),
             index,
         }),
         ReplyBody::Written { ok, index } => Ok(Written { ok, index }),

@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_client_core::requests;
-use curia_wire::{Index, KvCommand, KvRow, KvVerb, QueryBody, TxnError};
+use curia_wire::{Index, KvCommand, KvRow, KvVerb, QueryBody, TxnError, texts};
 use tokio::{select, time::timeout};
 
 use crate::{
@@ -318,14 +318,15 @@ impl Contender {
     }
 }
 
-/// What the errors of an acquisition mean; `None` if they will not pass. Their texts are Consul's.
+/// What the errors of an acquisition mean; `None` if they will not pass.
+/// Only Consul's texts tell them apart, and no read shows a lock-delay.
 fn refused(errors: &[TxnError]) -> Option<Attempt> {
     let of_lock = errors.iter().find(|error| error.op == 1);
     match of_lock.map(|error| &*error.what) {
         None => Some(Attempt::Raced),
-        Some(what) if what.ends_with("lock is already held") => Some(Attempt::Raced),
-        Some(what) if what.ends_with("due to lock delay") => Some(Attempt::Later),
-        Some(what) if what.starts_with("invalid session") => Some(Attempt::SessionEnded),
+        Some(what) if what.ends_with(texts::LOCK_HELD) => Some(Attempt::Raced),
+        Some(what) if what.ends_with(texts::LOCK_DELAYED) => Some(Attempt::Later),
+        Some(what) if what.starts_with(texts::INVALID_SESSION) => Some(Attempt::SessionEnded),
         Some(_) => None,
     }
 }

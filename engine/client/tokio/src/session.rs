@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use curia_client_core::requests::{self, Encoded};
-use curia_wire::{Command, QueryBody, RecordCommand, RecordKind, ShardId, Uuid};
+use curia_wire::{Command, QueryBody, RecordCommand, RecordKind, ShardId, Uuid, texts};
 use serde_json::{Value, json};
 use tokio::{
     select,
@@ -16,9 +16,6 @@ use tokio::{
 };
 
 use crate::{Client, Error, Lost, Result, client::DURATION_MAX, lease::Lease, stream::Backoff};
-
-/// The refusal of a session on a node that the catalog lacks.
-const MISSING_NODE: &str = "Missing node registration";
 
 /// The settings of sessions, and of the locks that they hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,11 +203,14 @@ impl Live {
                     client.spawn(async move { live.destroy().await });
                     return Err(error);
                 }
-                Err(Error::Refused(mut failure)) if failure.message.contains(MISSING_NODE) => {
+                Err(Error::Refused(mut failure))
+                    if failure.message.contains(texts::MISSING_NODE) =>
+                {
                     // A server that has just started is not registered yet.
                     if options.node.is_some() || Instant::now() >= give_up {
                         failure.message = format!(
-                            "{MISSING_NODE}: register the node {node:?}, or name another in SessionOptions"
+                            "{}: register the node {node:?}, or name another in SessionOptions",
+                            texts::MISSING_NODE
                         );
                         return Err(Error::Refused(failure));
                     }

@@ -18,6 +18,8 @@ Proxy variables such as HTTP_PROXY are ignored.";
 
 const EXIT_CODES: &str =
     "Exit code: 0 on success, 1 on failure. Errors are printed to standard error.";
+/// The commands that have other exit codes, and describe them themselves.
+const OWN_EXIT_CODES: [&str; 6] = ["join", "lock", "may-stop", "members", "monitor", "watch"];
 
 /// Completes the help of a command and of those below it.
 pub(crate) fn complete(command: Command) -> Command {
@@ -31,9 +33,7 @@ pub(crate) fn complete(command: Command) -> Command {
     {
         parts.push(ENVIRONMENT);
     }
-    // Those that have others say so themselves.
-    let about = command.get_long_about().or(command.get_about());
-    if !about.is_some_and(|about| about.to_string().contains("Exit code: ")) {
+    if !OWN_EXIT_CODES.contains(&command.get_name()) {
         parts.push(EXIT_CODES);
     }
     match command.get_after_long_help() {
@@ -58,7 +58,7 @@ mod tests {
         if command.has_subcommands() || path == "curia agent" {
             return;
         }
-        assert!(help.contains("Exit code: "), "{path}: {help}");
+        assert_eq!(help.matches("Exit code: ").count(), 1, "{path}: {help}");
         for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
             assert!(arg.get_help().is_some(), "{path}: {}", arg.get_id());
         }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use wire::limits::MEMBERS_MAX;
+use wire::{limits::MEMBERS_MAX, texts};
 
 /// Most datacenters in a pool.
 pub const DATACENTERS_MAX: usize = 64;
@@ -123,7 +123,7 @@ impl NoRoute {
     /// The error text.
     pub fn text(self) -> &'static str {
         match self {
-            Self::Unknown => "No path to datacenter",
+            Self::Unknown => texts::NO_PATH_TO_DATACENTER,
             Self::Unreachable => "Remote DC has no server currently reachable",
         }
     }

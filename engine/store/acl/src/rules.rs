@@ -27,8 +27,19 @@ pub const RULES_BYTES_MAX: usize = 256 * 1024;
 
 /// Why a text is no policy. Its text is Consul's, with what and where behind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("Failed to parse ACL rules: {0}")]
-pub struct RulesError(String);
+#[error("Failed to parse ACL rules: {why}")]
+pub struct RulesError {
+    why: String,
+    line: Option<usize>,
+}
+
+impl RulesError {
+    /// The line of the policy that the error is about, from 1.
+    #[doc(hidden)]
+    pub fn line(&self) -> Option<usize> {
+        self.line
+    }
+}
 
 /// Which names a rule is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,12 +128,20 @@ impl Rules {
     fn parse_as(text: &str, origin: Origin) -> Result<Self, RulesError> {
         if text.len() > RULES_BYTES_MAX {
             let why = format!("{} bytes, at most {RULES_BYTES_MAX}", text.len());
-            return Err(RulesError(why));
+            return Err(RulesError { why, line: None });
         }
-        let members = hcl::parse(text).map_err(RulesError)?;
-        let mut rules = Self::default();
-        for (word, node) in members {
-            rules.read(&word, node, origin).map_err(RulesError)?;
+        let members = hcl::parse_with_position(text).map_err(|error| RulesError {
+            why: error.text,
+            line: Some(error.at.line),
+        })?;
+        let (mut rules, mut path) = (Self::default(), Path::default());
+        for (number, (word, node)) in members.into_iter().enumerate() {
+            path.enter(0, number);
+            let read = rules.read(&word, node, origin, &mut path);
+            read.map_err(|why| RulesError {
+                why,
+                line: hcl::line_of_member(text, &path.numbers[..path.length]),
+            })?;
         }
         Ok(rules)
     }
@@ -157,7 +176,13 @@ impl Rules {
         });
     }
 
-    fn read(&mut self, word: &str, node: Node, origin: Origin) -> Result<(), String> {
+    fn read(
+        &mut self,
+        word: &str,
+        node: Node,
+        origin: Origin,
+        path: &mut Path,
+    ) -> Result<(), String> {
         let Some((resource, is_prefix)) = resource(word) else {
             // `name = "x"` is no misspelling of `node`, whose rules are blocks.
             let is_block = matches!(node, Node::Object(_) | Node::List(_));
@@ -176,9 +201,10 @@ impl Rules {
             self.push(resource, Scope::Whole, access);
             return Ok(());
         }
-        for (name, body) in each_member(node, word)? {
+        for (number, (name, body)) in each_member(node, word)?.into_iter().enumerate() {
+            path.enter(1, number);
             let place = format!("{word} {name:?}");
-            let granted = Granted::read(resource, &place, body, origin)?;
+            let granted = Granted::read(resource, &place, body, origin, path)?;
             let scope = |name| match is_prefix {
                 true => Scope::Prefix(name),
                 false => Scope::Exact(name),
@@ -196,6 +222,19 @@ impl Rules {
     }
 }
 
+/// The member that is being read, as [`hcl::line_of_member`] takes it: a keyword, a name, and a word of its block.
+#[derive(Default)]
+struct Path {
+    numbers: [usize; 3],
+    length: usize,
+}
+
+impl Path {
+    fn enter(&mut self, level: usize, number: usize) {
+        (self.numbers[level], self.length) = (number, level + 1);
+    }
+}
+
 /// The words of a named rule's block.
 struct Granted {
     policy: Access,
@@ -203,10 +242,17 @@ struct Granted {
 }
 
 impl Granted {
-    fn read(resource: Resource, place: &str, body: Node, origin: Origin) -> Result<Self, String> {
+    fn read(
+        resource: Resource,
+        place: &str,
+        body: Node,
+        origin: Origin,
+        path: &mut Path,
+    ) -> Result<Self, String> {
         let mut policy = None;
         let mut intentions = None;
-        for (word, value) in each_member(body, place)? {
+        for (number, (word, value)) in each_member(body, place)?.into_iter().enumerate() {
+            path.enter(2, number);
             let inside = format!("{place}: {word}");
             let lower = word.to_ascii_lowercase();
             let slot = match lower.as_str() {
@@ -233,6 +279,7 @@ impl Granted {
             };
             *slot = Some(level(of, &inside, value)?);
         }
+        path.length = 2;
         let policy = policy.ok_or_else(|| format!("{place} has no policy"))?;
         Ok(Self { policy, intentions })
     }
@@ -308,6 +355,40 @@ fn level(resource: Resource, place: &str, node: Node) -> Result<Access, String> 
             Err(format!(
                 "{place}: {text:?} is not one of deny, read{list}, write"
             ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_has_the_line_of_its_cause() {
+        let good = "# key \"b\" { policy = \"wirte\" }\nkey \"wirte\" { policy = \"read\" }\n";
+        let after_good = |rest: &str| format!("{good}{rest}");
+        for (text, line) in [
+            (after_good("key \"b\" { policy = read }"), 3),
+            (after_good("key \"b\" {\n  policy = \"wirte\"\n}"), 4),
+            (after_good("\n\nkey_prefx \"b\" { policy = \"read\" }"), 5),
+            (after_good("operator = \"list\""), 3),
+            (after_good("key \"wirte\" {\n  other = true\n}"), 3),
+            (
+                after_good("x = [true, {y = 1}]\nkey = [{a {policy = \"read\"}},\n{b {}}]"),
+                5,
+            ),
+            (
+                "{\"key\": {\"a:\\\"\": {\"policy\": \"read\"},\n\"b\": {\"policy\": \"wirte\"}}}"
+                    .into(),
+                2,
+            ),
+            ("{\n\n\"key\" 1}".into(), 3),
+        ] {
+            assert_eq!(
+                Rules::parse(&text).unwrap_err().line(),
+                Some(line),
+                "{text}"
+            );
         }
     }
 }

@@ -1,20 +1,13 @@
 //! The refusals that code acts on, and their texts.
 //!
 //! [`Outcome::Refused`] and [`wire::Failure`] are released and carry only text, which may come from a server of an
-//! earlier release. So these texts never change, and [`Refusal::of`] is the only function that reads one.
+//! earlier release. So their texts are among the frozen ones of [`wire::texts`].
 
 use std::fmt;
 
-use crate::{Feature, Outcome};
+use wire::texts;
 
-const LOGIN_OUTDATED: &str = "auth methods or binding rules changed during the login; try again";
-const NO_AUTH_METHOD: &str = "Cannot find auth method to delete";
-const BOOTSTRAP_CLOSED: &str = "ACL bootstrap no longer allowed (reset index: ";
-const INVALID_SESSION: &str = "invalid session ";
-const TOKEN_NOT_FOUND: &str = "ACL not found";
-const PERMISSION_DENIED: &str = "Permission denied";
-/// What the HTTP API puts before a refusal of the state machine, as Consul does.
-const APPLY_FAILED: &str = "raft apply failed: ";
+use crate::{Feature, Outcome};
 
 /// Why a request was refused. `Display` gives the text that clients see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,22 +35,30 @@ pub enum Refusal<'a> {
 impl<'a> Refusal<'a> {
     /// The refusal in the text of an outcome, a failure or an HTTP error.
     pub fn of(text: &'a str) -> Self {
-        let text = text.strip_prefix(APPLY_FAILED).unwrap_or(text);
+        let text = text.strip_prefix(texts::APPLY_FAILED).unwrap_or(text);
         let after = |start| text.strip_prefix(start);
-        let reset_index = || after(BOOTSTRAP_CLOSED)?.strip_suffix(')')?.parse().ok();
+        let reset_index = || {
+            after(texts::BOOTSTRAP_CLOSED)?
+                .strip_suffix(')')?
+                .parse()
+                .ok()
+        };
         let below_level = || {
-            text.find(" feature level ")?;
+            text.find(texts::FEATURE_LEVEL)?;
             let mut all = Feature::ALL.iter().copied().map(Self::BelowLevel);
             all.find(|refusal| refusal.to_string() == text)
         };
         match text {
-            LOGIN_OUTDATED => Self::LoginOutdated,
-            NO_AUTH_METHOD => Self::NoAuthMethod,
+            texts::LOGIN_OUTDATED => Self::LoginOutdated,
+            texts::NO_AUTH_METHOD => Self::NoAuthMethod,
             _ => (reset_index().map(Self::BootstrapClosed))
-                .or_else(|| after(INVALID_SESSION).map(Self::InvalidSession))
-                .or_else(|| after(TOKEN_NOT_FOUND).map(Self::TokenNotFound))
-                .or_else(|| after(PERMISSION_DENIED).map(Self::PermissionDenied))
-                .or_else(|| text.contains("http_config").then_some(Self::HttpRule(text)))
+                .or_else(|| after(texts::INVALID_SESSION).map(Self::InvalidSession))
+                .or_else(|| after(texts::ACL_NOT_FOUND).map(Self::TokenNotFound))
+                .or_else(|| after(texts::PERMISSION_DENIED).map(Self::PermissionDenied))
+                .or_else(|| {
+                    text.contains(texts::HTTP_RULE)
+                        .then_some(Self::HttpRule(text))
+                })
                 .or_else(below_level)
                 .unwrap_or(Self::Other(text)),
         }
@@ -76,14 +77,21 @@ impl fmt::Display for Refusal<'_> {
                     Feature::ClusterFacts => ("this command", "needs"),
                     other => (other.subject(), "needs"),
                 };
-                write!(f, "{subject} {verb} feature level {}", feature.level())
+                write!(
+                    f,
+                    "{subject} {verb}{}{}",
+                    texts::FEATURE_LEVEL,
+                    feature.level()
+                )
             }
-            Self::LoginOutdated => f.write_str(LOGIN_OUTDATED),
-            Self::NoAuthMethod => f.write_str(NO_AUTH_METHOD),
-            Self::BootstrapClosed(reset_index) => write!(f, "{BOOTSTRAP_CLOSED}{reset_index})"),
-            Self::InvalidSession(id) => write!(f, "{INVALID_SESSION}{id}"),
-            Self::TokenNotFound(rest) => write!(f, "{TOKEN_NOT_FOUND}{rest}"),
-            Self::PermissionDenied(rest) => write!(f, "{PERMISSION_DENIED}{rest}"),
+            Self::LoginOutdated => f.write_str(texts::LOGIN_OUTDATED),
+            Self::NoAuthMethod => f.write_str(texts::NO_AUTH_METHOD),
+            Self::BootstrapClosed(reset_index) => {
+                write!(f, "{}{reset_index})", texts::BOOTSTRAP_CLOSED)
+            }
+            Self::InvalidSession(id) => write!(f, "{}{id}", texts::INVALID_SESSION),
+            Self::TokenNotFound(rest) => write!(f, "{}{rest}", texts::ACL_NOT_FOUND),
+            Self::PermissionDenied(rest) => write!(f, "{}{rest}", texts::PERMISSION_DENIED),
             Self::HttpRule(text) | Self::Other(text) => f.write_str(text),
         }
     }

@@ -13,7 +13,7 @@ use curia_state::{
     schema::Kvs,
     work,
 };
-use wire::{Index, KvRowRef, KvVerb, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb, limits};
+use wire::{Index, KvRowRef, KvVerb, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb, limits, texts};
 
 use crate::{Outcome, kv, sessions};
 
@@ -241,9 +241,9 @@ fn write(
             return Err(match verb {
                 KvVerb::DeleteCas => format!("failed to delete key {key}, index is stale"),
                 KvVerb::Lock if sessions::is_delayed(txn.tables(), op.key) => {
-                    format!("failed to lock key {key} due to lock delay")
+                    format!("failed to lock key {key}{}", texts::LOCK_DELAYED)
                 }
-                KvVerb::Lock => format!("failed to lock key {key}, lock is already held"),
+                KvVerb::Lock => format!("failed to lock key {key}{}", texts::LOCK_HELD),
                 KvVerb::Unlock => format!(
                     "failed to unlock key {key}, lock isn't held, or is held by another session"
                 ),

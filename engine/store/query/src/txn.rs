@@ -7,7 +7,7 @@ use base64::Engine;
 use curia_fsm::{TxnOutcome, TxnRow};
 use curia_state::KvRow;
 use serde::Serialize;
-use wire::TxnError;
+use wire::{TxnError, texts};
 
 use crate::{
     catalog::{ShownCheck, ShownNode, ShownService},
@@ -76,7 +76,7 @@ pub fn failed(errors: &[TxnError]) -> Vec<u8> {
 
 /// Whether a body is of a transaction that failed.
 pub fn is_failure(body: &[u8]) -> bool {
-    body.starts_with(br#"{"Results":null"#)
+    body.starts_with(texts::FAILED_TXN)
 }
 
 fn row(row: &TxnRow) -> ShownRow<'_> {

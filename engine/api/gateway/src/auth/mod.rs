@@ -49,9 +49,10 @@ pub use prepared_queries::{
 };
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::initial_management;
-pub use resolver::{ACL_NOT_FOUND, AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
+pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
 pub use stamps::TokenStamps;
 pub use state::{AccessState, PrimaryContact};
+pub use wire::texts::ACL_NOT_FOUND;
 use wire::{Failure, FailureKind};
 
 fn invalid(text: String) -> Failure {

@@ -41,7 +41,7 @@ use curia_runtime::{
     timer,
 };
 use subtle::ConstantTimeEq;
-use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
+use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait, texts};
 
 use super::{
     AccessState,
@@ -57,9 +57,6 @@ pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
 pub(super) const WATCHER_LOOKUPS_MAX: u64 = 64;
 /// Bytes of rules that are compiled before other tasks run. A single layer is not divided.
 const COMPILED_BYTES_AT_ONCE: usize = 32 * 1024;
-
-/// Consul's message for a token that does not exist.
-pub const ACL_NOT_FOUND: &str = "ACL not found";
 
 /// A token with its compiled permissions.
 struct Bearer {
@@ -205,13 +202,12 @@ impl Principal {
             false => String::new(),
         };
         let hint = match is_anonymous {
-            true => {
-                ". The anonymous token is used implicitly when a request does not specify a token."
-            }
+            true => texts::ANONYMOUS_HINT,
             false => "",
         };
         let (resource, wanted) = (resource.word(), wanted.word());
-        format!("Permission denied: {principal} lacks permission '{resource}:{wanted}'{on}{hint}")
+        let (denied, lacks) = (texts::PERMISSION_DENIED, texts::LACKS_PERMISSION);
+        format!("{denied}: {principal}{lacks}'{resource}:{wanted}'{on}{hint}")
     }
 }
 
@@ -440,7 +436,7 @@ impl AclResolver {
         }
     }
 
-    /// On a client agent: a server has answered a request with this token with [`ACL_NOT_FOUND`]. That may refer
+    /// On a client agent: a server has answered a request with this token with [`texts::ACL_NOT_FOUND`]. That may refer
     /// to another token, which the request names, so the leader is asked. The token is unknown until it answers.
     pub async fn note_unknown<G: Cluster>(&self, gateway: &G, secret: &str) {
         if !self.is_unknown(secret) {
@@ -734,7 +730,7 @@ fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
 }
 
 fn not_found() -> Failure {
-    forbidden(ACL_NOT_FOUND)
+    forbidden(texts::ACL_NOT_FOUND)
 }
 
 fn same(a: &str, b: &str) -> bool {

@@ -12,6 +12,7 @@ use curia_query::AclQuery;
 use http::{HeaderValue, Method, StatusCode, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
+use wire::texts;
 
 use super::{
     call::{Call, Outcome, decode},
@@ -42,7 +43,7 @@ pub(crate) fn forward<'a, G: Gateway>(
         let token = context.token(parts, &Params::parse(parts.uri.query())?);
         let token = wan.outgoing_token(&context.gateway, &token).await?;
         let mut token = HeaderValue::from_str(token)
-            .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, "ACL not found"))?;
+            .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, texts::ACL_NOT_FOUND))?;
         token.set_sensitive(true);
         let mut parts = parts.clone();
         parts.headers.insert(X_CONSUL_TOKEN, token);

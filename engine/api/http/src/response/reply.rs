@@ -156,6 +156,10 @@ impl<R: RowStream> Reply<R> {
                 .headers
                 .insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
+        if let Some(line) = refusal.line {
+            let line = HeaderValue::from(line.get());
+            reply.headers.insert("x-curia-error-line", line);
+        }
         if refusal.close {
             reply
                 .headers

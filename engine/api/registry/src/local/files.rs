@@ -23,11 +23,12 @@
 
 use curia_state::locality;
 use serde_json::{Map, Value, json};
+use wire::texts;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{
     AgentError, CheckDefinition, CheckKind, Local, Origin, ServiceDefinition, Status, TlsOptions,
-    state::maintenance, timers::EXPIRED,
+    state::maintenance,
 };
 
 /// Version of the files' contents.
@@ -275,7 +276,7 @@ impl Local {
             let before = std::mem::replace(&mut check.deadline_ms, deadline_ms);
             self.timers.set(id, before, deadline_ms);
             if deadline_ms.is_none() && found.0 != Status::Critical {
-                found = (Status::Critical, EXPIRED.to_owned());
+                found = (Status::Critical, texts::TTL_EXPIRED.to_owned());
             }
         }
         self.set_status(now_ms, id, found.0, found.1);

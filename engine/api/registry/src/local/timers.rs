@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{CheckKind, Local, Status};
+use wire::texts;
 
-/// What is said of a TTL check whose time is over.
-pub(super) const EXPIRED: &str = "TTL expired";
+use super::{CheckKind, Local, Status};
 
 /// Deadlines in their order.
 #[derive(Debug, Default)]
@@ -43,10 +42,13 @@ impl Local {
             };
             check.deadline_ms = None;
             let output = match &*check.output {
-                "" => EXPIRED.to_owned(),
+                "" => texts::TTL_EXPIRED.to_owned(),
                 // Registered again since, and not told anything.
-                last if last.starts_with(EXPIRED) => last.to_owned(),
-                last => format!("TTL expired (last output before timeout follows): {last}"),
+                last if last.starts_with(texts::TTL_EXPIRED) => last.to_owned(),
+                last => format!(
+                    "{} (last output before timeout follows): {last}",
+                    texts::TTL_EXPIRED
+                ),
             };
             self.set_status(now_ms, &id, Status::Critical, output);
             expired.push(id);

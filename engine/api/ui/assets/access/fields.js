@@ -10,7 +10,7 @@ import { icon, muted } from "../widgets.js";
  * @typedef {object} Field
  * @property {HTMLElement} element
  * @property {() => object} read
- * @property {(message: string) => number | undefined} [point] marks the line that an error is about, and returns it
+ * @property {(error: Error) => number | undefined} [point] marks the line that an error is about, and returns it
  */
 
 /** @typedef {{required?: boolean, disabled?: boolean, placeholder?: string, class?: string}} InputAttributes */
@@ -132,7 +132,7 @@ export function itemsField({ label, items: given, inputs: placeholders, names, m
  * @param {string} label
  * @param {string} value
  * @param {(text: string) => object} read
- * @param {(text: string, message: string) => number | undefined} lineOf the line that an error is about
+ * @param {(error: Error) => number | undefined} lineOf the line that an error is about
  * @param {string} hint
  * @returns {Field}
  */
@@ -151,9 +151,9 @@ export function codeField(label, value, read, lineOf, hint) {
   };
   area.oninput = () => number();
   number();
-  /** @param {string} message */
-  const point = (message) => {
-    const [line, lines] = [lineOf(area.value, message), area.value.split("\n")];
+  /** @param {Error} error */
+  const point = (error) => {
+    const [line, lines] = [lineOf(error), area.value.split("\n")];
     if (!line || line > lines.length) return undefined;
     number(line);
     const end = lines.slice(0, line).join("\n").length;

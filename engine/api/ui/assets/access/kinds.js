@@ -1,5 +1,6 @@
 // Tokens, policies, roles, auth methods and binding rules: the columns of their lists and the fields of their forms.
 
+import { ApiError } from "../api.js";
 import { href } from "../routes.js";
 import { link, mono, muted, tags } from "../widgets.js";
 import { choiceField, codeField, itemsField, namesAt, suggest, textField, words } from "./fields.js";
@@ -105,32 +106,19 @@ const DESCRIPTION = { title: "Description", class: "wide", cell: ({ Description 
 const GRANTS = { title: "Permissions", cell: (object) => tags(grants(object)) };
 
 /**
- * The line that a parser's error names.
- * @param {string} message
+ * The line that an error of the browser's JSON parser names.
+ * @param {Error} error
  */
-const namedLine = (message) => Number(/\bline (\d+),? column \d+/.exec(message)?.[1]) || undefined;
+function jsonLine(error) {
+  if (!(error instanceof SyntaxError)) return undefined;
+  return Number(/\bline (\d+) column \d+/.exec(error.message)?.[1]) || undefined;
+}
 
 /**
- * The line of a policy that the server's error is about. An error in the grammar names it. One in a rule has the
- * rule's word and name, and then what is wrong in it, which are looked for in that order.
- * @param {string} rules
- * @param {string} message
+ * The line of a policy that the server's error is about.
+ * @param {Error} error
  */
-function ruleLine(rules, message) {
-  const [, why] = /^Failed to parse ACL rules: (.*)/s.exec(message) ?? [];
-  if (!why || namedLine(why)) return why ? namedLine(why) : undefined;
-  const [, word, name, value] = /^(?:(\w+)(?: ("(?:[^"\\]|\\.)*"))?)?[\w: ]*(?:"([^"]*)" is not)?/.exec(why) ?? [];
-  // Comments keep their length and their line breaks.
-  const blank = (/** @type {string} */ text) => (text.startsWith('"') ? text : text.replace(/./g, " "));
-  const code = rules.replace(/"(?:[^"\\\n]|\\.)*"|(?:#|\/\/).*|\/\*[^]*?\*\//g, blank);
-  const quoted = (/** @type {string} */ text) => text.replace(/[^\w\s]/g, "\\$&");
-  // In JSON, other names may stand between the word and this one.
-  const gap = code.trimStart().startsWith("{") ? "[^]*?" : "\\W*?";
-  const rule = word && `\\b${word}\\b${name ? gap + quoted(name) : '"?\\s*[=:]'}`;
-  const wrong = value !== undefined && `(?<!\\w)${quoted(value)}(?!\\w)`;
-  const found = new RegExp([rule, wrong].filter(Boolean).join("[^]*?") || "(?!)").exec(code);
-  return found ? code.slice(0, found.index + found[0].length).split("\n").length : undefined;
-}
+const ruleLine = (error) => (error instanceof ApiError ? error.line : undefined);
 
 /** @param {AclObject} rule */
 function methodField(rule) {
@@ -232,7 +220,7 @@ export const KINDS = [
         "Config",
         JSON.stringify(method.Config ?? { JWKSURL: "", BoundAudiences: [], ClaimMappings: {} }, null, 2),
         (text) => ({ Config: JSON.parse(text) }),
-        (_, message) => namedLine(message),
+        jsonLine,
         "JSON with one of JWKSURL, OIDCDiscoveryURL and JWTValidationPubKeys",
       ),
     ],

@@ -3,7 +3,7 @@
 // The API has no check-and-set for these objects, so a save first reads the object again, and stops if it has changed.
 
 import { KINDS, grants } from "../access/kinds.js";
-import { ApiError, acls, pathOf, request } from "../api.js";
+import { ApiError, acls, isUnknownToken, pathOf, request } from "../api.js";
 import { h, patch } from "../dom.js";
 import { byName } from "../format.js";
 import { href } from "../routes.js";
@@ -122,7 +122,7 @@ class ObjectView {
     try {
       return /** @type {Reply<AclObject>} */ (await request(pathOf(this.#endpoint, id))).data;
     } catch (error) {
-      if (!(error instanceof ApiError && error.message === "ACL not found")) throw error;
+      if (!isUnknownToken(error)) throw error;
       // The API says this of a missing token and of the user's own. This request fails only for the latter.
       await request("acl/templated-policies");
       return null;
@@ -197,7 +197,7 @@ class ObjectView {
   #failure(error) {
     const isRefusal = error instanceof ApiError && [400, 409, 500].includes(error.status);
     if (!isRefusal && !(error instanceof SyntaxError)) return errorNotice(error);
-    const line = this.#fields.map((field) => field.point?.(error.message)).find(Boolean);
+    const line = this.#fields.map((field) => field.point?.(error)).find(Boolean);
     return notice("bad", line ? `Error in line ${line}.` : "The request failed.", error.message);
   }
 

@@ -7,10 +7,13 @@
 //!
 //! Both parsers limit nesting and report the position of an error.
 
+mod position;
 mod reader;
 
 use std::fmt;
 
+#[doc(hidden)]
+pub use position::{Position, SyntaxError, line_of_member};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, SeqAccess, Visitor},
@@ -55,14 +58,36 @@ impl Node {
 /// # Errors
 /// What is wrong, and where, by line and column.
 pub fn parse(text: &str) -> Result<Vec<(String, Node)>, String> {
-    if !text.trim_start().starts_with('{') {
-        return reader::parse(text);
+    parse_with_position(text).map_err(|error| error.text)
+}
+
+/// As [`parse`], with a typed error.
+#[doc(hidden)]
+pub fn parse_with_position(text: &str) -> Result<Vec<(String, Node)>, SyntaxError> {
+    if !is_json(text) {
+        return reader::parse(text, None);
     }
+    let wrong = |text, line, column| SyntaxError {
+        text,
+        at: Position { line, column },
+    };
     match serde_json::from_slice(&without_trailing_commas(text)) {
         Ok(Node::Object(members)) => Ok(members),
-        Ok(node) => Err(format!("{} where a block is needed", node.what())),
-        Err(error) => Err(json_error(text, &error)),
+        Ok(node) => Err(wrong(
+            format!("{} where a block is needed", node.what()),
+            1,
+            1,
+        )),
+        Err(error) => Err(wrong(
+            json_error(text, &error),
+            error.line(),
+            error.column(),
+        )),
     }
+}
+
+fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with('{')
 }
 
 /// HCL 1's JSON parser allows a comma after the last member or item. A space takes its place, so that

@@ -19,28 +19,28 @@
 
 use serde_json::Number;
 
-use super::Node;
+use super::{Node, Position, SyntaxError};
 use crate::hints;
 
 /// Maximum nesting of blocks and lists. Real files reach about ten. Each level costs a stack frame in
 /// the parser, and another when the tree is dropped.
 const NESTING_MAX: usize = 64;
 
-/// Reads a whole text.
-pub(super) fn parse(text: &str) -> Result<Vec<(String, Node)>, String> {
+/// Reads a whole text, and appends the offset of each key to `key_offsets`.
+pub(super) fn parse(
+    text: &str,
+    key_offsets: Option<&mut Vec<usize>>,
+) -> Result<Vec<(String, Node)>, SyntaxError> {
     let mut reader = Reader {
         text,
         at: 0,
         nesting: 0,
+        key_offsets,
     };
-    let items = reader.items()?;
-    match reader.peek()? {
-        None => Ok(items),
-        Some(b'{') => {
-            Err(reader.wrong("a name is needed; JSON must have nothing before its brace"))
-        }
-        Some(_) => Err(reader.wrong("a name is needed")),
-    }
+    reader.document().map_err(|why| SyntaxError {
+        text: why,
+        at: Position::of(text, reader.at),
+    })
 }
 
 struct Reader<'a> {
@@ -48,12 +48,34 @@ struct Reader<'a> {
     /// Offset of the next byte, always between two characters.
     at: usize,
     nesting: usize,
+    key_offsets: Option<&'a mut Vec<usize>>,
 }
 
 impl Reader<'_> {
+    fn document(&mut self) -> Result<Vec<(String, Node)>, String> {
+        let items = self.items()?;
+        match self.peek()? {
+            None => Ok(items),
+            Some(b'{') => {
+                Err(self.wrong("a name is needed; JSON must have nothing before its brace"))
+            }
+            Some(_) => Err(self.wrong("a name is needed")),
+        }
+    }
+
+    /// The next key of an item, whose offset is recorded.
+    fn noted_key(&mut self) -> Result<Option<String>, String> {
+        self.peek()?;
+        let (start, key) = (self.at, self.key()?);
+        if let (Some(offsets), Some(_)) = (&mut self.key_offsets, &key) {
+            offsets.push(start);
+        }
+        Ok(key)
+    }
+
     fn items(&mut self) -> Result<Vec<(String, Node)>, String> {
         let mut items = Vec::new();
-        while let Some(key) = self.key()? {
+        while let Some(key) = self.noted_key()? {
             let value = match self.take(b'=')? {
                 true => self.value()?,
                 false => self.labelled()?,
@@ -67,7 +89,7 @@ impl Reader<'_> {
     /// A block behind further keys, each of which holds the rest.
     fn labelled(&mut self) -> Result<Node, String> {
         let mut labels = Vec::new();
-        while let Some(label) = self.key()? {
+        while let Some(label) = self.noted_key()? {
             labels.push(label);
             if self.nesting + labels.len() > NESTING_MAX {
                 return Err(self.wrong("nested too deeply"));
@@ -279,11 +301,8 @@ impl Reader<'_> {
     }
 
     fn wrong(&self, why: &str) -> String {
-        let before = &self.text[..self.at];
-        let line = before.matches('\n').count() + 1;
-        let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
         let hint = hints::before(&self.text[self.at..]);
-        format!("line {line}, column {column}: {why}{hint}")
+        format!("{}: {why}{hint}", Position::of(self.text, self.at))
     }
 }
 
@@ -351,6 +370,7 @@ fn number(word: &str) -> Option<Number> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hcl::parse;
 
     fn one(value: Node) -> Vec<(String, Node)> {
         vec![("a".into(), value)]

@@ -29,13 +29,13 @@ impl Address {
             None if ssl.is_empty() => false,
             None => {
                 return Err(CliError(format!(
-                    "Error: CONSUL_HTTP_SSL={ssl}: must be true or false; nothing was sent"
+                    "CONSUL_HTTP_SSL={ssl}: must be true or false; nothing was sent"
                 )));
             }
         };
         let wrong = |why: &str| {
             CliError(format!(
-                "Error: -http-addr (CONSUL_HTTP_ADDR) {address:?}: {why}: give HOST:PORT, \
+                "-http-addr (CONSUL_HTTP_ADDR) {address:?}: {why}: give HOST:PORT, \
                  http://HOST:PORT, https://HOST:PORT or unix://PATH"
             ))
         };

@@ -55,6 +55,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest answer that is read, bytes.
 const ANSWER_BYTES_MAX: u64 = 4 << 30;
+/// What stands before an error in the address or the TLS settings.
+const ERROR_PREFIX: &str = "Error: ";
 
 /// A server's HTTP API. Copies share connections, and may be used on several threads.
 #[derive(Clone)]
@@ -87,22 +89,28 @@ pub(crate) struct Reply {
 
 impl Client {
     pub(crate) fn new(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, &said("CONSUL_HTTP_SSL"))
+        Self::with_ssl(flags, &said("CONSUL_HTTP_SSL"), ERROR_PREFIX)
+    }
+
+    /// As [`Client::new`], for a caller that puts `Error: ` before its errors itself.
+    pub(crate) fn without_error_prefix(flags: &ClientFlags) -> Result<Self, CliError> {
+        Self::with_ssl(flags, &said("CONSUL_HTTP_SSL"), "")
     }
 
     /// As [`Client::new`], for the server that has started this process: what the environment says of HTTPS is
     /// meant for others.
     pub(crate) fn of_parent(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, "")
+        Self::with_ssl(flags, "", ERROR_PREFIX)
     }
 
-    fn with_ssl(flags: &ClientFlags, ssl: &str) -> Result<Self, CliError> {
+    fn with_ssl(flags: &ClientFlags, ssl: &str, prefix: &str) -> Result<Self, CliError> {
+        let prefixed = |CliError(why)| CliError(format!("{prefix}{why}"));
         // As in Consul, an empty flag says nothing.
         let address = match &*flags.http_addr {
             "" => said("CONSUL_HTTP_ADDR"),
             given => given.to_owned(),
         };
-        let address = Address::parse(&address, ssl)?;
+        let address = Address::parse(&address, ssl).map_err(prefixed)?;
         let config = Agent::config_builder()
             .http_status_as_error(false)
             // Those of the environment are for the web: a server on this machine, and the token for it,
@@ -112,7 +120,9 @@ impl Client {
             .max_redirects(0)
             .timeout_connect(Some(CONNECT_TIMEOUT));
         let agent = match &address {
-            Address::Tcp(_) if address.is_https() => tls::agent(config, &flags.tls, said)?,
+            Address::Tcp(_) if address.is_https() => {
+                tls::agent(config, &flags.tls, said).map_err(prefixed)?
+            }
             Address::Tcp(_) => config.build().into(),
             Address::Unix(path) => {
                 let connector = unix::UnixConnector(path.clone());

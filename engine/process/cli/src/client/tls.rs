@@ -39,7 +39,7 @@ pub(super) fn agent(
         None if verify.is_empty() => true,
         None => {
             return Err(CliError(format!(
-                "Error: CONSUL_HTTP_SSL_VERIFY={verify}: must be true or false; nothing was sent"
+                "CONSUL_HTTP_SSL_VERIFY={verify}: must be true or false; nothing was sent"
             )));
         }
     };
@@ -47,7 +47,7 @@ pub(super) fn agent(
     let dir = said(&flags.ca_path, "CONSUL_CAPATH");
     let authorities = verify.then(|| match (&*file, &*dir) {
         ("", "") => curia_https::system_authorities()
-            .map_err(|why| CliError(format!("Error: {why}, or with {CA_FILE}"))),
+            .map_err(|why| CliError(format!("{why}, or with {CA_FILE}"))),
         ("", dir) => pem::authorities_in(Path::new(dir)).map_err(named(CA_PATH)),
         (file, _) => pem::authorities(Path::new(file)).map_err(named(CA_FILE)),
     });
@@ -58,7 +58,7 @@ pub(super) fn agent(
         ("", "") => None,
         ("", _) | (_, "") => {
             return Err(CliError(format!(
-                "Error: {CLIENT_CERT} and {CLIENT_KEY} must be given together"
+                "{CLIENT_CERT} and {CLIENT_KEY} must be given together"
             )));
         }
         (certificate, key) => Some(identity(Path::new(certificate), Path::new(key))?),
@@ -67,7 +67,7 @@ pub(super) fn agent(
     let server_name = (!name.is_empty()).then(|| ServerName::try_from(name.clone()));
     let server_name = server_name.transpose().map_err(|_| {
         CliError(format!(
-            "Error: {SERVER_NAME} {name:?}: not a valid DNS name or IP address"
+            "{SERVER_NAME} {name:?}: not a valid DNS name or IP address"
         ))
     })?;
     let connector = match authorities {
@@ -104,7 +104,7 @@ pub(super) fn trouble(error: &Error) -> Option<String> {
 }
 
 fn named(name: &str) -> impl Fn(FileError) -> CliError {
-    move |error| CliError(format!("Error: {name} {error}"))
+    move |error| CliError(format!("{name} {error}"))
 }
 
 /// A client's certificate, with those that lead to its authority, and its key.
@@ -165,7 +165,7 @@ mod tests {
             made.map_or_else(|CliError(why)| why, |_| "none".into())
         };
         let refused = |variables: &[(&str, &str)], name: &str, file: &str, why: &str| {
-            let (refusal, told) = (refusal(variables), format!("Error: {name} {file}: {why}"));
+            let (refusal, told) = (refusal(variables), format!("{name} {file}: {why}"));
             assert!(refusal.starts_with(&told), "{refusal}\nand not {told}");
         };
         let nothing = "the file contains no certificate";

@@ -123,9 +123,15 @@ pub(crate) fn documents(
     let format = format.transpose().map_err(|error| vec![error])?;
     let (mut documents, mut errors) = (Vec::new(), Vec::new());
     for named in &given.named {
-        errors.extend(sources::read(named, format, warnings, |path, tree| {
-            documents.push((path.to_owned(), tree.value));
-        }));
+        errors.extend(sources::read(
+            named,
+            format,
+            sources::Quoting::Forbidden,
+            warnings,
+            |path, tree| {
+                documents.push((path.to_owned(), tree.value));
+            },
+        ));
     }
     match errors.is_empty() {
         true => Ok(documents),
@@ -193,9 +199,15 @@ fn format(text: Option<&str>, layer: &mut Layer) -> Option<Format> {
 fn read(named: &[Named], format: Option<Format>, layer: &mut Layer) {
     for named in named {
         let mut warnings = Vec::new();
-        let errors = sources::read(named, format, &mut warnings, |path: &Path, tree| {
-            layer.set_tree(tree, &|key| format!("{}: {key}", path.display()));
-        });
+        let errors = sources::read(
+            named,
+            format,
+            sources::Quoting::Allowed,
+            &mut warnings,
+            |path: &Path, tree| {
+                layer.set_tree(tree, &|key| format!("{}: {key}", path.display()));
+            },
+        );
         let mut watched = named.path.clone();
         watched.extend(format.map(|_| curia_config::watched::ALL_IN));
         layer.paths.push(watched);

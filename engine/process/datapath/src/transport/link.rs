@@ -11,10 +11,11 @@
 //! An older server answers the probe without `Details::link`, and the dialler closes the connection. The
 //! server speaks HTTP/2 only after `START`, so none of it ends up in the dialler's frame decoder.
 
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr};
 
 use curia_link::Link;
 use curia_membership::{Details, Greeting, LinkDetails};
+use curia_runtime::dial::DialError;
 use futures_lite::AsyncWriteExt;
 use wire::{Hello, Role, limits};
 
@@ -31,7 +32,7 @@ pub async fn dial(
     greeter: &Greeter,
     address: SocketAddr,
     own: LinkDetails,
-) -> Result<(Link, Greeting), String> {
+) -> Result<(Link, Greeting), DialError> {
     // A server dials other datacenters, and its caller checks which one has answered.
     let datacenter = (!own.is_server).then(|| own.datacenter.clone());
     let greeting = Greeting {
@@ -48,23 +49,21 @@ pub async fn dial(
     let greeted = greeter
         .greet_in(datacenter.as_deref(), address, &greeting)
         .await;
-    let mut greeted = greeted.map_err(|error| error.to_string())?;
+    let mut greeted = greeted?;
     let (theirs, stream) = (greeted.theirs, &mut greeted.stream);
     if let Some(why) = theirs.details.as_ref().and_then(|it| it.refusal.clone()) {
-        return Err(why);
+        return Err(DialError::Refused(why));
     }
     let name = &theirs.hello.name;
     if theirs.link().is_none() {
-        return Err(format!(
+        return Err(DialError::Refused(format!(
             "server {name} runs a release of curia without client agents and datacenters; upgrade it"
-        ));
+        )));
     }
-    let started = async {
-        stream.write_all(&[START]).await?;
-        stream.flush().await
-    };
-    started.await.map_err(|error| error.to_string())?;
-    let link = Link::over(greeted.stream, format!("{name} at {address}")).await?;
+    stream.write_all(&[START]).await?;
+    stream.flush().await?;
+    let link = Link::over(greeted.stream, format!("{name} at {address}")).await;
+    let link = link.map_err(io::Error::other)?;
     if datacenter.is_some() {
         link.open_compact_stream();
     }

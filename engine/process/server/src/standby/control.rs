@@ -33,7 +33,7 @@ use curia_runtime::{
     worker_thread::WorkerThread,
 };
 use futures_lite::FutureExt;
-use http::Method;
+use http::{Method, Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use wire::{Hello, Index, Query, QueryBody, ReadMode, ServerId, Wait, limits};
 
@@ -172,7 +172,8 @@ impl Control {
         let (mut index, mut reported) = (0, None);
         loop {
             let target = format!("{ROUTES}/attempt?index={index}&wait={}s", WAIT.as_secs());
-            let (seen, body) = ask(link, &LinkRequest::new(Method::GET, target), WAIT).await?;
+            let response = ask(link, &LinkRequest::new(Method::GET, target), WAIT).await?;
+            let (seen, body) = success(response)?;
             let attempt: Attempt =
                 serde_json::from_slice(&body).map_err(|error| error.to_string())?;
             index = seen;
@@ -224,15 +225,14 @@ impl Control {
         let mut request = LinkRequest::new(Method::PUT, format!("{ROUTES}/standby/{node}"))
             .with_token(token.as_ref().map_or(ANONYMOUS_SECRET, |it| it.expose()));
         request.body = curia_query::json(report).into();
-        let answer = ask(link, &request, Duration::ZERO).await;
-        answer
-            .map(drop)
-            .map_err(|why| match why.starts_with("403") {
-                true => format!(
-                    "{why}; set standby.token to a token of curia's with node:write on this node"
-                ),
-                false => why,
-            })
+        let response = ask(link, &request, Duration::ZERO).await?;
+        let remedy = match response.status() {
+            StatusCode::FORBIDDEN => {
+                "; set standby.token to a token of curia's with node:write on this node"
+            }
+            _ => "",
+        };
+        success(response).map(drop).map_err(|why| why + remedy)
     }
 
     /// Answers an open attempt. After a problem it holds nothing, and its report makes the attempt fail.
@@ -374,34 +374,31 @@ impl Control {
     }
 }
 
-/// The index and the body of a successful response. `wait` is that of a blocking query.
-async fn ask(link: &Link, request: &LinkRequest, wait: Duration) -> Result<(u64, Bytes), String> {
+/// The whole response to a request. `wait` is that of a blocking query.
+async fn ask(
+    link: &Link,
+    request: &LinkRequest,
+    wait: Duration,
+) -> Result<Response<Bytes>, String> {
     let asked = async {
-        let (head, mut body) = link
-            .send(request)
-            .await
-            .map_err(|it| it.to_string())?
-            .into_parts();
-        let body = body
-            .whole(limits::REPLY_BYTES_MAX)
-            .await
-            .map_err(|it| it.0)?;
-        if !head.status.is_success() {
-            return Err(format!(
-                "{} {}",
-                head.status.as_u16(),
-                String::from_utf8_lossy(&body)
-            ));
-        }
-        let index = head.headers.get("x-consul-index");
-        Ok((
-            index
-                .and_then(|it| it.to_str().ok()?.parse().ok())
-                .unwrap_or(0),
-            body,
-        ))
+        let response = link.send(request).await.map_err(|it| it.to_string())?;
+        let (head, mut body) = response.into_parts();
+        let body = body.whole(limits::REPLY_BYTES_MAX).await;
+        Ok(Response::from_parts(head, body.map_err(|it| it.0)?))
     };
     in_time(wait, asked).await?
+}
+
+/// The index and the body of a successful response.
+fn success(response: Response<Bytes>) -> Result<(u64, Bytes), String> {
+    let (head, body) = response.into_parts();
+    if !head.status.is_success() {
+        let text = String::from_utf8_lossy(&body);
+        return Err(format!("{} {text}", head.status.as_u16()));
+    }
+    let index = head.headers.get("x-consul-index");
+    let index = index.and_then(|it| it.to_str().ok()?.parse().ok());
+    Ok((index.unwrap_or(0), body))
 }
 
 /// Waits for the answer to a request that may block for `wait`.

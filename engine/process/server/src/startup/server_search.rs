@@ -24,7 +24,7 @@ use curia_membership::{
     clients::{Choice, KnownServers, ServerAnswer},
 };
 use curia_runtime::{
-    dial::DIAL_TIMEOUT,
+    dial::{DIAL_TIMEOUT, DialError},
     owned_task::OwnedTask,
     security::auto_encrypt::AutoEncrypt,
     timer::{self, sleep},
@@ -283,10 +283,12 @@ impl ServerSearch {
                     round.others.push(dialled);
                     continue;
                 }
-                Err(why) if may_be_clients && why.starts_with("Connection refused") => {
+                Err(DialError::Io(why))
+                    if may_be_clients && why.kind() == std::io::ErrorKind::ConnectionRefused =>
+                {
                     format!("{why}; {ONLY_SERVERS}")
                 }
-                Err(why) => why,
+                Err(why) => why.to_string(),
             };
             round.failures.push(format!("{address}: {why}"));
         }

@@ -372,7 +372,8 @@ impl Prober {
             node: self.state.own.name.node.clone(),
             datacenter: self.state.own.name.datacenter.clone(),
         };
-        let (link, theirs) = dial(&self.greeter, at, own).await?;
+        let dialled = dial(&self.greeter, at, own).await;
+        let (link, theirs) = dialled.map_err(|error| error.to_string())?;
         let hello = theirs.hello;
         match datacenter {
             Some(wanted) if wanted != hello.datacenter => Err(format!(

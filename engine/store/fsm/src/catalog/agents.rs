@@ -9,7 +9,7 @@ use curia_state::{
     records::{Check, Node, Service, catalog::SERF_HEALTH},
     tree::View,
 };
-use wire::Uuid;
+use wire::{Uuid, texts};
 
 /// The service that the leader registers on the node of each server.
 pub const SERVER_SERVICE: &str = "consul";
@@ -30,8 +30,8 @@ pub fn serf_health(node: &str, is_alive: bool) -> Check {
 
 fn serf_status(is_alive: bool) -> (&'static str, &'static str) {
     match is_alive {
-        true => ("passing", "Agent alive and reachable"),
-        false => ("critical", "Agent not live or unreachable"),
+        true => ("passing", texts::AGENT_ALIVE),
+        false => ("critical", texts::AGENT_FAILED),
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use curia_state::{
     RecordRow, Tables, Txn, index::Key, records::Check, schema::Checks, tree::Keyed, work,
 };
-use wire::Index;
+use wire::{Index, texts};
 
 use super::{CatalogVerb, cas_holds, delete_cas_holds, nodes, rows, same_name, services, validate};
 use crate::sessions;
@@ -81,7 +81,7 @@ pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
 /// Inserts or updates a check. Its node must exist, and so must its service if it names one.
 pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Result<(), String> {
     if nodes::get(txn.tables(), &check.node).is_none() {
-        return Err("Missing node registration".to_owned());
+        return Err(texts::MISSING_NODE.to_owned());
     }
     if check.service_id.is_empty() {
         check.service_name.clear();

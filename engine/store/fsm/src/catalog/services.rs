@@ -7,7 +7,7 @@ use curia_state::{
     schema::{CHECKS_NODE_SERVICE, Services},
     tree::Keyed,
 };
-use wire::Index;
+use wire::{Index, texts};
 
 use super::{CatalogVerb, cas_holds, checks, delete_cas_holds, nodes, rows, same_name, validate};
 use crate::rules;
@@ -59,7 +59,7 @@ fn is_same(a: &Service, b: &Service) -> bool {
 /// Inserts or updates a service. Its node must exist.
 pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut service: Service) -> Result<(), String> {
     if nodes::get(txn.tables(), &service.node).is_none() {
-        return Err("Missing node registration".to_owned());
+        return Err(texts::MISSING_NODE.to_owned());
     }
     let held = get(txn.tables(), &service.node, &service.id).cloned();
     if let Some(held) = &held

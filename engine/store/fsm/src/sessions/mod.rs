@@ -36,7 +36,7 @@ use curia_state::{
 };
 use health::FailedChecks;
 use serde::{Deserialize, Serialize};
-use wire::{Index, KvRowRef, limits};
+use wire::{Index, KvRowRef, limits, texts};
 
 use crate::{kv, rules, system::LastHolder};
 
@@ -128,7 +128,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
     let mut node = Key::default();
     node.lower(&session.node);
     if tables.nodes.get(node.as_bytes()).is_none() {
-        return Err("Missing node registration".to_owned());
+        return Err(texts::MISSING_NODE.to_owned());
     }
     for id in bound_checks(&session) {
         let query: &[Arg<'_>] = &[Arg::Text(&session.node), Arg::Text(id)];

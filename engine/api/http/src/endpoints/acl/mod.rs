@@ -30,7 +30,7 @@ use curia_query::{AclQuery, RecordQuery, acl::View};
 use curia_state::records::{AclToken, PolicyLink};
 use curia_syntax::go_compat::parse_bool;
 use http::{Method, StatusCode};
-use wire::{FailureKind, ReadMode};
+use wire::{FailureKind, ReadMode, texts};
 
 use super::sessions::random_uuid;
 use crate::{
@@ -122,7 +122,7 @@ fn whole() -> View {
 
 /// Consul's answer for a token that does not exist. Some clients take a 404 for an empty result.
 fn no_token() -> HttpError {
-    forbidden("ACL not found").into()
+    forbidden(texts::ACL_NOT_FOUND).into()
 }
 
 /// Consul's answer for a policy or role that does not exist.

@@ -262,7 +262,12 @@ pub(crate) fn policy(body: &[u8]) -> Result<AclPolicy, HttpError> {
     }
     // Not stored, because Consul could not parse the policy after restoring an archive.
     let rules = wanted.rules.strip_prefix(BOM).unwrap_or(&wanted.rules);
-    Rules::parse(rules).map_err(|error| HttpError::internal(error.to_string()))?;
+    Rules::parse(rules).map_err(|error| HttpError {
+        line: error
+            .line()
+            .and_then(|line| u32::try_from(line).ok()?.try_into().ok()),
+        ..HttpError::internal(error.to_string())
+    })?;
     Ok(AclPolicy {
         id: wanted.id.to_lowercase(),
         name: wanted.name,

@@ -403,7 +403,11 @@ fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
         ));
     }
     if item.session.len() > SESSION_BYTES_MAX {
-        return Err(format!("invalid session {:?}", item.session));
+        return Err(format!(
+            "{}{:?}",
+            wire::texts::INVALID_SESSION,
+            item.session
+        ));
     }
     Ok(verb)
 }

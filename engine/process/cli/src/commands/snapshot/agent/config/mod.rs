@@ -214,6 +214,5 @@ fn client_flags(given: &CommandLine, values: &Values) -> Result<ClientFlags, Str
 }
 
 fn client(flags: &ClientFlags) -> Result<Client, String> {
-    // The caller adds the prefix that some of these errors have already.
-    Client::new(flags).map_err(|error| error.0.trim_start_matches("Error: ").to_owned())
+    Client::without_error_prefix(flags).map_err(|error| error.0)
 }

@@ -80,7 +80,7 @@ impl Merged {
         match config::documents(&given.sources, &mut merged.warnings) {
             Err(errors) => merged
                 .errors
-                .extend(errors.into_iter().map(without_quotation)),
+                .extend(errors.into_iter().map(|ConfigError(why)| why)),
             Ok(documents) => {
                 // A directory may be shared with a server, whose keys are not checked here.
                 let mut is_missing = !given.sources.named.is_empty();
@@ -206,17 +206,5 @@ fn is_unset(value: &Value) -> bool {
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.iter().all(is_unset),
         Value::Object(members) => members.values().all(is_unset),
-    }
-}
-
-/// Cuts an HCL error after its position, because the rest may quote a secret that lacks its quotes.
-fn without_quotation(ConfigError(error): ConfigError) -> String {
-    let position = error.find(", column ");
-    match position.and_then(|at| Some(at + error[at..].find(':')?)) {
-        Some(end) => format!(
-            "{}: syntax error; check the quotes and braces there",
-            &error[..end]
-        ),
-        None => error,
     }
 }

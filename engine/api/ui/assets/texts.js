@@ -1,0 +1,6 @@
+// The texts of errors that the dashboard may compare: copies of the frozen ones in wire/frames/src/texts.rs.
+
+export const ACL_NOT_FOUND = "ACL not found";
+export const LACKS_PERMISSION = " lacks permission ";
+export const ANONYMOUS_HINT = ". The anonymous token is used implicitly when a request does not specify a token.";
+export const LOCAL_ROUTE = "this endpoint is served only at an agent's own HTTP address";

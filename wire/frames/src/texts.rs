@@ -1,0 +1,53 @@
+//! The texts that code may compare, because Consul or an earlier release gives their meaning in no other way.
+//!
+//! Every other decision uses a status, a [`FailureKind`](crate::FailureKind), a typed error or a header, so that a
+//! message can be reworded. These texts never change, and the code that writes one uses its constant too. The
+//! dashboard has copies in `texts.js`. `engine/tests/repository.rs` checks the copies, and that no other text is compared.
+
+// Consul's texts.
+
+/// What the HTTP API puts before a refusal of the state machine.
+pub const APPLY_FAILED: &str = "raft apply failed: ";
+/// The caller's token does not exist, or the token that it asks for.
+pub const ACL_NOT_FOUND: &str = "ACL not found";
+/// How the refusal of a token that lacks a permission begins.
+pub const PERMISSION_DENIED: &str = "Permission denied";
+/// What stands before the missing permission in that refusal.
+pub const LACKS_PERMISSION: &str = " lacks permission ";
+/// How that refusal ends for the anonymous token.
+pub const ANONYMOUS_HINT: &str =
+    ". The anonymous token is used implicitly when a request does not specify a token.";
+/// ACLs were bootstrapped before. The reset index and `)` follow.
+pub const BOOTSTRAP_CLOSED: &str = "ACL bootstrap no longer allowed (reset index: ";
+/// The auth method to delete does not exist.
+pub const NO_AUTH_METHOD: &str = "Cannot find auth method to delete";
+/// A session does not exist. Its id follows in quotes.
+pub const INVALID_SESSION: &str = "invalid session ";
+/// How a transaction's error ends if another session holds the key.
+pub const LOCK_HELD: &str = ", lock is already held";
+/// How a transaction's error ends if the key is in its lock-delay.
+pub const LOCK_DELAYED: &str = " due to lock delay";
+/// The node of a session, service or check is not registered.
+pub const MISSING_NODE: &str = "Missing node registration";
+/// The datacenter is unknown.
+pub const NO_PATH_TO_DATACENTER: &str = "No path to datacenter";
+/// How the JSON result of a failed transaction begins.
+pub const FAILED_TXN: &[u8] = br#"{"Results":null"#;
+/// How the output of an expired TTL check begins.
+pub const TTL_EXPIRED: &str = "TTL expired";
+/// The output of a passing `serfHealth` check.
+pub const AGENT_ALIVE: &str = "Agent alive and reachable";
+/// The output of a critical `serfHealth` check.
+pub const AGENT_FAILED: &str = "Agent not live or unreachable";
+
+// Texts that servers of earlier releases send.
+
+/// A login was evaluated with outdated methods or rules.
+pub const LOGIN_OUTDATED: &str =
+    "auth methods or binding rules changed during the login; try again";
+/// Part of the outcome of a command that the feature level does not allow. The level follows.
+pub const FEATURE_LEVEL: &str = " feature level ";
+/// Part of the refusal by a rule of the server's `http_config`.
+pub const HTTP_RULE: &str = "http_config";
+/// A route is not served on links. Servers before release 0.4 say this of every route that they lack.
+pub const LOCAL_ROUTE: &str = "this endpoint is served only at an agent's own HTTP address";
