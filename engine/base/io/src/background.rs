@@ -212,9 +212,11 @@ impl Images {
         let mut bytes = vec![0; length];
         let mut filled = 0;
         while filled < length {
-            match file.read_at(&mut bytes[filled..], offset + filled as u64)? {
-                0 => break,
-                n => filled += n,
+            match file.read_at(&mut bytes[filled..], offset + filled as u64) {
+                Ok(0) => break,
+                Ok(n) => filled += n,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
         bytes.truncate(filled);

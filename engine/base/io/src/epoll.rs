@@ -28,8 +28,10 @@ pub(crate) const EVENTS_MAX: usize = 1024;
 /// after each would mostly find nothing.
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
-/// The end of a connection. It is reported once, and a short read may leave it unread.
-const ENDED: u32 = (libc::EPOLLERR | libc::EPOLLHUP | libc::EPOLLRDHUP) as u32;
+/// Urgent data. A read stops at its mark, although more may follow.
+const URGENT: u32 = libc::EPOLLPRI as u32;
+/// What a short read may leave unread, and is reported only once: the end of a connection, and what follows urgent data.
+const STOPS_READS: u32 = (libc::EPOLLERR | libc::EPOLLHUP | libc::EPOLLRDHUP) as u32 | URGENT;
 
 /// The result of an operation of the log.
 #[derive(Debug)]
@@ -65,7 +67,8 @@ struct Watch {
     state: State,
     /// The kernel reports whatever arrives from now on, so a reader that has left nothing can just wait.
     has_edges: bool,
-    has_ended: bool,
+    /// One of [`STOPS_READS`] was reported, so the kernel checks again at each wait.
+    may_read_short: bool,
 }
 
 enum State {
@@ -139,7 +142,7 @@ impl Epoll {
         let id = *slot.get_or_insert_with(|| self.insert(fd, interest));
         let mut watches = self.watches.borrow_mut();
         let watch = watches.get(id);
-        let trusts_edges = drains && watch.has_edges && !watch.has_ended;
+        let trusts_edges = drains && watch.has_edges && !watch.may_read_short;
         match &mut watch.state {
             State::Armed(known) => known.clone_from(waker),
             State::Fired => {
@@ -174,7 +177,7 @@ impl Epoll {
             interest,
             state: State::Idle,
             has_edges: false,
-            has_ended: false,
+            may_read_short: false,
         });
         watches.by_fd.entry(fd).or_default().push(id);
         id
@@ -186,7 +189,7 @@ impl Epoll {
         let events = of_fd
             .flat_map(|id| &watches.slots[*id])
             .filter(|watch| watch.has_edges || matches!(watch.state, State::Armed(_)))
-            .fold(0, |events, watch| events | watch.events());
+            .fold(URGENT, |events, watch| events | watch.events());
         match self.control(libc::EPOLL_CTL_MOD, fd, events) {
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
                 self.control(libc::EPOLL_CTL_ADD, fd, events)
@@ -260,7 +263,7 @@ impl Epoll {
         for event in events.drain(..) {
             for id in by_fd.get(&(event.u64 as RawFd)).into_iter().flatten() {
                 let watch = slots[*id].as_mut().expect("a watch until its removal");
-                watch.has_ended |= event.events & ENDED != 0;
+                watch.may_read_short |= event.events & STOPS_READS != 0;
                 // An edge is remembered for a watch that will not have the kernel check again.
                 let listens = watch.has_edges || matches!(watch.state, State::Armed(_));
                 if listens

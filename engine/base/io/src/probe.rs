@@ -105,6 +105,7 @@ fn try_dsync(file: &File) -> io::Result<bool> {
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
         Some(libc::EOPNOTSUPP | libc::EINVAL | libc::ENOSYS) => Ok(false),
+        Some(libc::EINTR) => try_dsync(file),
         _ if is_full(&error) => Ok(true),
         _ => Err(error),
     }

@@ -15,7 +15,7 @@ use std::{
 
 use curia_io::{Interest, Readiness, Ring};
 use curia_tls::nonblocking::would_block;
-use socket2::Socket;
+use socket2::{Protocol, Socket};
 
 use crate::reactor;
 
@@ -25,7 +25,7 @@ pub(crate) struct RawStream {
     readable: Readiness,
     writable: Readiness,
     ring: Rc<Ring>,
-    /// The last read took all there was.
+    /// The last read was short, so the next one waits first.
     drained: bool,
     socket: Socket,
 }
@@ -37,8 +37,9 @@ impl RawStream {
     /// When the kernel gives no ring.
     pub(crate) fn new(socket: Socket) -> io::Result<Self> {
         let ring = reactor::ring()?;
+        let is_tcp = || matches!(socket.protocol(), Ok(Some(Protocol::TCP)));
         Ok(Self {
-            readable: Readiness::draining(Rc::clone(&ring)),
+            readable: Readiness::of_socket(Rc::clone(&ring), is_tcp),
             writable: Readiness::new(Rc::clone(&ring), Interest::Write),
             ring,
             drained: false,
@@ -171,5 +172,68 @@ impl io::Write for NoWait<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        future::poll_fn,
+        net::{TcpListener, TcpStream},
+        os::unix::net::UnixDatagram,
+        time::Duration,
+    };
+
+    use futures_lite::{FutureExt, future::poll_once};
+
+    use super::*;
+    use crate::{test_executors::on_both, timer::sleep};
+
+    async fn read(stream: &mut RawStream) -> Vec<u8> {
+        let mut buf = [0; 16];
+        let count = poll_fn(|cx| stream.poll_read(cx, &mut buf)).await;
+        buf[..count.unwrap()].to_vec()
+    }
+
+    /// `send` sends `ab` and `cd` while the stream waits, so that they are one event and two short reads.
+    async fn reads_both_parts(socket: Socket, send: impl Fn()) {
+        let mut stream = RawStream::new(socket).unwrap();
+        assert_eq!(poll_once(read(&mut stream)).await, None);
+        for _ in 0..2 {
+            send();
+            for part in [b"ab", b"cd"] {
+                let stalled = async {
+                    sleep(Duration::from_secs(20)).await;
+                    Vec::new()
+                };
+                assert_eq!(read(&mut stream).or(stalled).await, part);
+            }
+        }
+    }
+
+    #[test]
+    fn a_read_goes_on_after_the_urgent_mark() {
+        on_both(async || {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let near = Socket::from(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+            near.set_tcp_nodelay(true).unwrap();
+            let send = || {
+                near.send_out_of_band(b"ab!").unwrap();
+                near.send(b"cd").unwrap();
+            };
+            reads_both_parts(listener.accept().unwrap().0.into(), send).await;
+        });
+    }
+
+    #[test]
+    fn a_read_goes_on_after_a_message_boundary() {
+        on_both(async || {
+            let (near, far) = UnixDatagram::pair().unwrap();
+            let send = || {
+                near.send(b"ab").unwrap();
+                near.send(b"cd").unwrap();
+            };
+            reads_both_parts(far.into(), send).await;
+        });
     }
 }

@@ -586,7 +586,7 @@ impl Executor {
             hangups.ready(hangups_file.as_raw_fd()).await;
             // Consumes all pending signals. This task is the only reader.
             let mut count = [0; 8];
-            if let Err(error) = (&hangups_file).read(&mut count) {
+            if let Err(error) = (&hangups_file).read_exact(&mut count) {
                 // The descriptor would stay readable, so a retry would loop for ever.
                 log::error!(
                     target: "agent",

@@ -12,7 +12,8 @@
 //! segments stay open.
 //!
 //! A short write or read is no failure: the rest is submitted, and the op is answered once, when all of it
-//! is done. Each part of a write has `RWF_DSYNC`, or one flush follows the last part.
+//! is done. Each part of a write has `RWF_DSYNC`, or one flush follows the last part. Nor is `EINTR` a failure:
+//! the call is made again.
 
 mod threads;
 
@@ -117,6 +118,9 @@ impl Flight {
 
     /// Takes the result of a submission, and returns whether all bytes are transferred.
     fn advance(&mut self, result: i32) -> io::Result<bool> {
+        if result == -libc::EINTR {
+            return Ok(false);
+        }
         let count = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
         let end = self.moved + count;
         if self.kind == Kind::Flush || end == self.length {
@@ -403,6 +407,7 @@ impl LogRing {
             .expect("a completion has its flight");
         self.in_flight -= 1;
         match flight.advance(result) {
+            Ok(false) if flight.kind == Kind::Flush => self.flush_file(flight),
             Ok(false) => self.transfer(flight),
             Ok(true) if flight.kind == Kind::Write && !self.path.dsync => self.flush_file(flight),
             result => {

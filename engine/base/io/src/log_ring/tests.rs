@@ -349,6 +349,44 @@ fn a_short_write_fails_if_its_rest_fails_or_gets_no_further() {
 }
 
 #[test]
+fn an_interrupted_write_flush_or_read_is_made_again() {
+    on_both(|open| {
+        for path in ALL_PATHS {
+            let place = tempfile::tempdir().unwrap();
+            prepare(place.path(), 1, None);
+            let (mut ring, _) =
+                LogRing::open_with(open(), place.path(), path, RingOptions::default()).unwrap();
+            let segment = place.path().join(SegmentNo(1).file_name());
+            let file = File::options().write(true).open(segment).unwrap();
+            let overwrite = |byte| file.write_all_at(&[byte; BLOCK_BYTES], 0).unwrap();
+            let mut buf = AlignedBuf::new(BLOCK_BYTES);
+            buf.fill(7);
+            ring.submit(write(1, 0, buf, 1));
+            assert!(complete_with(&mut ring, -libc::EINTR, || overwrite(0)).is_empty());
+            if !path.dsync {
+                assert!(complete_with(&mut ring, BLOCK_BYTES as i32, || ()).is_empty());
+                assert!(complete_with(&mut ring, -libc::EINTR, || ()).is_empty());
+                // A flush has the result 0, which a write would fail with.
+                complete_with(&mut ring, 0, || ()).remove(0).result.unwrap();
+            } else {
+                drain(&mut ring).remove(0).result.unwrap();
+            }
+            ring.submit(LogOp::Read {
+                segment: SegmentNo(1),
+                offset: 0,
+                buf: AlignedBuf::new(BLOCK_BYTES),
+                length: BLOCK_BYTES,
+                token: 2,
+            });
+            assert!(complete_with(&mut ring, -libc::EINTR, || ()).is_empty());
+            let read = drain(&mut ring).remove(0);
+            read.result.unwrap();
+            assert_eq!(read.buf.unwrap()[..], [7; BLOCK_BYTES]);
+        }
+    });
+}
+
+#[test]
 fn completions_ring_the_event() {
     on_both(|open| {
         let place = tempfile::tempdir().unwrap();

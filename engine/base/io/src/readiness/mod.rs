@@ -112,6 +112,15 @@ impl Readiness {
         readiness
     }
 
+    /// For a reader of a socket that also waits after a short read. Only on TCP does epoll report every other cause of
+    /// one: a read also stops after a datagram, and after descriptors that were passed on a Unix socket.
+    pub fn of_socket(ring: Rc<Ring>, is_tcp: impl FnOnce() -> bool) -> Self {
+        match ring.epoll().is_some() && is_tcp() {
+            true => Self::draining(ring),
+            false => Self::new(ring, Interest::Read),
+        }
+    }
+
     /// Whether the kernel is watching and has not answered: an attempt would be in vain.
     pub fn is_armed(&self) -> bool {
         self.slot.is_some_and(|id| {

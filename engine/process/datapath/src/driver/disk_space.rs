@@ -69,7 +69,7 @@ impl DiskSpace {
     /// The free and the usable space, bytes. The latter is `None` on a file system that reports no size.
     fn measure(&self) -> io::Result<(u64, Option<u64>)> {
         let before = self.own_bytes()?;
-        let found = rustix::fs::statvfs(&self.log)?;
+        let found = rustix::io::retry_on_intr(|| rustix::fs::statvfs(&self.log))?;
         if found.f_blocks == 0 {
             return Ok((u64::MAX, None));
         }

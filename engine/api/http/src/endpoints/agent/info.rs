@@ -118,7 +118,7 @@ fn cpus(cpuinfo: &str) -> Vec<Value> {
 
 /// The file system of the data directory; `null` on an error.
 fn disk(data_dir: &std::path::Path) -> Value {
-    let Ok(found) = rustix::fs::statvfs(data_dir) else {
+    let Ok(found) = rustix::io::retry_on_intr(|| rustix::fs::statvfs(data_dir)) else {
         return Value::Null;
     };
     let total = found.f_blocks * found.f_frsize;

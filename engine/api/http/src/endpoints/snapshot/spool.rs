@@ -106,7 +106,7 @@ struct Space {
 impl Space {
     /// The space of the disk that holds `file`.
     fn of(file: &File) -> io::Result<Self> {
-        let found = rustix::fs::fstatvfs(file)?;
+        let found = rustix::io::retry_on_intr(|| rustix::fs::fstatvfs(file))?;
         Ok(Self {
             total: found.f_blocks.saturating_mul(found.f_frsize),
             free: found.f_bavail.saturating_mul(found.f_frsize),
