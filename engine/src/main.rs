@@ -10,7 +10,7 @@ use std::{
 use curia_cli::process::signals::SignalFd;
 use curia_config::{AgentConfig, changes::Source};
 use curia_runtime::inherited;
-use curia_server::{Signals, run_agent};
+use curia_server::{Signals, confine_read_capability, run_agent};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 #[global_allocator]
@@ -59,6 +59,7 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     if !config.is_client() {
         restore_huge_pages();
     }
+    confine_read_capability(&config)?;
     // A disk may keep this waiting. Until signals are taken they end the process.
     let log_file = curia_cli::logging::logger::open_file(&config)?;
     // Before any thread is started: threads inherit what is blocked.

@@ -20,6 +20,7 @@ pub mod owned_task;
 pub mod pacing;
 mod raw_stream;
 pub mod reactor;
+pub mod read_capability;
 pub mod resolve;
 pub mod security;
 mod send_queue;

@@ -17,4 +17,5 @@ mod wan;
 pub mod watch_handlers;
 
 pub use signals::{Signals, StopSignal};
+pub use standby::confine_read_capability;
 pub use start::run_agent;

@@ -94,6 +94,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
             as_read.reload(reloaded);
         }
     }
+    standby::release_read_capability()?;
     let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
     let mut data = open_data_dir(&path, &config, wanted_logs)?;
     data.hold_until_exit()

@@ -9,7 +9,7 @@ use curia_config::{
     definitions::CheckKind,
 };
 use curia_registry::{consul_dir::Imported, tokens::Tokens};
-use curia_runtime::{clock::unix_time, timer};
+use curia_runtime::{clock::unix_time, read_capability, timer};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Either, Full, Limited};
 use serde_json::{Value, json};
@@ -22,7 +22,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Converts Consul's data directory, and writes the result `to` a directory if one is given. Blocks.
 pub(super) fn import(from: &Path, to: Option<&Path>) -> Result<Imported, String> {
-    let mut imported = Imported::read(from)?;
+    let from = from.to_owned();
+    let mut imported = read_capability::with(move || Imported::read(&from))?;
     if let Some(first) = imported.invalid.first() {
         let count = imported.invalid.len();
         return Err(format!(
@@ -53,7 +54,8 @@ pub(super) fn shortest_ttl(config: &AgentConfig, imported: &Imported) -> Option<
 pub(super) fn tokens(from: &Path, acl: AclOptions) -> Result<AclTokens, String> {
     let (tokens, mut imported) = (Tokens::of(acl.tokens), Imported::default());
     if acl.enable_token_persistence {
-        imported.read_tokens(from)?;
+        let from = from.to_owned();
+        imported = read_capability::with(move || imported.read_tokens(&from).map(|()| imported))?;
     }
     for (kind, secret) in imported.tokens {
         tokens.set(kind, secret);

@@ -28,7 +28,7 @@ use std::{
     time::Duration,
 };
 
-use curia_config::{AgentConfig, changes::Source, standby::StandbyOptions};
+use curia_config::{AgentConfig, DataDir, changes::Source, standby::StandbyOptions};
 use curia_io::{Dir, Interest, Readiness, private, replace_file};
 use curia_migration::standby::{RECORD_FILE, Record, Stand};
 use curia_registry::consul_dir::entries;
@@ -36,7 +36,7 @@ use curia_runtime::{
     accept::{Acceptor, accept_clients},
     executor::{Executor, Options},
     latch::Latch,
-    monitor, reactor,
+    monitor, reactor, read_capability,
     security::Security,
     timer::sleep,
 };
@@ -59,6 +59,28 @@ pub(crate) struct Switched {
     pub(crate) relayed: mpsc::Receiver<Relayed>,
     /// The configuration, if it was reloaded meanwhile.
     pub(crate) reloaded: Option<AgentConfig>,
+}
+
+/// Keeps `CAP_DAC_READ_SEARCH` from the threads and children of an agent that is or was a standby, whose service may
+/// still grant it. Call it before any thread is started.
+pub fn confine_read_capability(config: &AgentConfig) -> Result<(), String> {
+    let has_record = matches!(&config.data_dir, DataDir::At(dir) if dir.join(RECORD_FILE).exists());
+    match has_record || options_of(config).is_some() {
+        true => read_capability::confine().map_err(cannot_give_up),
+        false => Ok(()),
+    }
+}
+
+/// Gives up that capability, once Consul's data directory is no longer read.
+pub(crate) fn release_read_capability() -> Result<(), String> {
+    read_capability::release().map_err(cannot_give_up)
+}
+
+fn cannot_give_up(error: io::Error) -> String {
+    format!(
+        "cannot give up CAP_DAC_READ_SEARCH: {error}; allow the system call capset, or start the agent without \
+         that capability"
+    )
 }
 
 /// The standby's record, if the agent with this data directory is to stand by.
