@@ -11,7 +11,13 @@ use serde_json::json;
 
 use crate::{
     cli_support::{curia, finish},
-    cluster::{check, group::Group, server::Server, wait_for},
+    cluster::{
+        acl::{self, ROOT},
+        check,
+        group::Group,
+        server::Server,
+        wait_for,
+    },
     links::client_agents::{client, holder, lock, wait_for_serf_health, wait_until},
 };
 
@@ -73,6 +79,22 @@ impl Fleet {
     fn fails(&self, words: &[&str], why: &str) {
         let (is_done, text) = self.migrate(words);
         assert!(!is_done && text.contains(why), "{why}: {text}");
+    }
+
+    /// How many of the standby's threads have `CAP_DAC_READ_SEARCH` in any set but the bounding one. Root starts with it.
+    fn threads_that_read_all_files(&self) -> usize {
+        const CAP_DAC_READ_SEARCH: u64 = 1 << 2;
+        let has_it = |line: &str| {
+            line.starts_with("Cap")
+                && !line.starts_with("CapBnd")
+                && u64::from_str_radix(&line["CapEff:\t".len()..], 16).unwrap()
+                    & CAP_DAC_READ_SEARCH
+                    != 0
+        };
+        let threads = fs::read_dir(format!("/proc/{}/task", self.standby.pid().unwrap()));
+        let statuses = threads.unwrap().map(|it| it.unwrap().path().join("status"));
+        let statuses = statuses.filter_map(|path| fs::read_to_string(path).ok());
+        statuses.filter(|it| it.lines().any(has_it)).count()
     }
 
     /// Opens an attempt that no command drives, and waits until the standby has confirmed it.
@@ -149,6 +171,7 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
     assert!(ended.starts_with("HTTP/1.1 200"), "{ended}");
 
     fs::write(fleet.standby.data.join("watches.sock"), "").unwrap();
+    assert!(fleet.threads_that_read_all_files() <= 1);
     let (is_ready, text) = fleet.migrate(&["check"]);
     assert!(is_ready && text.contains("Expect a pause"), "{text}");
     assert_eq!(fleet.new[0].http().get("/v1/kv/lock").unwrap().status, 404);
@@ -192,6 +215,7 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
         all[0]["Node"] == "app"
     });
     fleet.fails(&["switch"], "has already taken over");
+    assert_eq!(fleet.threads_that_read_all_files(), 0);
 
     fleet.standby.kill();
     fleet.standby.start();
@@ -202,6 +226,30 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
         )
     });
     assert_eq!(holder(&fleet.standby, "lock"), session);
+    assert_eq!(fleet.threads_that_read_all_files(), 0);
+}
+
+#[test]
+fn a_switch_that_would_lose_consuls_tokens_is_refused() {
+    let old = acl::guarded(1, json!({}));
+    let new = acl::guarded_with(1, json!({}), &["-set=primary_datacenter=dc0"]);
+    let flags = [
+        format!("-http-addr={}", new[0].http_address()),
+        format!("-consul-addr={}", old[0].http_address()),
+        format!("-token={ROOT}"),
+    ];
+    for step in ["check", "switch"] {
+        let words = [
+            "migrate",
+            step,
+            "-allow-drops",
+            &flags[0],
+            &flags[1],
+            &flags[2],
+        ];
+        let done = finish(curia(&words), "");
+        assert!(done.err.contains("whose tokens would replace"), "{done:?}");
+    }
 }
 
 #[test]

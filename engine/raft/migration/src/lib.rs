@@ -1,7 +1,7 @@
 //! The move of a fleet from Consul, as a two-phase commit without I/O.
 //!
 //! The coordinator is curia's log (`curia_fsm::migration`). A [`standby`] is a participant, and [`command`] drives
-//! an attempt. [`obstacles`] compares the two clusters.
+//! an attempt. [`obstacles`] compares the two clusters, and [`tokens`] their global tokens.
 //!
 //! Invariant: no write that Consul has acknowledged through a listed standby is missing from the archive of an
 //! attempt that switches.
@@ -11,5 +11,6 @@
 pub mod command;
 pub mod obstacles;
 pub mod standby;
+pub mod tokens;
 
 pub use curia_fsm::migration::{Attempt, Phase, Report};

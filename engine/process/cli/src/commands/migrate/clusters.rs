@@ -61,9 +61,12 @@ impl Both {
     }
 
     fn get<T: serde::de::DeserializeOwned>(&self, route: &str) -> Result<T, String> {
-        let reply = self
-            .curia
-            .get(&format!("{ROUTES}/{route}"), &[NOT_FOR_STANDBYS.to_owned()]);
+        self.ask(&format!("{ROUTES}/{route}"))
+    }
+
+    /// Reads a document from curia.
+    pub(super) fn ask<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        let reply = self.curia.get(path, &[NOT_FOR_STANDBYS.to_owned()]);
         accepted(reply)?.json().map_err(of_curia)
     }
 }

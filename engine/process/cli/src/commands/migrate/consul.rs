@@ -56,8 +56,12 @@ impl Consul {
         self.0.get(path, &query).map_err(of_consul)
     }
 
-    fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+    pub(super) fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         self.ask(path, &[])?.json().map_err(of_consul)
+    }
+
+    pub(super) fn get_with(&self, path: &str, parameter: &str) -> Result<Value, String> {
+        self.ask(path, &[parameter])?.json().map_err(of_consul)
     }
 
     /// Consul has `null` for some empty lists.

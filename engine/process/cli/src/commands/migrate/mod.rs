@@ -2,6 +2,7 @@
 
 mod clusters;
 mod consul;
+mod tokens;
 
 use std::{
     collections::BTreeSet,
@@ -79,6 +80,9 @@ pub(crate) struct CheckFlags {
     /// Accepts that the restore drops the data that the check names
     #[arg(long)]
     allow_drops: bool,
+    /// Accepts that the global token with this accessor ID is lost. Repeatable
+    #[arg(long, value_name = "ACCESSOR")]
+    drop_token: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -148,7 +152,7 @@ impl CheckFlags {
 pub(crate) fn run(command: &MigrateCommand) -> Result<(), CliError> {
     let done = match command {
         MigrateCommand::Check(flags) => (flags.connect(Duration::ZERO))
-            .and_then(|mut both| check(&mut both, flags))
+            .and_then(|mut both| check(&mut both, flags, false))
             .map(|_| "Ready to switch".to_owned()),
         MigrateCommand::Switch(flags) => switch(flags),
         MigrateCommand::Remove(flags) => remove(flags).map_err(|CliError(why)| why),
@@ -172,11 +176,24 @@ fn warn(lines: impl IntoIterator<Item = String>) {
 }
 
 /// Returns the standbys and the timeout of the switch, or all obstacles.
-fn check(both: &mut Both, flags: &CheckFlags) -> Result<(Vec<Report>, Duration), String> {
+fn check(
+    both: &mut Both,
+    flags: &CheckFlags,
+    has_fence: bool,
+) -> Result<(Vec<Report>, Duration), String> {
     if both.attempt()?.phase == Phase::Switched {
         return Err("this cluster has already taken over from Consul".to_owned());
     }
-    let mut found = obstacles::of_settings(&both.consul.settings()?, &both.status()?.settings);
+    let (theirs, ours) = (both.consul.settings()?, both.status()?.settings);
+    let mut found = obstacles::of_settings(&theirs, &ours);
+    if theirs.default_policy.is_some() && ours.default_policy.is_some() {
+        found.extend(tokens::obstacle(both, &flags.drop_token)?);
+        let dependents = tokens::dependents(&both.consul)?;
+        match has_fence {
+            true => found.extend(dependents),
+            false => warn(dependents),
+        }
+    }
     let session_ttl = both.consul.shortest_session_ttl()?;
     warn(both.consul.warnings()?);
     both.tell("Asking the standbys");
@@ -222,7 +239,7 @@ fn check(both: &mut Both, flags: &CheckFlags) -> Result<(Vec<Report>, Duration),
 fn switch(flags: &SwitchFlags) -> Result<String, String> {
     let both = &mut flags.check.connect(flags.grace)?;
     let after = Client::new(&flags.check.after_switch()).map_err(|CliError(why)| why)?;
-    let (standbys, timeout) = check(both, &flags.check)?;
+    let (standbys, timeout) = check(both, &flags.check, flags.fence.is_some())?;
     let begun = Instant::now();
     let decision = command::switch(both, timeout).map_err(|why| {
         format!("the fleet stays on Consul; if requests are held, the servers end that within {timeout:?}:\n{why}")
