@@ -612,6 +612,8 @@ fn tokens_of_the_server_that_cannot_be_set_are_refused_in_consuls_words() {
     let long = "x".repeat(513);
     let (status, why) = set_own(server, "default", ROOT, &long);
     assert_eq!((status, &why[..18]), (400, "Token of 513 bytes"));
+    let (status, why) = set_own(server, "agent_recovery", ROOT, "null");
+    assert_eq!((status, &why[..25]), (400, "Token holds a placeholder"));
     assert_eq!(get(server, "/v1/agent/token/default", ROOT).status, 405);
     let group = Group::formed(1, &[]);
     assert_eq!(

@@ -29,6 +29,8 @@ mod raft_checks;
 mod record;
 mod reply;
 #[doc(hidden)]
+pub mod secret;
+#[doc(hidden)]
 pub mod texts;
 mod token;
 #[cfg(feature = "peers")]

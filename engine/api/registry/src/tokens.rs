@@ -153,10 +153,13 @@ impl Tokens {
             true => read(data)?,
             false => Set::new(),
         };
-        for kind in set.keys() {
+        for (kind, secret) in &set {
+            let name = kind.name();
+            if let Err(defect) = wire::secret::read(secret.expose()) {
+                log::warn!(target: "agent", "{FILE}: the {name} token {defect}; replace it with `curia acl set-agent-token`");
+            }
             let mut configured = configured.clone();
             if kind.of(&mut configured).is_some() {
-                let name = kind.name();
                 log::warn!(target: "agent", "acl.tokens.{name}: a token that was set by the API is persisted in the data directory and overrides the configured one");
             }
         }

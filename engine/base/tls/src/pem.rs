@@ -39,6 +39,14 @@ pub struct FileError {
 }
 
 fn wrong(path: &Path, why: impl fmt::Display) -> FileError {
+    // A private key may be given in place of its path, as it is or in Base64.
+    let text = path.to_string_lossy();
+    if text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJTi") {
+        return FileError {
+            path: "<hidden>".into(),
+            why: "this is the content of a PEM file; give the file's path".into(),
+        };
+    }
     FileError {
         path: path.to_owned(),
         why: why.to_string(),

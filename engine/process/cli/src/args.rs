@@ -22,7 +22,7 @@ pub(crate) fn normalise(
     let mut helping = false;
     while let Some(arg) = args.next() {
         let Some(text) = arg.to_str() else {
-            return Err(format!("Error: argument {arg:?} is not UTF-8"));
+            return Err(not_text(&arg.to_string_lossy(), &path));
         };
         if text == "--" || !text.starts_with('-') || text == "-" {
             if let Some(next) = command.find_subcommand(text) {
@@ -82,6 +82,20 @@ pub(crate) fn normalise(
     }
 }
 
+/// The flag's name at the start of `text`. The rest may be a secret.
+fn flag_name(text: &str) -> &str {
+    let is_of_name = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
+    text.split(|c| !is_of_name(c)).next().unwrap_or_default()
+}
+
+fn not_text(arg: &str, path: &str) -> String {
+    let what = match arg.split_once('=') {
+        Some((flag, _)) if flag.starts_with('-') => format!("the value of {}", flag_name(flag)),
+        _ => format!("an argument of `{path}`"),
+    };
+    format!("Error: {what} is not UTF-8: give it as text")
+}
+
 /// What follows a flag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Takes {
@@ -106,7 +120,14 @@ fn takes(name: &str, path: &str, command: &Command) -> Result<Takes, String> {
             ArgAction::Set | ArgAction::Append => Ok(Takes::Value),
             _ => Ok(Takes::Nothing),
         },
+        None if flags().any(|(long, _)| long == flag_name(name)) => {
+            let name = flag_name(name);
+            Err(format!(
+                "Error: flag -{name} needs an equals sign before its value: -{name}=VALUE; see {path} -help"
+            ))
+        }
         None => {
+            let name = flag_name(name);
             let hint = match nearest(name, flags().map(|(long, _)| long)) {
                 Some(known) => format!(" (did you mean -{known}?)"),
                 None => String::new(),

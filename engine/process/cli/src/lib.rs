@@ -168,12 +168,51 @@ fn definition() -> clap::Command {
 
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Curia, Stop> {
     let curia = definition();
-    let args = args::normalise(args, &curia).map_err(Stop::Wrong)?;
+    let wrong = |text: String| Stop::Wrong(wire::secret::hide(text.trim_end()));
+    let args = args::normalise(args, &curia).map_err(wrong)?;
     let matches = curia.try_get_matches_from(args);
     matches
         .and_then(|matches| Curia::from_arg_matches(&matches))
         .map_err(|error| match error.exit_code() {
             0 => Stop::Shown(error.to_string()),
-            _ => Stop::Wrong(error.to_string().trim_end().to_string()),
+            _ => wrong(error.to_string()),
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::ffi::OsStringExt;
+
+    use super::*;
+
+    #[test]
+    fn no_error_of_a_command_line_prints_a_secret() {
+        const TOKEN: &str = "6f1c2a34-0000-4000-8000-1234567890ab";
+        const KEY: &str = "pUqJrVyVRj5jsiYEkMs3cretWyJIv4s3XkvDwy7Cu5s=";
+        let raw = OsString::from_vec(b"-encrypt=s3cret\xff".to_vec());
+        let mut lines = vec![(vec![raw], "the value of -encrypt is not UTF-8")];
+        for (line, why) in [
+            ("-encrypt=|KEY", "unexpected argument"),
+            ("-encrypt s3cret", "needs an equals sign"),
+            ("-token:s3cret", "unknown flag -token of"),
+            ("-set=encrypt:KEY", "must be KEY=VALUE"),
+            ("-set=encrypt.file=KEY", "cannot be read"),
+            ("-set=acl.tokens.agent.env=TOKEN", "is not set"),
+            ("-set=acl=s3cret", "must be an object"),
+            ("-hcl=encrypt = s3cret", "put strings in quotes"),
+            ("-hcl=acl { tokens { agent = TOKEN } }", "quote strings"),
+            (r#"-hcl=ports { http { token = "s3cret" } }"#, "must be"),
+            (r#"-hcl=retry_join = [1, "key=s3cret"]"#, "must be a list"),
+            (r#"-set=acl.tokens.master='s3cret'"#, "in quotes"),
+        ] {
+            let line = line.replace("TOKEN", TOKEN).replace("KEY", KEY);
+            lines.push((line.split('|').map(Into::into).collect(), why));
+        }
+        for (flags, why) in lines {
+            let start = ["curia", "agent", "-dev", "-set=acl.enabled=true"].map(OsString::from);
+            let CliError(said) = parse_agent(start.into_iter().chain(flags)).unwrap_err();
+            assert!(said.contains(why), "{why}: {said}");
+            assert!(!said.contains("s3cret") && !said.contains(TOKEN), "{said}");
+        }
+    }
 }

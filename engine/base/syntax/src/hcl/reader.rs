@@ -16,6 +16,8 @@
 //!
 //! `null` is taken from JSON, so that everything JSON can express can be written in HCL too. As in HCL
 //! 1, quotes inside `${…}` do not end a string; the text is kept unchanged.
+//!
+//! An error quotes no value, which may be a secret that lacks its quotes.
 
 use serde_json::Number;
 
@@ -161,9 +163,9 @@ impl Reader<'_> {
             Some("true") => Ok(Node::Flag(true)),
             Some("false") => Ok(Node::Flag(false)),
             Some("null") => Ok(Node::Null),
-            Some(word) => {
+            Some(_) => {
                 self.at = begun;
-                Err(self.wrong(&format!("{word} is not a value: put strings in quotes")))
+                Err(self.wrong("this word is not a value: put strings in quotes"))
             }
             None => Err(self.wrong("a value is needed")),
         }
@@ -174,9 +176,7 @@ impl Reader<'_> {
         let word = self.word(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '+' | '.'));
         number(&word).map(Node::Number).ok_or_else(|| {
             self.at = begun;
-            self.wrong(&format!(
-                "{word} is not a number: quote strings, and durations such as \"30s\""
-            ))
+            self.wrong("this is not a number: quote strings, and durations such as \"30s\"")
         })
     }
 
@@ -488,11 +488,11 @@ mod tests {
             ("a = ", "line 1, column 5: a value is needed"),
             (
                 "a = b",
-                "line 1, column 5: b is not a value: put strings in quotes",
+                "line 1, column 5: this word is not a value: put strings in quotes",
             ),
             (
                 "a = 30s",
-                "line 1, column 5: 30s is not a number: quote strings, and durations such as \"30s\"",
+                "line 1, column 5: this is not a number: quote strings, and durations such as \"30s\"",
             ),
             (
                 "a = <<E\nEE\n",

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use curia_syntax::go_compat::parse_bool;
+use wire::secret::hide_userinfo;
 
 use crate::error::CliError;
 
@@ -34,6 +35,7 @@ impl Address {
             }
         };
         let wrong = |why: &str| {
+            let address = hide_userinfo(address);
             CliError(format!(
                 "-http-addr (CONSUL_HTTP_ADDR) {address:?}: {why}: give HOST:PORT, \
                  http://HOST:PORT, https://HOST:PORT or unix://PATH"
@@ -82,7 +84,7 @@ impl Address {
     /// What people call it.
     pub(super) fn name(&self) -> String {
         match self {
-            Self::Tcp(base) => base.clone(),
+            Self::Tcp(base) => hide_userinfo(base),
             Self::Unix(path) => format!("unix://{}", path.display()),
         }
     }
@@ -132,5 +134,13 @@ mod tests {
             assert_eq!(parsed("https://a:1", ssl), tcp("https://a:1"), "{ssl}");
         }
         assert_eq!(parsed("a:1", "yes"), None);
+    }
+
+    #[test]
+    fn a_password_in_an_address_is_not_shown() {
+        let name = Address::parse("u:s3cret@a:1", "").unwrap().name();
+        assert_eq!(name, "http://<hidden>@a:1");
+        let error = Address::parse("ftp://u:s3cret@a", "").unwrap_err().0;
+        assert!(!error.contains("s3cret"), "{error}");
     }
 }

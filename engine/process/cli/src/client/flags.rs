@@ -11,6 +11,7 @@ pub(crate) struct ClientFlags {
         long,
         value_name = "ADDR",
         env = "CONSUL_HTTP_ADDR",
+        hide_env_values = true,
         default_value = super::DEFAULT_ADDRESS
     )]
     pub(crate) http_addr: String,

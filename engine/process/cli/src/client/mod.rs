@@ -4,6 +4,7 @@
 //! that got no response is an `Err`, and a response with any status is a [`Reply`].
 
 mod address;
+mod credentials;
 pub(crate) mod flags;
 pub(crate) mod kv_row;
 mod tls;
@@ -13,14 +14,13 @@ use std::{env, io::Read, time::Duration};
 
 use address::Address;
 pub(crate) use address::DEFAULT as DEFAULT_ADDRESS;
-use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_syntax::go_compat::{is_print, quote};
 use flags::ClientFlags;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout, http::Response};
 
-use crate::{error::CliError, format::encoding::decode};
+use crate::error::CliError;
 
 /// What is escaped in a path: everything but what RFC 3986 allows there.
 const PATH: &AsciiSet = &CONTROLS
@@ -141,13 +141,10 @@ impl Client {
             let value = value.as_ref().filter(|value| !value.is_empty());
             query.extend(value.map(|value| pair(name, value)));
         }
-        let mut who = Vec::new();
-        who.extend(token(flags)?.map(|token| ("X-Consul-Token", token)));
-        who.extend(basic_auth(&said("CONSUL_HTTP_AUTH")).map(|auth| ("Authorization", auth)));
         Ok(Self {
             agent,
             address,
-            who,
+            who: credentials::headers(flags)?,
             query,
             patience: ANSWER_TIMEOUT,
             remedy: "Start one with `curia agent -dev`, or set the address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
@@ -438,39 +435,6 @@ fn said(variable: &str) -> String {
     env::var(variable).unwrap_or_default()
 }
 
-/// The token to send, as in Consul: of the file that is named, or that is given, or of the environment in
-/// the same order.
-fn token(flags: &ClientFlags) -> Result<Option<String>, CliError> {
-    chosen_token(flags, |name| std::env::var(name).ok())
-}
-
-fn chosen_token(
-    flags: &ClientFlags,
-    environment: impl Fn(&str) -> Option<String>,
-) -> Result<Option<String>, CliError> {
-    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    let file = match (given(&flags.token_file), given(&flags.token)) {
-        (None, None) => given(&environment("CONSUL_HTTP_TOKEN_FILE")),
-        (file, _) => file,
-    };
-    let token = match file {
-        None => given(&flags.token).or_else(|| environment("CONSUL_HTTP_TOKEN")),
-        Some(path) => {
-            let loading =
-                |why: String| CliError(format!("Error loading token file {path} : {why}"));
-            let bytes = std::fs::read(&path).map_err(|error| loading(error.to_string()))?;
-            Some(decode(&bytes).map_err(loading)?.trim().to_owned())
-        }
-    };
-    Ok(token.filter(|token| !token.is_empty()))
-}
-
-/// `USER:PASSWORD` for a proxy before the server.
-fn basic_auth(user: &str) -> Option<String> {
-    let colon = if user.contains(':') { "" } else { ":" };
-    (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(format!("{user}{colon}"))))
-}
-
 /// Path of a key.
 pub(crate) fn kv_path(key: &str) -> String {
     // As one segment, such a key can still be read and deleted.
@@ -520,40 +484,6 @@ pub(crate) fn pair(name: &str, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_user_without_a_password_has_an_empty_one() {
-        assert_eq!(basic_auth(""), None);
-        assert_eq!(basic_auth("a:b:c").as_deref(), Some("Basic YTpiOmM="));
-        assert_eq!(basic_auth("a").as_deref(), Some("Basic YTo="));
-    }
-
-    /// A token given as a flag overrides a token file named in the environment.
-    #[test]
-    fn what_is_given_wins_over_the_environment() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = |name: &str| {
-            let path = dir.path().join(name);
-            std::fs::write(&path, name).unwrap();
-            path.to_str().unwrap().to_owned()
-        };
-        let (named, of_environment) = (file("named"), file("environment"));
-        let environment = |name: &str| match name {
-            "CONSUL_HTTP_TOKEN_FILE" => Some(of_environment.clone()),
-            _ => Some("variable".to_owned()),
-        };
-        let chosen = |token: &str, token_file: &str| {
-            let flags = ClientFlags {
-                token: Some(token.to_owned()),
-                token_file: Some(token_file.to_owned()),
-                ..ClientFlags::default()
-            };
-            chosen_token(&flags, environment).unwrap().unwrap()
-        };
-        assert_eq!(chosen("given", &named), "named");
-        assert_eq!(chosen("given", ""), "given");
-        assert_eq!(chosen("", ""), "environment");
-    }
 
     #[test]
     fn keys_that_no_path_names_are_refused() {

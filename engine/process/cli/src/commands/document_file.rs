@@ -10,7 +10,11 @@ use crate::{config, error::CliError, format::encoding::decode};
 pub(crate) fn text(path: &str) -> Result<String, CliError> {
     let wrong = |why: &dyn std::fmt::Display| match path {
         "-" => CliError(format!("Failed to read stdin: {why}")),
-        path => CliError(format!("Failed to read file {path}: {why}")),
+        // `acl bootstrap` may be given its secret in place of the file.
+        path => CliError(format!(
+            "Failed to read file {}: {why}",
+            wire::secret::hide(path)
+        )),
     };
     let mut bytes = Vec::new();
     match path {

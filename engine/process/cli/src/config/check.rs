@@ -89,6 +89,7 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     let mut config = complete(&layer, purpose, &mut out);
     config.raft.membership.standby = out.or(super::standby::standby(&layer, &config), None);
     check_scripts(&config, &mut out);
+    super::tokens::examine(&layer, config.acl.enabled, &mut out);
     out.warnings.extend(missing_agent_token(&config));
     match out.errors.is_empty() {
         true => Ok(AgentConfig {

@@ -161,9 +161,11 @@ impl Layer {
 
     /// Applies `-set KEY=VALUE`; the value is JSON, or else text.
     pub(super) fn set_pair(&mut self, pair: &str) {
-        let Some((key, text)) = pair.split_once('=') else {
+        // What follows another separator than `=` may be a secret.
+        let key = pair.split([':', ' ', '=']).next().unwrap_or_default();
+        let Some(text) = pair[key.len()..].strip_prefix('=') else {
             self.errors.push(ConfigError(format!(
-                "-set={pair}: must be KEY=VALUE, such as performance.raft_multiplier=1"
+                "-set={key}: must be KEY=VALUE, such as performance.raft_multiplier=1"
             )));
             return;
         };
@@ -301,7 +303,10 @@ impl Layer {
         match LENIENT.contains(&key) {
             true => self.warn(
                 key,
-                format!("{at}: must be {wanted}, not {value}: the value is ignored"),
+                format!(
+                    "{at}: must be {wanted}, not {}: the value is ignored",
+                    secrets::shown(at, value)
+                ),
             ),
             false => self.wrong(at, wanted, value),
         }
@@ -370,11 +375,7 @@ impl Layer {
     }
 
     fn wrong(&mut self, at: &str, wanted: &str, value: &Value) {
-        // What was given may be a token or a cluster key.
-        let given = match at.contains("token") || at.contains("encrypt") {
-            true => "the given value (hidden)".to_string(),
-            false => value.to_string(),
-        };
+        let given = secrets::shown(at, value);
         self.errors
             .push(ConfigError(format!("{at}: must be {wanted}, not {given}")));
     }

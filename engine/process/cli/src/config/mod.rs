@@ -13,6 +13,7 @@
 //!     interfaces     this machine's addresses
 //!   membership     read_replica, leave_on_terminate, …
 //!   options        acl, autopilot, telemetry, …
+//!   tokens         the text of ACL tokens
 //!   dns            the DNS interface
 //!   security       tls, encrypt, …
 //!   audit          the audit log
@@ -49,6 +50,7 @@ mod sinks;
 mod sources;
 mod standby;
 mod templates;
+mod tokens;
 mod tree;
 mod wan;
 mod watches;
@@ -65,9 +67,9 @@ use sources::Format;
 pub(crate) use sources::Named;
 pub(crate) use watches::watch_of_agent;
 
-/// A mistake. Its text names flag, or file and key, and says what to do.
+/// A mistake. Its text names flag, or file and key, and says what to do. What it quotes may be a misplaced secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
+#[error("{}", wire::secret::hide(.0))]
 pub(crate) struct ConfigError(pub(crate) String);
 
 /// Reads a document in HCL, or in JSON if it opens with a brace, as configuration files are read.
@@ -123,15 +125,9 @@ pub(crate) fn documents(
     let format = format.transpose().map_err(|error| vec![error])?;
     let (mut documents, mut errors) = (Vec::new(), Vec::new());
     for named in &given.named {
-        errors.extend(sources::read(
-            named,
-            format,
-            sources::Quoting::Forbidden,
-            warnings,
-            |path, tree| {
-                documents.push((path.to_owned(), tree.value));
-            },
-        ));
+        errors.extend(sources::read(named, format, warnings, |path, tree| {
+            documents.push((path.to_owned(), tree.value));
+        }));
     }
     match errors.is_empty() {
         true => Ok(documents),
@@ -199,15 +195,9 @@ fn format(text: Option<&str>, layer: &mut Layer) -> Option<Format> {
 fn read(named: &[Named], format: Option<Format>, layer: &mut Layer) {
     for named in named {
         let mut warnings = Vec::new();
-        let errors = sources::read(
-            named,
-            format,
-            sources::Quoting::Allowed,
-            &mut warnings,
-            |path: &Path, tree| {
-                layer.set_tree(tree, &|key| format!("{}: {key}", path.display()));
-            },
-        );
+        let errors = sources::read(named, format, &mut warnings, |path: &Path, tree| {
+            layer.set_tree(tree, &|key| format!("{}: {key}", path.display()));
+        });
         let mut watched = named.path.clone();
         watched.extend(format.map(|_| curia_config::watched::ALL_IN));
         layer.paths.push(watched);

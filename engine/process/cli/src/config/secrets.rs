@@ -8,6 +8,7 @@ use std::{env, fs::File, io::Read, path::PathBuf};
 use curia_runtime::inherited;
 use curia_syntax::encoding::decode;
 use serde_json::Value;
+use wire::secret;
 
 use super::keys::{Kind, find};
 
@@ -26,6 +27,22 @@ pub(super) fn is_secret(key: &str) -> bool {
                 || key.starts_with("acl.tokens.")
         }
         _ => false,
+    }
+}
+
+/// A value of the wrong type at the place `at`, for an error. A block may hold any secret, and a list a join entry's.
+pub(super) fn shown(at: &str, value: &Value) -> String {
+    fn has_text(value: &Value) -> bool {
+        match value {
+            Value::Array(items) => items.iter().any(|it| it.is_string() || has_text(it)),
+            value => value.is_object(),
+        }
+    }
+    let is_of_secrets = ["token", "encrypt"].iter().any(|key| at.contains(key))
+        || ["acl", "standby"].iter().any(|key| at.ends_with(key));
+    match is_of_secrets || has_text(value) {
+        true => "the given value (hidden)".to_owned(),
+        false => value.to_string(),
     }
 }
 
@@ -81,9 +98,8 @@ fn secret_in(bytes: &[u8]) -> Result<String, String> {
         return Err(format!("has more than {SOURCE_BYTES_MAX} bytes: {REMEDY}"));
     }
     let text = decode(bytes).map_err(|_| format!("is not text: {REMEDY}"))?;
-    match text.trim() {
+    match secret::read(&text).map_err(|defect| defect.to_string())? {
         "" => Err(format!("is empty: {REMEDY}")),
-        text if text.contains(['\n', '\r']) => Err(format!("has several lines: {REMEDY}")),
         text => Ok(text.to_owned()),
     }
 }
@@ -156,6 +172,9 @@ mod tests {
             (&b" \n"[..], "is empty"),
             (b"s3cret\nother\n", "has several lines"),
             (b"s3cret\xff", "is not text"),
+            (b"null\n", "holds a placeholder for a missing value"),
+            (b"\xef\xbb\xbf\"s3cret\"\r\n", "holds a text in quotes"),
+            (b"${S3CRET}", "holds a variable that was not expanded"),
             (too_long.as_bytes(), "has more than 4096 bytes"),
         ] {
             fs::write(&path, content).unwrap();

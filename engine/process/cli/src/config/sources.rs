@@ -58,23 +58,15 @@ impl Named {
     }
 }
 
-/// Whether a syntax error may quote the file, which may have a secret that lacks its quotes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Quoting {
-    Allowed,
-    Forbidden,
-}
-
 /// Reads what a command line names; gives each file's tree to `take`, in order.
 pub(super) fn read(
     named: &Named,
     format: Option<Format>,
-    quoting: Quoting,
     warnings: &mut Vec<String>,
     mut take: impl FnMut(&Path, Tree),
 ) -> Vec<ConfigError> {
     if !named.path.is_dir() && named.flag != "-config-dir" {
-        return match read_file(named, &named.path, format, quoting) {
+        return match read_file(named, &named.path, format) {
             Ok(tree) => {
                 take(&named.path, tree);
                 Vec::new()
@@ -98,7 +90,7 @@ pub(super) fn read(
     }
     let mut errors = Vec::new();
     for path in files {
-        match read_file(named, &path, format, quoting) {
+        match read_file(named, &path, format) {
             Ok(tree) => take(&path, tree),
             Err(error) => errors.push(error),
         }
@@ -143,12 +135,7 @@ fn files_of(
     Ok(paths.into_iter().partition(read))
 }
 
-fn read_file(
-    named: &Named,
-    path: &Path,
-    format: Option<Format>,
-    quoting: Quoting,
-) -> Result<Tree, ConfigError> {
+fn read_file(named: &Named, path: &Path, format: Option<Format>) -> Result<Tree, ConfigError> {
     let wrong = |why: String| ConfigError(format!("{}: {why}", named.shown(path)));
     let Some(format) = format.or_else(|| Format::of(path)) else {
         return Err(wrong(
@@ -157,25 +144,17 @@ fn read_file(
     };
     let bytes = fs::read(path).map_err(|error| wrong(format!("cannot read the file: {error}")))?;
     let text = decode(&bytes).map_err(wrong)?;
-    parse_as(&text, format, quoting).map_err(wrong)
+    parse(&text, format).map_err(wrong)
 }
 
 /// Reads the text of a file, or of `-hcl`: an object.
 pub(super) fn parse(text: &str, format: Format) -> Result<Tree, String> {
-    parse_as(text, format, Quoting::Allowed)
-}
-
-fn parse_as(text: &str, format: Format, quoting: Quoting) -> Result<Tree, String> {
     match format {
-        Format::Hcl => hcl::parse_with_position(text)
+        Format::Hcl => hcl::parse(text)
             .map(|members| Tree::new(Node::Object(members)))
-            .map_err(|error| match (opens_as_json(text), quoting) {
-                (true, _) => format!("not JSON: {}", error.text),
-                (false, Quoting::Allowed) => format!("not HCL: {}", error.text),
-                (false, Quoting::Forbidden) => format!(
-                    "not HCL: {}: syntax error; check the quotes and braces there",
-                    error.at
-                ),
+            .map_err(|why| match opens_as_json(text) {
+                true => format!("not JSON: {why}"),
+                false => format!("not HCL: {why}"),
             }),
         // As to Consul, an empty file says nothing yet: a reload may find it filled.
         Format::Json if text.trim().is_empty() => Ok(Tree::new(Node::Object(Vec::new()))),
@@ -209,16 +188,10 @@ mod tests {
         format: Option<Format>,
     ) -> (Vec<String>, Vec<String>, Vec<ConfigError>) {
         let (mut names, mut warnings) = (Vec::new(), Vec::new());
-        let errors = read(
-            named,
-            format,
-            Quoting::Allowed,
-            &mut warnings,
-            |path, tree| {
-                let name = path.file_name().unwrap().to_string_lossy().into_owned();
-                names.push(format!("{name} {}", tree.value));
-            },
-        );
+        let errors = read(named, format, &mut warnings, |path, tree| {
+            let name = path.file_name().unwrap().to_string_lossy().into_owned();
+            names.push(format!("{name} {}", tree.value));
+        });
         (names, warnings, errors)
     }
 

@@ -41,8 +41,9 @@ pub(crate) fn none(args: &[String]) -> Result<(), CliError> {
     match args {
         [] => Ok(()),
         [first, ..] => Err(CliError(format!(
-            "Error! Too many arguments (expected 0, got {}, first {first:?})",
-            args.len()
+            "Error! Too many arguments (expected 0, got {}, first {:?})",
+            args.len(),
+            wire::secret::hide(first)
         ))),
     }
 }

@@ -242,6 +242,11 @@ async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> 
         return Err(HttpError::new(StatusCode::NOT_FOUND, text));
     };
     let secret = secret_in(&update)?;
+    // Any other token gets its rights from the cluster.
+    if kind == TokenKind::AgentRecovery {
+        wire::secret::read(secret.expose())
+            .map_err(|defect| HttpError::bad(format!("Token {defect}")))?;
+    }
     ask(call, AgentRequest::SetToken { kind, secret }).await
 }
 

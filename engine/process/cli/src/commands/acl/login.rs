@@ -80,11 +80,22 @@ pub(crate) fn login(flags: &LoginFlags) -> Result<(), CliError> {
     let sink = required("token-sink-file", &flags.token_sink_file)?;
     let file = required("bearer-token-file", &flags.bearer_token_file)?;
     let jwt = fs::read(file).map_err(|error| error.to_string());
-    let jwt = (jwt.and_then(|bytes| curia_syntax::encoding::decode(&bytes)))
-        .map_err(|why| CliError(format!("Error reading the bearer token from {file}: {why}")))?;
+    // The JSON header of a JWT begins so in Base64.
+    let shown = if file.starts_with("eyJ") {
+        "<hidden>"
+    } else {
+        file
+    };
+    let unusable = |why| {
+        CliError(format!(
+            "Error reading the bearer token from {shown}: {why}"
+        ))
+    };
+    let jwt = (jwt.and_then(|bytes| curia_syntax::encoding::decode(&bytes))).map_err(unusable)?;
+    let jwt = wire::secret::read(&jwt).map_err(|defect| unusable(format!("the file {defect}")))?;
     let meta = flags.meta.iter().map(|pair| key_value("meta", pair));
     let meta: BTreeMap<_, _> = meta.collect::<Result<_, _>>()?;
-    let body = json!({"AuthMethod": method, "BearerToken": jwt.trim(), "Meta": meta}).to_string();
+    let body = json!({"AuthMethod": method, "BearerToken": jwt, "Meta": meta}).to_string();
     let client = Client::new(&flags.client)?;
 
     let unwritable = |error| CliError(format!("Error writing token to file sink {sink}: {error}"));

@@ -82,12 +82,16 @@ fn set_agent_token(flags: &SetAgentToken) -> Result<(), CliError> {
         "master" => "agent_master",
         "agent" | "default" | "dns" | "replication" | "config_file_service_registration" => kind,
         _ => {
-            return Err(CliError(format!(
-                "Error: Unknown token type {kind:?}: use one of agent, \
+            // It is not quoted, because the arguments may be in the wrong order.
+            return Err(CliError(
+                "Error: Unknown token type: use one of agent, \
                  config_file_service_registration, default, dns, recovery and replication"
-            )));
+                    .into(),
+            ));
         }
     };
+    let secret =
+        wire::secret::read(secret).map_err(|defect| CliError(format!("Error: SECRET {defect}")))?;
     Client::new(&flags.client)?
         .put(
             &path_of("/v1/agent/token", path),

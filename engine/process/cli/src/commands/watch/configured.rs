@@ -74,7 +74,8 @@ fn attend(
                     let ask_again = ask_again.clone();
                     posting = Some(thread::spawn(move || {
                         if let Err(why) = post.send(&answer) {
-                            eprintln!("http watch handler {} failed: {why}", post.url);
+                            let url = wire::secret::hide_userinfo(&post.url);
+                            eprintln!("http watch handler {url} failed: {why}");
                         }
                         let _ = ask_again.send(());
                     }));

@@ -201,7 +201,7 @@ fn mistakes_are_refused_by_name_and_without_secrets() {
         ("snapshot { retian = 1 }", "did you mean snapshot.retain?"),
         ("snapshot = 1", "snapshot_agent.snapshot: must be a block"),
         (r#"token = ["hidden"]"#, "token: must be a single value"),
-        ("token = hidden", "syntax error"),
+        ("token = hidden", "put strings in quotes"),
         (
             r#"login { bearer_token = "hidden" }"#,
             "login: the snapshot agent does not log in",

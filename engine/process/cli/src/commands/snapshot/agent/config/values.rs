@@ -9,7 +9,7 @@ use curia_syntax::{go_compat::parse_bool, suggest::nearest};
 use serde_json::Value;
 
 use super::settings::{CommandLine, OTHER_KEYS, SETTINGS, UNSUPPORTED};
-use crate::{config, config::ConfigError, format::durations};
+use crate::{config, format::durations};
 
 /// A setting as text, and the flag, or the file and key, that gave it.
 pub(super) struct Given {
@@ -78,9 +78,7 @@ impl Merged {
         let (mut merged, mut values) = (Self::default(), Values::default());
         merged.errors.clone_from(&given.refused);
         match config::documents(&given.sources, &mut merged.warnings) {
-            Err(errors) => merged
-                .errors
-                .extend(errors.into_iter().map(|ConfigError(why)| why)),
+            Err(errors) => merged.errors.extend(errors.iter().map(ToString::to_string)),
             Ok(documents) => {
                 // A directory may be shared with a server, whose keys are not checked here.
                 let mut is_missing = !given.sources.named.is_empty();

@@ -10,6 +10,7 @@ use std::{
 };
 
 use rusty_s3::Credentials;
+use wire::secret;
 
 use crate::{commands::snapshot::agent::config::Environment, format::encoding::decode};
 
@@ -96,7 +97,13 @@ impl Source {
 }
 
 /// `None` if no part is given. Parts of different sources are never combined.
-fn complete(parts: [Option<String>; 3], names: &str) -> Result<Option<Credentials>, String> {
+fn complete(mut parts: [Option<String>; 3], names: &str) -> Result<Option<Credentials>, String> {
+    let kinds = ["access key ID", "secret access key", "session token"];
+    for (part, kind) in parts.iter_mut().zip(kinds) {
+        let read = part.as_deref().map(secret::read).transpose();
+        let read = read.map_err(|defect| format!("{names}: the {kind} {defect}"))?;
+        *part = read.filter(|text| !text.is_empty()).map(str::to_owned);
+    }
     match parts {
         [None, None, None] => Ok(None),
         [Some(key), Some(secret), None] => Ok(Some(Credentials::new(key, secret))),
@@ -115,7 +122,12 @@ fn of_profile(text: &str, name: &str) -> Result<Credentials, String> {
             is_inside = section.trim() == name;
         } else if is_inside && let Some((key, value)) = line.split_once('=') {
             // A comment becomes a key that nothing looks up.
-            let value = value.split_whitespace().next().map(str::to_owned);
+            let value = match secret::read(value) {
+                // A placeholder may have several words.
+                Err(_) if !value.contains([';', '#']) => Some(value),
+                _ => value.split_whitespace().next(),
+            };
+            let value = value.map(str::to_owned);
             values.insert(key.trim().to_ascii_lowercase(), value);
         }
     }
@@ -200,5 +212,14 @@ mod tests {
             let why = find([None; 3], variables).err().unwrap();
             assert!(why.contains(expected), "{why}");
         }
+    }
+
+    #[test]
+    fn a_placeholder_is_no_credential() {
+        let said = find([Some("id"), Some("key"), Some("null")], &[]).err();
+        assert!(said.unwrap().contains("session token holds a placeholder"));
+        let profile = "[a]\r\naws_access_key_id = id\r\naws_secret_access_key = <no value>\r\n";
+        let said = of_profile(profile, "a").unwrap_err();
+        assert!(said.contains("secret access key holds a placeholder"));
     }
 }
