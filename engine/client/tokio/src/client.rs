@@ -110,6 +110,12 @@ impl Client {
             let (tried, last) = (tried.clone(), last.to_owned());
             Error::from(ClientError::NoServer { tried, after, last })
         };
+        // The program may have replaced the servers of the environment.
+        let agent = config.agent.filter(|it| config.servers == [&*it.host]);
+        let confirmation = match agent {
+            Some(agent) => Some(agent.ask(after / 4).await?),
+            None => None,
+        };
         let seeds = timeout_at(deadline, resolve(&config.servers)).await;
         let options = ClientOptions {
             seeds: seeds.map_err(|_| no_server("the names were not resolved"))??,
@@ -132,6 +138,9 @@ impl Client {
         let first = Driven::start(&runtime, first, Some(ready));
         if !matches!(timeout_at(deadline, connected).await, Ok(Ok(()))) {
             return Err(no_server(&first.connection.state().last));
+        }
+        if let Some(confirmation) = confirmation {
+            confirmation.check(&first.connection.state().server)?;
         }
         let Hello { shards, lanes, .. } = first.connection.state().server;
         let shared = Shared {

@@ -7,13 +7,13 @@ use std::{
 };
 
 use curia_client_core::ClientTls;
-use curia_wire::Token;
+use curia_wire::{Token, secret};
 use tokio::net::lookup_host;
 
-use crate::{Error, Result};
+use crate::{Error, Result, named_agent::NamedAgent};
 
 /// The port of a server that is named without one.
-const SERVER_PORT: u16 = 8300;
+pub(crate) const SERVER_PORT: u16 = 8300;
 
 /// Where and how a client connects.
 #[derive(Clone, Debug)]
@@ -30,6 +30,8 @@ pub struct Config {
     pub timeout: Duration,
     /// The local address of the connections.
     pub bind: Option<IpAddr>,
+    /// The agent whose host was taken for the server.
+    pub(crate) agent: Option<NamedAgent>,
 }
 
 impl Config {
@@ -41,6 +43,7 @@ impl Config {
             tls: None,
             timeout: Duration::from_secs(10),
             bind: None,
+            agent: None,
         }
     }
 
@@ -54,29 +57,56 @@ impl Config {
     /// | `CONSUL_CLIENT_CERT`, `CONSUL_CLIENT_KEY` | the client's certificate |
     /// | `CONSUL_TLS_SERVER_NAME` | the name in the servers' certificates; otherwise `server.dc1.consul` |
     ///
+    /// Port 8300 of the host of `CONSUL_HTTP_ADDR` may be another cluster's. [`Client::connect`](crate::Client::connect)
+    /// therefore asks that agent for its servers, and fails if they are others. If it cannot ask, as with HTTPS, it fails
+    /// unless the address has a default port.
+    ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if a file cannot be used, or if the variables ask for TLS and name no CA.
+    /// [`Error::Invalid`] if a file cannot be used, if the token is a placeholder such as `null`, or if the variables ask for TLS and name no CA.
     pub fn from_env() -> Result<Self> {
-        Self::from_variables(|name| env::var(name).ok())
+        // A variable that is not UTF-8 must not count as unset.
+        Self::from_variables(|name| Some(env::var_os(name)?.to_string_lossy().into_owned()))
     }
 
     fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         let mut config = match (variable("CURIA_SERVERS"), variable("CONSUL_HTTP_ADDR")) {
             (Some(servers), _) => Self::new(servers.split(',').map(str::trim)),
-            (None, Some(address)) => Self::new([host_of(&address)?]),
+            (None, Some(address)) => {
+                let agent = NamedAgent::parse(&address, has_ssl(variable))?;
+                Self {
+                    agent: Some(agent.clone()),
+                    ..Self::new([agent.host])
+                }
+            }
             (None, None) => Self::new(["127.0.0.1"]),
         };
-        let token = match variable("CONSUL_HTTP_TOKEN_FILE") {
-            Some(path) => fs::read_to_string(&path)
-                .map_err(|why| Error::Invalid(format!("CONSUL_HTTP_TOKEN_FILE={path}: {why}")))?,
-            None => variable("CONSUL_HTTP_TOKEN").unwrap_or_default(),
-        };
-        config.token = token.trim().into();
+        config.token = token(variable)?;
         config.tls = tls(variable)?;
         Ok(config)
     }
+}
+
+fn token(variable: impl Fn(&str) -> Option<String>) -> Result<Token> {
+    let (source, text) = match variable("CONSUL_HTTP_TOKEN_FILE") {
+        Some(path) => {
+            let source = format!("CONSUL_HTTP_TOKEN_FILE={}", secret::hide(&path));
+            let text = fs::read_to_string(&path)
+                .map_err(|why| Error::Invalid(format!("{source}: {why}")))?;
+            (source, text)
+        }
+        None => {
+            let name = "CONSUL_HTTP_TOKEN";
+            (name.to_owned(), variable(name).unwrap_or_default())
+        }
+    };
+    let token = secret::read(&text).map_err(|defect| Error::Invalid(format!("{source} {defect}")));
+    token.map(Token::from)
+}
+
+fn has_ssl(variable: impl Fn(&str) -> Option<String>) -> bool {
+    variable("CONSUL_HTTP_SSL").is_some_and(|it| it.starts_with(['1', 't', 'T']))
 }
 
 fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClientTls>> {
@@ -89,7 +119,7 @@ fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClientTls>> {
         // The token must not travel in clear text where the environment expects TLS.
         let is_wanted = identity != (None, None)
             || variable("CONSUL_HTTP_ADDR").is_some_and(|it| it.starts_with("https://"))
-            || variable("CONSUL_HTTP_SSL").is_some_and(|it| it.starts_with(['1', 't', 'T']));
+            || has_ssl(&variable);
         return match is_wanted {
             true => invalid("the environment asks for TLS and names no CA: set CONSUL_CACERT"),
             false => Ok(None),
@@ -103,21 +133,8 @@ fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClientTls>> {
     }))
 }
 
-/// The host of an agent's HTTP address.
-fn host_of(address: &str) -> Result<&str> {
-    let rest = match address.split_once("://") {
-        None => address,
-        Some(("http" | "https", rest)) => rest,
-        Some(_) => {
-            let why = format!("CONSUL_HTTP_ADDR={address} names no host: set CURIA_SERVERS");
-            return Err(Error::Invalid(why));
-        }
-    };
-    Ok(split_port(rest.split('/').next().unwrap_or(rest)).0)
-}
-
 /// A host without brackets, and its port.
-fn split_port(address: &str) -> (&str, Option<&str>) {
+pub(crate) fn split_port(address: &str) -> (&str, Option<&str>) {
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
         _ => (address, None),
@@ -177,7 +194,7 @@ mod tests {
     #[test]
     fn the_token_file_has_precedence() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, "of the file\n").unwrap();
+        fs::write(&file, "\u{feff}of the file\r\n").unwrap();
         let both = [
             ("CONSUL_HTTP_TOKEN", "plain"),
             ("CONSUL_HTTP_TOKEN_FILE", file.path().to_str().unwrap()),
@@ -195,6 +212,8 @@ mod tests {
             ("CONSUL_HTTP_ADDR", "unix://a", "set CURIA_SERVERS"),
             ("CONSUL_HTTP_TOKEN_FILE", "missing", "No such file"),
             ("CONSUL_CACERT", "missing", "No such file"),
+            ("CONSUL_CACERT", "-----BEGIN A-----", "<hidden>: this is"),
+            ("CONSUL_HTTP_TOKEN", "null", "holds a placeholder"),
         ] {
             let error = config(&[(name, value)]).unwrap_err().to_string();
             assert!(error.contains(remedy), "{error}");
@@ -210,5 +229,19 @@ mod tests {
         assert!(matches!(resolve(&[]).await, Err(Error::Invalid(_))));
         let url = ["http://a".to_owned()];
         assert!(matches!(resolve(&url).await, Err(Error::Invalid(_))));
+    }
+
+    #[tokio::test]
+    async fn the_server_port_is_not_guessed_from_another_http_port() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let silent = listener.local_addr().unwrap().to_string();
+        let mut config = config(&[("CONSUL_HTTP_ADDR", &silent)]).unwrap();
+        config.timeout = Duration::from_millis(100);
+        let error = crate::Client::connect(config.clone()).await.unwrap_err();
+        assert!(error.to_string().contains("set CURIA_SERVERS"), "{error}");
+        // The program's own choice of servers is not checked.
+        config.servers = vec![silent];
+        let error = crate::Client::connect(config).await.unwrap_err();
+        assert!(matches!(error, Error::Unavailable(_)), "{error}");
     }
 }

@@ -39,6 +39,7 @@ mod error;
 mod kv;
 mod lease;
 mod lock;
+mod named_agent;
 mod services;
 mod session;
 mod stream;
