@@ -240,11 +240,7 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
         "-set=check_update_interval=1s",
     ];
     let group = Group::formed(1, &flags);
-    let free = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let free = curia_harness::network::reserve_port().port();
     let web = json!({"Name": "web", "Checks": [
         {"CheckID": "http", "HTTP": format!("http://localhost:{port}/x"), "Interval": "1s"},
         {"CheckID": "tcp", "TCP": format!("127.0.0.1:{port}"), "Interval": "1s"},

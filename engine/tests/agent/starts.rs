@@ -111,10 +111,8 @@ fn write(dir: &Path, name: &str, text: impl ToString) -> PathBuf {
     path
 }
 
-/// As the suites choose them: ports that were free a moment ago.
-fn free_ports<const N: usize>() -> [u16; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
+fn reserved_ports<const N: usize>() -> [u16; N] {
+    [(); N].map(|()| curia_harness::network::reserve_port().port())
 }
 
 fn http(port: u16) -> Http {
@@ -159,7 +157,7 @@ fn said(output: &Output) -> (Option<i32>, String, String) {
 #[test]
 fn python_consuls_dev_server_in_a_directory_of_configuration_files() {
     let dir = dir();
-    let [http_port, rpc, serf_lan, serf_wan, server] = free_ports();
+    let [http_port, rpc, serf_lan, serf_wan, server] = reserved_ports();
     let config = json!({"ports": {
         "http": http_port, "rpc": rpc, "serf_lan": serf_lan, "serf_wan": serf_wan,
         "server": server, "dns": -1,
@@ -181,7 +179,7 @@ fn python_consuls_dev_server_in_a_directory_of_configuration_files() {
 #[test]
 fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
     let dir = dir();
-    let [http_port, serf_lan, serf_wan, server] = free_ports();
+    let [http_port, serf_lan, serf_wan, server] = reserved_ports();
     let config = json!({
         "ports": {
             "http": http_port, "serf_lan": serf_lan, "serf_wan": serf_wan, "server": server, "dns": -1,
@@ -223,7 +221,7 @@ fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
 #[test]
 fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
     let dir = dir();
-    let [http_port] = free_ports();
+    let [http_port] = reserved_ports();
     let port = format!("-http-port={http_port}");
     let mut child = Command::new(env!("CARGO_BIN_EXE_curia"))
         .args(["agent", "-dev", "-server-port=-1", "-log-level=debug"])
@@ -366,7 +364,7 @@ fn servers_on_one_address_join_by_their_gossip_ports() {
 #[test]
 fn config_entries_of_the_configuration_are_made_where_they_are_missing() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let config = |protocol: &str, other: &str| {
         let text = json!({
             "ports": {"http": http_port, "server": server},
@@ -403,7 +401,7 @@ fn config_entries_of_the_configuration_are_made_where_they_are_missing() {
 #[test]
 fn access_control_by_its_old_names_is_enforced() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let master = "e95b599e-166e-4d80-88ad-aee76e7ddf19";
     let config = json!({
         "ports": {"http": http_port, "server": server},
@@ -432,7 +430,7 @@ fn access_control_by_its_old_names_is_enforced() {
 #[test]
 fn dev_leaves_data_alone_that_a_server_needs() {
     let dir = dir();
-    let [http_port] = free_ports();
+    let [http_port] = reserved_ports();
     let data = dir.path().join("data");
     let port = format!("-http-port={http_port}");
     let flag = format!("-data-dir={}", data.display());

@@ -366,9 +366,8 @@ fn members_and_info() {
     dev.run(&["join", ip])
         .says("Successfully joined cluster by contacting 1 nodes.\n");
     dev.run(&["force-leave", "-prune", "dev"]).says("");
-    // The listener is dropped at once, which leaves a closed port.
-    let closed = std::net::TcpListener::bind((ip, 0)).and_then(|listener| listener.local_addr());
-    let stranger = dev.run(&["join", &closed.unwrap().to_string()]);
+    let closed = curia_harness::network::reserve_port_at(ip.parse().unwrap());
+    let stranger = dev.run(&["join", &closed.to_string()]);
     assert!(
         stranger.code == Some(1) && stranger.err.ends_with("Failed to join any nodes.\n"),
         "{stranger:?}"

@@ -4,7 +4,7 @@
 
 use std::{
     io::{Read, Write},
-    net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use curia_harness::network::reserve_port;
 use wire::{
     Command, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, Member, Query,
     Reply, ReplyBody, RequestId, Role, ServerId, ShardId, Uuid, limits,
@@ -26,8 +27,9 @@ pub struct FakeServer {
 }
 
 impl FakeServer {
+    /// The address stays this process's own, also after the server has closed it.
     pub fn bind() -> Self {
-        Self::bind_to((Ipv4Addr::LOCALHOST, 0).into())
+        Self::bind_to(reserve_port())
     }
 
     pub fn bind_to(address: SocketAddr) -> Self {

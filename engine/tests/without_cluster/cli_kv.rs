@@ -328,12 +328,7 @@ fn a_servers_refusal_is_passed_on() {
 
 #[test]
 fn no_server_is_said_with_the_address_and_what_to_do() {
-    // A port that was free a moment ago.
-    let address = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .to_string();
+    let address = curia_harness::network::reserve_port().to_string();
     let outcome = curia_with(&[], "", &["kv", "get", "-http-addr", &address, "a"]);
     assert!(!outcome.ok);
     for part in [

@@ -200,7 +200,7 @@ fn connecting_says_what_is_in_the_way() {
     if curia_testing::lacks_io_uring() {
         return;
     }
-    let nobody = FakeServer::bind().address;
+    let nobody = curia_harness::network::reserve_port();
     let mute = FakeServer::bind();
     let mute_address = mute.address;
     mute.serve(|_, mut talk| while talk.frame().is_some() {});

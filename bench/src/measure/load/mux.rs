@@ -691,10 +691,7 @@ mod tests {
 
     #[test]
     fn nobody_listening_is_an_error_that_names_the_address() {
-        let free = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let free = curia_harness::network::reserve_port();
         let mut load = Mux::new(Http(Plain), vec![free, server(|_| Some(OK))]).unwrap();
         // With one of two targets down every connection finds the other.
         let rung = puts(4, Until::Requests(40));

@@ -424,10 +424,7 @@ mod tests {
     #[test]
     fn any_address_of_a_name_will_do_and_no_host_is_this_machine() {
         let address = serve(|_| String::new());
-        let closed = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let closed = curia_harness::network::reserve_port();
         with_reach(async move |reach| {
             assert!(matches!(
                 connect_any(vec![closed, address]).await,

@@ -17,7 +17,7 @@ describe("the dashboard", { concurrency: 2 }, () => {
     open: (test, route, token) => openDashboard(test, world.browser, world.server, route, token),
   };
   before(async () => {
-    world.servers = await startCluster();
+    world.servers = startCluster();
     world.browser = await launch();
     const leader = await leaderOf(world.servers);
     world.server = world.servers.find((server) => server !== leader);

@@ -1,9 +1,8 @@
-// Real servers for the tests, on free ports of the loopback interface.
+// Real servers for the tests, each on a loopback address of its own.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -28,27 +27,24 @@ export async function eventually(attempt) {
   }
 }
 
-async function freePorts(count) {
-  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const ports = listeners.map((listener) => listener.address().port);
-  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return ports;
-}
+let addressesUsed = 0;
+
+/** An address that no other process uses. A port that was free a moment ago could be taken meanwhile. */
+const nextAddress = () => `127.${1 + ((process.pid >> 8) % 254)}.${process.pid % 256}.${++addressesUsed}`;
 
 export class Server {
   log = "";
   #flags;
   #process;
 
-  constructor(name, httpPort, serverPort, flags) {
+  constructor(name, ip, flags) {
     this.name = name;
-    this.url = `http://127.0.0.1:${httpPort}`;
-    this.serverAddress = `127.0.0.1:${serverPort}`;
+    this.url = `http://${ip}:8500`;
+    this.serverAddress = `${ip}:8300`;
     this.dataDir = mkdtempSync(join(tmpdir(), "curia-ui-"));
     this.#flags = [
-      ...["agent", "-bind=127.0.0.1", "-executors=1", "-dns-port=-1", "-set=log.segment_mb=8"],
-      ...[`-node=${name}`, `-http-port=${httpPort}`, `-server-port=${serverPort}`, `-data-dir=${this.dataDir}`],
+      ...["agent", "-executors=1", "-dns-port=-1", "-set=log.segment_mb=8"],
+      ...[`-node=${name}`, `-bind=${ip}`, `-client=${ip}`, `-data-dir=${this.dataDir}`],
       ...flags,
     ];
   }
@@ -94,23 +90,22 @@ export class Server {
 }
 
 /** Starts three servers with ACLs that deny by default. The caller waits for a leader, and removes them. */
-export async function startCluster() {
-  const ports = await freePorts(6);
+export function startCluster() {
+  const addresses = Array.from({ length: 3 }, nextAddress);
   const flags = [
     ...["-server", "-ui", "-bootstrap-expect=3", "-set=limits.txn_max_ops=1000"],
     // A loaded machine must neither cause elections nor make a server unhealthy.
     ...["-set=performance.raft_multiplier=3", "-set=autopilot.last_contact_threshold=1s"],
     ...["-set=acl.enabled=true", "-set=acl.default_policy=deny"],
     ...["initial_management", "agent"].map((kind) => `-set=acl.tokens.${kind}=${ROOT_TOKEN}`),
-    ...ports.slice(3).map((port) => `-retry-join=127.0.0.1:${port}`),
+    ...addresses.map((ip) => `-retry-join=${ip}`),
   ];
-  return [0, 1, 2].map((at) => new Server(`s${at + 1}`, ports[at], ports[at + 3], flags).start());
+  return addresses.map((ip, at) => new Server(`s${at + 1}`, ip, flags).start());
 }
 
 /** Starts an agent of its own, which is removed after `test`. */
 export async function startAgent(test, name, flags) {
-  const [httpPort, serverPort] = await freePorts(2);
-  const agent = new Server(name, httpPort, serverPort, flags).start();
+  const agent = new Server(name, nextAddress(), flags).start();
   test.after(() => agent.remove());
   await eventually(() => fetch(agent.url));
   return agent;

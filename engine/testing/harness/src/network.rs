@@ -1,9 +1,14 @@
-//! Loopback addresses, a private network namespace, and partitions within it.
+//! Loopback addresses, reserved ports, a private network namespace, and partitions within it.
 //!
 //! The calling thread moves into the namespace, and every process and thread that it starts inherits it. Routing
 //! rules there drop all packets from one address to another; the machine's loopback is not affected.
 
-use std::{io, net::IpAddr};
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
+
+use socket2::{Domain, Socket, Type};
 
 use crate::{Context, Result, tool};
 
@@ -11,6 +16,31 @@ use crate::{Context, Result, tool};
 pub fn own_network() -> [u8; 3] {
     let pid = std::process::id();
     [127, 16 + (pid % 200) as u8, 1 + (pid / 200 % 250) as u8]
+}
+
+/// A TCP port of 127.0.0.1 that belongs to this process until it exits.
+///
+/// A test that binds port 0 and closes the socket can lose that port to another process. Here the socket stays
+/// bound, and does not listen. So the kernel gives the port to nobody else, connections to it are refused, and a
+/// listener with `SO_REUSEADDR`, as those of curia, Rust and Go are, can take and release it any number of times.
+pub fn reserve_port() -> SocketAddr {
+    reserve_port_at(Ipv4Addr::LOCALHOST.into())
+}
+
+/// [`reserve_port`] for another address of this machine.
+pub fn reserve_port_at(ip: IpAddr) -> SocketAddr {
+    let any = SocketAddr::new(ip, 0);
+    let reserve = || -> io::Result<Option<SocketAddr>> {
+        let socket = Socket::new(Domain::for_address(any), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&any.into())?;
+        let address = socket.local_addr()?.as_socket();
+        std::mem::forget(socket);
+        Ok(address)
+    };
+    let reserved =
+        reserve().unwrap_or_else(|error| panic!("cannot reserve a port of {ip}: {error}"));
+    reserved.expect("an IP address")
 }
 
 /// Moves this thread into new namespaces of the kinds in `flags`, as `unshare(2)`.
@@ -68,4 +98,26 @@ fn rule(verb: &str, from: IpAddr, to: IpAddr) -> Result<()> {
 
 fn ip(line: &str) -> io::Result<()> {
     tool("ip", &Vec::from_iter(line.split(' '))).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_reserved_port_stays_bound_and_refuses_connections_between_its_listeners() {
+        let address = reserve_port();
+        for _ in 0..2 {
+            let refused = TcpStream::connect(address).unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+            let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            let taken = other.bind(&address.into()).unwrap_err();
+            assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+
+            let _listener = TcpListener::bind(address).unwrap();
+            TcpStream::connect(address).unwrap();
+        }
+    }
 }

@@ -20,7 +20,7 @@ fn server(
     flags: &[&str],
     prepare: impl FnOnce(&mut Command),
 ) -> (Agent, u16) {
-    let [http_port, server_port] = free_ports();
+    let [http_port, server_port] = reserved_ports();
     let own = [
         format!("-data-dir={}", data.display()),
         format!("-http-port={http_port}"),
@@ -340,7 +340,7 @@ fn stored_data_is_private_whatever_the_umask_and_the_modes_found() {
 #[test]
 fn the_data_of_a_dev_server_is_private() {
     let dir = dir();
-    let [port] = free_ports();
+    let [port] = reserved_ports();
     let flag = format!("-http-port={port}");
     let args = ["agent", "-dev", &flag, "-server-port=-1"];
     let agent = Agent::start_with(dir.path(), &args, clear_umask);

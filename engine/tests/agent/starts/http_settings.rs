@@ -18,7 +18,7 @@ fn over(socket: &Path, request: &str) -> Result<String, String> {
 #[test]
 fn http_on_a_socket_of_the_file_system_and_on_no_port() {
     let dir = dir();
-    let [http_port] = free_ports();
+    let [http_port] = reserved_ports();
     // The path of a socket has a hundred bytes, so it is relative.
     let config = format!(
         "# Neither port for HTTP nor for servers.\n\
@@ -74,7 +74,7 @@ fn a_killed_servers_socket_is_replaced() {
 #[test]
 fn http_config_holds_for_every_request() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let config = json!({
         "ports": {"http": http_port, "server": server},
         "http_config": {
@@ -108,7 +108,7 @@ fn http_config_holds_for_every_request() {
 #[test]
 fn http_max_conns_per_client_is_reached_and_given_back() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let config = json!({
         "ports": {"http": http_port, "server": server},
         "limits": {"http_max_conns_per_client": 3},

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_reload_changes_what_can_change_and_names_the_rest() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let config = |level: &str, value: u32, datacenter: &str, header: &str| {
         let text = json!({
             "ports": {"http": http_port, "server": server},
@@ -101,7 +101,7 @@ fn is_gone(pid: &str) -> bool {
 #[test]
 fn watches_run_until_a_reload_has_them_no_more_or_the_server_is_killed() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let config = |watches: Value| {
         let ports = json!({"http": http_port, "server": server});
         write(
@@ -154,7 +154,7 @@ fn watches_run_until_a_reload_has_them_no_more_or_the_server_is_killed() {
 #[test]
 fn handlers_of_watches_run_to_their_end() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let config = |watched: &[&str]| {
         let watch = |key: &&str| {
             // It ends with the directory, too.
@@ -197,7 +197,7 @@ fn handlers_of_watches_run_to_their_end() {
 #[test]
 fn a_reload_brings_other_bounds_for_compaction() {
     let dir = dir();
-    let [http_port, server] = free_ports();
+    let [http_port, server] = reserved_ports();
     let ports = json!({"http": http_port, "server": server});
     write(dir.path(), "config.json", json!({"ports": ports}));
     let args = ["agent", "-dev", "-executors=2", "-config-dir", "."];

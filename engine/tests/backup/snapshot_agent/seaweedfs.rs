@@ -1,13 +1,8 @@
 //! A real S3 server on a loopback address: SeaweedFS, which `scripts/install-seaweedfs` installs.
 
-use std::{
-    fs,
-    net::{IpAddr, TcpListener},
-    path::Path,
-    process::Command,
-    time::Duration,
-};
+use std::{fs, net::IpAddr, path::Path, process::Command, time::Duration};
 
+use curia_harness::network::reserve_port_at;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle, actions::ListObjectsV2};
 use serde_json::json;
 use ureq::Agent;
@@ -57,8 +52,7 @@ impl Seaweedfs {
         .unwrap();
 
         // Each part has an HTTP port and a gRPC port.
-        let listeners = PARTS.map(|_| [(); 2].map(|()| TcpListener::bind((ip, 0)).unwrap()));
-        let ports = listeners.map(|pair| pair.map(|one| one.local_addr().unwrap().port()));
+        let ports = PARTS.map(|_| [(); 2].map(|()| reserve_port_at(ip).port()));
         let mut command = Command::new(program);
         command
             .env_clear()

@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_an_error_that_names_flag_and_address() {
-        let first = bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
-        let address = first.local_addr().unwrap();
+        let address = curia_harness::network::reserve_port();
+        let first = bind_exclusive(address, "-http-port").unwrap();
         let error = bind_exclusive(address, "-client, -http-port").unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -17,7 +17,7 @@ const ID: ArchiveId = ArchiveId(1_479_360_073_448_728_784);
 /// A bucket whose server gives these responses in order, with `URL` replaced by the request's target. The
 /// receiver gets the head of each request.
 fn scripted(responses: &[(u16, &str)]) -> (S3, mpsc::Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(curia_harness::network::reserve_port()).unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let responses: Vec<(u16, String)> = responses
         .iter()
