@@ -190,6 +190,28 @@ impl EntryStore {
         self.cache_bytes
     }
 
+    /// [`Self::cache_bytes`], counted again from the entries.
+    #[doc(hidden)]
+    #[inline]
+    pub fn recount_cache_bytes(&self) -> usize {
+        let entries = self.cache.iter();
+        entries.map(|it| it.data.len() + ENTRY_OVERHEAD_BYTES).sum()
+    }
+
+    /// The limit of the applied entries in memory, bytes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn cache_bytes_max(&self) -> usize {
+        self.cache_bytes_max
+    }
+
+    /// The indexes of the entries in memory.
+    #[doc(hidden)]
+    #[inline]
+    pub fn cached_indexes(&self) -> std::ops::Range<u64> {
+        self.cache_first..self.cache_first + self.cache.len() as u64
+    }
+
     /// Records that the log on disk now begins at `first`. Earlier entries that are still cached stay
     /// available, so that a follower only a little behind needs no snapshot.
     pub fn compact(&mut self, first: Index) {

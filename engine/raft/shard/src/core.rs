@@ -54,6 +54,9 @@ pub struct Core {
     room: LogRoom,
     scrubber: Option<Scrubber>,
     stopping: bool,
+    /// Whether a turn has reported a fatal error.
+    #[cfg(debug_assertions)]
+    has_failed: bool,
 }
 
 impl Core {
@@ -79,6 +82,8 @@ impl Core {
             usable_bytes: None,
             scrubber: None,
             stopping: false,
+            #[cfg(debug_assertions)]
+            has_failed: false,
         }
     }
 
@@ -170,6 +175,20 @@ impl Core {
         self.budget.end_turn(&effects.work);
         effects.again |= effects.work.is_left();
         self.log.take_ops(now_ns, &mut effects.log);
+        #[cfg(debug_assertions)]
+        self.check_invariants(effects);
+    }
+
+    /// Checks each shard, unless a fatal error has ended a turn midway. A mutant turns the checks off, so that its
+    /// pin and the simulator's checkers must still detect it by themselves.
+    #[cfg(debug_assertions)]
+    fn check_invariants(&mut self, effects: &Effects) {
+        self.has_failed |= effects.fatal.is_some();
+        if !self.has_failed && !curia_fault::mutant::any_active() {
+            for member in self.members.values_mut() {
+                member.check_invariants(self.now_ns);
+            }
+        }
     }
 
     /// Gives the shards the state of the disk for their reports, which they all send in the same turn.
@@ -434,6 +453,11 @@ impl Core {
     /// A shard of this executor.
     pub fn member(&self, shard: ShardId) -> Option<&Shard> {
         self.members.get(&shard)
+    }
+
+    #[cfg(all(test, debug_assertions))]
+    pub(crate) fn member_mut(&mut self, shard: ShardId) -> Option<&mut Shard> {
+        self.members.get_mut(&shard)
     }
 
     /// The shards of this executor.

@@ -7,7 +7,8 @@
 //!
 //! Invariants: a write is answered in one place only, with a proof that it was applied
 //! ([`proposals::Applied`]); a message is sent only when what it promises is durable (asserted in
-//! [`Effects::send`]); everything that waits here is bounded by admission at the sockets.
+//! [`Effects::send`]); everything that waits here is bounded by admission at the sockets. Builds with
+//! assertions check the list in `shard/invariants.rs` after each turn.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -18,9 +19,9 @@ pub mod crossing;
 mod digests;
 pub mod event;
 mod history;
-mod invariants;
 pub mod leader_tasks;
 mod memory;
+mod missed_wake_ups;
 mod open;
 pub mod proposals;
 mod reads;

@@ -116,6 +116,13 @@ impl Proposals {
         }
     }
 
+    /// The indexes of the oldest and the newest pending proposal.
+    #[cfg(debug_assertions)]
+    pub(crate) fn first_and_last(&self) -> Option<(Index, Index)> {
+        let (first, last) = (self.waiting.front()?, self.waiting.back()?);
+        Some((Index(first.index), Index(last.index)))
+    }
+
     /// Number of pending proposals.
     pub fn len(&self) -> usize {
         self.waiting.len()

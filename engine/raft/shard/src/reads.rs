@@ -479,8 +479,13 @@ impl Reads {
         self.unconfirmed() + self.ready.len()
     }
 
+    /// Number of reads that wait for a quorum's confirmation, or for their read index.
+    pub fn awaiting_quorum(&self) -> usize {
+        self.waiting[0].len() + self.waiting[1].len()
+    }
+
     fn unconfirmed(&self) -> usize {
-        self.waiting[0].len() + self.waiting[1].len() + self.early.len()
+        self.awaiting_quorum() + self.early.len()
     }
 }
 

@@ -4,6 +4,8 @@ mod admission;
 mod apply;
 mod cluster_events;
 mod compaction;
+#[cfg(debug_assertions)]
+mod invariants;
 mod membership;
 mod memory;
 mod operations;
@@ -84,6 +86,8 @@ pub struct Shard {
     commit_wait: CommitWait,
     /// Reads of old entries under way for lagging followers, by log token.
     fetching: Vec<(u64, WantedEntries)>,
+    #[cfg(debug_assertions)]
+    last_check: invariants::LastCheck,
 }
 
 /// Most reads of old entries under way for lagging followers of one shard.
@@ -129,6 +133,8 @@ impl Shard {
             admission: Admission::default(),
             commit_wait: CommitWait::default(),
             fetching: Vec::new(),
+            #[cfg(debug_assertions)]
+            last_check: Default::default(),
         }
     }
 

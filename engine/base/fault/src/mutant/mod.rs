@@ -16,8 +16,15 @@ mod planted;
 #[cfg(feature = "simulation")]
 pub use self::{
     pins::assert_detects,
-    planted::{Mutant, active, choose},
+    planted::{Mutant, active, any_active, choose},
 };
+
+/// `false`: this build has no mutants.
+#[cfg(not(feature = "simulation"))]
+#[inline]
+pub fn any_active() -> bool {
+    false
+}
 
 /// Whether a mutant is active on this thread.
 #[cfg(feature = "simulation")]

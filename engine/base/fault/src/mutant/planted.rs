@@ -171,6 +171,12 @@ pub fn active(mutant: Mutant) -> bool {
     ACTIVE.get() == Some(mutant)
 }
 
+/// Whether any mutant is active on this thread.
+#[inline]
+pub fn any_active() -> bool {
+    ACTIVE.get().is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -682,6 +682,13 @@ impl Replica {
         Index(self.node.raft.raft_log.applied)
     }
 
+    /// Last index that is durable here.
+    #[doc(hidden)]
+    #[inline]
+    pub fn persisted_index(&self) -> Index {
+        Index(self.node.raft.raft_log.persisted)
+    }
+
     /// Last index of the log, durable or not.
     pub fn last_index(&self) -> Index {
         Index(self.node.raft.raft_log.last_index())

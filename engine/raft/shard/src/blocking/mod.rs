@@ -26,6 +26,9 @@
 //! its key or prefix or in one batch of `woken`. A batch may hold the id of a removed query; it is
 //! skipped.
 
+#[cfg(debug_assertions)]
+mod recount;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     vec::IntoIter,

@@ -194,6 +194,29 @@ impl History {
         self.bytes
     }
 
+    /// [`Self::bytes`], counted again from the changes.
+    #[cfg(debug_assertions)]
+    pub(crate) fn recount_bytes(&self) -> usize {
+        self.changes.iter().map(Kept::bytes).sum()
+    }
+
+    /// The limit of [`Self::bytes`].
+    #[cfg(debug_assertions)]
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// The cursor at which the history begins, and then that of each change.
+    #[cfg(debug_assertions)]
+    pub(crate) fn cursors(&self) -> impl DoubleEndedIterator<Item = Cursor> {
+        std::iter::once(self.begin).chain(self.changes.iter().map(|kept| kept.at))
+    }
+
+    #[cfg(all(test, debug_assertions))]
+    pub(crate) fn miscount(&mut self) {
+        self.bytes += 1;
+    }
+
     /// How many changes are kept.
     pub fn len(&self) -> usize {
         self.changes.len()

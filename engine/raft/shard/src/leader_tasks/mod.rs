@@ -396,6 +396,14 @@ impl LeaderTasks {
         self.clock.next_ns()
     }
 
+    /// Whether a task has begun, or has a command in flight.
+    #[cfg(debug_assertions)]
+    pub(crate) fn is_any_under_way(&self) -> bool {
+        self.clock.under_way.is_some()
+            || self.reaper.under_way.is_some()
+            || self.staging.0.is_some()
+    }
+
     /// Resets the tasks: this replica lost leadership, or its state was replaced.
     pub fn role_changed(&mut self) {
         self.clock.lost();

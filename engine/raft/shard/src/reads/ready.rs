@@ -38,8 +38,18 @@ pub struct ReadyReads {
 }
 
 impl ReadyReads {
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.len
+    }
+
+    /// [`Self::len`], counted from the queues.
+    pub fn recount(&self) -> usize {
+        self.queues.iter().map(VecDeque::len).sum()
+    }
+
+    #[cfg(all(test, debug_assertions))]
+    pub fn miscount(&mut self) {
+        self.len += 1;
     }
 
     /// Answers or parks a read now if the budget allows, otherwise in a later turn.
@@ -123,7 +133,7 @@ impl ReadyReads {
         for queue in &mut self.queues {
             queue.retain(|it| !gone.contains(&it.asked.ticket));
         }
-        self.len = self.queues.iter().map(VecDeque::len).sum();
+        self.len = self.recount();
     }
 
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Ticket> {

@@ -267,6 +267,21 @@ impl Snapshots {
         self.writing.as_ref().map(|writing| writing.name.index)
     }
 
+    /// The file operations in flight for the snapshots that are being written and received: as these count them, and
+    /// counted again from the tokens.
+    #[cfg(debug_assertions)]
+    pub(crate) fn operations_in_flight(&self) -> (usize, usize) {
+        let writing = self.writing.as_ref().map_or(0, |it| it.in_flight);
+        let storing = self.receiving.as_ref().map_or(0, |it| it.storing);
+        let is_counted = |purpose: &&Purpose| match purpose {
+            Purpose::Slice(name) => self.is_writing(*name),
+            Purpose::Receive(attempt) | Purpose::Reload(attempt) => self.is_receiving(*attempt),
+            _ => false,
+        };
+        let recount = self.purposes.values().filter(is_counted).count();
+        (writing + storing, recount)
+    }
+
     /// Counts what was applied since the last snapshot.
     pub fn count_applied(&mut self, entries: u64, bytes: u64) {
         self.applied_entries += entries;

@@ -27,7 +27,7 @@ pub(super) struct Writing {
     writer: SnapshotWriter,
     pub name: SnapshotName,
     pub offset: u64,
-    in_flight: usize,
+    pub in_flight: usize,
     /// The log or a peer needs this snapshot, so it does not wait for transfers.
     urgent: bool,
     /// The next slice waits for a transfer to end.

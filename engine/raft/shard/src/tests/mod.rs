@@ -550,6 +550,16 @@ impl World {
     }
 }
 
+/// The core of the leader or of a follower in an idle cluster of three, and the time of its last turn, ns.
+#[cfg(debug_assertions)]
+pub(crate) fn settled_core(leads: bool) -> (Core, u64) {
+    let mut world = World::new(5, 3, 0, u64::MAX);
+    world.steps(600);
+    let positions = world.positions();
+    let at = positions.iter().position(|it| it.3 == leads).unwrap();
+    (world.nodes[at].core.take().unwrap(), world.now)
+}
+
 fn seeds(count: u64) -> Vec<u64> {
     match std::env::var("SEED") {
         Ok(seed) => vec![seed.parse().expect("SEED is a number")],

@@ -61,6 +61,12 @@ impl Entries {
         self.bytes
     }
 
+    #[inline]
+    pub(super) fn recount_bytes(&self) -> usize {
+        let entries = self.by_query.iter();
+        entries.map(|(query, (_, it))| bytes_of(query, it)).sum()
+    }
+
     /// Removes an entry and returns it with its key.
     pub(super) fn take(&mut self, query: &[u8]) -> Option<(Bytes, Entry)> {
         let (query, (used, entry)) = self.by_query.remove_entry(query)?;

@@ -97,6 +97,12 @@ impl CatalogCache {
         }
     }
 
+    /// [`CacheStats::bytes`], counted again from the results.
+    #[inline]
+    pub fn recount_bytes(&self) -> usize {
+        self.entries.borrow().recount_bytes()
+    }
+
     /// The counters since the start, and the current size.
     pub fn stats(&self) -> CacheStats {
         let entries = self.entries.borrow();
