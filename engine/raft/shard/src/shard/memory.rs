@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
-use curia_fsm::command::ClassifiedCommand;
+use curia_fsm::{Fsm, command::ClassifiedCommand};
 use curia_membership::Memory;
-use wire::{Failure, FailureKind, ServerId, limits::MEMBERS_MAX};
+use wire::{Failure, FailureKind, ServerId, ShardId, limits::MEMBERS_MAX};
 
 use super::Shard;
 use crate::{
@@ -42,23 +42,125 @@ pub(super) enum Verdict {
     Refused(Failure),
 }
 
+/// A voter that has a memory limit.
+#[derive(Clone, Copy, Debug)]
+struct Voter {
+    id: ServerId,
+    memory: Memory,
+    /// What it takes once it holds this server's state.
+    used: Footprint,
+}
+
+/// The room for one kind of command on the voter that has least.
+#[derive(Clone, Copy, Debug)]
+struct LeastRoom {
+    /// There is no room unless this is positive.
+    bytes: i64,
+    voter: Voter,
+}
+
+/// By how much the state exceeds the least capacity of a voter. The reserves begin above that.
+#[derive(Clone, Copy, Debug)]
+struct Excess {
+    capacity: u64,
+    /// The least excess over that capacity so far.
+    bytes: u64,
+}
+
+/// What this server takes of its memory.
+#[derive(Clone, Copy, Debug)]
+struct Measure {
+    shard: Footprint,
+    all_shards: Footprint,
+}
+
 /// The admission of one shard's writes by memory.
 #[derive(Debug)]
 pub(super) struct MemoryAdmission {
     server: Option<Arc<ServerMemory>>,
-    /// The voters that have a limit.
-    voters: ArrayVec<(ServerId, Memory, Footprint), MEMBERS_MAX>,
+    voters: ArrayVec<Voter, MEMBERS_MAX>,
     /// Bytes of commands that the last measure does not include.
     pub pending: i64,
     /// Bytes of commands of any kind that may be pending.
     credit: i64,
-    /// While the state exceeds the least capacity: that capacity, and the least excess so far.
-    excess: Option<(u64, u64)>,
+    excess: Option<Excess>,
     /// The bytes that had been applied at the last measure.
     measured_at: u64,
     /// The threshold that was last logged, percent.
     logged_percent: u64,
     refused_total: u64,
+}
+
+impl Measure {
+    /// Measures a shard, and publishes the result to the server's other shards.
+    fn take(server: &ServerMemory, shard: ShardId, fsm: &Fsm) -> Self {
+        let current = fsm.store().memory();
+        let staged = fsm.staged().map(|it| it.memory()).unwrap_or_default();
+        let own = Footprint {
+            state: current.live,
+            staged: staged.live,
+            held: current.held + staged.held,
+        };
+        Self {
+            shard: own,
+            all_shards: server.publish(shard, fsm.feature_level(), own),
+        }
+    }
+
+    /// What this server reports to its peers; `None` if it refuses no write.
+    fn report(&self, server: &ServerMemory) -> Option<Memory> {
+        let memory = Memory {
+            limit: server.limit_bytes(),
+            capacity: server.capacity_bytes(),
+            other_shards: self.all_shards.state - self.shard.state,
+            held: self.all_shards.held,
+        };
+        (memory.limit > 0 && !server.only_warns()).then_some(memory)
+    }
+
+    /// Estimates a voter from its report.
+    fn voter(&self, id: ServerId, memory: Memory) -> Voter {
+        // Either server may lag in another shard.
+        let with_its_shards = self.shard.state.saturating_add(memory.other_shards);
+        let used = Footprint {
+            state: self.all_shards.state.max(with_its_shards),
+            staged: self.all_shards.staged,
+            held: memory.held,
+        };
+        Voter { id, memory, used }
+    }
+}
+
+impl Excess {
+    /// The excess of `state_bytes` over `capacity`, if any. It keeps the `earlier` one unless it is less, so that
+    /// writes into the reserves do not move them.
+    fn of(state_bytes: u64, capacity: u64, earlier: Option<Self>, leads: bool) -> Option<Self> {
+        let bytes = state_bytes.checked_sub(capacity)?;
+        // An election does not renew the reserves. Growth far beyond them is that of a server that catches up.
+        let still_holds = |earlier: &Self| {
+            let has_caught_up = bytes >= earlier.bytes + capacity / UNADMITTED_DIVISOR;
+            earlier.capacity == capacity && (leads || !has_caught_up)
+        };
+        let bytes = (earlier.filter(still_holds)).map_or(bytes, |it| it.bytes.min(bytes));
+        Some(Self { capacity, bytes })
+    }
+}
+
+impl LeastRoom {
+    /// The refusal of a command for which there is no room. `name` is the voter's.
+    fn refusal(&self, need: Need, name: &str) -> Failure {
+        let Voter { memory, used, .. } = self.voter;
+        // A restore repeats a piece that lacks space, which helps only if views are the cause.
+        let kind = match need == Need::Restore && self.bytes.unsigned_abs() >= used.held {
+            true => FailureKind::Refused,
+            false => FailureKind::DiskFull,
+        };
+        let figures = describe(used, memory.capacity, memory.limit);
+        let why = format!(
+            "no memory left for new data on server {name:?}: {figures}; {REMEDY}. Reads and deletions go on"
+        );
+        Failure::new(kind, why)
+    }
 }
 
 impl Default for MemoryAdmission {
@@ -83,21 +185,23 @@ impl MemoryAdmission {
         self.pending < self.credit
     }
 
-    /// The least room of a voter, and that voter's position.
-    fn least_room(&self, need: Need) -> Option<(i64, usize)> {
-        let excess = self.excess.map_or(0, |(_, excess)| excess);
-        let voters = self.voters.iter();
-        let rooms = voters.map(|(_, memory, used)| used.room_bytes(need, memory.capacity, excess));
-        rooms.zip(0..).min()
+    /// `None` if no voter has a limit.
+    fn least_room(&self, need: Need) -> Option<LeastRoom> {
+        let excess = self.excess.map_or(0, |it| it.bytes);
+        let rooms = self.voters.iter().map(|&voter| LeastRoom {
+            bytes: voter.used.room_bytes(need, voter.memory.capacity, excess),
+            voter,
+        });
+        rooms.min_by_key(|room| room.bytes)
     }
 
     /// Bytes of commands that may be pending. The leaders of all shards spend the same room.
     fn credit_for(&self, need: Need) -> i64 {
         let shards = self.server.as_ref().map_or(1, |it| it.shards() as i64);
-        match self.least_room(need) {
+        match self.least_room(need).map(|room| room.bytes) {
             None => UNLIMITED,
-            Some((..=0, _)) => 0,
-            Some((room, _)) => (room / shards / MEMORY_PER_PENDING_BYTE).max(PENDING_BYTES_MIN),
+            Some(..=0) => 0,
+            Some(room) => (room / shards / MEMORY_PER_PENDING_BYTE).max(PENDING_BYTES_MIN),
         }
     }
 }
@@ -126,49 +230,19 @@ impl Shard {
         let Some(server) = &admission.server else {
             return;
         };
-        let own = self.fsm.store().memory();
-        let staged = self.fsm.staged().map(|it| it.memory()).unwrap_or_default();
-        let own = Footprint {
-            state: own.live,
-            staged: staged.live,
-            held: own.held + staged.held,
-        };
-        let all = server.publish(self.shard, self.fsm.feature_level(), own);
-        let memory = Memory {
-            limit: server.limit_bytes(),
-            capacity: server.capacity_bytes(),
-            other_shards: all.state - own.state,
-            held: all.held,
-        };
-        roster.memory = (memory.limit > 0 && !server.only_warns()).then_some(memory);
-        let voters = self.replica.configuration().voters().filter_map(|voter| {
-            let memory = roster.memory_of(voter.raft_id)?;
-            // Either server may lag in another shard.
-            let state = all.state.max(own.state.saturating_add(memory.other_shards));
-            Some((
-                voter.raft_id,
-                memory,
-                Footprint {
-                    state,
-                    held: memory.held,
-                    ..all
-                },
-            ))
-        });
+        let measure = Measure::take(server, self.shard, &self.fsm);
+        roster.memory = measure.report(server);
+
+        let ids = self.replica.configuration().voters().map(|it| it.raft_id);
+        let voters = ids.filter_map(|id| Some(measure.voter(id, roster.memory_of(id)?)));
         admission.voters = voters.collect();
-        let least = admission.voters.iter().map(|(_, it, _)| it.capacity).min();
-        let exceeded = least.filter(|least| all.state >= *least && server.is_complete());
-        admission.excess = exceeded.map(|capacity| match admission.excess {
-            // An election does not renew the reserves. Growth far beyond them is that of a server that catches up.
-            Some((same, excess))
-                if same == capacity
-                    && (self.replica.reads_ready()
-                        || all.state < capacity + excess + capacity / UNADMITTED_DIVISOR) =>
-            {
-                (capacity, excess.min(all.state - capacity))
-            }
-            _ => (capacity, all.state - capacity),
-        });
+
+        let least_capacity = admission.voters.iter().map(|it| it.memory.capacity).min();
+        let (state_bytes, leads) = (measure.all_shards.state, self.replica.reads_ready());
+        admission.excess = least_capacity
+            .filter(|_| server.is_complete())
+            .and_then(|capacity| Excess::of(state_bytes, capacity, admission.excess, leads));
+
         let gathered: usize = self.commands.iter().map(|it| it.len()).sum();
         admission.pending = self.replica.uncommitted_bytes() as i64 + gathered as i64;
         admission.credit = admission
@@ -192,25 +266,15 @@ impl Shard {
             return Verdict::Fits;
         }
         let need = Need::of(command, self.fsm.store().tables());
-        let Some((room @ ..=0, at)) = admission.least_room(need) else {
-            return match admission.pending < admission.credit_for(need) {
-                true => Verdict::Fits,
-                false => Verdict::Waits,
-            };
-        };
-        admission.refused_total += 1;
-        let (id, memory, used) = admission.voters[at];
-        let name = self.replica.peer_set().member(id).map_or("", |it| &it.name);
-        let figures = describe(used, memory.capacity, memory.limit);
-        // A restore repeats a piece that lacks space, which helps only if views are the cause.
-        let kind = match need == Need::Restore && room.unsigned_abs() >= used.held {
-            true => FailureKind::Refused,
-            false => FailureKind::DiskFull,
-        };
-        let why = format!(
-            "no memory left for new data on server {name:?}: {figures}; {REMEDY}. Reads and deletions go on"
-        );
-        Verdict::Refused(Failure::new(kind, why))
+        match admission.least_room(need) {
+            Some(room) if room.bytes <= 0 => {
+                admission.refused_total += 1;
+                let member = self.replica.peer_set().member(room.voter.id);
+                Verdict::Refused(room.refusal(need, member.map_or("", |it| &it.name)))
+            }
+            _ if admission.pending < admission.credit_for(need) => Verdict::Fits,
+            _ => Verdict::Waits,
+        }
     }
 
     /// Once a tick: measures the state. The system shard logs when the server's use crosses a threshold.
