@@ -151,8 +151,17 @@ pub mod log {
     pub mod proof {
         pub use curia_wal::fault_tests::{
             IDENTITY, Rig, Rng, Tally, Violation, checkpoint, crash, data, flips, hard_state,
-            nth_fault as nth, repair as mending, small, workload as life,
+            nth_fault as nth, small,
         };
+        pub mod life {
+            pub use curia_wal::fault_tests::workload::{Workload as Life, *};
+        }
+        pub mod mending {
+            pub use curia_wal::fault_tests::repair::{
+                every_crash_during_repair as every_crash_while_mending, repair_from_models as mend,
+                *,
+            };
+        }
     }
 }
 
@@ -166,12 +175,24 @@ pub mod server {
     pub use curia_definitions::config_entry as entries;
     pub use curia_gateway as gateway;
     pub use curia_gateway::metrics as meters;
-    pub use curia_runtime::{accept::Acceptor, affinity as processors, monitor, stream::Stream};
+    pub use curia_runtime::{accept::Acceptor, affinity as processors, stream::Stream};
     pub use curia_server::{Signals, StopSignal, run_agent};
     pub use curia_syntax::suggest as nearest;
+    pub mod monitor {
+        pub use curia_runtime::monitor::{publish as tell, *};
+    }
+
     pub mod agent {
-        pub use curia_agent::{service, sync};
-        pub use curia_registry::{configured, events, local, request, tokens};
+        pub use curia_registry::{configured, events, local, tokens};
+        pub mod request {
+            pub use curia_registry::request::{list_events as events_heard, *};
+        }
+        pub mod service {
+            pub use curia_agent::service::{BroadcastEvent as TellPeers, *};
+        }
+        pub mod sync {
+            pub use curia_agent::sync::{CatalogUpdate as Telling, *};
+        }
         pub mod calls {
             pub use curia_datapath::routing::agent_rpc::AgentRpc as Calls;
             pub use curia_registry::request::AgentRequest as AgentParcel;
@@ -231,11 +252,11 @@ pub mod server {
 #[doc(hidden)]
 pub mod shard {
     pub use curia_shard::{
-        Answered, CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, CompactionBounds, Core,
-        CoreConfig, Effects, Event, FIRST_INDEX, FIRST_TERM, History, Notice, OpenError,
-        OpenedShard, ReadAnswer, ReadBody, Reply, Request, Shard as Member, ShardSettings,
-        SnapshotConfig as ImageConfig, Ticket, Trace, Transfer, bootstrap_log, open_shards,
-        same_entries, status, travelling,
+        Answered, CHANGES_BYTES_MAX, CHANGES_SCANNED_MAX as CHANGES_LOOKED_AT_MAX, Changes,
+        CompactionBounds, Core, CoreConfig, Effects, Event, FIRST_INDEX, FIRST_TERM, History,
+        Notice, OpenError, OpenedShard, ReadAnswer, ReadBody, Reply, Request, Shard as Member,
+        ShardSettings, SnapshotConfig as ImageConfig, Ticket, Trace, Transfer, bootstrap_log,
+        open_shards, same_entries, status, wire_entry as travelling,
     };
     pub use curia_state::HISTORY_BYTES_DEFAULT;
 
@@ -253,7 +274,8 @@ pub mod shard {
 
     pub mod reconcile {
         pub use curia_shard::reconcile::{
-            Contact, FIRST_LOOKS_NS, HEARING_NS, LOOK_INTERVAL_NS, LOOK_NS_MAX, Reconciler,
+            CHECK_GAP_NS_MAX as LOOK_NS_MAX, CHECK_INTERVAL_NS as LOOK_INTERVAL_NS, Contact,
+            FIRST_CHECK_INTERVAL_NS as FIRST_LOOKS_NS, GRACE_NS as HEARING_NS, Reconciler,
         };
         pub use curia_state::records::catalog::{CONSUL_VERSION, SERF_HEALTH, SILENCE_NS_MAX};
     }

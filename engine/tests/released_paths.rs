@@ -210,3 +210,13 @@ fn the_renamed_items_of_release_0_3_resolve() {
     }
     assert_eq!((PATHS, engine::fsm::sessions::shards::LEVEL), (15, 4));
 }
+
+/// Methods that have got another name since. That this compiles is the test.
+const _: () = {
+    use engine::{cluster::forming::Promise, consensus::Replica, io::Ring};
+
+    let _ = (Ring::stir, Ring::take_stirred, Ring::quieten);
+    let _ = Promise::judge;
+    let _ = (Ring::rest, Ring::poll_rest);
+    let _ = (Replica::tell_commit, Replica::has_commit_to_tell);
+};

@@ -20,7 +20,7 @@ use wire::{Hello, ReplyBody, Token};
 use crate::{
     dial::{Connection, dial},
     error::Lost,
-    handle::{Shared, State, tell},
+    handle::{Shared, State, complete},
     requests,
     requests::Encoded,
     route::{Route, RouteStep, Verdict},
@@ -66,7 +66,7 @@ pub(crate) async fn drive(shared: Rc<Shared>, mut ready: Option<oneshot::Sender<
             state.last = format!("{address}: {lost}");
         }
         for (caller, outcome) in state.session.disconnected(&lost) {
-            tell(caller, outcome);
+            complete(caller, outcome);
         }
     }
 }
@@ -218,7 +218,7 @@ fn receive(
                 Event::Hello(hello) => return Poll::Ready(Ok(Turn::Greeted(hello))),
                 Event::Ended(caller, outcome) => {
                     answered.set(answered.get() || !matches!(outcome, Outcome::Again));
-                    tell(caller, outcome);
+                    complete(caller, outcome);
                 }
             }
         }

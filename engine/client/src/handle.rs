@@ -139,7 +139,7 @@ impl State {
 }
 
 /// Sends the outcome to the caller, unless the caller has stopped waiting.
-pub(crate) fn tell(caller: oneshot::Sender<Outcome>, outcome: Outcome) {
+pub(crate) fn complete(caller: oneshot::Sender<Outcome>, outcome: Outcome) {
     let _ = caller.send(outcome);
 }
 
@@ -419,7 +419,7 @@ async fn sweep(shared: Rc<Shared>) {
         }
         let last = state.last.clone();
         for (caller, error) in state.session.expire(now, timeout, &last) {
-            tell(caller, Outcome::Failed(error));
+            complete(caller, Outcome::Failed(error));
         }
     }
 }

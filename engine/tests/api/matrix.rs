@@ -61,7 +61,7 @@ fn each_route_does_what_its_row_says() {
         world.blocking(&row);
         world.ended_rights(&row);
     }
-    world.judge();
+    world.assert_no_failures();
 }
 
 /// Where ACLs are off nobody is asked for a token, a wrong one included, and nothing of the ACL is

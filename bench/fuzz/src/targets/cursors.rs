@@ -45,14 +45,15 @@ pub fn run(data: &[u8]) {
         )
         .expect("every command here is one of this build's");
     }
-    let whole = heard(&all, b"", Cursor::behind(Index(0)), applied).expect("nothing was forgotten");
+    let whole =
+        changes_since(&all, b"", Cursor::behind(Index(0)), applied).expect("nothing was forgotten");
     assert!(
         whole.is_sorted_by(|a, b| a.at < b.at),
         "cursors are in order"
     );
     rows_follow(&fsm, &whole);
     for history in [&all, &short] {
-        let Some(told) = heard(history, prefix, asked, applied) else {
+        let Some(told) = changes_since(history, prefix, asked, applied) else {
             assert!(std::ptr::eq(history, &short), "the whole history forgot");
             continue;
         };
@@ -65,13 +66,13 @@ pub fn run(data: &[u8]) {
     }
     for change in &whole {
         let before = whole.iter().filter(|other| other.at <= change.at).count();
-        let rest = heard(&all, b"", change.at, applied).expect("nothing was forgotten");
+        let rest = changes_since(&all, b"", change.at, applied).expect("nothing was forgotten");
         assert_eq!(rest, whole[before..], "behind {:?}", change.at);
     }
 }
 
 /// All changes behind a cursor, in as many answers as they take; `None` if they are gone.
-fn heard(
+fn changes_since(
     history: &History,
     prefix: &[u8],
     mut after: Cursor,

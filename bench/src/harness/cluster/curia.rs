@@ -129,7 +129,7 @@ impl Dialect for KvDialect {
         encode("GET", host, key, query, None, out);
     }
 
-    fn judge(&self, op: Op, response: &Response) -> Verdict {
+    fn classify(&self, op: Op, response: &Response) -> Verdict {
         match (op, response.status) {
             (Op::Put, 200) if response.body == b"true" => Verdict::Done,
             (Op::Get, 200) if !response.body.is_empty() => Verdict::Done,
@@ -204,7 +204,7 @@ mod tests {
             index: 0,
         };
         assert_eq!(
-            KvDialect.judge(Op::Put, &answer(200, b"true")),
+            KvDialect.classify(Op::Put, &answer(200, b"true")),
             Verdict::Done
         );
         for (status, body) in [
@@ -214,11 +214,14 @@ mod tests {
             (204, b""),
         ] {
             assert_ne!(
-                KvDialect.judge(Op::Put, &answer(status, body)),
+                KvDialect.classify(Op::Put, &answer(status, body)),
                 Verdict::Done
             );
         }
-        assert_ne!(KvDialect.judge(Op::Get, &answer(404, b"")), Verdict::Done);
+        assert_ne!(
+            KvDialect.classify(Op::Get, &answer(404, b"")),
+            Verdict::Done
+        );
     }
 
     #[test]

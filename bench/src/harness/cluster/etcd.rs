@@ -117,7 +117,7 @@ impl Dialect for GatewayDialect {
         http::encode_request("POST", "/v3/kv/range", host, body.as_bytes(), out);
     }
 
-    fn judge(&self, op: Op, response: &Response) -> Verdict {
+    fn classify(&self, op: Op, response: &Response) -> Verdict {
         let found = || response.body.windows(7).any(|w| w == b"\"kvs\":[");
         match (op, response.status) {
             (Op::Put, 200) => Verdict::Done,

@@ -174,7 +174,7 @@ impl Session for FrameSession {
                     .and_then(|n| u32::try_from(n).ok());
                 let slot = slot.ok_or_else(|| format!("an answer to request {}", frame.request))?;
                 let reply = Reply::decode(&frame.payload).map_err(|e| e.to_string())?;
-                let verdict = judge(op, reply);
+                let verdict = classify(op, reply);
                 Ok(Some(Event::Answer { slot, verdict }))
             }
             (kind, _) => Err(format!("an unexpected frame of kind {kind:?}")),
@@ -187,7 +187,7 @@ fn request_id(slot: u32) -> RequestId {
     RequestId(u64::from(slot) + 1)
 }
 
-fn judge(op: Op, reply: Reply) -> Verdict {
+fn classify(op: Op, reply: Reply) -> Verdict {
     match (op, reply.body) {
         (Op::Put, ReplyBody::Written { ok: true, .. }) => Verdict::Done,
         (Op::Get, ReplyBody::Rows(rows)) if rows.len() == 1 => Verdict::Done,
@@ -296,7 +296,7 @@ mod tests {
             assert_eq!(session.next(Op::Put, &mut out), Ok(Some(answer)));
         }
         assert_ne!(
-            judge(
+            classify(
                 Op::Put,
                 reply(ReplyBody::Written {
                     ok: false,
@@ -306,11 +306,11 @@ mod tests {
             Verdict::Done
         );
         assert_ne!(
-            judge(Op::Put, reply(ReplyBody::Rows(Vec::new()))),
+            classify(Op::Put, reply(ReplyBody::Rows(Vec::new()))),
             Verdict::Done
         );
         assert_ne!(
-            judge(Op::Get, reply(ReplyBody::Rows(Vec::<KvRow>::new()))),
+            classify(Op::Get, reply(ReplyBody::Rows(Vec::<KvRow>::new()))),
             Verdict::Done
         );
     }

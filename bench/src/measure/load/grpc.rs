@@ -194,7 +194,7 @@ impl GrpcSession {
 
     fn ended(&mut self, stream: u32, op: Op) -> Option<Event> {
         let stream = self.streams.remove(&stream)?;
-        let verdict = judge(op, &stream.message);
+        let verdict = classify(op, &stream.message);
         Some(Event::Answer {
             slot: stream.slot,
             verdict,
@@ -343,7 +343,7 @@ fn field(number: u8, bytes: &[u8], out: &mut BytesMut) {
 }
 
 /// `message` with gRPC's five-byte prefix; empty if the server sent trailers only.
-fn judge(op: Op, message: &[u8]) -> Verdict {
+fn classify(op: Op, message: &[u8]) -> Verdict {
     match (op, message.get(5..)) {
         (_, None) => Verdict::Failed("gRPC error".into()),
         (Op::Put, Some(_)) => Verdict::Done,
@@ -469,8 +469,8 @@ mod tests {
     #[test]
     fn a_range_without_rows_is_not_found() {
         let header = b"\0\0\0\0\x04\x0a\x02\x08\x01";
-        assert_ne!(judge(Op::Get, header), Verdict::Done);
+        assert_ne!(classify(Op::Get, header), Verdict::Done);
         let found = b"\0\0\0\0\x08\x0a\x02\x08\x01\x12\x02\x0a\x00";
-        assert_eq!(judge(Op::Get, found), Verdict::Done);
+        assert_eq!(classify(Op::Get, found), Verdict::Done);
     }
 }

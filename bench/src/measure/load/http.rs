@@ -19,7 +19,7 @@ pub trait Dialect {
     /// Appends a whole request that reads `key`.
     fn get(&self, host: SocketAddr, key: &[u8], consistency: Consistency, out: &mut BytesMut);
     /// Classifies the response to a request of kind `op`.
-    fn judge(&self, op: Op, response: &Response) -> Verdict;
+    fn classify(&self, op: Op, response: &Response) -> Verdict;
 }
 
 /// HTTP/1.1 in a product's dialect.
@@ -84,7 +84,7 @@ impl<D: Dialect> Session for HttpSession<D> {
             return Ok(None);
         };
         let slot = self.slot.take().ok_or("an answer to no request")?;
-        let verdict = self.dialect.judge(op, &response);
+        let verdict = self.dialect.classify(op, &response);
         self.closing = response.close;
         self.reader.recycle(response.body);
         Ok(Some(Event::Answer { slot, verdict }))

@@ -510,7 +510,7 @@ mod tests {
                 host,
             ));
         }
-        fn judge(&self, _: Op, response: &Response) -> Verdict {
+        fn classify(&self, _: Op, response: &Response) -> Verdict {
             match response.status {
                 200 => Verdict::Done,
                 status => Verdict::Failed(status.to_string()),

@@ -80,7 +80,7 @@ fn message_sizes(line: &str) -> Option<(u32, usize, usize)> {
 }
 
 /// Judges an answer, and leaves its payload or the value that it holds in `value`.
-fn judge(op: Op, headers: &[u8], payload: &[u8], value: &mut Vec<u8>) -> Verdict {
+fn classify(op: Op, headers: &[u8], payload: &[u8], value: &mut Vec<u8>) -> Verdict {
     let failed = |text: &[u8]| {
         let text = String::from_utf8_lossy(&text[..text.len().min(80)]);
         Verdict::Failed(text.trim().into())
@@ -162,7 +162,7 @@ impl Session for NatsSession {
                         return Ok(None);
                     };
                     let (headers, payload) = message[end + 1..][..all].split_at(headers);
-                    let verdict = judge(op, headers, payload, &mut self.value);
+                    let verdict = classify(op, headers, payload, &mut self.value);
                     return Ok(Some(Event::Answer { slot, verdict }));
                 }
                 Some("PING") => {
@@ -210,7 +210,7 @@ mod tests {
     fn both_kinds_of_get_give_the_value_or_say_that_there_is_none() {
         let found = |headers: &str, payload: &str| {
             let mut value = Vec::new();
-            match judge(Op::Get, headers.as_bytes(), payload.as_bytes(), &mut value) {
+            match classify(Op::Get, headers.as_bytes(), payload.as_bytes(), &mut value) {
                 Verdict::Failed(why) => why,
                 _ => String::from_utf8(value).unwrap(),
             }

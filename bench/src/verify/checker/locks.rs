@@ -100,15 +100,15 @@ impl LockHistory {
 ///
 /// # Errors
 /// The first thing that cannot be, in a sentence.
-pub fn judge(history: &LockHistory) -> Result<usize, String> {
-    Ok(judge_owners(history)? + judge_ends(history)?)
+pub fn verify(history: &LockHistory) -> Result<usize, String> {
+    Ok(check_owners(history)? + check_session_ends(history)?)
 }
 
-/// The part of [`judge`] about the holders of locks.
+/// The part of [`verify`] about the holders of locks.
 ///
 /// # Errors
 /// As there.
-pub fn judge_owners(history: &LockHistory) -> Result<usize, String> {
+pub fn check_owners(history: &LockHistory) -> Result<usize, String> {
     let mut taken: BTreeMap<usize, Vec<(LockAnswer, usize)>> = BTreeMap::new();
     for op in &history.operations {
         if let (LockCall::Acquire(lock), Some(said)) = (op.call, op.answer)
@@ -153,7 +153,7 @@ pub fn judge_owners(history: &LockHistory) -> Result<usize, String> {
     Ok(judged)
 }
 
-fn judge_ends(history: &LockHistory) -> Result<usize, String> {
+fn check_session_ends(history: &LockHistory) -> Result<usize, String> {
     let mut gone: BTreeMap<usize, LockAnswer> = BTreeMap::new();
     for op in &history.operations {
         if let (LockCall::Renew, Some(said)) = (op.call, op.answer)
@@ -223,7 +223,7 @@ mod tests {
                 index,
             }),
         });
-        judge(&LockHistory {
+        verify(&LockHistory {
             sessions: vec![terms; 2],
             operations: operations.collect(),
             fastest_ppm: 0,

@@ -37,9 +37,9 @@ pub struct Findings {
 
 /// Lets both KV checkers read a history, without a look at any log.
 pub fn all(history: &History) -> Findings {
-    let verdict = wgl::judge(history, &wgl::Rules::default());
+    let verdict = wgl::verify(history, &wgl::Rules::default());
     let by = |what: Vec<String>| what.into_iter().map(|text| format!("wgl: {text}"));
-    let indexed = indexed::judge(history, &[]).err();
+    let indexed = indexed::verify(history, &[]).err();
     let indexed = indexed.map(|found| {
         let call = &history.operations[found.operation];
         format!(

@@ -8,7 +8,7 @@ use wire::{ShardId, shard_of};
 use super::{Call, Findings, History, Operation, Step};
 
 /// Lets both KV checkers read the history of each shard. Operations are numbered within their shard.
-pub fn judge(history: &History, shards: u16) -> Findings {
+pub fn verify(history: &History, shards: u16) -> Findings {
     if shards == 1 {
         return super::all(history);
     }
@@ -82,8 +82,8 @@ mod tests {
             )
         };
         let history = history(vec![set(0, 9), set(1, 5)]);
-        assert!(judge(&history, 2).violations.is_empty());
-        assert!(!judge(&history, 1).violations.is_empty());
+        assert!(verify(&history, 2).violations.is_empty());
+        assert!(!verify(&history, 1).violations.is_empty());
     }
 
     #[test]
@@ -118,7 +118,7 @@ mod tests {
                 (Call::DestroySession { session }, done.clone()),
                 (Call::Get { key }, Answer::Row(Some(row), 6)),
             ];
-            judge(&history(calls), 2).violations
+            verify(&history(calls), 2).violations
         };
         assert_eq!(violations(""), [""; 0]);
         assert!(violations("s")[0].starts_with("shard 1: "));

@@ -22,7 +22,7 @@ pub struct Options {
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let history = checker::file::read(&options.file)?;
-    let findings = checker::shards::judge(&history, options.shards);
+    let findings = checker::shards::verify(&history, options.shards);
     println!(
         "{} operations, {} objects, {} undecided, {} violations",
         history.operations.len(),

@@ -65,9 +65,9 @@ pub fn run(options: &Options) -> Result<()> {
     })?;
     let parts = crowd.finish();
     let notes = [format!(
-        "{} of {total} bits flipped, each on its own: each in space that is used was noticed, none was taken for the end of the log; {} logs were mended from a peer and compared.",
+        "{} of {total} bits flipped, each on its own: each in space that is used was noticed, none was taken for the end of the log; {} logs were repaired from a peer and compared.",
         sum(&parts, "flips"),
-        sum(&parts, "mended"),
+        sum(&parts, "repaired"),
     )];
     options.common.report("reliability/flips", &parts, &notes)
 }

@@ -38,8 +38,8 @@ const PROOFS: [(&str, Proof); 3] = [
         crash::every_crash_of(seed, u64::MAX)
     }),
     (
-        "power cuts while mending",
-        repair::every_crash_while_mending,
+        "power cuts during repair",
+        repair::every_crash_during_repair,
     ),
     ("power cuts of images", fault_tests::every_crash_of),
 ];

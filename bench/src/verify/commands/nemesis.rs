@@ -470,7 +470,7 @@ impl Run {
             }
             final_checks::read_all(servers, &stage, &mut history)?;
             let mut found = Counts::of(&history);
-            let verdict = final_checks::judge(&history, self.shards, &mut found);
+            let verdict = final_checks::verify(&history, self.shards, &mut found);
             counts.add(&found);
             if found.acknowledged == 0 || rows == 0 {
                 let what = "nothing was acknowledged: the round proves nothing";

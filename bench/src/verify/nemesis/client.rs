@@ -25,7 +25,7 @@ use curia_native::ClientTls;
 use super::{
     endpoints::{Endpoint, Endpoints},
     http::{Http, Mode},
-    link::Heard,
+    link::CallOutcome,
     native::Native,
     random::Dice,
 };
@@ -349,7 +349,7 @@ impl Client {
             false => Mode::Default,
         };
         let called_ns = self.stage.now_ns();
-        let heard = match &mut self.native {
+        let outcome = match &mut self.native {
             Some(native) => native.call(&call, mode),
             None => {
                 let server = self.dice.below(self.http.len());
@@ -357,16 +357,16 @@ impl Client {
             }
         };
         let answered_ns = self.stage.now_ns();
-        let decided = matches!(heard, Heard::Answer(_));
-        let answer = match heard {
-            Heard::Answer(answer) => {
+        let decided = matches!(outcome, CallOutcome::Answer(_));
+        let answer = match outcome {
+            CallOutcome::Answer(answer) => {
                 self.stage.decided.fetch_add(1, Ordering::Relaxed);
                 self.learn(&call, &answer);
                 Some((answered_ns, answer))
             }
-            Heard::Refused => Some((answered_ns, Answer::Refused)),
-            Heard::Unknown => None,
-            Heard::Odd(what) => {
+            CallOutcome::Refused => Some((answered_ns, Answer::Refused)),
+            CallOutcome::Unknown => None,
+            CallOutcome::Odd(what) => {
                 let mut odd = self
                     .stage
                     .odd

@@ -20,7 +20,7 @@ use std::{
 use curia_harness::tool;
 
 use super::{
-    network::tell_kernel,
+    network::write_kernel_file,
     random::Dice,
     recorder::{Loss, Recorder},
 };
@@ -220,8 +220,8 @@ impl Disk {
             Throttle::BytesPerSecond(limit) => (BYTES_LIMIT, limit),
             Throttle::WritesPerSecond(limit) => (WRITES_LIMIT, limit),
         };
-        tell_kernel(&group.join(file), &format!("7:{number} {limit}"))?;
-        tell_kernel(&group.join("cgroup.procs"), &pid.to_string())
+        write_kernel_file(&group.join(file), &format!("7:{number} {limit}"))?;
+        write_kernel_file(&group.join("cgroup.procs"), &pid.to_string())
     }
 
     /// Lets it run at full speed; `pid` is the process if it still runs.
@@ -232,10 +232,10 @@ impl Disk {
         let number = self.device.trim_start_matches("/dev/loop");
         // 0 takes the limit away, also for what waits already.
         for file in [BYTES_LIMIT, WRITES_LIMIT] {
-            tell_kernel(&group.join(file), &format!("7:{number} 0"))?;
+            write_kernel_file(&group.join(file), &format!("7:{number} 0"))?;
         }
         if let Some(pid) = pid {
-            tell_kernel(
+            write_kernel_file(
                 &Path::new(THROTTLE_GROUPS).join("cgroup.procs"),
                 &pid.to_string(),
             )?;

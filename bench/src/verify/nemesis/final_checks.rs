@@ -18,7 +18,7 @@ use curia_harness::tool;
 use super::{
     client::Stage,
     http::{Http, Mode, row},
-    link::Heard,
+    link::CallOutcome,
     servers::Servers,
 };
 use crate::{
@@ -75,7 +75,7 @@ pub fn read_all(servers: &Servers, stage: &Stage, history: &mut History) -> Resu
         for (at, call) in calls {
             let called_ns = stage.now_ns();
             match insist(&mut links[at], &call) {
-                Heard::Answer(answer) => history.operations.push(Operation {
+                CallOutcome::Answer(answer) => history.operations.push(Operation {
                     client: READER + at as u32,
                     call,
                     called_ns,
@@ -92,12 +92,14 @@ pub fn read_all(servers: &Servers, stage: &Stage, history: &mut History) -> Resu
 }
 
 /// Reads until there is an answer: on a busy machine a healed cluster may hold an election, too.
-fn insist(link: &mut Http, read: &Call) -> Heard {
+fn insist(link: &mut Http, read: &Call) -> CallOutcome {
     let deadline = Instant::now() + EQUAL_MAX;
     loop {
         match link.call(read, Mode::Consistent) {
-            Heard::Refused | Heard::Unknown if Instant::now() < deadline => sleep(ASK_EVERY),
-            heard => return heard,
+            CallOutcome::Refused | CallOutcome::Unknown if Instant::now() < deadline => {
+                sleep(ASK_EVERY)
+            }
+            outcome => return outcome,
         }
     }
 }
@@ -181,8 +183,8 @@ impl Counts {
 }
 
 /// Lets both checkers read a history; `Err` with what they found.
-pub fn judge(history: &History, shards: u16, counts: &mut Counts) -> Result<()> {
-    let verdict = checker::shards::judge(history, shards);
+pub fn verify(history: &History, shards: u16, counts: &mut Counts) -> Result<()> {
+    let verdict = checker::shards::verify(history, shards);
     counts.objects += verdict.objects as u64;
     counts.undecided += verdict.undecided.len() as u64;
     counts.violations += verdict.violations.len() as u64;

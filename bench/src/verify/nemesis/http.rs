@@ -13,7 +13,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::link::Heard;
+use super::link::CallOutcome;
 use crate::{
     harness::http::{Response, ResponseReader},
     verify::checker::{Answer, Call, Row, Step},
@@ -68,12 +68,12 @@ impl Http {
     }
 
     /// Makes a call; `mode` is for reads that may not be stale.
-    pub fn call(&mut self, call: &Call, mode: Mode) -> Heard {
+    pub fn call(&mut self, call: &Call, mode: Mode) -> CallOutcome {
         let (method, path, body) = encode(call, mode);
         match self.exchange(method, &path, &body) {
-            Ok(response) => judge(call, &response),
-            Err(Broken::Before) => Heard::Refused,
-            Err(Broken::After) => Heard::Unknown,
+            Ok(response) => classify(call, &response),
+            Err(Broken::Before) => CallOutcome::Refused,
+            Err(Broken::After) => CallOutcome::Unknown,
         }
     }
 
@@ -232,17 +232,17 @@ fn item(step: &Step) -> Value {
 }
 
 /// What an answer says. Texts are those that Consul's clients match on.
-fn judge(call: &Call, response: &Response) -> Heard {
+fn classify(call: &Call, response: &Response) -> CallOutcome {
     let text = String::from_utf8_lossy(&response.body);
     let text = text.trim();
-    let odd = || Heard::Odd(format!("{call:?}: {} {text}", response.status));
-    let done = |ok| Heard::Answer(Answer::Done { ok, index: 0 });
+    let odd = || CallOutcome::Odd(format!("{call:?}: {} {text}", response.status));
+    let done = |ok| CallOutcome::Answer(Answer::Done { ok, index: 0 });
     match (call, response.status) {
         (Call::Get { .. } | Call::GetStale { .. }, 404) => {
-            Heard::Answer(Answer::Row(None, response.index))
+            CallOutcome::Answer(Answer::Row(None, response.index))
         }
         (Call::Get { .. } | Call::GetStale { .. }, 200) => match one_row(&response.body) {
-            Some(row) => Heard::Answer(Answer::Row(Some(row), response.index)),
+            Some(row) => CallOutcome::Answer(Answer::Row(Some(row), response.index)),
             None => odd(),
         },
         (Call::Step(_) | Call::DestroySession { .. }, 200) => match text {
@@ -251,21 +251,23 @@ fn judge(call: &Call, response: &Response) -> Heard {
             _ => odd(),
         },
         (Call::Step(Step::Acquire { .. }), 500) if text.contains("invalid session") => done(false),
-        (Call::Txn(steps), 200) => txn_rows(steps, &response.body)
-            .map_or_else(odd, |rows| Heard::Answer(Answer::Txn { rows, index: 0 })),
-        (Call::Txn(_), 409) => failed_steps(&response.body)
-            .map_or_else(odd, |failed| Heard::Answer(Answer::RolledBack { failed })),
+        (Call::Txn(steps), 200) => txn_rows(steps, &response.body).map_or_else(odd, |rows| {
+            CallOutcome::Answer(Answer::Txn { rows, index: 0 })
+        }),
+        (Call::Txn(_), 409) => failed_steps(&response.body).map_or_else(odd, |failed| {
+            CallOutcome::Answer(Answer::RolledBack { failed })
+        }),
         (Call::CreateSession, 200) => {
             let id = json_of(&response.body).and_then(|json| Some(json["ID"].as_str()?.to_owned()));
             id.map_or_else(odd, |session| {
-                Heard::Answer(Answer::Session { session, index: 0 })
+                CallOutcome::Answer(Answer::Session { session, index: 0 })
             })
         }
-        (_, 500) if text.contains("leadership lost while committing log") => Heard::Unknown,
-        (_, 500) if text.contains("may not have reached every shard") => Heard::Unknown,
-        (_, 500) if text.contains("it may have acted on the request") => Heard::Unknown,
-        (_, 500) if is_promise(text) => Heard::Refused,
-        (_, 429 | 503 | 507) => Heard::Refused,
+        (_, 500) if text.contains("leadership lost while committing log") => CallOutcome::Unknown,
+        (_, 500) if text.contains("may not have reached every shard") => CallOutcome::Unknown,
+        (_, 500) if text.contains("it may have acted on the request") => CallOutcome::Unknown,
+        (_, 500) if is_promise(text) => CallOutcome::Refused,
+        (_, 429 | 503 | 507) => CallOutcome::Refused,
         _ => odd(),
     }
 }
@@ -372,34 +374,34 @@ mod tests {
 
     #[test]
     fn each_answer_proves_what_it_says_and_no_more() {
-        let done = |ok| Heard::Answer(Answer::Done { ok, index: 0 });
+        let done = |ok| CallOutcome::Answer(Answer::Done { ok, index: 0 });
         for (status, body, expected) in [
             (200, "true", done(true)),
             (200, "false", done(false)),
-            (500, "No cluster leader", Heard::Refused),
+            (500, "No cluster leader", CallOutcome::Refused),
             (
                 500,
                 "this server was removed from the cluster",
-                Heard::Refused,
+                CallOutcome::Refused,
             ),
-            (507, "no space left", Heard::Refused),
+            (507, "no space left", CallOutcome::Refused),
             (
                 500,
                 "raft apply failed: leadership lost while committing log",
-                Heard::Unknown,
+                CallOutcome::Unknown,
             ),
         ] {
-            assert_eq!(judge(&set(), &answer(status, body)), expected, "{body}");
+            assert_eq!(classify(&set(), &answer(status, body)), expected, "{body}");
         }
         for (status, body) in [(500, "internal error"), (200, "maybe"), (404, "")] {
             assert!(matches!(
-                judge(&set(), &answer(status, body)),
-                Heard::Odd(_)
+                classify(&set(), &answer(status, body)),
+                CallOutcome::Odd(_)
             ));
         }
         let get = Call::Get { key: "a".into() };
-        let none = Heard::Answer(Answer::Row(None, 7));
-        assert_eq!(judge(&get, &answer(404, "")), none);
+        let none = CallOutcome::Answer(Answer::Row(None, 7));
+        assert_eq!(classify(&get, &answer(404, "")), none);
     }
 
     #[test]

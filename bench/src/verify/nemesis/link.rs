@@ -8,7 +8,7 @@ use crate::verify::checker::Answer;
 
 /// How a call ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum CallOutcome {
     /// It was decided.
     Answer(Answer),
     /// It was promised that nothing happened, or nobody was asked.

@@ -10,7 +10,7 @@ use wire::{Index, KvRow, ReadMode};
 
 use super::{
     http::{APPLICATION_TOKEN, Mode},
-    link::Heard,
+    link::CallOutcome,
 };
 use crate::verify::checker::{Answer, Call, Row, Step};
 
@@ -36,7 +36,7 @@ impl Native {
     }
 
     /// Makes a call. Transactions and sessions are for HTTP.
-    pub fn call(&mut self, call: &Call, mode: Mode) -> Heard {
+    pub fn call(&mut self, call: &Call, mode: Mode) -> CallOutcome {
         if self.client.is_none() {
             let options = ClientOptions {
                 token: APPLICATION_TOKEN.into(),
@@ -52,19 +52,19 @@ impl Native {
             };
         }
         let Some(client) = &mut self.client else {
-            return Heard::Refused;
+            return CallOutcome::Refused;
         };
         let mode = match (call, mode) {
             (Call::GetStale { .. }, _) => ReadMode::Stale,
             (_, Mode::Default) => ReadMode::Default,
             (_, Mode::Consistent) => ReadMode::Consistent,
         };
-        let heard = match call {
+        let outcome = match call {
             Call::Get { key } | Call::GetStale { key } => {
                 let read = client.get(key.as_bytes(), mode);
                 read.map(|read| {
                     let index = read.index.0;
-                    Heard::Answer(Answer::Row(read.value.as_ref().map(row), index))
+                    CallOutcome::Answer(Answer::Row(read.value.as_ref().map(row), index))
                 })
             }
             Call::Step(Step::Set { key, value }) => client
@@ -80,14 +80,14 @@ impl Native {
             Call::Step(Step::DeleteTree { prefix }) => {
                 client.delete_tree(prefix.as_bytes()).map(written)
             }
-            other => return Heard::Odd(format!("not for the native client: {other:?}")),
+            other => return CallOutcome::Odd(format!("not for the native client: {other:?}")),
         };
-        heard.unwrap_or_else(|error| judge(call, &error))
+        outcome.unwrap_or_else(|error| classify(call, &error))
     }
 }
 
-fn written(written: Written) -> Heard {
-    Heard::Answer(Answer::Done {
+fn written(written: Written) -> CallOutcome {
+    CallOutcome::Answer(Answer::Done {
         ok: written.ok,
         index: written.index.0,
     })
@@ -104,14 +104,16 @@ fn row(row: &KvRow) -> Row {
     }
 }
 
-fn judge(call: &Call, error: &ClientError) -> Heard {
+fn classify(call: &Call, error: &ClientError) -> CallOutcome {
     match error {
-        ClientError::OutcomeUnknown(_) => Heard::Unknown,
-        ClientError::Timeout { .. } | ClientError::NoServer { .. } => Heard::Refused,
-        ClientError::Refused(failure) if is_promise(failure.kind) => Heard::Refused,
+        ClientError::OutcomeUnknown(_) => CallOutcome::Unknown,
+        ClientError::Timeout { .. } | ClientError::NoServer { .. } => CallOutcome::Refused,
+        ClientError::Refused(failure) if is_promise(failure.kind) => CallOutcome::Refused,
         // A damaged server that asks its peers for what it lacks.
-        ClientError::Refused(failure) if failure.message.contains("repaired") => Heard::Refused,
-        _ => Heard::Odd(format!("{call:?}: {error:?}")),
+        ClientError::Refused(failure) if failure.message.contains("repaired") => {
+            CallOutcome::Refused
+        }
+        _ => CallOutcome::Odd(format!("{call:?}: {error:?}")),
     }
 }
 

@@ -115,7 +115,7 @@ impl Place {
     }
 
     /// Ends all cuts.
-    pub fn mend(&mut self) -> Result<()> {
+    pub fn end_cuts(&mut self) -> Result<()> {
         self.cuts.heal()
     }
 
@@ -163,7 +163,7 @@ impl Place {
 
     /// Everybody hears everybody again, at once.
     pub fn heal(&mut self) -> Result<()> {
-        self.mend()?;
+        self.end_cuts()?;
         if std::mem::take(&mut self.lossy) {
             tool("nft", &["delete table ip nemesis"]).context(|| "stop losing packets".into())?;
         }
@@ -189,6 +189,6 @@ fn said_once(tried: io::Result<String>) -> bool {
 }
 
 /// A file of the kernel's that takes what is written to it as a command.
-pub(super) fn tell_kernel(path: &Path, text: &str) -> Result<()> {
+pub(super) fn write_kernel_file(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).context(|| format!("write {text:?} to {}", path.display()))
 }

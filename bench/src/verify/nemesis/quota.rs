@@ -5,7 +5,7 @@
 
 use std::{fs, path::PathBuf};
 
-use super::network::tell_kernel;
+use super::network::write_kernel_file;
 use crate::{Context, Result};
 
 const PERIOD_US: usize = 100_000;
@@ -43,7 +43,7 @@ impl Quota {
     }
 
     fn set(&self, file: &str, value: impl ToString) -> Result<()> {
-        tell_kernel(&self.0.join(file), &value.to_string())
+        write_kernel_file(&self.0.join(file), &value.to_string())
     }
 
     /// The number of periods in which the process was stopped.

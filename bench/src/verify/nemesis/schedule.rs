@@ -362,7 +362,7 @@ impl Schedule {
                 self.place.cut(b, a)?;
             }
             self.rest(10, 70);
-            self.place.mend()?;
+            self.place.end_cuts()?;
             self.rest(10, 120);
         }
         Ok(())

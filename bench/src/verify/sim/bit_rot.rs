@@ -154,7 +154,7 @@ impl World {
         };
         *survey = can_be_repaired(&after).then_some(after)?;
         hit.strike(disk);
-        self.tell(|| format!("server {at} rots: {hit:?}"));
+        self.narrate(|| format!("server {at} rots: {hit:?}"));
         self.servers[at].rotten.push(image.map(|name| name.shard));
         self.counts.rotted += 1;
         Some(())

@@ -118,7 +118,7 @@ impl Checks {
     }
 
     /// A client hears an answer, and may tell everybody.
-    pub fn heard(&mut self, shard: ShardId, reply: &Reply) {
+    pub fn take_answer(&mut self, shard: ShardId, reply: &Reply) {
         let index = match reply {
             Reply::Written { index, .. }
             | Reply::Txn { index, .. }
@@ -183,9 +183,9 @@ impl World {
         }
         let core = self.servers[at].core.as_ref().expect("it is up");
         for (shard, member) in core.members() {
-            if let Some(ticket) = member.slept_through() {
+            if let Some(ticket) = member.missed_wake_up() {
                 return Err(format!(
-                    "shard {shard}: server {at} lets request {} wait, which has slept through a change",
+                    "shard {shard}: server {at} lets request {} wait, which has missed a wake-up",
                     self.servers[at].fronts.client_ticket(ticket).0
                 ));
             }

@@ -154,7 +154,7 @@ impl Agents {
     }
 
     /// Looks at the newest state. An agent's session has the agent's id.
-    pub fn look(&mut self, tables: &Tables) -> Result<(), Broken> {
+    pub fn observe(&mut self, tables: &Tables) -> Result<(), Broken> {
         let were_alive: [bool; AGENTS] = std::array::from_fn(|agent| self.is_alive(agent));
         self.catalog = scan(tables, &PeerSet::default());
         for (agent, was_alive) in were_alive.into_iter().enumerate() {
@@ -248,7 +248,7 @@ impl World {
             AgentEvent::Beat(agent) => self.beat(agent),
             AgentEvent::Tick(at) => {
                 self.tick_liveness(at)?;
-                self.tend_replicator(at);
+                self.restart_replicator(at);
                 virtual_ns(TICK) + self.agents().draw.below(MS)
             }
         };
@@ -277,7 +277,7 @@ impl World {
         };
         let need = need(id(agent), &node(agent), &process.catalog, &[]);
         if need != Ok(Need::Registration) {
-            process.presence.heard(id(agent));
+            process.presence.record_heartbeat(id(agent));
             process.heard_ns[agent] = Some(now_ns);
         }
         if !process.presence.reaches_leader() {
@@ -289,7 +289,7 @@ impl World {
                 address: node(agent).address,
                 ..AddressClaim::default()
             };
-            self.tell_leader(at, PresenceMessage::Claim(agent as u64, claim));
+            self.send_to_leader(at, PresenceMessage::Claim(agent as u64, claim));
         } else if !calm {
             let session = Session {
                 id: id(agent).to_string(),
@@ -330,7 +330,7 @@ impl World {
             }
         }
         for (agent, objection, verdict) in verdicts {
-            self.tell(|| format!("leader {at} proposes {verdict:?}"));
+            self.narrate(|| format!("leader {at} proposes {verdict:?}"));
             let is_spared = self.agents().is_settled && self.agents().attached[agent].is_some();
             if let Some(why) = objection.or(is_spared.then_some("while it runs, without faults")) {
                 return Err(format!(
@@ -341,12 +341,12 @@ impl World {
             self.ask_as(Asker::Leader, PRIMARY, at, write);
         }
         if let Some(report) = report {
-            self.tell_leader(at, PresenceMessage::Report(report));
+            self.send_to_leader(at, PresenceMessage::Report(report));
         }
         Ok(())
     }
 
-    fn tell_leader(&mut self, at: usize, message: PresenceMessage) {
+    fn send_to_leader(&mut self, at: usize, message: PresenceMessage) {
         if let Some(leader) = self.servers[at].known_leader(PRIMARY) {
             self.send_presence(at, place_of(leader), message);
         }

@@ -368,7 +368,7 @@ impl World {
     }
 
     /// An answer reached its client.
-    pub(super) fn heard(&mut self, answered: Answered) -> Result<(), Broken> {
+    pub(super) fn take_answer(&mut self, answered: Answered) -> Result<(), Broken> {
         let Answered { ticket, result, .. } = answered;
         self.digest.mix(ticket.0 << 8 | u64::from(result.is_ok()));
         let Some(no) = self.clients.tickets.remove(&ticket) else {
@@ -388,7 +388,7 @@ impl World {
         let shard = ShardId(asking.shard);
         match result {
             Ok(reply) => {
-                self.checks.heard(shard, &reply);
+                self.checks.take_answer(shard, &reply);
                 let decided = self.recorder.shard(shard).decided(ticket.0);
                 // A restore raises the index offset. The restorers' model knows it, and checks their answers.
                 match self.plan.restore_shard == Some(shard) || self.plan.shards == 0 {

@@ -71,7 +71,7 @@ impl World {
                 let directory = &mut self.servers[at].connections.directory;
                 directory.learn(*shard, peers);
             }
-            self.tell(|| match notice {
+            self.narrate(|| match notice {
                 Notice::PeerSet(shard, peers) => {
                     let members = peers.members.iter();
                     let members: Vec<_> = members.map(|it| (it.raft_id.0, it.voter)).collect();
@@ -222,7 +222,7 @@ impl World {
     }
 
     fn admit(&mut self, at: usize, theirs: &Greeting) -> bool {
-        let verdict = match self.servers[at].connections.directory.hear(theirs) {
+        let verdict = match self.servers[at].connections.directory.take_greeting(theirs) {
             Admission::Accept => Ok(()),
             Admission::Refuse(why) => Err(why),
             Admission::Verify(old_address) => {
@@ -233,7 +233,7 @@ impl World {
             }
         };
         if let Err(why) = &verdict {
-            self.tell(|| format!("server {at} refuses a greeting: {why}"));
+            self.narrate(|| format!("server {at} refuses a greeting: {why}"));
         }
         verdict.is_ok()
     }

@@ -95,16 +95,16 @@ impl Datacenters {
     }
 
     /// Looks at a server's state, unless another server has come as far before.
-    pub fn look(&mut self, shard: ShardId, index: Index, tables: &Tables) -> Result<(), Broken> {
+    pub fn observe(&mut self, shard: ShardId, index: Index, tables: &Tables) -> Result<(), Broken> {
         let seen = &mut self.seen[usize::from(shard.0)];
         if index <= *seen {
             return Ok(());
         }
         *seen = index;
         if shard == PRIMARY {
-            self.agents.look(tables)?;
+            self.agents.observe(tables)?;
         }
-        self.replicas.look(shard, tables)
+        self.replicas.observe(shard, tables)
     }
 }
 

@@ -265,7 +265,7 @@ impl World {
         if let Some((name, bit)) = hit {
             // Mostly long enough for the others to elect a leader.
             let for_ns = draw.within(100 * MS, 400 * MS);
-            self.tell(|| format!("server {at} loses its first uncommitted entries in {name}"));
+            self.narrate(|| format!("server {at} loses its first uncommitted entries in {name}"));
             self.crash(at, for_ns);
             self.servers[at].log_disk.flip(&name, bit);
         }

@@ -298,6 +298,7 @@ impl World {
         self.servers[at].fronts.blocking.remove(&answered.ticket);
         self.waiting.remove(&answered.ticket);
         let at_ns = self.now_ns + self.time_draw.within(10_000, MS / 2);
-        self.queue.at(at_ns, Happening::Heard(Box::new(answered)));
+        self.queue
+            .at(at_ns, Happening::Answered(Box::new(answered)));
     }
 }

@@ -175,7 +175,7 @@ impl Holders {
     }
 
     /// Looks at a shard of a server whose state has changed.
-    pub fn look(&mut self, server: &Server, shard: ShardId) -> Result<(), Broken> {
+    pub fn observe(&mut self, server: &Server, shard: ShardId) -> Result<(), Broken> {
         let member = server.core.as_ref().and_then(|core| core.member(shard));
         let (fsm, at) = (member.expect("it has changed").fsm(), usize::from(shard.0));
         let (index, _) = fsm.applied();

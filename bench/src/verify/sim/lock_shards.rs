@@ -152,7 +152,7 @@ impl World {
     }
 
     /// Checks the answers to the lockers, and returns how many were held against time.
-    pub(super) fn judge_lockers(&self) -> Result<usize, Broken> {
+    pub(super) fn check_lockers(&self) -> Result<usize, Broken> {
         let (plan, all) = (&self.plan, &self.lockers.history);
         let is_home = |call| Some(plan.shard_for(call)) == plan.lock_shard;
         let (mut home, mut others): (LockHistory, LockHistory) = (all.clone(), all.clone());
@@ -163,6 +163,6 @@ impl World {
         for operation in others.operations.iter_mut().filter(|it| is_home(it.call)) {
             operation.answer.iter_mut().for_each(|it| it.index = 0);
         }
-        Ok(locks::judge(&home)? + locks::judge_owners(&others)?)
+        Ok(locks::verify(&home)? + locks::check_owners(&others)?)
     }
 }

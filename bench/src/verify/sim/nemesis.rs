@@ -106,7 +106,7 @@ impl World {
         let for_ns = draw.spread(4 * MS, 600 * MS);
         self.digest.mix((kind as u64) << 8 | at as u64);
         self.nemesis.strikes += 1;
-        self.tell(|| format!("{kind:?} strikes server {at} for {} ms", for_ns / MS));
+        self.narrate(|| format!("{kind:?} strikes server {at} for {} ms", for_ns / MS));
         match kind {
             Fault::Crash if self.servers[at].core.is_some() => {
                 match self.plan.has(Fault::Kill) && self.nemesis.kills.chance(500) {
@@ -269,7 +269,7 @@ mod tests {
     /// A planted snapshot fault stops no server, so it must not excuse a server that stops later.
     #[test]
     fn a_planted_fault_excuses_what_it_leads_to_and_nothing_else() {
-        let mut world = World::new(Plan::draw(&Wish::in_peace(1, 100, 3)));
+        let mut world = World::new(Plan::draw(&Wish::without_faults(1, 100, 3)));
         while world.servers[0].core.is_none() {
             world.step().expect("nothing goes wrong yet");
         }

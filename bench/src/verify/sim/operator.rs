@@ -166,7 +166,7 @@ impl World {
     fn add_server(&mut self, node: Node) {
         let at = self.servers.len();
         if at < PLACES_MAX {
-            self.tell(|| format!("server {at} asks to join: {node:?}"));
+            self.narrate(|| format!("server {at} asks to join: {node:?}"));
             let server = Server::new(at, node, &self.plan, &mut self.operator.draw);
             self.servers.push(server);
             let after_ns = self.operator.draw.spread(MS, 200 * MS);
@@ -285,7 +285,7 @@ impl World {
                 node.name = format!("s{number}");
             }
             let for_ns = operator.draw.spread(MS, 200 * MS);
-            self.tell(|| format!("server {at} moves: {:?}", self.servers[at].node));
+            self.narrate(|| format!("server {at} moves: {:?}", self.servers[at].node));
             self.counts.moves += 1;
             self.end_process(at, for_ns);
         }
@@ -313,7 +313,7 @@ impl World {
     }
 
     fn request(&mut self, at: usize, shard: ShardId, operation: Operation, redirects: u32) {
-        self.tell(|| format!("server {at} is asked in shard {shard}: {operation:?}"));
+        self.narrate(|| format!("server {at} is asked in shard {shard}: {operation:?}"));
         self.operator.tickets += 1;
         let ticket = Ticket(FIRST_TICKET + self.operator.tickets);
         let (boot, due_ns) = (self.servers[at].boot, self.now_ns);
@@ -340,7 +340,7 @@ impl World {
     ) -> Result<(), Broken> {
         let asked = self.operator.asked.remove(&ticket).expect("it is awaited");
         let Asked { at, shard, .. } = asked;
-        self.tell(|| format!("server {at} answers {:?}: {result:?}", asked.operation));
+        self.narrate(|| format!("server {at} answers {:?}: {result:?}", asked.operation));
         match result {
             _ if asked.operation == Operation::StepDown => {
                 let mut others = self.operator.asked.values();

@@ -47,7 +47,7 @@ impl World {
 
     /// All servers lose power, and only `survivors` start again, with a peer set of their own.
     pub(super) fn recover_from_outage(&mut self, survivors: &[usize]) -> Result<(), Broken> {
-        self.tell(|| format!("outage: only the servers {survivors:?} are recovered"));
+        self.narrate(|| format!("outage: only the servers {survivors:?} are recovered"));
         self.counts.outages += 1;
         for at in 0..self.servers.len() {
             match survivors.contains(&at) {

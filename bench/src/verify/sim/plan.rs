@@ -160,7 +160,7 @@ impl Wish {
 
     /// A seed with so many operations and servers, and no faults.
     #[cfg(test)]
-    pub fn in_peace(seed: u64, operations: u64, servers: usize) -> Self {
+    pub fn without_faults(seed: u64, operations: u64, servers: usize) -> Self {
         use clap::ValueEnum;
         Self {
             servers: Some(servers),

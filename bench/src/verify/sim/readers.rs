@@ -180,7 +180,12 @@ impl Readers {
     ///
     /// # Errors
     /// The first thing that cannot be.
-    pub fn judge(&self, shard: u16, history: &History, versions: &Versions) -> Result<u64, Broken> {
+    pub fn verify(
+        &self,
+        shard: u16,
+        history: &History,
+        versions: &Versions,
+    ) -> Result<u64, Broken> {
         let known = known(history);
         let same_listing = |listing: &Listing, prefix| {
             let behind = known.partition_point(|(at_ns, _)| *at_ns < listing.called_ns);
@@ -409,7 +414,7 @@ impl World {
         let reader = &mut readers.readers[at];
         match reply {
             Some(Reply::Read(read)) => match read.body {
-                ReadBody::Changes(changes) => reader.hear(changes.to_wire())?,
+                ReadBody::Changes(changes) => reader.take_changes(changes.to_wire())?,
                 ReadBody::List(mut list) => {
                     let mut rows = Vec::new();
                     while list.next_rows(100, usize::MAX, &mut rows) {}
@@ -466,7 +471,7 @@ impl Reader {
         Ok(())
     }
 
-    fn hear(&mut self, told: KvChanges) -> Result<(), Broken> {
+    fn take_changes(&mut self, told: KvChanges) -> Result<(), Broken> {
         if told.gone {
             self.goes_on = false;
             return Ok(());

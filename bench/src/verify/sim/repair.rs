@@ -99,7 +99,7 @@ impl World {
         self.counts.images_lost += u64::from(lost_image.is_some());
         self.counts.repairs_at_once += u64::from(at_once);
         self.counts.repairs_of_most += u64::from(of_most);
-        self.tell(|| format!("server {at} repairs its log, or a snapshot: {lost_image:?}"));
+        self.narrate(|| format!("server {at} repairs its log, or a snapshot: {lost_image:?}"));
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl World {
         {
             return self.start_failed(at, &why);
         }
-        self.tell(|| format!("server {at} is under repair: {}", self.describe_repair(at)));
+        self.narrate(|| format!("server {at} is under repair: {}", self.describe_repair(at)));
         self.advance(at)
     }
 
@@ -213,7 +213,7 @@ impl World {
         server.is_excused();
         self.send_messages(at, &mut effects);
         if is_whole && is_answer {
-            self.judge_repair(at)?;
+            self.check_repair(at)?;
         }
         match useful && !(is_whole && self.nemesis.draw.chance(TAKES_ON)) {
             true => self.advance(at),
@@ -222,7 +222,7 @@ impl World {
     }
 
     /// The present shard is whole, durably: from now on the server is held to what it has settled for.
-    fn judge_repair(&mut self, at: usize) -> Result<(), Broken> {
+    fn check_repair(&mut self, at: usize) -> Result<(), Broken> {
         let own = self.servers[at].id;
         let (starting, _) = self.servers[at].starting();
         let (Some((shard, repair)), Some(observed)) = (starting.startup.repair(), &starting.repair)

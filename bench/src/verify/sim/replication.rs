@@ -208,7 +208,7 @@ impl Port {
 
 impl Replicas {
     /// Looks at the newest state of a datacenter.
-    pub fn look(&mut self, shard: ShardId, tables: &Tables) -> Result<(), Broken> {
+    pub fn observe(&mut self, shard: ShardId, tables: &Tables) -> Result<(), Broken> {
         let listed = Kind::ALL.into_iter().flat_map(|kind| {
             let document = WanQuery::Objects(kind).begin(tables).expect("it is short");
             serde_json::from_slice::<Vec<Object>>(&document.whole()).expect("a list of objects")
@@ -307,7 +307,7 @@ impl World {
     }
 
     /// Ends the replicator of a server's former tenure, and starts that of its present one.
-    pub(super) fn tend_replicator(&mut self, at: usize) {
+    pub(super) fn restart_replicator(&mut self, at: usize) {
         let (tenure, replicas) = (self.tenure_in(at, SECONDARY), self.replicas());
         (replicas.replicators).retain(|_, it| it.at != at || Some(it.tenure) == tenure);
         let has_one = replicas.replicators.values().any(|it| it.at == at);

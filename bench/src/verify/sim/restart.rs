@@ -46,7 +46,7 @@ impl World {
 
     /// The process of a server ends, for so long; what it wrote is in the kernel's hands.
     pub(super) fn end_process(&mut self, at: usize, for_ns: u64) {
-        self.tell(|| {
+        self.narrate(|| {
             format!(
                 "the process of server {at} is killed, for {} ms",
                 for_ns / MS
@@ -59,7 +59,7 @@ impl World {
 
     /// A server's power fails, for so long.
     pub(super) fn crash(&mut self, at: usize, for_ns: u64) {
-        self.tell(|| format!("server {at} loses power for {} ms", for_ns / MS));
+        self.narrate(|| format!("server {at} loses power for {} ms", for_ns / MS));
         let draw = &mut self.disk_draw;
         self.servers[at].lose_power(self.now_ns, &mut || draw.next());
         self.hang_up(at);
@@ -68,7 +68,7 @@ impl World {
 
     /// A server stops for good, and its data is gone.
     pub(super) fn destroy(&mut self, at: usize) {
-        self.tell(|| format!("server {at} is destroyed"));
+        self.narrate(|| format!("server {at} is destroyed"));
         let server = &mut self.servers[at];
         server.kill();
         server.stage = Stage::Destroyed;
@@ -93,7 +93,7 @@ impl World {
         if !self.servers[at].write_failed || !why.contains(LOG_FAILED) {
             return Err(format!("server {at} stopped: {why}"));
         }
-        self.tell(|| format!("server {at} stops: {why}"));
+        self.narrate(|| format!("server {at} stops: {why}"));
         let trace = effects.trace.take();
         *effects = Effects {
             trace,
@@ -126,7 +126,7 @@ impl World {
 
     /// A server cannot start. Like the real process, it stops with the reason and is restarted.
     pub(super) fn start_failed(&mut self, at: usize, why: &str) -> Result<(), Broken> {
-        self.tell(|| format!("server {at} does not start: {why}"));
+        self.narrate(|| format!("server {at} does not start: {why}"));
         let server = &mut self.servers[at];
         let is_damaged = server.forsaken || !server.rotten.is_empty();
         // A planted fault was still to come, or it needs another segment and there is no space.
@@ -153,7 +153,7 @@ impl World {
             Ok(found) => found,
             Err(why) => return self.start_failed(at, &why),
         };
-        self.tell(|| format!("server {at} starts: {recovered:?}"));
+        self.narrate(|| format!("server {at} starts: {recovered:?}"));
         let damaged = curia_shard::repair::damaged(&recovered, &shards(&self.plan));
         self.promises.started(at, &recovered, &damaged)?;
         let whole = recovered.shards.iter();
@@ -185,7 +185,7 @@ impl World {
         }
         let boot = self.servers[at].boot;
         self.servers[at].open(&self.plan, self.now_ns, startup.into_log(), members);
-        self.look_at_states(at, &shards(&self.plan))?;
+        self.observe_states(at, &shards(&self.plan))?;
         let tick_ns = self.now_ns + self.time_draw.below(TICK_NS);
         self.queue.at(tick_ns, Happening::Tick(at, boot));
         self.post(at, Event::Wake);
@@ -193,11 +193,11 @@ impl World {
     }
 
     /// Looks at the states of these shards, which have changed.
-    pub(super) fn look_at_states(&mut self, at: usize, changed: &[ShardId]) -> Result<(), Broken> {
+    pub(super) fn observe_states(&mut self, at: usize, changed: &[ShardId]) -> Result<(), Broken> {
         let core = self.servers[at].core.as_ref().expect("it is up");
         if let Some(shard) = self.lockers.shard.filter(|shard| changed.contains(shard)) {
             let history = &self.lockers.history;
-            self.tenure.look(shard, core, self.now_ns, history);
+            self.tenure.observe(shard, core, self.now_ns, history);
         }
         for shard in changed {
             let member = core.member(*shard).expect("it has changed");
@@ -209,13 +209,13 @@ impl World {
             let level = &mut self.operator.levels[usize::from(shard.0)];
             *level = member.fsm().feature_level().max(*level);
             if let Some(scenario) = &mut self.scenario {
-                scenario.holders.look(&self.servers[at], *shard)?;
+                scenario.holders.observe(&self.servers[at], *shard)?;
             }
             if let Some(datacenters) = &mut self.datacenters {
-                datacenters.look(*shard, index, member.fsm().store().tables())?;
+                datacenters.observe(*shard, index, member.fsm().store().tables())?;
             }
             if self.plan.restore_shard == Some(*shard) {
-                self.restorers.look(
+                self.restorers.observe(
                     index,
                     self.servers[at].rows(*shard),
                     member.fsm().store().tables(),

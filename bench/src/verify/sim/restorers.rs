@@ -85,7 +85,7 @@ impl Restorers {
     }
 
     /// A server has this state at this log index. Digests show that all servers have the same.
-    pub fn look(&mut self, index: Index, rows: BTreeMap<String, Row>, tables: &Tables) {
+    pub fn observe(&mut self, index: Index, rows: BTreeMap<String, Row>, tables: &Tables) {
         let entry = |row: Row| Entry {
             value: row.value,
             lock_index: row.lock_index,
@@ -106,7 +106,7 @@ impl Restorers {
     }
 
     /// Holds answers and states against the log. Returns how many archives were restored.
-    pub fn judge(&self, log: &Shard) -> Result<u64, Broken> {
+    pub fn verify(&self, log: &Shard) -> Result<u64, Broken> {
         let mut decided = BTreeMap::new();
         for (ticket, (request, told)) in &self.asked {
             match log.decided(ticket.0) {

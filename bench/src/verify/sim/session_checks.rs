@@ -62,7 +62,7 @@ pub struct Tenure {
 
 impl Tenure {
     /// Looks at the lockers' shard on a server whose state has changed.
-    pub fn look(&mut self, shard: ShardId, core: &Core, now_ns: u64, history: &LockHistory) {
+    pub fn observe(&mut self, shard: ShardId, core: &Core, now_ns: u64, history: &LockHistory) {
         let Some(member) = core.member(shard) else {
             return;
         };
@@ -109,7 +109,7 @@ impl Tenure {
     ///
     /// # Errors
     /// The first promise that was broken.
-    pub fn judge(
+    pub fn verify(
         &self,
         history: &LockHistory,
         tickets: &[(usize, Ticket)],

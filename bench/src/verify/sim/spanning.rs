@@ -98,7 +98,12 @@ impl Spanning {
         }
     }
 
-    fn judge(&mut self, index: Index, rows: Vec<Vec<KvRow>>, is_exact: bool) -> Result<(), Broken> {
+    fn verify(
+        &mut self,
+        index: Index,
+        rows: Vec<Vec<KvRow>>,
+        is_exact: bool,
+    ) -> Result<(), Broken> {
         let prefix = self.prefix;
         self.seen = index;
         let keys = |rows: &Vec<KvRow>| {
@@ -266,7 +271,7 @@ impl World {
                         .parts
                         .push((shard, it.prefix, listing, watermark));
                 }
-                it.judge(watermark, all, exact)?;
+                it.verify(watermark, all, exact)?;
             }
         }
         self.end_listing();

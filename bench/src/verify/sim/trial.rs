@@ -260,7 +260,7 @@ impl World {
 
     /// Lets the linear-time checker read a shard's history, with the places that the log tells of, and
     /// holds every server's state against the one that it comes to.
-    fn judge(&mut self, shard: u16) -> Result<(), Broken> {
+    fn verify(&mut self, shard: u16) -> Result<(), Broken> {
         let recorded = self.recorder.shard(ShardId(shard));
         let history = &self.clients.histories[usize::from(shard)];
         let mut places = vec![Place::Never; history.operations.len()];
@@ -273,7 +273,7 @@ impl World {
                 places[*operation] = Place::At(index.0);
             }
         }
-        let judged = indexed::judge(history, &places)
+        let judged = indexed::verify(history, &places)
             .map_err(|impossible| format!("shard {shard}: {impossible}"))?;
         self.counts.judged += judged.judged as u64;
         if self.plan.seed % SEARCHED_EVERY == 1 {
@@ -285,7 +285,7 @@ impl World {
             self.counts.undecided += verdict.undecided.len() as u64;
         }
         let versions = &judged.versions;
-        self.counts.reads += self.readers.judge(shard, history, versions)?;
+        self.counts.reads += self.readers.verify(shard, history, versions)?;
         for (at, server) in self.members() {
             let rows = server.rows(ShardId(shard));
             if let Some(difference) = indexed::difference(&judged.model, &rows) {
@@ -296,20 +296,20 @@ impl World {
     }
 
     /// Both checkers of sessions and locks, where clocks do not jump.
-    fn judge_locks(&mut self) -> Result<(), Broken> {
+    fn check_lock_history(&mut self) -> Result<(), Broken> {
         let (Some(shard), false) = (self.lockers.shard, self.plan.has(Fault::ClockJump)) else {
             return Ok(());
         };
         let lockers = &self.lockers;
         let told = self
-            .judge_lockers()
+            .check_lockers()
             .map_err(|why| format!("locks: {why}"))?;
         let recorded = self.recorder.shard(shard);
         let decided = |ticket: curia_shard::Ticket| recorded.decided(ticket.0);
         let calm_ns = self.calm_ns.filter(|_| self.plan.keeps_time());
         let held = self
             .tenure
-            .judge(&lockers.history, &lockers.tickets, decided, calm_ns)?;
+            .verify(&lockers.history, &lockers.tickets, decided, calm_ns)?;
         self.counts.locks += told as u64 + held;
         Ok(())
     }
@@ -329,11 +329,11 @@ impl World {
             ));
         }
         for shard in 0..self.plan.shards {
-            self.judge(shard)?;
+            self.verify(shard)?;
         }
-        self.judge_locks()?;
+        self.check_lock_history()?;
         if let Some(shard) = self.plan.restore_shard {
-            self.counts.restores = self.restorers.judge(self.recorder.shard(shard))?;
+            self.counts.restores = self.restorers.verify(self.recorder.shard(shard))?;
         }
         if let Some(Scenario { holders, .. }) = &self.scenario {
             self.counts.locks += holders.judged;
@@ -372,7 +372,7 @@ fn search(history: &History, places: &[Place]) -> wgl::Verdict {
         memory_bytes_max: SEARCH_BYTES_MAX,
         ..wgl::Rules::default()
     };
-    wgl::judge(&history, &rules)
+    wgl::verify(&history, &rules)
 }
 
 #[cfg(test)]
@@ -385,7 +385,7 @@ mod tests {
     fn a_request_that_nobody_answers_is_noticed() {
         let plan = Plan {
             reads: false,
-            ..Plan::draw(&Wish::in_peace(1, 5, 1))
+            ..Plan::draw(&Wish::without_faults(1, 5, 1))
         };
         let mut world = World::new(plan);
         world.run().expect("nothing is wrong");

@@ -134,7 +134,7 @@ pub enum Happening {
     /// A step of that front of a server.
     Cross(usize, u32, u16, Crossing),
     /// An answer reaches its client.
-    Heard(Box<Answered>),
+    Answered(Box<Answered>),
     /// The connection broke before the answer came.
     CutOff(Ticket),
     /// A client waits no longer.
@@ -280,8 +280,8 @@ impl World {
         places.filter(|at| is_meant(&self.servers[*at])).collect()
     }
 
-    /// Says what goes on, where somebody wants to know.
-    pub(super) fn tell(&self, what: impl FnOnce() -> String) {
+    /// Prints a line about the run, with `--tell`.
+    pub(super) fn narrate(&self, what: impl FnOnce() -> String) {
         if self.plan.tell {
             let at_us = self.now_ns / 1000;
             eprintln!("{:6}.{:03} ms  {}", at_us / 1000, at_us % 1000, what());
@@ -355,8 +355,8 @@ impl World {
             {
                 // An earlier rest may have told it.
                 let core = self.servers[at].core.as_ref();
-                if core.is_some_and(Core::has_commit_to_tell) {
-                    self.post(at, Event::Rest);
+                if core.is_some_and(Core::has_commit_to_broadcast) {
+                    self.post(at, Event::Idle);
                 }
             }
             Happening::Broken(at, peer) => self.disconnect(at, peer),
@@ -387,13 +387,13 @@ impl World {
             Happening::Cross(at, boot, front, what) if self.is_up(at, boot) => {
                 self.cross(at, front, what)
             }
-            Happening::Heard(answered) if self.operator.awaits(answered.ticket) => {
+            Happening::Answered(answered) if self.operator.awaits(answered.ticket) => {
                 self.operated(answered.ticket, Some(answered.result))?;
             }
             Happening::CutOff(ticket) if self.operator.awaits(ticket) => {
                 self.operated(ticket, None)?
             }
-            Happening::Heard(answered) => self.heard(*answered)?,
+            Happening::Answered(answered) => self.take_answer(*answered)?,
             Happening::CutOff(ticket) => self.cut_off(ticket)?,
             Happening::GiveUp(asking) => self.give_up(asking)?,
             Happening::Strike => self.strike(),
@@ -523,7 +523,7 @@ impl World {
             early = (effects.raft.len(), effects.log.len())
         });
         self.counts.turns += 1;
-        self.look_on(at, &mut effects)?;
+        self.record_turn(at, &mut effects)?;
         // More often between two steps, where reads wait with their proofs.
         let one_in = if effects.work.is_left() { 500 } else { 2000 };
         let pause = match self.calm {
@@ -558,7 +558,7 @@ impl World {
     }
 
     /// Lets the recorder see what a turn did.
-    fn look_on(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
+    fn record_turn(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
         let trace = effects.trace.as_mut().expect("it was asked for");
         let installed = !trace.installed.is_empty();
         // A state changes when something is applied, and looking at it takes longer than most turns.
@@ -614,7 +614,7 @@ impl World {
                 .mix(applied.0 ^ replica.term().0 << 40 ^ replica.commit().0 << 20);
         }
         if !changed.is_empty() {
-            self.look_at_states(at, &changed)?;
+            self.observe_states(at, &changed)?;
         }
         for shard in led.into_iter().flatten() {
             self.try_commit(shard, at)?;
@@ -693,7 +693,7 @@ impl World {
         let server = &self.servers[at];
         let boot = server.boot;
         let core = server.core.as_ref().expect("it is up");
-        if core.has_commit_to_tell() {
+        if core.has_commit_to_broadcast() {
             let rest_ns = self.time_draw.within(MS / 20, MS);
             self.queue
                 .at(self.now_ns + rest_ns, Happening::Rest(at, boot));

@@ -27,7 +27,7 @@ use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wai
 
 use crate::{
     service::{Agent, now_ms, random_below},
-    sync::{Seen, Telling, portions},
+    sync::{CatalogUpdate, Seen, portions},
 };
 
 /// Between two comparisons of everything (Consul: `aeInterval`).
@@ -92,12 +92,12 @@ impl<G: Gateway> AntiEntropy<G> {
             let items = self.agent.with_local(|local| local.take_unsynced());
             let compares = self.seen.is_none();
             (self.refused, self.lacked_space) = (false, false);
-            let told = self.step(&items).await;
-            if told.is_err() {
+            let result = self.step(&items).await;
+            if result.is_err() {
                 self.agent.with_local(|local| local.not_synced(items));
             }
-            self.agent.told(told.is_ok().then_some(version));
-            match told {
+            self.agent.record_sync(result.is_ok().then_some(version));
+            match result {
                 Ok(()) if self.refused && !compares => {
                     self.seen = None;
                     sleep(pause).await;
@@ -170,10 +170,10 @@ impl<G: Gateway> AntiEntropy<G> {
                         .with_local(|local| local.override_tags(&id, &tags));
                 }
                 let all = self.agent.with_local(|local| seen.all(local));
-                let node = seen.node_telling(&self.agent.own());
+                let node = seen.node_update(&self.agent.own());
                 self.seen = Some(seen);
                 if let Some(node) = node {
-                    self.tell(node).await?;
+                    self.send(node).await?;
                 }
                 self.agent.after_sync().await;
                 all.into_iter().chain(items.iter().cloned()).collect()
@@ -183,44 +183,44 @@ impl<G: Gateway> AntiEntropy<G> {
             .agent
             .with_local(|local| portions(local, items, COMPARED_AT_ONCE));
         for portion in all {
-            self.tell_all(portion).await?;
+            self.send_all(portion).await?;
             curia_runtime::task::yield_now().await;
         }
         Ok(())
     }
 
-    async fn tell_all(&mut self, items: BTreeSet<Item>) -> Result<(), Failure> {
+    async fn send_all(&mut self, items: BTreeSet<Item>) -> Result<(), Failure> {
         let Some(seen) = &self.seen else {
             return Ok(());
         };
         let own = self.agent.own();
-        let tellings = self
+        let updates = self
             .agent
-            .with_local(|local| seen.tellings(local, &own, now_ms(), &items));
-        for telling in tellings {
-            self.tell(telling).await?;
+            .with_local(|local| seen.updates(local, &own, now_ms(), &items));
+        for update in updates {
+            self.send(update).await?;
         }
         Ok(())
     }
 
-    /// Tells the catalog. What it refuses is said in the log, and again with the next comparison
+    /// Sends an update to the catalog. What it refuses is logged, and again with the next comparison
     /// of everything; what failed otherwise is found again by it.
-    async fn tell(&mut self, mut telling: Telling) -> Result<(), Failure> {
+    async fn send(&mut self, mut update: CatalogUpdate) -> Result<(), Failure> {
         if !Feature::Locality.is_on(self.gateway.feature_level()) {
-            self.withheld |= telling.remove_localities();
+            self.withheld |= update.remove_localities();
         }
-        let Some(telling) = self.allowed(telling).await? else {
+        let Some(update) = self.allowed(update).await? else {
             return Ok(());
         };
-        let command = telling.command();
-        let told = match Command::decode(&command).err() {
-            None => self.gateway.sync(command, self.tokens(&telling)).await,
+        let command = update.command();
+        let result = match Command::decode(&command).err() {
+            None => self.gateway.sync(command, self.tokens(&update)).await,
             // The command is too long, so a retry would fail too.
             Some(error) => Err(Failure::new(FailureKind::Refused, error.to_string())),
         };
-        match told {
+        match result {
             Ok(_) => {
-                log::debug!(target: "agent", "synced: {:?}", telling.items);
+                log::debug!(target: "agent", "synced: {:?}", update.items);
             }
             Err(failure)
                 if matches!(failure.kind, FailureKind::Refused | FailureKind::Forbidden) =>
@@ -228,24 +228,24 @@ impl<G: Gateway> AntiEntropy<G> {
                 log::warn!(
                     target: "agent",
                     "the catalog refuses a local registration: {:?}: {}",
-                    telling.items,
+                    update.items,
                     failure.message
                 );
                 self.refused = true;
                 return Ok(());
             }
             Err(failure) if failure.kind == FailureKind::DiskFull => {
-                return self.tell_singly(telling, &failure).await;
+                return self.send_singly(update, &failure).await;
             }
             Err(failure) => return Err(failure),
         }
         if let Some(seen) = &mut self.seen {
-            seen.told(&telling.op);
+            seen.record(&update.op);
         }
-        if let RecordOp::Register(request) = &telling.op {
+        if let RecordOp::Register(request) = &update.op {
             self.agent.with_local(|local| {
                 for check in &request.checks {
-                    local.output_told(&check.check_id, &check.output);
+                    local.output_synced(&check.check_id, &check.output);
                 }
             });
         }
@@ -254,35 +254,39 @@ impl<G: Gateway> AntiEntropy<G> {
 
     /// Sends each check of an update that found no space by itself: the servers may still take a new status. A
     /// service is not sent without its checks, because it would count as healthy.
-    async fn tell_singly(&mut self, telling: Telling, failure: &Failure) -> Result<(), Failure> {
-        log::warn!(target: "agent", "the catalog has no space for a local registration: {:?}: {}", telling.items, failure.message);
+    async fn send_singly(
+        &mut self,
+        update: CatalogUpdate,
+        failure: &Failure,
+    ) -> Result<(), Failure> {
+        log::warn!(target: "agent", "the catalog has no space for a local registration: {:?}: {}", update.items, failure.message);
         self.lacked_space = true;
-        if telling.items.len() <= 1 {
+        if update.items.len() <= 1 {
             return Ok(());
         }
-        for item in telling
+        for item in update
             .items
             .iter()
             .filter(|it| matches!(it, Item::Check(_)))
         {
-            let others = telling
+            let others = update
                 .items
                 .iter()
                 .filter(|it| *it != item)
                 .cloned()
                 .collect();
             let seen = self.seen.as_ref();
-            if let Some(single) = seen.and_then(|seen| telling.clone().without(&others, seen)) {
-                Box::pin(self.tell(single)).await?;
+            if let Some(single) = seen.and_then(|seen| update.clone().without(&others, seen)) {
+                Box::pin(self.send(single)).await?;
             }
         }
         Ok(())
     }
 
     /// The tokens with which the items of a command were registered.
-    fn tokens(&self, telling: &Telling) -> Vec<String> {
+    fn tokens(&self, update: &CatalogUpdate) -> Vec<String> {
         self.agent.with_local(|local| {
-            let tokens = telling.items.iter().filter_map(|item| match item {
+            let tokens = update.items.iter().filter_map(|item| match item {
                 Item::Service(id) => Some(&local.services().get(id)?.definition.token),
                 Item::Check(id) => Some(&local.checks().get(id)?.definition.token),
             });
@@ -292,9 +296,9 @@ impl<G: Gateway> AntiEntropy<G> {
     }
 
     /// The part of an update that its tokens allow. The rest is logged with Consul's message.
-    async fn allowed(&self, telling: Telling) -> Result<Option<Telling>, Failure> {
-        let RecordOp::Register(request) = &telling.op else {
-            return Ok(Some(telling));
+    async fn allowed(&self, update: CatalogUpdate) -> Result<Option<CatalogUpdate>, Failure> {
+        let RecordOp::Register(request) = &update.op else {
+            return Ok(Some(update));
         };
         let node = &request.node;
         if !request.skip_node_update {
@@ -302,7 +306,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 .authorizer
                 .may_write(Bearer::Agent, Resource::Node, node);
             if may.await? {
-                return Ok(Some(telling));
+                return Ok(Some(update));
             }
             log::warn!(target: "agent", "Node info update blocked by ACLs");
             return Ok(None);
@@ -340,9 +344,9 @@ impl<G: Gateway> AntiEntropy<G> {
             }
         }
         let Some(seen) = &self.seen else {
-            return Ok(Some(telling));
+            return Ok(Some(update));
         };
-        Ok(telling.without(&forbidden, seen))
+        Ok(update.without(&forbidden, seen))
     }
 
     /// What the catalog holds of this node.

@@ -12,7 +12,7 @@ use std::{
     rc::Rc,
 };
 
-use curia_runtime::{notify::News, resolve::resolve_host, worker_thread::WorkerThread};
+use curia_runtime::{notify::Notifier, resolve::resolve_host, worker_thread::WorkerThread};
 
 use crate::slots::Slots;
 
@@ -35,7 +35,7 @@ pub(crate) struct Resolver {
 #[derive(Default)]
 struct Lookup {
     found: OnceCell<Result<Vec<SocketAddr>, String>>,
-    ended: News,
+    ended: Notifier,
 }
 
 impl Resolver {
@@ -88,7 +88,7 @@ impl Resolver {
                 let found = found.map_err(|error| format!("dial tcp: lookup {host}: {error}"));
                 resolver.lookups.borrow_mut().remove(&host);
                 lookup.found.get_or_init(|| found);
-                lookup.ended.tell();
+                lookup.ended.notify_all();
             };
             curia_runtime::spawn_local(run).detach();
         }

@@ -19,12 +19,12 @@ use curia_registry::{
     configured::Configured,
     events::{Events, UserEvent},
     local::{Check, CheckKind, Local, Status, script_refusal},
-    request::{AgentReply, AgentRequest, answer, events_heard},
+    request::{AgentReply, AgentRequest, answer, list_events},
     tokens,
     tokens::{TokenKind, Tokens},
 };
 use curia_runtime::{
-    notify::{News, Signal},
+    notify::{Notifier, Signal},
     pacing::{self, Work},
     sync::Semaphore,
     timer::{self, sleep},
@@ -44,7 +44,7 @@ use crate::{
 };
 
 /// Longest wait of a registration for its sync to the catalog.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Between two looks for services that have been critical for too long (Consul: 30 s).
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
@@ -80,17 +80,17 @@ pub struct Agent {
     pub(crate) retry: Signal,
     seen_version: Cell<u64>,
     /// The version of the registrations that is synced; `u64::MAX` while syncs fail or none runs.
-    told_version: Cell<u64>,
-    told_news: News,
+    synced_version: Cell<u64>,
+    synced: Notifier,
     seen_generations: Cell<u64>,
-    news: News,
+    change_waiters: Notifier,
     events: RefCell<Events>,
-    event_news: News,
-    tell_peers: TellPeers,
+    event_received: Notifier,
+    broadcast_event: BroadcastEvent,
 }
 
 /// Sends a user event to all servers that are connected.
-pub type TellPeers = Box<dyn Fn(&UserEvent)>;
+pub type BroadcastEvent = Box<dyn Fn(&UserEvent)>;
 
 /// The clock of TTLs, ms.
 pub(crate) fn now_ms() -> u64 {
@@ -115,7 +115,7 @@ impl Agent {
         data: PathBuf,
         tokens: Arc<Tokens>,
         configured: Configured,
-        tell_peers: TellPeers,
+        broadcast_event: BroadcastEvent,
     ) -> Rc<Self> {
         let mut local = Local::new(&own.node.node);
         // As Consul does: services of the files, then those of clients, which checks of the files may be
@@ -152,13 +152,13 @@ impl Agent {
             changed: Signal::default(),
             retry: Signal::default(),
             seen_version: Cell::new(0),
-            told_version: Cell::new(u64::MAX),
-            told_news: News::default(),
+            synced_version: Cell::new(u64::MAX),
+            synced: Notifier::default(),
             seen_generations: Cell::new(0),
-            news: News::default(),
+            change_waiters: Notifier::default(),
             events: RefCell::default(),
-            event_news: News::default(),
-            tell_peers,
+            event_received: Notifier::default(),
+            broadcast_event,
         });
         curia_runtime::spawn_local(Rc::clone(&agent).expire()).detach();
         curia_runtime::spawn_local(Rc::clone(&agent).reap()).detach();
@@ -202,20 +202,20 @@ impl Agent {
     }
 
     /// Records the synced version; `None` after a failed sync.
-    pub(crate) fn told(&self, version: Option<u64>) {
-        self.told_version.set(version.unwrap_or(u64::MAX));
-        self.told_news.tell();
+    pub(crate) fn record_sync(&self, version: Option<u64>) {
+        self.synced_version.set(version.unwrap_or(u64::MAX));
+        self.synced.notify_all();
     }
 
     /// Waits until the current registrations are synced, because the caller may query the catalog next.
     async fn catalog_knows(&self) {
         let version = self.local.borrow().version();
-        let told = async {
-            while self.told_version.get() < version {
-                self.told_news.next().await;
+        let synced = async {
+            while self.synced_version.get() < version {
+                self.synced.next().await;
             }
         };
-        timer::timeout(TOLD_WITHIN, told).await;
+        timer::timeout(SYNC_WAIT_MAX, synced).await;
     }
 
     /// Persists the changes that no request waits for.
@@ -239,10 +239,10 @@ impl Agent {
                 name,
                 index,
                 wait_ms,
-            } => return self.heard_since(&name, index, wait_ms).await,
+            } => return self.events_since(&name, index, wait_ms).await,
             request => request,
         };
-        let told = matches!(request, AgentRequest::UpdateCheck { .. });
+        let is_check_update = matches!(request, AgentRequest::UpdateCheck { .. });
         let reads = matches!(
             request,
             AgentRequest::Services
@@ -258,7 +258,7 @@ impl Agent {
         if reads {
             return reply;
         }
-        let same_status = told && self.local.borrow().version() == version;
+        let same_status = is_check_update && self.local.borrow().version() == version;
         self.after_change();
         if same_status {
             // A TTL update with the same status is persisted later, so that each does not cost a write.
@@ -313,27 +313,27 @@ impl Agent {
 
     fn fire(&self, mut event: UserEvent) -> AgentReply {
         event.ltime = self.events.borrow_mut().next_ltime();
-        (self.tell_peers)(&event);
-        self.hear(event);
+        (self.broadcast_event)(&event);
+        self.receive_event(event);
         AgentReply::Done
     }
 
     /// An event that this server, or another, has fired.
-    pub fn hear(&self, event: UserEvent) {
+    pub fn receive_event(&self, event: UserEvent) {
         if !event.concerns(&self.local.borrow()) {
             return;
         }
         log::debug!(target: "agent", "new user event: event_name={} event_id={}", event.name, event.id);
-        if self.events.borrow_mut().heard(event) {
-            self.event_news.tell();
+        if self.events.borrow_mut().insert(event) {
+            self.event_received.notify_all();
         }
     }
 
-    async fn heard_since(&self, name: &str, index: u64, wait_ms: u32) -> AgentReply {
-        let listing = || events_heard(&self.events.borrow(), name);
+    async fn events_since(&self, name: &str, index: u64, wait_ms: u32) -> AgentReply {
+        let listing = || list_events(&self.events.borrow(), name);
         let differs = async {
             while matches!(listing(), AgentReply::Events { index: now, .. } if now == index) {
-                self.event_news.next().await;
+                self.event_received.next().await;
             }
         };
         if index > 0 {
@@ -348,7 +348,7 @@ impl Agent {
         self.timers.ring();
         if self.seen_version.replace(version) != version {
             self.changed.ring();
-            self.news.tell();
+            self.change_waiters.notify_all();
         }
         // TTL updates are frequent, and start no task.
         let generations = self.local.borrow().generations();
@@ -399,7 +399,7 @@ impl Agent {
                 };
                 match self.answer(ask) {
                     AgentReply::Document { hash: now, .. } if now == hash => {
-                        self.news.next().await;
+                        self.change_waiters.next().await;
                     }
                     _ => return,
                 }

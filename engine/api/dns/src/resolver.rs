@@ -161,7 +161,7 @@ impl Resolver {
 
     /// SERVFAIL for each of the requests, with the reason in the log.
     pub(crate) fn fail(&self, requests: &[Request], why: &str) -> Vec<Vec<u8>> {
-        if let Some(others) = self.warnings.speak(Instant::now()) {
+        if let Some(others) = self.warnings.admit(Instant::now()) {
             let (name, others) = (requests[0].query.name().to_ascii(), left_out(others));
             log::warn!(target: "agent.dns", "cannot answer {name}: {why}{others}");
         }

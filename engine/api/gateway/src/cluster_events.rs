@@ -92,7 +92,7 @@ impl ClusterEvents {
             let write = |log: EventLog| replace_file(&Dir::open(&data_dir)?, FILE, &log.encode());
             let mut pause = WRITE_PAUSE;
             if let Some(Err(error)) = unsaved.map(write) {
-                if warnings.speak(Instant::now()).is_some() {
+                if warnings.admit(Instant::now()).is_some() {
                     log::warn!(
                         target: "agent.server",
                         "cannot write {FILE} in -data-dir: {error}; a restart would lose the latest events"

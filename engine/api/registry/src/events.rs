@@ -160,8 +160,8 @@ impl Events {
         self.ltime
     }
 
-    /// An event that concerns this server was heard of. False if it was before.
-    pub fn heard(&mut self, event: UserEvent) -> bool {
+    /// Records a received event that concerns this server. Returns false if it is a duplicate.
+    pub fn insert(&mut self, event: UserEvent) -> bool {
         self.ltime = self.ltime.max(event.ltime);
         if self.last.iter().any(|known| known.id == event.id) {
             return false;
@@ -207,16 +207,16 @@ mod tests {
         let mut events = Events::default();
         assert_eq!(events.listing(""), (1, vec![]));
         for n in 0..=255 {
-            assert!(events.heard(event(n, "a", [""; 3])));
+            assert!(events.insert(event(n, "a", [""; 3])));
         }
-        assert!(!events.heard(event(7, "a", [""; 3])));
+        assert!(!events.insert(event(7, "a", [""; 3])));
         assert_eq!(events.listing("").1.len(), EVENTS_MAX);
         let other = UserEvent {
             ltime: 40,
             id: "0191f3ab-00ff-4c2d-9e7a-0123456789ab".into(),
             ..event(0, "b", [""; 3])
         };
-        events.heard(other);
+        events.insert(other);
         let (index, found) = events.listing("");
         assert_eq!(
             (found.len(), &*found[0].id),

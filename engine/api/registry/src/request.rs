@@ -183,7 +183,7 @@ struct Counts {
 }
 
 /// Events of a name, and their index.
-pub fn events_heard(events: &Events, name: &str) -> AgentReply {
+pub fn list_events(events: &Events, name: &str) -> AgentReply {
     let (index, events) = events.listing(name);
     let json = serde_json::to_vec(&events).expect("plain data into memory");
     AgentReply::Events {
@@ -220,12 +220,12 @@ pub fn answer(
             let check = local.checks().get(&id);
             return AgentReply::Owner(check.map(|check| check.service_name.clone()));
         }
-        Ask::Events { name, .. } => return events_heard(events, &name),
+        Ask::Events { name, .. } => return list_events(events, &name),
         // Not of what is registered: the agent does it itself.
         Ask::SetToken { .. } => return AgentReply::Done,
         Ask::Fire { event } => {
             if event.concerns(local) {
-                events.heard(*event);
+                events.insert(*event);
             }
             return AgentReply::Done;
         }

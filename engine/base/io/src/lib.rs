@@ -24,6 +24,7 @@ mod perform;
 pub mod private;
 mod probe;
 mod readiness;
+mod released_names;
 mod replace;
 mod ring;
 pub mod sector;

@@ -88,9 +88,9 @@ pub struct Ring {
     /// The task that drives the ring, when it has found nothing to do.
     driver: RefCell<Option<Waker>>,
     /// The task that has work to do when the executor is idle.
-    idler: RefCell<Option<Waker>>,
-    rests: Cell<u64>,
-    stirred: Cell<bool>,
+    idle_waker: RefCell<Option<Waker>>,
+    idle_count: Cell<u64>,
+    is_busy: Cell<bool>,
 }
 
 impl Ring {
@@ -137,9 +137,9 @@ impl Ring {
             log_done_at: Cell::new(Instant::now()),
             wakers: Cell::default(),
             driver: RefCell::default(),
-            idler: RefCell::default(),
-            rests: Cell::new(0),
-            stirred: Cell::new(false),
+            idle_waker: RefCell::default(),
+            idle_count: Cell::new(0),
+            is_busy: Cell::new(false),
         })
     }
 
@@ -165,7 +165,8 @@ impl Ring {
     }
 
     /// A descriptor that becomes readable (8 bytes) when something has completed, unless
-    /// [quiet](Self::quieten). On epoll it announces only the log's operations, and is never quiet.
+    /// [suppressed](Self::set_eventfd_suppressed). On epoll it announces only the log's operations, and is never
+    /// suppressed.
     ///
     /// # Errors
     /// When the process has no descriptor left.
@@ -173,14 +174,14 @@ impl Ring {
         Ok(self.event.share()?.into_fd())
     }
 
-    /// Whether the event stays silent: it does while the ring is looked at anyway.
-    pub fn quieten(&self, quiet: bool) {
+    /// Sets whether completions leave the eventfd unsignalled. That saves time while the ring is polled anyway.
+    pub fn set_eventfd_suppressed(&self, suppressed: bool) {
         if self.epoll().is_some() {
             return;
         }
         let mut uring = self.uring().borrow_mut();
         let completions = uring.completion();
-        if quiet {
+        if suppressed {
             completions.disable_eventfd();
         } else {
             completions.enable_eventfd();
@@ -210,7 +211,7 @@ impl Ring {
         // SAFETY: the caller's promise.
         let pushed = unsafe { self.uring().borrow_mut().submission().push(entry) };
         pushed.map_err(|_| io::Error::other("io_uring accepts no submissions"))?;
-        self.stir();
+        self.mark_busy();
         Ok(())
     }
 
@@ -349,7 +350,7 @@ impl Ring {
 
     /// The log's operations have answers.
     pub(crate) fn wake_log(&self) {
-        self.stir();
+        self.mark_busy();
         let waker = self.log_waker.take();
         waker.into_iter().for_each(Waker::wake);
     }
@@ -370,34 +371,34 @@ impl Ring {
 
     /// Notes that this executor has work under way: the task that drives the ring checks again before it
     /// sleeps.
-    pub fn stir(&self) {
-        self.stirred.set(true);
+    pub fn mark_busy(&self) {
+        self.is_busy.set(true);
         let driver = self.driver.take();
         driver.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether it was stirred since the last look.
-    pub fn take_stirred(&self) -> bool {
-        self.stirred.take()
+    /// Whether [`Self::mark_busy`] was called since the last call of this.
+    pub fn take_busy(&self) -> bool {
+        self.is_busy.take()
     }
 
-    /// Ready when the executor has come to rest since `rests` was last set; sets it.
-    pub fn poll_rest(&self, rests: &mut u64, cx: &mut Context<'_>) -> Poll<()> {
-        if std::mem::replace(rests, self.rests.get()) != self.rests.get() {
+    /// Ready when the executor has become idle since `idle_count` was last set; sets it.
+    pub fn poll_idle(&self, idle_count: &mut u64, cx: &mut Context<'_>) -> Poll<()> {
+        if std::mem::replace(idle_count, self.idle_count.get()) != self.idle_count.get() {
             return Poll::Ready(());
         }
-        *self.idler.borrow_mut() = Some(cx.waker().clone());
+        *self.idle_waker.borrow_mut() = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    /// The driver found nothing to do for a while.
-    pub fn rest(&self) {
-        self.rests.set(self.rests.get() + 1);
-        let idler = self.idler.take();
-        idler.into_iter().for_each(Waker::wake);
+    /// Notes that the driver has found nothing to do for a while.
+    pub fn mark_idle(&self) {
+        self.idle_count.set(self.idle_count.get() + 1);
+        let idle_waker = self.idle_waker.take();
+        idle_waker.into_iter().for_each(Waker::wake);
     }
 
-    /// The driver sleeps; it is woken with the next [`stir`](Self::stir).
+    /// The driver sleeps; it is woken with the next [`mark_busy`](Self::mark_busy).
     pub fn park(&self, driver: Waker) {
         self.routed_at.set(None);
         *self.driver.borrow_mut() = Some(driver);

@@ -29,7 +29,7 @@ use crate::{
 const ACCEPTS_AT_ONCE: usize = 32;
 
 /// Between two lines of log about connections that cannot be accepted.
-const COMPLAINTS_PAUSE: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a connection is closed as soon as it comes.
 const SHORT: &str = "the last descriptors are kept for the log and for other servers; raise the limit of open files (ulimit -n)";
@@ -97,9 +97,9 @@ async fn accept_while(
     serve: impl Fn(Socket),
     refuse: impl Fn(&Socket),
 ) {
-    let complaints = LogThrottle::new(COMPLAINTS_PAUSE);
+    let log_throttle = LogThrottle::new(WARNING_INTERVAL);
     let complain = |why: &dyn Display| {
-        if let Some(others) = complaints.speak(Instant::now()) {
+        if let Some(others) = log_throttle.admit(Instant::now()) {
             let others = left_out(others);
             log::warn!(target: "agent.server", "cannot accept a connection: {why}{others}");
         }

@@ -12,8 +12,8 @@ use std::{
 #[derive(Debug)]
 pub struct LogThrottle {
     pause: Duration,
-    said_at: Cell<Option<Instant>>,
-    left_out: Cell<u64>,
+    logged_at: Cell<Option<Instant>>,
+    suppressed: Cell<u64>,
 }
 
 impl LogThrottle {
@@ -21,26 +21,26 @@ impl LogThrottle {
     pub fn new(pause: Duration) -> Self {
         Self {
             pause,
-            said_at: Cell::new(None),
-            left_out: Cell::new(0),
+            logged_at: Cell::new(None),
+            suppressed: Cell::new(0),
         }
     }
 
     /// Records an event at `now`. If it is to be logged, returns how many were suppressed since the last line.
-    pub fn speak(&self, now: Instant) -> Option<u64> {
-        let said_at = self.said_at.get();
-        if said_at.is_some_and(|at| now.saturating_duration_since(at) < self.pause) {
-            self.left_out.set(self.left_out.get() + 1);
+    pub fn admit(&self, now: Instant) -> Option<u64> {
+        let logged_at = self.logged_at.get();
+        if logged_at.is_some_and(|at| now.saturating_duration_since(at) < self.pause) {
+            self.suppressed.set(self.suppressed.get() + 1);
             return None;
         }
-        self.said_at.set(Some(now));
-        Some(self.left_out.take())
+        self.logged_at.set(Some(now));
+        Some(self.suppressed.take())
     }
 }
 
-/// What to put behind a line before which `left_out` others were left out.
-pub fn left_out(left_out: u64) -> String {
-    match left_out {
+/// What to put behind a line before which `suppressed` others were left out.
+pub fn left_out(suppressed: u64) -> String {
+    match suppressed {
         0 => String::new(),
         others => format!(" ({others} more like it were not logged)"),
     }
@@ -55,14 +55,14 @@ mod tests {
         let throttle = LogThrottle::new(Duration::from_secs(1));
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
-        assert_eq!(throttle.speak(at(0)), Some(0));
+        assert_eq!(throttle.admit(at(0)), Some(0));
         for ms in 0..999 {
-            assert_eq!(throttle.speak(at(ms)), None);
+            assert_eq!(throttle.admit(at(ms)), None);
         }
-        assert_eq!(throttle.speak(at(1000)), Some(999));
-        assert_eq!(throttle.speak(at(1999)), None);
-        assert_eq!(throttle.speak(at(5000)), Some(1));
-        assert_eq!(throttle.speak(at(7000)), Some(0));
+        assert_eq!(throttle.admit(at(1000)), Some(999));
+        assert_eq!(throttle.admit(at(1999)), None);
+        assert_eq!(throttle.admit(at(5000)), Some(1));
+        assert_eq!(throttle.admit(at(7000)), Some(0));
     }
 
     #[test]

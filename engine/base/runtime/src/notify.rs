@@ -35,11 +35,11 @@ impl Signal {
 
 /// Wakes all waiting tasks at the next notification.
 #[derive(Default)]
-pub struct News(RefCell<Vec<oneshot::Sender<()>>>);
+pub struct Notifier(RefCell<Vec<oneshot::Sender<()>>>);
 
-impl News {
-    /// There are some.
-    pub fn tell(&self) {
+impl Notifier {
+    /// Wakes the tasks that wait now.
+    pub fn notify_all(&self) {
         for waiting in self.0.take() {
             // The waiter may have been dropped.
             let _ = waiting.send(());
@@ -48,10 +48,10 @@ impl News {
 
     /// Waits for the next.
     pub async fn next(&self) {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.0.borrow_mut().retain(|other| !other.is_canceled());
-        self.0.borrow_mut().push(tell);
+        self.0.borrow_mut().push(sender);
         // The sender is dropped only after it has sent.
-        let _ = told.await;
+        let _ = receiver.await;
     }
 }

@@ -80,7 +80,7 @@ impl RawStream {
                     Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                     read => {
                         self.drained = matches!(read, Ok(read) if read > 0 && read < buf.len());
-                        self.ring.stir();
+                        self.ring.mark_busy();
                         return Poll::Ready(read);
                     }
                 }
@@ -129,7 +129,7 @@ impl RawStream {
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 sent => {
-                    self.ring.stir();
+                    self.ring.mark_busy();
                     return Poll::Ready(sent);
                 }
             }

@@ -48,7 +48,7 @@ use crate::{
 /// How long a busy executor sleeps in its ring before it sleeps in glommio.
 pub const LINGER: Duration = Duration::from_millis(1);
 
-/// Rounds without a stir after which nothing is left to run. One would do, if tasks did not wake
+/// Rounds without activity after which nothing is left to run. One would do, if tasks did not wake
 /// tasks that touch nothing themselves.
 const QUIET_ROUNDS: u32 = 2;
 
@@ -97,11 +97,11 @@ pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
     };
     pacing::reset();
     CURRENT.set(Some((executor::id(), Rc::clone(&ring))));
-    spawn_local(hear(Rc::clone(&ring), Arc::clone(&bell))).detach();
+    spawn_local(drain_bell(Rc::clone(&ring), Arc::clone(&bell))).detach();
     let driver = Driver {
         ring: Rc::clone(&ring),
         bell,
-        heard: 0,
+        rings_seen: 0,
         rung,
     };
     spawn_local(driver.run()).detach();
@@ -139,7 +139,7 @@ impl Bell {
         }
     }
 
-    fn heard(&self, seen: &mut u64) -> bool {
+    fn has_rung_since(&self, seen: &mut u64) -> bool {
         let rung = self.rung.load(Ordering::SeqCst);
         std::mem::replace(seen, rung) != rung
     }
@@ -149,19 +149,19 @@ impl Bell {
 struct Driver {
     ring: Rc<Ring>,
     bell: Arc<Bell>,
-    heard: u64,
+    rings_seen: u64,
     rung: Signal,
 }
 
 impl Driver {
     async fn run(mut self) {
-        self.ring.quieten(true);
+        self.ring.set_eventfd_suppressed(true);
         loop {
             self.settle().await;
             self.bell.asleep.store(true, Ordering::SeqCst);
-            if !self.hear_bell() && !fallback::has_ready_tasks() {
+            if !self.poll_bell() && !fallback::has_ready_tasks() {
                 match self.ring.wait(Some(LINGER)) {
-                    Ok(0) => rest(&self.ring).await,
+                    Ok(0) => sleep_until_busy(&self.ring).await,
                     Ok(_) => {}
                     Err(error) => {
                         log::error!(target: "agent.server", "cannot wait for I/O: {error}");
@@ -174,11 +174,11 @@ impl Driver {
     }
 
     /// Wakes the task that takes the messages, if the bell has rung.
-    fn hear_bell(&mut self) -> bool {
-        let has_rung = self.bell.heard(&mut self.heard);
+    fn poll_bell(&mut self) -> bool {
+        let has_rung = self.bell.has_rung_since(&mut self.rings_seen);
         if has_rung {
             self.rung.ring();
-            self.ring.stir();
+            self.ring.mark_busy();
         }
         has_rung
     }
@@ -191,26 +191,26 @@ impl Driver {
             if rounds > ROUNDS_UNSENT {
                 self.ring.submit();
             }
-            self.hear_bell();
+            self.poll_bell();
             let had_waiting = pacing::begin_round();
             next_round().await;
             // An error recurs, and is reported, at the next wait on the ring.
             let came = self.ring.poll().unwrap_or(0);
-            let stirred = self.ring.take_stirred() || had_waiting;
-            quiet = if stirred || came > 0 { 0 } else { quiet + 1 };
+            let is_busy = self.ring.take_busy() || had_waiting;
+            quiet = if is_busy || came > 0 { 0 } else { quiet + 1 };
         }
     }
 }
 
-/// Sleeps in glommio until something stirs the ring.
-async fn rest(ring: &Ring) {
+/// Sleeps in glommio until the ring is marked busy.
+async fn sleep_until_busy(ring: &Ring) {
     ring.submit();
-    ring.rest();
-    ring.quieten(false);
+    ring.mark_idle();
+    ring.set_eventfd_suppressed(false);
     // Operations that completed while the eventfd was disabled have not signalled it.
     if ring.poll().unwrap_or(0) == 0 {
         poll_fn(|cx| {
-            if ring.take_stirred() {
+            if ring.take_busy() {
                 return Poll::Ready(());
             }
             ring.park(cx.waker().clone());
@@ -218,7 +218,7 @@ async fn rest(ring: &Ring) {
         })
         .await;
     }
-    ring.quieten(true);
+    ring.set_eventfd_suppressed(true);
 }
 
 /// What a task awaits that has more to do: all others that can run now run first, and the sockets
@@ -233,7 +233,7 @@ pub async fn let_others_run() {
 pub async fn yield_round() {
     if let Ok(ring) = ring() {
         // Or the driver would take it that nothing is left to run.
-        ring.stir();
+        ring.mark_busy();
     }
     next_round().await;
 }
@@ -251,17 +251,17 @@ async fn next_round() {
     .await;
 }
 
-/// Stirs the ring when its event rings.
+/// Marks the ring busy when its eventfd is signalled.
 async fn listen(ring: Rc<Ring>, signal: OwnedFd) {
     let signal = signal_file(signal);
     loop {
         match signal.read_at(0, 8).await {
-            Ok(read) if read.len() == 8 => ring.stir(),
+            Ok(read) if read.len() == 8 => ring.mark_busy(),
             other => {
                 // Ending this loop would hang the server.
                 log::error!(target: "agent.server", "waiting for io_uring's event failed: {other:?}");
                 sleep(RETRY).await;
-                ring.stir();
+                ring.mark_busy();
             }
         }
     }
@@ -293,7 +293,7 @@ pub async fn signalled(event: OwnedFd) -> io::Result<()> {
 }
 
 /// Silences the bell. That it rang has ended the sleep in the ring.
-async fn hear(ring: Rc<Ring>, bell: Arc<Bell>) {
+async fn drain_bell(ring: Rc<Ring>, bell: Arc<Bell>) {
     let mut readiness = Readiness::draining(ring);
     loop {
         readiness.ready(bell.event.as_raw_fd()).await;
@@ -424,14 +424,14 @@ mod tests {
     fn a_bell_is_heard_once_and_ends_a_sleep() {
         let bell = Bell::new().unwrap();
         let mut seen = 0;
-        assert!(!bell.heard(&mut seen));
+        assert!(!bell.has_rung_since(&mut seen));
         bell.ring();
         bell.ring();
-        assert!(bell.heard(&mut seen) && !bell.heard(&mut seen));
+        assert!(bell.has_rung_since(&mut seen) && !bell.has_rung_since(&mut seen));
         bell.asleep.store(true, Ordering::SeqCst);
         bell.ring();
         // Would block if it had not been rung; the two before found nobody asleep.
         bell.event.wait();
-        assert!(bell.heard(&mut seen));
+        assert!(bell.has_rung_since(&mut seen));
     }
 }

@@ -61,7 +61,7 @@ impl WorkerThread {
             *self.thread.borrow_mut() = Some(worker);
         }
         let (give, mut taken) = oneshot::channel();
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let job: Job = Box::new(move || {
             // The caller may be gone.
             let _ = give.send(job());
@@ -69,8 +69,8 @@ impl WorkerThread {
         if let Some(worker) = &*self.thread.borrow() {
             worker.jobs.send(job).map_err(|_| ended())?;
         }
-        self.waiting.borrow_mut().push_back(tell);
-        told.await.map_err(|_| ended())?;
+        self.waiting.borrow_mut().push_back(sender);
+        receiver.await.map_err(|_| ended())?;
         taken.try_recv().ok().flatten().ok_or_else(ended)
     }
 
@@ -89,11 +89,11 @@ impl WorkerThread {
                     }
                     ring.ring();
                 }
-                // The owner is gone: `tell` ends, too.
+                // The owner is gone: `sender` ends, too.
                 ring.ring();
             })?;
         let readable = Readiness::new(reactor::ring()?, Interest::Read);
-        crate::spawn_local(tell(Rc::downgrade(self), event, readable)).detach();
+        crate::spawn_local(wake_callers(Rc::downgrade(self), event, readable)).detach();
         Ok(Lane { jobs, done })
     }
 
@@ -111,7 +111,7 @@ impl WorkerThread {
 }
 
 /// Wakes the waiting callers whenever the thread signals.
-async fn tell(aside: Weak<WorkerThread>, event: Event, mut readable: Readiness) {
+async fn wake_callers(aside: Weak<WorkerThread>, event: Event, mut readable: Readiness) {
     loop {
         readable.ready(event.as_raw_fd()).await;
         event.silence();

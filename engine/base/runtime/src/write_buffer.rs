@@ -211,8 +211,8 @@ impl WriteBuffer {
     pub async fn drained(self: &Rc<Self>, own: usize, patience: Duration) {
         let mut waited = Duration::ZERO;
         while waited < patience && !self.is_closed() && Rc::strong_count(self) > own {
-            sleep(DRAIN_LOOK).await;
-            waited += DRAIN_LOOK;
+            sleep(DRAIN_POLL_INTERVAL).await;
+            waited += DRAIN_POLL_INTERVAL;
         }
     }
 
@@ -251,7 +251,7 @@ fn send_encrypted(
 }
 
 /// Between two looks at a half-closed connection.
-const DRAIN_LOOK: Duration = Duration::from_millis(10);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// An empty buffer larger than this is given back, bytes.
 const BUFFER_KEPT_BYTES_MAX: usize = 4 << 20;
 

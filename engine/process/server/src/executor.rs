@@ -313,7 +313,7 @@ impl Executor {
         if let Some(agent) = self.calls.agent() {
             agent.after_sync().await;
         }
-        (self.core_channels).tell_others(|other: Rc<Self>| other.stop());
+        (self.core_channels).run_on_others(|other: Rc<Self>| other.stop());
         if result.is_ok() {
             log::info!(target: "agent", "shutdown complete");
         }
@@ -329,15 +329,15 @@ impl Executor {
         own.set_meta(&config.node_meta);
         own.set_addresses(config.wan_advertise, &config.tagged_addresses);
         let router = self.router.clone();
-        let tell_peers = Box::new(move |event: &UserEvent| {
+        let broadcast_event = Box::new(move |event: &UserEvent| {
             let mut frame = dial::frame(FrameKind::Event, Bytes::new());
             frame.blob = event.encode().into();
-            router.peers().tell_all(&frame);
+            router.peers().broadcast(&frame);
             router.client_agents().broadcast(&frame.blob);
         });
         let data = self.place.path.clone();
         let tokens = Arc::clone(&self.place.tokens);
-        let agent = Agent::start(own, data, tokens, Configured::of(config), tell_peers);
+        let agent = Agent::start(own, data, tokens, Configured::of(config), broadcast_event);
         let anti_entropy = AntiEntropy::new(
             Rc::clone(&agent),
             self.gateway.clone(),
@@ -364,7 +364,7 @@ impl Executor {
             self.serve_shards(opened, &system, true).await
         };
         if let Err(why) = serving.or(self.stopped()).await {
-            self.core_channels.tell(0, |first: Rc<Self>| {
+            self.core_channels.run_on(0, |first: Rc<Self>| {
                 first.failure.replace(why);
                 first.has_failed.set();
             });
@@ -397,7 +397,7 @@ impl Executor {
             .await
             .map_err(|why| format!("-data-dir: {}: {why}", self.place.path.display()))?;
         let cluster = system.clone();
-        self.core_channels.tell_others(|other: Rc<Self>| {
+        self.core_channels.run_on_others(|other: Rc<Self>| {
             other.router.set_shards(cluster.shards);
             other.cluster.replace(cluster);
             other.has_cluster.set();
@@ -412,7 +412,7 @@ impl Executor {
     /// Changes the phase of the server port on every executor.
     fn enter(&self, phase: fn(&Self) -> Phase) {
         self.port.enter(phase(self));
-        (self.core_channels).tell_others(move |other: Rc<Self>| other.port.enter(phase(&other)));
+        (self.core_channels).run_on_others(move |other: Rc<Self>| other.port.enter(phase(&other)));
     }
 
     fn serving(&self) -> Phase {
@@ -606,7 +606,7 @@ impl Executor {
         let in_force =
             read.map_err(|error| format!("cannot read the configuration: {error}"))??;
         self.configure(&in_force);
-        (self.core_channels).tell_others(move |other: Rc<Self>| other.configure(&in_force));
+        (self.core_channels).run_on_others(move |other: Rc<Self>| other.configure(&in_force));
         Ok(())
     }
 

@@ -62,7 +62,7 @@ impl Watches {
     /// # Errors
     /// If the thread cannot be started.
     pub fn start(config: &AgentConfig, descriptors: Rlimit) -> io::Result<Self> {
-        let (tell, orders) = mpsc::channel();
+        let (sender, orders) = mpsc::channel();
         let launch = Arc::new(Launch {
             address: address(config),
             descriptors,
@@ -70,7 +70,7 @@ impl Watches {
         thread::Builder::new()
             .name("watches".into())
             .spawn(move || run_orders(&orders, &launch))?;
-        Ok(Self(tell))
+        Ok(Self(sender))
     }
 
     /// Runs exactly these watches from now on. Unchanged ones keep running. Does not wait.
@@ -115,7 +115,7 @@ fn run_orders(orders: &Receiver<Order>, launch: &Arc<Launch>) {
             Order::Run(wanted) => change(&mut running, wanted, launch),
             Order::End(_done) => {
                 for one in &running {
-                    let _ = one.tell.send(Notice::Stop);
+                    let _ = one.sender.send(Notice::Stop);
                 }
                 for one in running {
                     let _ = one.thread.join();
@@ -148,7 +148,7 @@ fn change(running: &mut Vec<Running>, mut wanted: Vec<WatchDefinition>, launch: 
 struct Running {
     /// `None` once it was told to end.
     watch: Option<WatchDefinition>,
-    tell: Sender<Notice>,
+    sender: Sender<Notice>,
     thread: JoinHandle<()>,
 }
 
@@ -164,15 +164,15 @@ enum Notice {
 
 impl Running {
     fn start(watch: WatchDefinition, launch: &Arc<Launch>) -> Option<Self> {
-        let (tell, news) = mpsc::channel();
-        let (launch, kept, telling) = (Arc::clone(launch), watch.clone(), tell.clone());
+        let (sender, news) = mpsc::channel();
+        let (launch, kept, own_sender) = (Arc::clone(launch), watch.clone(), sender.clone());
         let thread = thread::Builder::new()
             .name("watch".into())
-            .spawn(move || launch.keep(&kept, &telling, &news));
+            .spawn(move || launch.keep(&kept, &own_sender, &news));
         match thread {
             Ok(thread) => Some(Self {
                 watch: Some(watch),
-                tell,
+                sender,
                 thread,
             }),
             Err(error) => {
@@ -184,7 +184,7 @@ impl Running {
 
     fn end(&mut self) {
         if self.watch.take().is_some() {
-            let _ = self.tell.send(Notice::End);
+            let _ = self.sender.send(Notice::End);
         }
     }
 }
@@ -199,11 +199,11 @@ struct Launch {
 
 impl Launch {
     /// Runs a watch, and restarts it, until it is told to end.
-    fn keep(&self, watch: &WatchDefinition, tell: &Sender<Notice>, news: &Receiver<Notice>) {
+    fn keep(&self, watch: &WatchDefinition, sender: &Sender<Notice>, news: &Receiver<Notice>) {
         let mut pause = PAUSE_MIN;
         loop {
             let begun = Instant::now();
-            let why = match self.start(watch, tell) {
+            let why = match self.start(watch, sender) {
                 Ok(mut process) => match news.recv() {
                     Ok(Notice::Ended) => match process.wait() {
                         Ok(status) => format!("its process has ended: {status}"),
@@ -228,8 +228,8 @@ impl Launch {
         }
     }
 
-    /// Starts a watch's process, whose exit is reported to `tell`.
-    fn start(&self, watch: &WatchDefinition, tell: &Sender<Notice>) -> io::Result<Child> {
+    /// Starts a watch's process, whose exit is reported to `sender`.
+    fn start(&self, watch: &WatchDefinition, sender: &Sender<Notice>) -> io::Result<Child> {
         if self.address.is_empty() {
             // Its configuration had no watches when it was started.
             return Err(io::Error::other(
@@ -252,7 +252,7 @@ impl Launch {
             .stderr(Stdio::piped())
             .spawn()?;
         log::debug!(target: "agent.watch", "{}: started: pid={}", watch.name, process.id());
-        let attended = self.attend(&mut process, watch, tell);
+        let attended = self.attend(&mut process, watch, sender);
         if attended.is_err() {
             let _ = process.kill();
             let _ = process.wait();
@@ -265,7 +265,7 @@ impl Launch {
         &self,
         process: &mut Child,
         watch: &WatchDefinition,
-        tell: &Sender<Notice>,
+        sender: &Sender<Notice>,
     ) -> io::Result<()> {
         // No handler runs yet, because the process has no definition.
         let pid = Pid::from_child(process);
@@ -280,11 +280,11 @@ impl Launch {
             let _ = input.write_all(watch.text.expose().as_bytes());
         }
         if let Some(errors) = process.stderr.take() {
-            let (name, tell) = (watch.name.clone(), tell.clone());
+            let (name, sender) = (watch.name.clone(), sender.clone());
             lines().spawn(move || {
                 // Handlers do not inherit this stream, so it ends with the process.
                 log_lines(errors, &name, Level::Warn);
-                let _ = tell.send(Notice::Ended);
+                let _ = sender.send(Notice::Ended);
             })?;
         }
         Ok(())
@@ -333,8 +333,8 @@ mod tests {
     /// the watches again.
     #[test]
     fn none_is_started_once_the_server_stops() {
-        let (tell, orders) = mpsc::channel();
-        let watches = Watches(tell);
+        let (sender, orders) = mpsc::channel();
+        let watches = Watches(sender);
         let watch = |name: &str| WatchDefinition {
             name: name.into(),
             text: Secret::new("{}".into()),

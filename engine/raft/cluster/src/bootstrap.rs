@@ -262,11 +262,11 @@ fn existing(own: &Own, fresh: &[&Hello]) -> Option<Step> {
             cluster_id: hello.cluster_id,
         });
     }
-    unlisted.or_else(|| told_of(fresh))
+    unlisted.or_else(|| indirectly_known_cluster(fresh))
 }
 
 /// A cluster that only other empty servers have heard from.
-fn told_of(fresh: &[&Hello]) -> Option<Step> {
+fn indirectly_known_cluster(fresh: &[&Hello]) -> Option<Step> {
     fresh.iter().find_map(|hello| {
         let member = hello.members.iter().find(|member| member.leader)?;
         Some(Step::Wait(format!(
@@ -356,7 +356,7 @@ impl Promise {
     }
 
     /// Accepts or rejects a proposal (rule 3).
-    pub fn judge(&mut self, own: &Own, proposal: &Bootstrap) -> BootstrapAnswer {
+    pub fn answer_proposal(&mut self, own: &Own, proposal: &Bootstrap) -> BootstrapAnswer {
         let refuse = |reason: String| BootstrapAnswer {
             accepted: false,
             reason,
@@ -699,25 +699,27 @@ mod tests {
     fn a_promise_goes_to_one_proposal_at_a_time() {
         let proposal = |cluster| proposal(cluster, &[1, 2]);
         let mut promise = Promise::default();
-        assert!(promise.judge(&own(2, 2), &proposal(1)).accepted);
+        assert!(promise.answer_proposal(&own(2, 2), &proposal(1)).accepted);
         assert!(
-            promise.judge(&own(2, 2), &proposal(1)).accepted,
+            promise.answer_proposal(&own(2, 2), &proposal(1)).accepted,
             "the same again is the same promise"
         );
-        assert!(!promise.judge(&own(2, 2), &proposal(2)).accepted);
+        assert!(!promise.answer_proposal(&own(2, 2), &proposal(2)).accepted);
         promise.release(&proposal(2));
         assert!(
-            !promise.judge(&own(2, 2), &proposal(2)).accepted,
+            !promise.answer_proposal(&own(2, 2), &proposal(2)).accepted,
             "only the holder releases"
         );
         promise.release(&proposal(1));
-        assert!(promise.judge(&own(2, 2), &proposal(2)).accepted);
+        assert!(promise.answer_proposal(&own(2, 2), &proposal(2)).accepted);
         assert!(
-            !promise.judge(&own(3, 2), &proposal(2)).accepted,
+            !promise.answer_proposal(&own(3, 2), &proposal(2)).accepted,
             "not listed"
         );
         assert!(
-            !Promise::default().judge(&own(2, 3), &proposal(1)).accepted,
+            !Promise::default()
+                .answer_proposal(&own(2, 3), &proposal(1))
+                .accepted,
             "another number"
         );
         assert!(promise.give(&proposal(3)).is_err());
@@ -728,14 +730,18 @@ mod tests {
     #[test]
     fn who_missed_a_decision_joins_nothing_without_its_proposer() {
         let mut promise = Promise::default();
-        assert!(promise.judge(&own(3, 3), &proposal(1, &[1, 2, 3])).accepted);
+        assert!(
+            promise
+                .answer_proposal(&own(3, 3), &proposal(1, &[1, 2, 3]))
+                .accepted
+        );
         promise.release(&proposal(1, &[1, 2, 3]));
-        let rival = promise.judge(&own(3, 3), &proposal(2, &[2, 3, 4]));
+        let rival = promise.answer_proposal(&own(3, 3), &proposal(2, &[2, 3, 4]));
         assert!(!rival.accepted && rival.reason.contains("s1 at"));
         assert!(promise.give(&proposal(2, &[3, 4, 5])).is_err());
         // If 1 promises itself, too, nothing has come of its own.
         let next = proposal(3, &[1, 3, 4]);
-        assert!(promise.judge(&own(3, 3), &next).accepted);
+        assert!(promise.answer_proposal(&own(3, 3), &next).accepted);
         assert!(promise.allows(next.cluster_id));
         assert!(!promise.allows(wire::Uuid([1; 16])));
         promise.release(&next);

@@ -10,3 +10,4 @@ pub mod bootstrap;
 pub mod departure;
 pub mod fork;
 pub mod identity;
+mod released_names;

@@ -19,6 +19,7 @@ mod configuration;
 mod election;
 mod entries;
 mod lease;
+mod released_names;
 mod replica;
 mod split;
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl Rig {
         self.drain();
     }
 
-    fn hear(&mut self, kind: MessageType, term: u64, index: u64) {
+    fn receive(&mut self, kind: MessageType, term: u64, index: u64) {
         let mut message = Message::default();
         message.set_msg_type(kind);
         (message.from, message.to, message.term, message.index) = (2, 1, term, index);
@@ -138,7 +138,7 @@ impl Rig {
     fn lead(&mut self) {
         self.win_election();
         let first = self.replica.last_index().0;
-        self.hear(MessageType::MsgAppendResponse, 2, first);
+        self.receive(MessageType::MsgAppendResponse, 2, first);
         self.drain();
     }
 
@@ -151,7 +151,7 @@ impl Rig {
         {
             self.replica.tick(false);
         }
-        self.hear(MessageType::MsgRequestPreVoteResponse, 2, 0);
+        self.receive(MessageType::MsgRequestPreVoteResponse, 2, 0);
         self.drain();
         // A vote that an earlier process asked for must not count. If candidate and voter have both
         // forgotten it, the voter may have voted again, and two leaders could be elected.
@@ -195,7 +195,7 @@ fn proposals_beyond_uncommitted_bytes_max_are_refused_until_some_are_committed()
         (1, proposed.end - 1)
     );
     rig.drain();
-    rig.hear(MessageType::MsgAppendResponse, 2, proposed.start);
+    rig.receive(MessageType::MsgAppendResponse, 2, proposed.start);
     rig.drain();
     assert_eq!(
         rig.replica.propose(&mut one),
@@ -237,7 +237,7 @@ fn what_raft_rs_would_abort_on_or_believe_is_left_out() {
     let mut rig = Rig::new(2);
     rig.lead();
     let last = rig.replica.last_index();
-    rig.hear(MessageType::MsgAppendResponse, 2, last.0 + 5);
+    rig.receive(MessageType::MsgAppendResponse, 2, last.0 + 5);
     rig.drain();
     assert_eq!(rig.replica.commit(), last);
     let mut follower = Rig::new(2);
@@ -260,23 +260,23 @@ fn what_raft_rs_would_abort_on_or_believe_is_left_out() {
 fn followers_are_told_what_is_committed_once_and_when_the_leader_rests() {
     let mut rig = Rig::new(2);
     rig.lead();
-    rig.replica.tell_commit();
+    rig.replica.broadcast_commit();
     rig.drain();
     rig.replica
         .propose(&mut vec![Bytes::from_static(b"command")])
         .unwrap();
     rig.drain();
-    assert!(!rig.replica.has_commit_to_tell());
+    assert!(!rig.replica.has_commit_to_broadcast());
     let last = rig.replica.last_index();
-    rig.hear(MessageType::MsgAppendResponse, 2, last.0);
+    rig.receive(MessageType::MsgAppendResponse, 2, last.0);
     assert!(rig.drain().send.is_empty(), "nothing for the commit itself");
-    assert!(rig.replica.has_commit_to_tell());
+    assert!(rig.replica.has_commit_to_broadcast());
     for messages in [1, 0] {
-        rig.replica.tell_commit();
+        rig.replica.broadcast_commit();
         let sent = rig.drain().send;
         assert_eq!(sent.len(), messages);
         assert!(sent.iter().all(|out| out.envelope.message.commit == last.0));
-        assert!(!rig.replica.has_commit_to_tell());
+        assert!(!rig.replica.has_commit_to_broadcast());
     }
 }
 
@@ -288,7 +288,7 @@ fn a_deposed_leader_sends_no_appends() {
     rig.lead();
     let entry = Bytes::from(vec![0; limits::APPEND_BYTES_MAX / 2]);
     rig.replica.propose(&mut vec![entry; 4]).unwrap();
-    rig.hear(MessageType::MsgHeartbeat, 3, 0);
+    rig.receive(MessageType::MsgHeartbeat, 3, 0);
     // Answers in a new term wait for the disk.
     let mut sent = rig.drain().send;
     sent.append(&mut rig.drain().send);
@@ -310,7 +310,7 @@ impl Rig {
     }
 
     /// The same; returns what is answered at once.
-    fn told_by(&mut self, from: u64, message: Message) -> Vec<MessageType> {
+    fn responses_to(&mut self, from: u64, message: Message) -> Vec<MessageType> {
         self.take(from, message);
         let sent = self.drain().send.into_iter();
         sent.map(|out| out.envelope.message.get_msg_type())
@@ -338,17 +338,17 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
 #[test]
 fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
     let mut rig = Rig::new(3);
-    rig.told_by(2, of_kind(MessageType::MsgHeartbeat, 5, 0, 0));
+    rig.responses_to(2, of_kind(MessageType::MsgHeartbeat, 5, 0, 0));
     let mut refusal = of_kind(MessageType::MsgRequestPreVoteResponse, 6, 0, 0);
     refusal.reject = true;
-    rig.told_by(3, refusal);
+    rig.responses_to(3, refusal);
     assert_eq!(rig.replica.term(), Term(6));
     let asked = of_kind(MessageType::MsgRequestPreVote, 7, 1, 1);
-    assert_eq!(rig.told_by(3, asked.clone()), []);
+    assert_eq!(rig.responses_to(3, asked.clone()), []);
     // Election timeouts are ten ticks of a millisecond here.
     rig.now += 9_000_000;
     let granted = [MessageType::MsgRequestPreVoteResponse];
-    assert_eq!(rig.told_by(3, asked), granted);
+    assert_eq!(rig.responses_to(3, asked), granted);
 }
 curia_fault::pins!(a_promise_not_to_vote_outlives_the_word_of_a_later_term: PromiseForgotten);
 
@@ -359,7 +359,7 @@ fn a_commit_index_is_never_on_disk_before_its_entries() {
     let mut rig = Rig::new(3);
     let mut old = of_kind(MessageType::MsgAppend, 2, 1, 1);
     old.set_entries(vec![entry(2, 2, 10)].into());
-    rig.told_by(2, old);
+    rig.responses_to(2, old);
     // Another shard has filled most of the batch.
     let other = vec![0; 600 << 10];
     rig.log.append(
@@ -442,7 +442,7 @@ fn nobody_is_silent_for_want_of_heartbeats() {
 fn a_heartbeat_beyond_the_log_is_answered() {
     let mut heartbeat = of_kind(MessageType::MsgHeartbeat, 1, 0, 0);
     heartbeat.commit = 99;
-    let answers = Rig::new(3).told_by(2, heartbeat);
+    let answers = Rig::new(3).responses_to(2, heartbeat);
     assert_eq!(answers, [MessageType::MsgHeartbeatResponse]);
 }
 
@@ -494,7 +494,7 @@ fn an_entry_of_an_earlier_term_is_committed_only_with_one_of_the_leaders() {
     rig.take(3, append);
     rig.win_election();
     for (acknowledged, commit) in [(2, 1), (3, 3)] {
-        rig.hear(MessageType::MsgAppendResponse, 2, acknowledged);
+        rig.receive(MessageType::MsgAppendResponse, 2, acknowledged);
         assert_eq!(rig.replica.commit(), Index(commit));
     }
 }
@@ -508,7 +508,7 @@ fn entries_that_join_a_queued_empty_append_follow_its_index() {
         .propose(&mut vec![Bytes::from_static(b"lost")])
         .unwrap();
     rig.drain();
-    rig.replica.tell_commit();
+    rig.replica.broadcast_commit();
     let mut rejection = of_kind(MessageType::MsgAppendResponse, 2, 3, 2);
     (rejection.reject, rejection.reject_hint) = (true, 2);
     rig.take(2, rejection);
@@ -523,7 +523,7 @@ fn appends_gather_during_a_write_until_it_ends_a_tick_passes_or_the_commit_is_to
     let ends: [End; 3] = [
         |rig, write| drop(rig.log.done(rig.now, rig.disk.execute(write))),
         |rig, _| rig.replica.tick(false),
-        |rig, _| rig.replica.tell_commit(),
+        |rig, _| rig.replica.broadcast_commit(),
     ];
     let sent = |rig: &mut Rig| -> Vec<usize> {
         let mut out = Output::default();

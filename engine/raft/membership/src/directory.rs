@@ -164,7 +164,7 @@ impl Directory {
     }
 
     /// Learns from another server's greeting, and decides whether that server is a peer.
-    pub fn hear(&mut self, greeting: &Greeting) -> Admission {
+    pub fn take_greeting(&mut self, greeting: &Greeting) -> Admission {
         let hello = &greeting.hello;
         let who = format!("server {} at {}", hello.name, hello.address);
         let Some(system) = self.system() else {

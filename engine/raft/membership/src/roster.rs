@@ -72,7 +72,7 @@ pub struct Roster {
     profile: Arc<Profile>,
     stamp: u64,
     /// Two election timeouts: the time that a live server needs at most to respond.
-    patience_ns: u64,
+    silence_ns_max: u64,
     peers: BTreeMap<ServerId, Peer>,
     elected_ns: u64,
     /// The leader's last index at the two latest checks, older first. Followers are compared with the older:
@@ -94,7 +94,7 @@ impl Roster {
             profile: Arc::new(settings.profile.clone()),
             settings,
             stamp: seed | 1,
-            patience_ns: 2 * election_ns,
+            silence_ns_max: 2 * election_ns,
             peers: BTreeMap::new(),
             elected_ns: 0,
             checked_indexes: [0; 2],
@@ -130,7 +130,7 @@ impl Roster {
 
     /// A member's disk, if it has reported recently.
     pub fn reported_disk(&self, id: ServerId) -> Option<Disk> {
-        let is_recent = |peer: &&Peer| peer.report_age_ns < 2 * self.patience_ns;
+        let is_recent = |peer: &&Peer| peer.report_age_ns < 2 * self.silence_ns_max;
         Some(self.peers.get(&id).filter(is_recent)?.report.as_ref()?.disk)
     }
 
@@ -160,7 +160,7 @@ impl Roster {
     }
 
     /// Records a message from `from`.
-    pub fn heard(&mut self, from: ServerId) {
+    pub fn record_contact(&mut self, from: ServerId) {
         if let Some(peer) = self.peers.get_mut(&from) {
             (peer.silent_ns, peer.disconnected) = (0, false);
         }
@@ -181,7 +181,7 @@ impl Roster {
 
     /// Stores a member's report. Returns true if it brought a new profile, and deserves an immediate answer.
     pub fn take(&mut self, from: ServerId, mut report: Report) -> bool {
-        self.heard(from);
+        self.record_contact(from);
         let Some(peer) = self.peers.get_mut(&from) else {
             return false;
         };
@@ -245,7 +245,7 @@ impl Roster {
     /// the catalog, so that only a long silence adds to it. Without a leader the catalog is out of date.
     pub fn contacts(&self, has_leader: bool, level: u32) -> impl Iterator<Item = (ServerId, bool)> {
         self.peers.iter().filter_map(move |(id, peer)| {
-            let is_alive = match peer.silent_ns < 2 * self.patience_ns {
+            let is_alive = match peer.silent_ns < 2 * self.silence_ns_max {
                 _ if has_leader => peer.logged_failed.then_some(false),
                 true => peer.report.is_some().then_some(true),
                 false => peer.is_expected(level).then_some(false),
@@ -275,7 +275,8 @@ impl Roster {
             if server.healthy {
                 peer.unhealthy_since_ns = None;
                 peer.healthy_since_ns.get_or_insert(now_ns);
-            } else if now_ns >= *peer.unhealthy_since_ns.get_or_insert(now_ns) + self.patience_ns {
+            } else if now_ns >= *peer.unhealthy_since_ns.get_or_insert(now_ns) + self.silence_ns_max
+            {
                 peer.healthy_since_ns = None;
             }
         }
@@ -338,10 +339,10 @@ impl Roster {
         let starting = !member.voter
             && progress.silent_ns.is_none()
             && peer.listed_ns < self.settings.failed_after_ns;
-        let silent = !starting && unanswered_ns >= self.patience_ns;
+        let silent = !starting && unanswered_ns >= self.silence_ns_max;
         let responded_within = |limit_ns| progress.silent_ns.is_some_and(|ns| ns <= limit_ns);
         let stalled = peer.behind.is_some_and(|(held, since_ns)| {
-            held == progress.matched && now_ns >= since_ns + self.patience_ns
+            held == progress.matched && now_ns >= since_ns + self.silence_ns_max
         });
         let healthy = responded_within(config.last_contact_threshold)
             && !stalled
@@ -354,7 +355,7 @@ impl Roster {
         let stable_ns = since_ns.map_or(0, |since_ns| now_ns - since_ns);
         // Silence from before this server led may have been caused by its own isolation.
         let failed = silent && peer.silent_ns.min(unanswered_ns) >= self.settings.failed_after_ns;
-        let reporting = peer.report.is_some() && peer.report_age_ns < 2 * self.patience_ns;
+        let reporting = peer.report.is_some() && peer.report_age_ns < 2 * self.silence_ns_max;
         let report = peer.report.as_ref().filter(|_| reporting);
         Server {
             member: member.clone(),

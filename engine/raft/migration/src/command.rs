@@ -37,7 +37,7 @@ pub trait Clusters {
     /// The time of a monotonic clock.
     fn now(&self) -> Duration;
     /// Shows progress.
-    fn tell(&mut self, line: &str);
+    fn show_progress(&mut self, line: &str);
 }
 
 /// The result of [`rehearse`].
@@ -115,7 +115,7 @@ fn try_steps(clusters: &mut impl Clusters, number: u64) -> Result<Rehearsal, Str
         return Err(INTERRUPTED.to_owned());
     }
     let mut obstacles = obstacles::of_standbys(number, &status, &clusters.clients()?);
-    clusters.tell("Rehearsing the copy");
+    clusters.show_progress("Rehearsing the copy");
     let copied = clusters.save().and_then(|()| clusters.restore(number));
     obstacles.extend(copied.err());
     Ok(Rehearsal {
@@ -132,7 +132,7 @@ fn try_steps(clusters: &mut impl Clusters, number: u64) -> Result<Rehearsal, Str
 pub fn switch(clusters: &mut impl Clusters, timeout: Duration) -> Result<Decision, String> {
     let deadline = clusters.now() + timeout;
     let number = open(clusters, false, timeout)?;
-    clusters.tell(&format!("Attempt {number}: holding requests"));
+    clusters.show_progress(&format!("Attempt {number}: holding requests"));
     Ok(match hold_and_copy(clusters, number, deadline) {
         Ok(()) => Decision::Switched,
         Err(why) => decision_after_failure(clusters, number, why),
@@ -154,9 +154,9 @@ fn hold_and_copy(
         return Err(obstacles.join("\n"));
     }
     let count = status.standbys.len();
-    clusters.tell(&format!("All standbys hold ({count}); saving from Consul"));
+    clusters.show_progress(&format!("All standbys hold ({count}); saving from Consul"));
     clusters.save()?;
-    clusters.tell("Restoring into curia");
+    clusters.show_progress("Restoring into curia");
     clusters.restore(number)
 }
 

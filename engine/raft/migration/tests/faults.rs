@@ -452,7 +452,7 @@ impl Clusters for World {
         STEP * self.step as u32 * if self.is_command_dead { 1000 } else { 1 }
     }
 
-    fn tell(&mut self, _: &str) {}
+    fn show_progress(&mut self, _: &str) {}
 }
 
 fn open(attempt: Attempt) -> Bytes {

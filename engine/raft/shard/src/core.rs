@@ -32,7 +32,7 @@ pub struct CoreConfig {
 
 /// A leader whose log has been full for this long steps down, ns, if no peer has reported space to hand over to.
 /// A snapshot that frees space takes less.
-pub const FULL_PATIENCE_NS: u64 = 10_000_000_000;
+pub const FULL_LOG_TIMEOUT_NS: u64 = 10_000_000_000;
 
 /// A disk counts as at most this large, bytes, so that no sum overflows.
 const USABLE_BYTES_MAX: u64 = 1 << 60;
@@ -207,15 +207,15 @@ impl Core {
         if ticks == 0 {
             return;
         }
-        let patience_ns = self.config.election_ticks * self.config.tick_ns;
+        let timeout_ns = self.config.election_ticks * self.config.tick_ns;
         let pending_ns =
             (self.write_times).tick(ticks * self.config.tick_ns, self.log.oldest_write_ns());
-        let hangs = pending_ns >= patience_ns;
+        let hangs = pending_ns >= timeout_ns;
         if hangs {
             let warning = self.write_times.warning(now_ns, pending_ns);
             effects.notices.extend(warning.map(Notice::Warn));
         }
-        let yields = self.lets_others_lead(now_ns, patience_ns);
+        let yields = self.yields_leadership(now_ns, timeout_ns);
         self.divide_space(now_ns, effects);
         if let Some(scrubber) = &mut self.scrubber {
             scrubber.repair(&mut self.log, &mut self.members, effects);
@@ -228,10 +228,11 @@ impl Core {
             // entries may commit its own.
             let replica = member.replica();
             let stuck = replica.reads_ready() && replica.commit() < replica.last_index();
-            let gives_way = hangs && member.gives_way(now_ns, pending_ns, effects);
-            member.tick(ticks, gives_way || yields && !stuck);
+            let steps_down_for_disk =
+                hangs && member.steps_down_for_disk(now_ns, pending_ns, effects);
+            member.tick(ticks, steps_down_for_disk || yields && !stuck);
             let needed = pinned.contains(shard) || member.needs_snapshot_for_space(now_ns);
-            member.tend_images(now_ns, needed, durable, effects);
+            member.maintain_snapshots(now_ns, needed, durable, effects);
             if is_full {
                 member.snapshots().resume(true, effects);
             }
@@ -267,24 +268,24 @@ impl Core {
             if divided.is_some_and(|(_, budget)| !budget.keeps_spares) {
                 member.snapshots().drop_spares(effects);
             }
-            member.tend_space(now_ns, share, &self.room, effects);
+            member.update_space_admission(now_ns, share, &self.room, effects);
         }
     }
 
-    /// Whether the log has been full for [`FULL_PATIENCE_NS`] and the other servers are being given time to
+    /// Whether the log has been full for [`FULL_LOG_TIMEOUT_NS`] and the other servers are being given time to
     /// elect a leader. The wait doubles each time: if no server has space, a leader is still needed for
     /// reads.
-    fn lets_others_lead(&mut self, now_ns: u64, election_ns: u64) -> bool {
+    fn yields_leadership(&mut self, now_ns: u64, election_ns: u64) -> bool {
         if !self.is_full() {
             self.full = None;
             return false;
         }
-        let (since_ns, patience_ns) = self.full.get_or_insert((now_ns, FULL_PATIENCE_NS));
-        let begins_ns = *since_ns + *patience_ns;
+        let (since_ns, timeout_ns) = self.full.get_or_insert((now_ns, FULL_LOG_TIMEOUT_NS));
+        let begins_ns = *since_ns + *timeout_ns;
         if now_ns < begins_ns + 4 * election_ns {
             return now_ns >= begins_ns;
         }
-        (*since_ns, *patience_ns) = (now_ns, 2 * *patience_ns);
+        (*since_ns, *timeout_ns) = (now_ns, 2 * *timeout_ns);
         false
     }
 
@@ -386,9 +387,9 @@ impl Core {
             Event::DiskSpace(bytes) => {
                 self.usable_bytes = bytes.map(|bytes| bytes.min(USABLE_BYTES_MAX));
             }
-            Event::Rest => {
+            Event::Idle => {
                 for member in self.members.values_mut() {
-                    member.rest();
+                    member.idle();
                 }
             }
             Event::Shutdown => self.shut_down(now_ns, effects),
@@ -435,19 +436,22 @@ impl Core {
     }
 
     /// When the next leader task is due, or a follower gives up reads; a turn must run then, even before the next tick.
-    pub fn next_duty_ns(&self) -> Option<u64> {
+    pub fn next_deadline_ns(&self) -> Option<u64> {
         // Leader tasks wait for space, and no client waits for them: a tick checks whether there is some.
         let full = self.is_full();
         let members = self.members.values().filter(|_| !full);
         let reads = self.members.values().filter_map(Shard::read_deadline_ns);
-        members.filter_map(Shard::next_duty_ns).chain(reads).min()
+        members
+            .filter_map(Shard::next_leader_task_ns)
+            .chain(reads)
+            .min()
     }
 
-    /// Whether [`Event::Rest`] would send followers a new commit index.
-    pub fn has_commit_to_tell(&self) -> bool {
+    /// Whether [`Event::Idle`] would send followers a new commit index.
+    pub fn has_commit_to_broadcast(&self) -> bool {
         self.members
             .values()
-            .any(|member| member.replica().has_commit_to_tell())
+            .any(|member| member.replica().has_commit_to_broadcast())
     }
 
     /// A shard of this executor.

@@ -34,7 +34,7 @@ pub struct Digests {
     /// The newest index for which a digest was agreed.
     settled: Index,
     /// The last index that [`Self::undecided`] returned.
-    told: Index,
+    reported: Index,
 }
 
 impl Digests {
@@ -68,7 +68,7 @@ impl Digests {
     }
 
     /// Takes the digest out of a heartbeat response; raft-rs would mistake the context for that of a read.
-    pub fn hear(&mut self, from: ServerId, message: &mut Message) {
+    pub fn take_digest(&mut self, from: ServerId, message: &mut Message) {
         let context = std::mem::take(&mut message.context);
         if let Ok(answer) = <[u8; 16]>::try_from(&context[..])
             && let Some((asked, _)) = self.asked
@@ -113,7 +113,7 @@ impl Digests {
         let (index, _) = self.asked?;
         let ours = fsm.digest_at(index)?;
         let differs = self.heard.values().any(|theirs| *theirs != ours);
-        (differs && std::mem::replace(&mut self.told, index) != index).then_some(index)
+        (differs && std::mem::replace(&mut self.reported, index) != index).then_some(index)
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
             let mut message = Message::default();
             digests.ask(leader, &mut message);
             Digests::answer(fsm, &mut message);
-            digests.hear(*server, &mut message);
+            digests.take_digest(*server, &mut message);
             assert!(
                 message.context.is_empty(),
                 "raft-rs would take it for a read's"

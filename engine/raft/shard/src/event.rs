@@ -153,7 +153,7 @@ pub enum Event {
     /// Time may have passed. Every turn reads the clock; this event only triggers a turn.
     Wake,
     /// The executor is idle.
-    Rest,
+    Idle,
     /// The server is stopping: answer pending requests, mark the log's tail durable.
     Shutdown,
 }

@@ -42,13 +42,13 @@ pub use event::{
     Answered, CompactionBounds, Effects, Event, Notice, Proof, ReadAnswer, ReadBody, Reply,
     Request, Ticket, Trace, Transfer,
 };
-pub use history::{CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, History};
+pub use history::{CHANGES_BYTES_MAX, CHANGES_SCANNED_MAX, Changes, History};
 pub use memory::server::{Enforcement, ServerMemory};
 pub use open::{
     FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
 };
 pub use reads::{FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status};
-pub use repair_source::{same_entries, travelling};
+pub use repair_source::{same_entries, wire_entry};
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;
 pub use snapshots::SnapshotConfig;

@@ -12,15 +12,15 @@ use crate::{event::Ticket, shard::Shard};
 impl Shard {
     /// A blocked query whose key or records have changed. Call this between two turns, when all woken
     /// queries have been evaluated again.
-    pub fn slept_through(&self) -> Option<Ticket> {
+    pub fn missed_wake_up(&self) -> Option<Ticket> {
         let blocking_queries = self.blocking_queries();
         if blocking_queries.has_woken() {
             return None;
         }
         let tables = self.fsm().store().tables();
         let waiting = blocking_queries.waiting();
-        let slept = waiting.filter(|(_, query)| missed(tables, query));
-        slept.map(|(ticket, _)| ticket).min()
+        let overdue = waiting.filter(|(_, query)| missed(tables, query));
+        overdue.map(|(ticket, _)| ticket).min()
     }
 }
 

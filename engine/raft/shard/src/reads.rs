@@ -44,7 +44,7 @@ use index::IndexRequests;
 pub use index::{FLAG_READ_INDEX, ReadIndex, ReadIndexId};
 use min_index::EarlyReads;
 #[cfg(test)]
-pub(crate) use min_index::INDEX_PATIENCE_NS;
+pub(crate) use min_index::MIN_INDEX_TIMEOUT_NS;
 #[cfg(test)]
 pub(crate) use ready::LONG_READS_QUEUED_MAX;
 use ready::ReadyReads;
@@ -567,9 +567,9 @@ fn settle(
             ..
         }
     );
-    let told_all = from_cursor && !changes.as_ref().is_some_and(Changes::is_news);
+    let is_caught_up = from_cursor && !changes.as_ref().is_some_and(Changes::is_news);
     let waits = asked.query.waits() && asked.deadline_ns > read_context.now_ns;
-    if !has_news(&asked, read_context) || waits && told_all {
+    if !has_news(&asked, read_context) || waits && is_caught_up {
         // The leadership has ended while the query was queued. Parked here, it could miss changes.
         if proof != Proof::None && !read_context.replica.is_leader() {
             effects.fail(asked.ticket, not_leader(read_context.replica));

@@ -36,14 +36,14 @@ use curia_state::{
 use wire::{Member, ServerId, Uuid};
 
 /// Interval between checks of the servers, ns.
-pub const LOOK_INTERVAL_NS: u64 = 1_000_000_000;
-/// Interval between checks during a new leader's first [`HEARING_NS`], ns: sessions need the servers to be in
+pub const CHECK_INTERVAL_NS: u64 = 1_000_000_000;
+/// Interval between checks during a new leader's first [`GRACE_NS`], ns: sessions need the servers to be in
 /// the catalog.
-pub const FIRST_LOOKS_NS: u64 = 100_000_000;
+pub const FIRST_CHECK_INTERVAL_NS: u64 = 100_000_000;
 /// Most time between two checks that counts as silence, ns.
-pub const LOOK_NS_MAX: u64 = 2 * LOOK_INTERVAL_NS;
+pub const CHECK_GAP_NS_MAX: u64 = 2 * CHECK_INTERVAL_NS;
 /// Minimum time that a new leader waits to hear from a server before marking it critical, ns.
-pub const HEARING_NS: u64 = 2 * LOOK_INTERVAL_NS;
+pub const GRACE_NS: u64 = 2 * CHECK_INTERVAL_NS;
 
 /// What a leader knows of a server.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ pub struct Contact<'m> {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Heard {
+struct Silence {
     echoed_ns: Option<u64>,
     silent_ns: u64,
 }
@@ -70,10 +70,10 @@ pub struct Reconciler {
     /// Datacenter of the registered nodes; nothing is registered while it is empty.
     datacenter: String,
     /// Time of the last check; `None` before a new leader's first check.
-    looked_ns: Option<u64>,
+    checked_ns: Option<u64>,
     /// Time of this leader's first check.
     began_ns: u64,
-    heard: BTreeMap<ServerId, Heard>,
+    heard: BTreeMap<ServerId, Silence>,
 }
 
 impl Reconciler {
@@ -87,44 +87,44 @@ impl Reconciler {
 
     /// Discards the contact history, which is invalid after a change of leader.
     pub fn role_changed(&mut self) {
-        self.looked_ns = None;
+        self.checked_ns = None;
         self.heard.clear();
     }
 
     /// Whether a check is due.
     pub fn is_due(&self, now_ns: u64) -> bool {
-        let interval_ns = match now_ns < self.began_ns + HEARING_NS {
-            true => FIRST_LOOKS_NS,
-            false => LOOK_INTERVAL_NS,
+        let interval_ns = match now_ns < self.began_ns + GRACE_NS {
+            true => FIRST_CHECK_INTERVAL_NS,
+            false => CHECK_INTERVAL_NS,
         };
-        let due = |looked_ns| now_ns >= looked_ns + interval_ns;
-        !self.datacenter.is_empty() && self.looked_ns.is_none_or(due)
+        let due = |checked_ns| now_ns >= checked_ns + interval_ns;
+        !self.datacenter.is_empty() && self.checked_ns.is_none_or(due)
     }
 
     /// When a new leader's first check is due; later checks run with its ticks.
     pub fn next_ns(&self) -> Option<u64> {
-        let waits = !self.datacenter.is_empty() && self.looked_ns.is_none();
+        let waits = !self.datacenter.is_empty() && self.checked_ns.is_none();
         waits.then_some(0)
     }
 
     /// Checks all servers and returns the catalog updates needed. `last_heard` is the previous leader and the
     /// time of its last message, ns.
-    pub fn look<'m>(
+    pub fn reconcile<'m>(
         &mut self,
         now_ns: u64,
         last_heard: Option<(ServerId, u64)>,
         contacts: impl Iterator<Item = Contact<'m>>,
         tables: &Tables,
     ) -> Vec<RecordOp> {
-        let looked_ns = self.looked_ns.replace(now_ns);
-        if looked_ns.is_none() {
+        let checked_ns = self.checked_ns.replace(now_ns);
+        if checked_ns.is_none() {
             self.began_ns = now_ns;
         }
-        let passed_ns = |server: ServerId| match (looked_ns, last_heard) {
-            (Some(looked_ns), _) => (now_ns - looked_ns).min(LOOK_NS_MAX),
+        let passed_ns = |server: ServerId| match (checked_ns, last_heard) {
+            (Some(checked_ns), _) => (now_ns - checked_ns).min(CHECK_GAP_NS_MAX),
             (None, Some((leader, at_ns))) if leader == server => {
                 let silent_ns = now_ns.saturating_sub(at_ns);
-                silent_ns.min(SILENCE_NS_MAX - HEARING_NS)
+                silent_ns.min(SILENCE_NS_MAX - GRACE_NS)
             }
             _ => 0,
         };
@@ -133,7 +133,7 @@ impl Reconciler {
             former.retain(|node| Uuid::parse(&node.id) != Some(contact.member.node_id));
             let heard = self.heard.entry(contact.member.raft_id).or_default();
             if contact.own || heard.echoed_ns != contact.echoed_ns {
-                *heard = Heard {
+                *heard = Silence {
                     echoed_ns: contact.echoed_ns,
                     silent_ns: 0,
                 };
@@ -353,7 +353,7 @@ mod tests {
         }
 
         /// A look, and its commands carried out; how many they were.
-        fn look(&mut self, last_heard: Option<(ServerId, u64)>) -> usize {
+        fn reconcile(&mut self, last_heard: Option<(ServerId, u64)>) -> usize {
             let echoed = self.echoed;
             let contacts = self.members.iter().enumerate().map(|(at, member)| Contact {
                 member,
@@ -364,7 +364,7 @@ mod tests {
             let tables = self.store.tables();
             let ops = self
                 .reconciler
-                .look(self.now_ns, last_heard, contacts, tables);
+                .reconcile(self.now_ns, last_heard, contacts, tables);
             if let Some(request) = self.in_flight.take() {
                 self.register(&request);
             }
@@ -391,7 +391,7 @@ mod tests {
                     self.echoed[peer] = Some(self.now_ns);
                 }
             }
-            self.look(None)
+            self.reconcile(None)
         }
 
         fn status(&self, n: u8) -> String {
@@ -404,7 +404,7 @@ mod tests {
     fn servers_come_as_they_are_heard_and_a_cluster_that_is_well_writes_nothing() {
         let mut cluster = Cluster::new();
         assert_eq!(cluster.reconciler.next_ns(), Some(0));
-        assert_eq!(cluster.look(None), 1, "the leader itself");
+        assert_eq!(cluster.reconcile(None), 1, "the leader itself");
         assert_eq!(cluster.reconciler.next_ns(), None);
         assert_eq!(cluster.pass(SECOND, [true, false]), 1);
         assert_eq!(
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn a_silent_server_turns_critical_once_and_passing_when_it_is_heard() {
         let mut cluster = Cluster::new();
-        cluster.look(None);
+        cluster.reconcile(None);
         cluster.pass(SECOND, [true, true]);
         for _ in 0..9 {
             assert_eq!(cluster.pass(SECOND, [true, false]), 0);
@@ -440,7 +440,7 @@ mod tests {
     #[test]
     fn a_leader_that_stood_still_pronounces_nobody_dead() {
         let mut cluster = Cluster::new();
-        cluster.look(None);
+        cluster.reconcile(None);
         cluster.pass(SECOND, [true, true]);
         assert_eq!(cluster.pass(60 * SECOND, [false, false]), 0);
         assert_eq!(cluster.pass(SECOND, [true, true]), 0);
@@ -449,17 +449,17 @@ mod tests {
     #[test]
     fn a_new_leader_counts_the_silence_of_the_one_before_and_hears_the_others_first() {
         let mut cluster = Cluster::new();
-        cluster.look(None);
+        cluster.reconcile(None);
         cluster.pass(SECOND, [true, true]);
         cluster.reconciler.role_changed();
         cluster.echoed = [None; 2];
-        assert_eq!(cluster.look(Some((ServerId(3), 7 * SECOND))), 0);
+        assert_eq!(cluster.reconcile(Some((ServerId(3), 7 * SECOND))), 0);
         assert_eq!(cluster.pass(SECOND, [true, false]), 0);
         assert_eq!(cluster.pass(SECOND, [true, false]), 1);
         assert_eq!([2, 3].map(|n| cluster.status(n)), ["passing", "critical"]);
         cluster.reconciler.role_changed();
         cluster.echoed = [None; 2];
-        cluster.look(None);
+        cluster.reconcile(None);
         assert_eq!(
             cluster.status(3),
             "critical",
@@ -481,11 +481,11 @@ mod tests {
         let mut txn = cluster.store.begin();
         catalog::register(&mut txn, Index(5), &request).unwrap();
         txn.commit();
-        cluster.look(None);
+        cluster.reconcile(None);
         let node = node_of(&member(1), cluster.store.tables()).unwrap();
         assert_eq!((&*node.node, &*node.address), ("another name", "10.0.0.1"));
         assert_eq!(node.meta["rack"], "7");
-        assert_eq!(cluster.look(None), 0);
+        assert_eq!(cluster.reconcile(None), 0);
     }
 
     #[test]
@@ -496,13 +496,13 @@ mod tests {
             let own = &mut cluster.members[0];
             (own.name, own.address) = (name.to_owned(), format!("{address}:8300"));
             cluster.in_flight = Some(by_agent(own));
-            assert_eq!(cluster.look(None), 1);
+            assert_eq!(cluster.reconcile(None), 1);
             let node = node_of(&member(1), cluster.store.tables()).unwrap();
             assert_eq!(
                 [&node.node, &node.address, &node.meta["of"]],
                 [name, address, name]
             );
-            assert_eq!(cluster.look(None), 0);
+            assert_eq!(cluster.reconcile(None), 0);
         }
     }
 
@@ -531,14 +531,14 @@ mod tests {
     #[test]
     fn a_new_leader_looks_often_until_it_has_heard_from_everybody() {
         let mut cluster = Cluster::new();
-        cluster.look(None);
+        cluster.reconcile(None);
         let (began_ns, reconciler) = (cluster.now_ns, &cluster.reconciler);
-        assert!(!reconciler.is_due(began_ns + FIRST_LOOKS_NS - 1));
-        assert!(reconciler.is_due(began_ns + FIRST_LOOKS_NS));
-        cluster.pass(HEARING_NS, [true, true]);
+        assert!(!reconciler.is_due(began_ns + FIRST_CHECK_INTERVAL_NS - 1));
+        assert!(reconciler.is_due(began_ns + FIRST_CHECK_INTERVAL_NS));
+        cluster.pass(GRACE_NS, [true, true]);
         let (now_ns, reconciler) = (cluster.now_ns, &cluster.reconciler);
-        assert!(!reconciler.is_due(now_ns + LOOK_INTERVAL_NS - 1));
-        assert!(reconciler.is_due(now_ns + LOOK_INTERVAL_NS));
+        assert!(!reconciler.is_due(now_ns + CHECK_INTERVAL_NS - 1));
+        assert!(reconciler.is_due(now_ns + CHECK_INTERVAL_NS));
     }
 
     #[test]

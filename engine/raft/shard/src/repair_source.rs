@@ -81,7 +81,7 @@ impl Repairs {
             GetEntriesContext::empty(false),
         );
         if let Ok(entries) = cached {
-            chunk.entries = entries.iter().map(wire_entry).collect();
+            chunk.entries = entries.iter().map(cached_wire_entry).collect();
             effects.transfers.push((from, shard, answer(chunk, peers)));
         } else {
             match log.start_read(
@@ -116,7 +116,7 @@ impl Repairs {
         let (_, to, mut chunk, peers) = self.reading.swap_remove(at);
         match log.finish_read(token) {
             Ok(entries) => {
-                chunk.entries = entries.into_iter().map(travelling).collect();
+                chunk.entries = entries.into_iter().map(wire_entry).collect();
             }
             Err(error) => {
                 // The entries are applied, or they would be in memory: a snapshot will hold them.
@@ -182,7 +182,7 @@ pub fn same_entries(fetch: &EntriesFetch, behind: Option<Term>, committed: Index
 }
 
 /// Converts a log entry to its wire format.
-pub fn travelling(entry: curia_wal::Entry) -> WireEntry {
+pub fn wire_entry(entry: curia_wal::Entry) -> WireEntry {
     WireEntry {
         index: entry.index,
         term: entry.term,
@@ -197,7 +197,7 @@ fn last_index(replica: &Replica) -> Index {
     replica.last_index().min(replica.store().last())
 }
 
-fn wire_entry(entry: &Entry) -> WireEntry {
+fn cached_wire_entry(entry: &Entry) -> WireEntry {
     WireEntry {
         index: Index(entry.index),
         term: Term(entry.term),

@@ -197,9 +197,9 @@ impl Shard {
         self.membership.count_ticks(ticks);
     }
 
-    /// The executor has nothing to do: see [`Replica::tell_commit`].
-    pub fn rest(&mut self) {
-        self.replica.tell_commit();
+    /// The executor has nothing to do: see [`Replica::broadcast_commit`].
+    pub fn idle(&mut self) {
+        self.replica.broadcast_commit();
     }
 
     /// Takes a request: into the turn's proposals, or to the reads.
@@ -300,7 +300,7 @@ impl Shard {
         match message {
             ReadIndex::Request(id, mode) => self.reads.take_index_request(now_ns, from, id, mode),
             ReadIndex::Answer(id, index) => {
-                (self.follower_reads).hear(from, id, index, &mut self.replica, effects);
+                (self.follower_reads).take_answer(from, id, index, &mut self.replica, effects);
             }
         }
     }
@@ -314,10 +314,10 @@ impl Shard {
         room: &mut LogRoom,
         effects: &mut Effects,
     ) {
-        self.membership.roster.heard(from);
+        self.membership.roster.record_contact(from);
         for mut envelope in messages {
             if envelope.message.get_msg_type() == MessageType::MsgHeartbeatResponse {
-                self.digests.hear(from, &mut envelope.message);
+                self.digests.take_digest(from, &mut envelope.message);
             }
             if envelope.message.get_msg_type() == MessageType::MsgAppend {
                 // Even a full log accepts the empty entry that begins a leader's term, for which reads wait, and
@@ -360,17 +360,17 @@ impl Shard {
         self.measure_memory_if_due();
         self.end_transfer(now_ns, room, effects);
         // First, so that a new cluster raises its feature level by its first command.
-        self.tend_membership(now_ns, room.full.is_some(), effects);
+        self.step_membership(now_ns, room.full.is_some(), effects);
         if !self.admission.held.is_empty() {
             self.release_held(now_ns, room, effects);
         }
         if room.full.is_none() {
-            self.do_duties(now_ns, effects);
+            self.queue_leader_tasks(now_ns, effects);
         }
         if self.commands.is_empty() {
             return;
         }
-        self.ride_digest_check();
+        self.append_digest_check();
         let term = self.replica.term();
         match self.replica.propose(&mut self.commands) {
             Ok(indexes) => {
@@ -403,8 +403,8 @@ impl Shard {
 
     /// Queues the commands of due leader tasks. A new leader first applies everything that its predecessor
     /// committed.
-    fn do_duties(&mut self, now_ns: u64, effects: &mut Effects) {
-        if !self.does_duties() {
+    fn queue_leader_tasks(&mut self, now_ns: u64, effects: &mut Effects) {
+        if !self.runs_leader_tasks() {
             return;
         }
         let applied = self.replica.applied_index().0 + self.fsm.store().index_offset();
@@ -418,28 +418,28 @@ impl Shard {
             may
         };
         let mut due = (self.leader_tasks).due(now_ns, applied, self.fsm.store().tables(), may_reap);
-        due.extend(self.look_at_servers(now_ns));
+        due.extend(self.reconcile_servers(now_ns));
         // Validate like a client's command: an undecodable command would stop every server that applies it.
         due.retain(|command| Command::decode(command).is_ok());
         self.proposers.extend(due.iter().map(|_| None));
         self.commands.extend(due);
     }
 
-    fn does_duties(&self) -> bool {
+    fn runs_leader_tasks(&self) -> bool {
         self.replica.reads_ready() && !self.stopping && !self.is_transferring()
     }
 
     /// When the next leader task is due, ns.
-    pub fn next_duty_ns(&self) -> Option<u64> {
+    pub fn next_leader_task_ns(&self) -> Option<u64> {
         let next = self.leader_tasks.next_ns();
         next.into_iter()
             .chain(self.reconciler.next_ns())
             .min()
-            .filter(|_| self.does_duties())
+            .filter(|_| self.runs_leader_tasks())
     }
 
     /// Adds the majority's digest to a batch that is proposed anyway.
-    fn ride_digest_check(&mut self) {
+    fn append_digest_check(&mut self) {
         let voters = self.replica.configuration().voters();
         let voters: ArrayVec<ServerId, { wire::limits::MEMBERS_MAX }> =
             voters.map(|member| member.raft_id).collect();
@@ -651,7 +651,7 @@ impl Shard {
         log: &mut Log,
         effects: &mut Effects,
     ) {
-        self.membership.roster.heard(from);
+        self.membership.roster.record_contact(from);
         let store = self.replica.store();
         let image = self.snapshots.newest().filter(|image| {
             // Only the snapshot can satisfy the request.

@@ -118,7 +118,7 @@ impl ImageTarget {
         for bit in bits {
             let at = (bit / 8) as usize;
             bytes[at] ^= 1 << (bit % 8);
-            let judged = self.judge(&bytes, at as u64, &mut tally);
+            let judged = self.verify(&bytes, at as u64, &mut tally);
             judged.map_err(|what| Violation {
                 at: format!("bit {bit} of the image"),
                 what,
@@ -129,7 +129,7 @@ impl ImageTarget {
         Ok(tally)
     }
 
-    fn judge(&self, bytes: &[u8], at: u64, tally: &mut Tally) -> Result<(), String> {
+    fn verify(&self, bytes: &[u8], at: u64, tally: &mut Tally) -> Result<(), String> {
         tally.add("flips", 1);
         let part = *self.parts.iter().rfind(|part| **part <= at).expect("0");
         let error = match load(bytes) {
@@ -336,18 +336,18 @@ impl Server {
         let rng = &mut self.rng;
         image.crash_as(survival, &mut || rng.next());
         image.record();
-        let disk = self.judge(image, fact, tally)?;
+        let disk = self.verify(image, fact, tally)?;
         let moments = disk.take_moments();
         let again = moments[self.rng.below(moments.len() as u64) as usize].clone();
         let rng = &mut self.rng;
         again.crash(&mut || rng.next());
-        self.judge(again, fact, tally)
+        self.verify(again, fact, tally)
             .map_err(|what| format!("and again within recovery: {what}"))?;
         Ok(())
     }
 
     /// Recovers from `disk` and checks the state against `fact`.
-    fn judge(&self, disk: MemDisk, fact: Fact, tally: &mut Tally) -> Result<MemDisk, String> {
+    fn verify(&self, disk: MemDisk, fact: Fact, tally: &mut Tally) -> Result<MemDisk, String> {
         tally.add("images", 1);
         let files = disk.list().map_err(|error| error.to_string())?;
         let mut images = BTreeMap::new();

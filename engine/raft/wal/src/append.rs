@@ -217,11 +217,11 @@ impl Log {
         {
             return;
         }
-        self.make_room_anew(body_bytes);
+        self.make_room_again(body_bytes);
     }
 
     #[cold]
-    fn make_room_anew(&mut self, body_bytes: usize) {
+    fn make_room_again(&mut self, body_bytes: usize) {
         assert!(
             body_bytes <= self.config.entry_bytes_max(),
             "a record of {body_bytes} bytes is beyond entry_bytes_max"

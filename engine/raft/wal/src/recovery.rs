@@ -180,7 +180,7 @@ pub(crate) fn walk_until(
     disk: &dyn Disk,
     identity: LogIdentity,
     until: Option<Place>,
-    tell: &mut dyn FnMut(Seen<'_>) -> Result<(), LogError>,
+    visit: &mut dyn FnMut(Seen<'_>) -> Result<(), LogError>,
 ) -> Result<Found, LogError> {
     let mut walk = Walk::new(disk, identity)?;
     let mut replay = Replay::default();
@@ -210,7 +210,7 @@ pub(crate) fn walk_until(
                     });
                 }
                 let batch = walk.batch()?;
-                tell(Seen::Batch(&header, batch, verdict))?;
+                visit(Seen::Batch(&header, batch, verdict))?;
                 replay.apply(&header, batch);
                 accepted.insert(header.place.segment);
                 if header.place.offset == 0 {
@@ -221,7 +221,7 @@ pub(crate) fn walk_until(
             }
             WalkStep::Lost(lost) => {
                 last_place = lost.place;
-                tell(Seen::Lost(&lost.at))?;
+                visit(Seen::Lost(&lost.at))?;
                 replay.lose(lost.header.as_ref());
                 report.corrupt.push(lost.at.clone());
                 losses.push((lost.place, lost.at));
@@ -230,7 +230,7 @@ pub(crate) fn walk_until(
                 }
             }
             WalkStep::End { at, place } => {
-                tell(Seen::End(&at))?;
+                visit(Seen::End(&at))?;
                 report.end = Some(at);
                 end = Some(place);
                 break;

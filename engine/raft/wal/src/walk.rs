@@ -371,7 +371,7 @@ impl<'a> Walk<'a> {
             while offset + BLOCK_BYTES as u64 <= bytes {
                 let place = Place { segment, offset };
                 offset += BLOCK_BYTES as u64;
-                let heads = self.look_at_block(place, own, &mut ahead)?;
+                let heads = self.inspect_block(place, own, &mut ahead)?;
                 if !heads || place == self.place {
                     continue;
                 }
@@ -406,7 +406,7 @@ impl<'a> Walk<'a> {
 
     /// Notes what is newer in a block, and not of the batch in question itself; whether it begins
     /// with a newer head.
-    fn look_at_block(
+    fn inspect_block(
         &mut self,
         place: Place,
         own: Option<Stamp>,

@@ -146,15 +146,15 @@ pub struct Fsm {
 /// Changes in one state transaction after which another is begun, within a run of entries.
 const CHANGES_KEPT_MAX: usize = 64;
 
-/// Reports the changes from position `told` on to `watch`, and commits.
-fn finish(mut txn: Txn<'_>, applied: Index, told: usize, watch: &mut Option<Watch<'_>>) {
+/// Reports the changes from position `reported` on to `watch`, and commits.
+fn finish(mut txn: Txn<'_>, applied: Index, reported: usize, watch: &mut Option<Watch<'_>>) {
     if let Some(watch) = watch {
         // A blocking query on a service waits for the service's row in the index table.
         txn.settle();
-        if txn.changes().len() > told {
+        if txn.changes().len() > reported {
             watch(
                 Index(applied.0 + txn.index_offset()),
-                &txn.changes()[told..],
+                &txn.changes()[reported..],
             );
         }
     }
@@ -253,7 +253,7 @@ impl Fsm {
         let mut txn = store.begin();
         let mut result = Ok(());
         // Number of this transaction's changes already reported to `watch`.
-        let mut told = 0;
+        let mut reported = 0;
         let mut commands = Lookahead::new(commands);
         while let Some((index, term, command)) = commands.next(&txn) {
             assert_eq!(
@@ -286,16 +286,19 @@ impl Fsm {
             }
             if is_restoring {
                 if txn.switch_index().0 >= index.0 + offset {
-                    told = 0;
+                    reported = 0;
                 } else {
                     piecewise::follow(&mut txn, staged, first);
                 }
             }
             if let Some(watch) = &mut watch
-                && txn.changes().len() > told
+                && txn.changes().len() > reported
             {
-                watch(Index(index.0 + txn.index_offset()), &txn.changes()[told..]);
-                told = txn.changes().len();
+                watch(
+                    Index(index.0 + txn.index_offset()),
+                    &txn.changes()[reported..],
+                );
+                reported = txn.changes().len();
             }
             if DigestHistory::wants(index) {
                 if !mutant!(DigestBeforeSettled) {
@@ -309,12 +312,12 @@ impl Fsm {
             // Committing early is safe: a later entry never undoes an earlier one. A transaction keeps every
             // row it replaced, and freeing those takes twice as long once they have left the CPU caches.
             if txn.changes().len() >= CHANGES_KEPT_MAX {
-                finish(txn, *applied, told, &mut watch);
+                finish(txn, *applied, reported, &mut watch);
                 txn = store.begin();
-                told = 0;
+                reported = 0;
             }
         }
-        finish(txn, *applied, told, &mut watch);
+        finish(txn, *applied, reported, &mut watch);
         result
     }
 

@@ -123,12 +123,12 @@ pub(super) fn conforms<D: Sample>() {
     }
     assert!(D::of(store.tables()).is_empty());
     assert_eq!(store.digest(), 0);
-    looks_as_it_always_did(D::NAME, &samples[0]);
+    assert_matches_golden_file(D::NAME, &samples[0]);
 }
 
 /// Checks a row against its golden file in `golden/rows`: snapshots and digests depend on the encoding, so it
 /// must never change. The file holds the table's first sample; `CURIA_WRITE_GOLDEN=1` writes it.
-fn looks_as_it_always_did<R: Row>(table: &str, row: &R) {
+fn assert_matches_golden_file<R: Row>(table: &str, row: &R) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(format!("golden/rows/version-{RECORDS_VERSION}/{table}.row"));
     let mut bytes = Vec::new();

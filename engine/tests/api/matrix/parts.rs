@@ -309,7 +309,7 @@ impl World {
     }
 
     /// Shows all that was wrong.
-    pub fn judge(&self) {
+    pub fn assert_no_failures(&self) {
         assert!(
             self.wrong.is_empty(),
             "{} of the matrix's answers are not those of its table:\n{}",

@@ -163,8 +163,8 @@ impl Dialect for WithToken {
         });
     }
 
-    fn judge(&self, op: Op, response: &Response) -> Verdict {
-        match (KvDialect.judge(op, response), self.health_bytes) {
+    fn classify(&self, op: Op, response: &Response) -> Verdict {
+        match (KvDialect.classify(op, response), self.health_bytes) {
             (Verdict::Done, Some(bytes)) if bytes != response.body.len() => {
                 Verdict::Failed("a health answer of another length".into())
             }

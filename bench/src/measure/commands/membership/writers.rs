@@ -63,7 +63,7 @@ impl Writer {
                     .exchange(&request)
                     .map_err(|error| error.to_string())?;
                 *open = (!response.close).then_some(connection);
-                match curia::KvDialect.judge(Op::Put, &response) {
+                match curia::KvDialect.classify(Op::Put, &response) {
                     Verdict::Done => Ok(()),
                     Verdict::Failed(reason) => Err(reason),
                     Verdict::Refused => Err("429".into()),

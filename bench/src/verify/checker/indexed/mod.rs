@@ -95,9 +95,9 @@ struct Checker<'h> {
 ///
 /// # Errors
 /// The first thing that cannot be.
-pub fn judge(history: &History, places: &[Place]) -> Result<Judged, Impossible> {
+pub fn verify(history: &History, places: &[Place]) -> Result<Judged, Impossible> {
     let operations = &history.operations;
-    let mut judge = Checker {
+    let mut verify = Checker {
         operations,
         at: vec![0; operations.len()],
         never: vec![false; operations.len()],
@@ -109,18 +109,18 @@ pub fn judge(history: &History, places: &[Place]) -> Result<Judged, Impossible> 
         complete: true,
         judged: 0,
     };
-    judge.place(places)?;
-    judge.cloud();
-    judge.replay()?;
-    judge.keep_time()?;
-    let versions = judge.versions.into_iter();
+    verify.place(places)?;
+    verify.cloud();
+    verify.replay()?;
+    verify.keep_time()?;
+    let versions = verify.versions.into_iter();
     Ok(Judged {
         versions: versions
             .map(|(key, versions)| (key.to_owned(), versions))
             .collect(),
-        clouded: judge.clouded.len(),
-        judged: judge.judged,
-        model: judge.model,
+        clouded: verify.clouded.len(),
+        judged: verify.judged,
+        model: verify.model,
     })
 }
 

@@ -73,7 +73,7 @@ fn in_turn(operations: Vec<(Call, Option<Answer>)>) -> History {
 }
 
 fn accused(operations: Vec<(Call, Option<Answer>)>) -> Option<usize> {
-    let verdict = judge(&in_turn(operations), &[]);
+    let verdict = verify(&in_turn(operations), &[]);
     verdict.err().map(|impossible| impossible.operation)
 }
 
@@ -109,7 +109,7 @@ fn what_is_possible_is_passed() {
             })),
         ),
     ]);
-    let judged = judge(&history, &[]).unwrap();
+    let judged = verify(&history, &[]).unwrap();
     assert_eq!(judged.clouded, 0);
     assert_eq!(judged.model.rows[KEY].value, "d");
 }
@@ -140,9 +140,9 @@ fn a_read_that_goes_back_behind_another_is_found() {
         (get(), Some(read(row("a", 5, 5)))),
     ]);
     history.operations[1].answer = Some((1000, done(6)));
-    assert_eq!(judge(&history, &[]).unwrap_err().operation, 3);
+    assert_eq!(verify(&history, &[]).unwrap_err().operation, 3);
     history.operations.swap_remove(2);
-    judge(&history, &[]).unwrap();
+    verify(&history, &[]).unwrap();
 }
 
 #[test]
@@ -177,16 +177,16 @@ fn a_refused_write_that_was_read_is_found() {
 #[test]
 fn a_refused_write_that_is_in_the_log_is_found() {
     let history = in_turn(vec![(set("a"), Some(Answer::Refused))]);
-    assert!(judge(&history, &[Place::Never]).is_ok());
-    assert!(judge(&history, &[Place::At(5)]).is_err());
+    assert!(verify(&history, &[Place::Never]).is_ok());
+    assert!(verify(&history, &[Place::At(5)]).is_err());
 }
 
 #[test]
 fn an_acknowledged_write_that_is_not_in_the_log_is_found() {
     let history = in_turn(vec![(set("a"), Some(done(5)))]);
-    assert!(judge(&history, &[Place::At(5)]).is_ok());
-    assert!(judge(&history, &[Place::Never]).is_err());
-    assert!(judge(&history, &[Place::At(6)]).is_err());
+    assert!(verify(&history, &[Place::At(5)]).is_ok());
+    assert!(verify(&history, &[Place::Never]).is_err());
+    assert!(verify(&history, &[Place::At(6)]).is_err());
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn half_a_transaction_is_found() {
     assert_eq!(accused(history(rolled_back(), row("a", 5, 5))), None);
     // It was rolled back, and yet its first half is there.
     let mut verdict = in_turn(history(rolled_back(), row("b", 5, 6)));
-    assert!(judge(&verdict, &[]).is_err());
+    assert!(verify(&verdict, &[]).is_err());
     // It says that it was done, and its condition did not hold.
     verdict.operations[1].answer = Some((
         15,
@@ -299,7 +299,7 @@ fn half_a_transaction_is_found() {
             index: 6,
         },
     ));
-    assert!(judge(&verdict, &[]).is_err());
+    assert!(verify(&verdict, &[]).is_err());
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn an_unknown_delete_clouds_its_key_and_no_other() {
         (get(), Some(Answer::Row(None, 6))),
         (set("b"), Some(done(8))),
     ]);
-    let judged = judge(&history, &[]).unwrap();
+    let judged = verify(&history, &[]).unwrap();
     assert_eq!(judged.clouded, 1);
 }
 

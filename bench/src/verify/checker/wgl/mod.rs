@@ -81,7 +81,7 @@ impl Verdict {
 }
 
 /// Checks a whole history.
-pub fn judge(history: &History, rules: &Rules) -> Verdict {
+pub fn verify(history: &History, rules: &Rules) -> Verdict {
     let mut verdict = Verdict::default();
     let objects = match objects::split(history) {
         Ok(objects) => objects,
@@ -100,7 +100,7 @@ pub fn judge(history: &History, rules: &Rules) -> Verdict {
         match end {
             End::Explained => {}
             End::Impossible => {
-                let told = search.tell(history);
+                let told = search.describe(history);
                 verdict.violations.push(format!(
                     "{keys}: no order explains what was answered\n{told}"
                 ));
@@ -305,7 +305,7 @@ impl Search {
     }
 
     /// What the farthest attempt came to, for a person.
-    fn tell(&self, history: &History) -> String {
+    fn describe(&self, history: &History) -> String {
         const SHOWN: usize = 12;
         let operation = |op: usize| {
             let source = self.ops[op].source;

@@ -7,7 +7,7 @@ use curia_fault::Rng;
 
 use super::{
     super::{Answer, Call, History, Operation, Row, Step},
-    Rules, brute, judge,
+    Rules, brute, verify,
 };
 
 /// A history written by hand: who, what, from, to, and the answer.
@@ -36,13 +36,13 @@ impl Script {
     }
 
     fn holds(&self) -> bool {
-        let verdict = judge(&self.0, &Rules::default());
+        let verdict = verify(&self.0, &Rules::default());
         assert!(verdict.undecided.is_empty(), "{verdict:?}");
         verdict.violations.is_empty()
     }
 
     fn is_believed(&self) {
-        let verdict = judge(&self.0, &Rules::default());
+        let verdict = verify(&self.0, &Rules::default());
         assert!(verdict.is_clean(), "{}", verdict.violations.join("\n"));
     }
 
@@ -397,7 +397,7 @@ fn a_bound_on_memory_is_said_to_be_reached() {
         memory_bytes_max: 1 << 20,
         ..Rules::default()
     };
-    let verdict = judge(&script.0, &rules);
+    let verdict = verify(&script.0, &rules);
     assert_eq!((verdict.undecided.len(), verdict.violations.len()), (1, 0));
     assert!(
         verdict.undecided[0].contains("could not decide"),
@@ -724,7 +724,7 @@ fn the_search_agrees_with_trying_every_order() {
             continue;
         }
         let expected = brute::is_linearizable(&history);
-        let verdict = judge(&history, &Rules::default());
+        let verdict = verify(&history, &Rules::default());
         assert!(verdict.undecided.is_empty());
         assert_eq!(
             verdict.violations.is_empty(),

@@ -25,7 +25,7 @@ const CHECKERS: &[(&str, &str)] = &[
         "effect order (assertion)",
     ),
     ("power cuts", "crash images"),
-    ("no order explains", "complete judge"),
+    ("no order explains", "complete checker"),
     ("panic", "assertion in the engine"),
     ("no end", "time of a seed"),
     ("after a power cut", "promises"),
@@ -80,11 +80,11 @@ const CHECKERS: &[(&str, &str)] = &[
     ("proposes request", "carried out once"),
     ("has kept request", "cancellations"),
     ("answered twice", "answered once"),
-    ("slept through", "watches"),
+    ("missed a wake-up", "watches"),
     ("woke for nothing", "watches"),
     ("index of", "indexes never fall"),
     ("and may take", "bounds"),
-    ("operation", "linear-time judge"),
+    ("operation", "linear-time checker"),
     (": should be ", "final states"),
 ];
 
@@ -225,7 +225,7 @@ mod tests {
             checker("server 2 stopped: the state of this server differs from that of most others"),
             "digest checks in the log"
         );
-        assert_eq!(checker("shard 0: operation 7: no"), "linear-time judge");
+        assert_eq!(checker("shard 0: operation 7: no"), "linear-time checker");
     }
 
     /// A message that matches no fragment counts as "other", even if it names a server.

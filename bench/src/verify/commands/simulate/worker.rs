@@ -144,7 +144,7 @@ pub fn serve() -> Result<()> {
             Line::Images(options) => spell(&images::attempt(options)),
         };
         let _ = begin.send(false);
-        tell(&answer);
+        send_answer(&answer);
     }
     Ok(())
 }
@@ -174,14 +174,14 @@ fn spell<T: Serialize>(answer: &Answer<T>) -> String {
     serde_json::to_string(answer).expect("an answer is plain data")
 }
 
-fn tell(answer: &str) {
+fn send_answer(answer: &str) {
     let mut out = std::io::stdout().lock();
     // Whoever asked may be gone, and then nobody asks again.
     let _ = writeln!(out, "{answer}").and_then(|()| out.flush());
 }
 
 fn last_word(why: &str) -> ! {
-    tell(&spell::<()>(&Err(why.to_owned())));
+    send_answer(&spell::<()>(&Err(why.to_owned())));
     std::process::exit(1)
 }
 

@@ -117,7 +117,7 @@ impl Session {
 }
 
 /// Checks the holds that do not touch one of the `exempt` restores. Returns how often a lock changed its holder.
-pub fn judge(mut holds: Vec<Hold>, exempt: &[Restore]) -> Result<u64> {
+pub fn verify(mut holds: Vec<Hold>, exempt: &[Restore]) -> Result<u64> {
     holds.retain(|Hold { period, .. }| {
         let touches =
             |it: &Restore| period.start < it.restored.end && it.restored.start < period.end;
@@ -157,7 +157,7 @@ mod tests {
             session: session.into(),
             period: at(from)..at(to),
         };
-        let judged = |next, exempt| judge(vec![next, hold("a", "1", 10, 20)], exempt).ok();
+        let judged = |next, exempt| verify(vec![next, hold("a", "1", 10, 20)], exempt).ok();
         assert_eq!(judged(hold("a", "2", 20, 30), &[]), Some(1));
         assert_eq!(judged(hold("a", "2", 19, 30), &[]), None);
         assert_eq!(judged(hold("b", "2", 19, 30), &[]), Some(0));

@@ -158,8 +158,8 @@ impl Production {
         } else {
             &[]
         };
-        self.checked.lock_handovers += locks::judge(holds, exempt)?;
-        self.checked.revoked_uses += tokens::judge(&issued, &uses, &restores)?;
+        self.checked.lock_handovers += locks::verify(holds, exempt)?;
+        self.checked.revoked_uses += tokens::verify(&issued, &uses, &restores)?;
         tokens::wait_for_replication(servers, &self.fleet)
     }
 

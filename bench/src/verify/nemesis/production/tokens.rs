@@ -183,7 +183,7 @@ fn use_token(endpoints: &Endpoints, at: usize, issued: &Issued, dice: &mut Dice)
 }
 
 /// Checks the uses, and returns how many of them the rule applied to.
-pub fn judge(tokens: &[Token], uses: &[Use], restores: &[Restore]) -> Result<u64> {
+pub fn verify(tokens: &[Token], uses: &[Use], restores: &[Restore]) -> Result<u64> {
     let mut uses = Vec::from_iter(uses);
     uses.sort_by_key(|used| used.called);
     // Has an entry once a process has accepted a token, and then its first refusal after the revocation.
@@ -289,7 +289,7 @@ mod tests {
             saved: at(saved)..at(saved + 1),
             restored: at(restored)..at(restored + 1),
         });
-        judge(&[token], &Vec::from_iter(uses), &Vec::from_iter(restores)).ok()
+        verify(&[token], &Vec::from_iter(uses), &Vec::from_iter(restores)).ok()
     }
 
     #[test]

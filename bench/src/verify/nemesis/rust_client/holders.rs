@@ -162,7 +162,7 @@ impl Holder {
 
 /// Checks the holds of one lock. With tokens in the order of the holds, the resource has refused every former holder
 /// once a successor had used it.
-pub(super) fn judge(mut holds: Vec<Hold>) -> Result<()> {
+pub(super) fn verify(mut holds: Vec<Hold>) -> Result<()> {
     holds.sort_by_key(|hold| hold.token);
     let mut last: Option<&Hold> = None;
     for (at, next) in holds.iter().enumerate() {
@@ -200,7 +200,7 @@ mod tests {
             token,
             period: zero + Duration::from_millis(from)..zero + Duration::from_millis(to),
         };
-        let is_valid = |other| judge(vec![other, hold(5, 10, 20)]).is_ok();
+        let is_valid = |other| verify(vec![other, hold(5, 10, 20)]).is_ok();
         assert!(is_valid(hold(6, 20, 30)) && is_valid(hold(4, 0, 10)) && is_valid(hold(4, 25, 25)));
         assert!(!is_valid(hold(6, 19, 30)), "an overlap");
         assert!(!is_valid(hold(4, 20, 30)), "a falling token");

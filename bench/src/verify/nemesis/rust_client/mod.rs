@@ -147,7 +147,7 @@ impl Workload {
                     holds.extend(record.holds);
                 }
                 checked.holds += holds.len() as u64;
-                holders::judge(holds)?;
+                holders::verify(holds)?;
             }
             for counter in self.counters {
                 let (changes, restarts) = join(counter).await?;

@@ -46,14 +46,14 @@ const CONSUL: &str = "consul";
 
 /// A catalog update, and the registrations that it covers.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Telling {
+pub struct CatalogUpdate {
     /// The command.
     pub op: RecordOp,
     /// What it puts right; empty for the node itself.
     pub items: Vec<Item>,
 }
 
-impl Telling {
+impl CatalogUpdate {
     /// The command. A check's service has its name and tags, which the catalog takes from there: told with
     /// each check, long tags would make a command that nobody takes.
     pub fn command(&self) -> Bytes {
@@ -89,14 +89,15 @@ impl Telling {
         let is_forbidden =
             |service: &Service| forbidden.contains(&Item::Service(service.id.clone()));
         request.service = request.service.take().filter(|row| !is_forbidden(row));
-        let told = request.service.as_ref().map(|service| &service.id);
+        let registered = request.service.as_ref().map(|service| &service.id);
         request.checks.retain(|check| {
             let of = &check.service_id;
-            let has_place = of.is_empty() || told == Some(of) || seen.services.contains_key(of);
+            let has_place =
+                of.is_empty() || registered == Some(of) || seen.services.contains_key(of);
             has_place && !forbidden.contains(&Item::Check(check.check_id.clone()))
         });
         let is_left = |item: &Item| match item {
-            Item::Service(id) => told == Some(id),
+            Item::Service(id) => registered == Some(id),
             Item::Check(id) => request.checks.iter().any(|check| check.check_id == *id),
         };
         self.items.retain(is_left);
@@ -234,7 +235,7 @@ impl Seen {
     }
 
     /// The catalog update for the node itself.
-    pub fn node_telling(&self, own: &OwnNode) -> Option<Telling> {
+    pub fn node_update(&self, own: &OwnNode) -> Option<CatalogUpdate> {
         let wanted = &own.node;
         let is_same = self.node.as_ref().is_some_and(|held| {
             held.id == wanted.id
@@ -242,7 +243,7 @@ impl Seen {
                 && held.tagged_addresses == wanted.tagged_addresses
                 && held.meta == wanted.meta
         });
-        (!is_same).then(|| Telling {
+        (!is_same).then(|| CatalogUpdate {
             op: RecordOp::Register(RegisterRequest {
                 tagged_addresses: wanted.tagged_addresses.clone(),
                 node_meta: wanted.meta.clone(),
@@ -253,14 +254,14 @@ impl Seen {
     }
 
     /// The catalog updates for `items`, in an order in which they can be applied.
-    pub fn tellings(
+    pub fn updates(
         &self,
         local: &Local,
         own: &OwnNode,
         now_ms: u64,
         items: &BTreeSet<Item>,
-    ) -> Vec<Telling> {
-        let told_after_ms = local.outputs().told_after.as_millis() as u64;
+    ) -> Vec<CatalogUpdate> {
+        let sync_after_ms = local.outputs().told_after.as_millis() as u64;
         let mut gone = Vec::new();
         // By service; checks of the node under the empty name.
         let mut changed: BTreeMap<&str, (Option<Service>, Vec<Check>)> = BTreeMap::new();
@@ -287,7 +288,7 @@ impl Seen {
                 Item::Check(id) => match local.checks().get(id) {
                     Some(check) => {
                         let wanted = wanted_check(check, local.node());
-                        if self.differs(&wanted, check, now_ms, told_after_ms) {
+                        if self.differs(&wanted, check, now_ms, sync_after_ms) {
                             let of = &*check.definition.service_id;
                             changed.entry(of).or_default().1.push(wanted);
                         }
@@ -311,8 +312,8 @@ impl Seen {
         gone.into_iter().chain(changed).collect()
     }
 
-    fn gone(&self, own: &OwnNode, service_id: &str, check_id: &str, item: &Item) -> Telling {
-        Telling {
+    fn gone(&self, own: &OwnNode, service_id: &str, check_id: &str, item: &Item) -> CatalogUpdate {
+        CatalogUpdate {
             op: RecordOp::Deregister(DeregisterRequest {
                 node: own.node.node.clone(),
                 service_id: service_id.to_owned(),
@@ -387,7 +388,7 @@ impl Seen {
         wanted: &Check,
         check: &local::Check,
         now_ms: u64,
-        told_after_ms: u64,
+        sync_after_ms: u64,
     ) -> bool {
         let Some(held) = self.checks.get(&wanted.check_id) else {
             return true;
@@ -404,11 +405,11 @@ impl Seen {
         }
         // An output that was synced already differs because the catalog was changed, such as by a restore.
         (check.output_changed_ms)
-            .is_none_or(|since_ms| now_ms.saturating_sub(since_ms) >= told_after_ms)
+            .is_none_or(|since_ms| now_ms.saturating_sub(since_ms) >= sync_after_ms)
     }
 
     /// Records a successful update.
-    pub fn told(&mut self, op: &RecordOp) {
+    pub fn record(&mut self, op: &RecordOp) {
         match op {
             RecordOp::Deregister(request) if !request.service_id.is_empty() => {
                 self.services.remove(&request.service_id);
@@ -473,7 +474,11 @@ fn bytes_of(row: &impl Serialize) -> usize {
 }
 
 /// A service with its checks, in as few commands as they fit into.
-fn registrations(own: &OwnNode, service: Option<Service>, checks: Vec<Check>) -> Vec<Telling> {
+fn registrations(
+    own: &OwnNode,
+    service: Option<Service>,
+    checks: Vec<Check>,
+) -> Vec<CatalogUpdate> {
     let mut pieces: Vec<Vec<Check>> = vec![Vec::new()];
     let mut bytes = service.as_ref().map_or(0, bytes_of);
     for check in checks {
@@ -500,7 +505,7 @@ fn registrations(own: &OwnNode, service: Option<Service>, checks: Vec<Check>) ->
             let service = service.take();
             let of_service = service.iter().map(|row| Item::Service(row.id.clone()));
             let of_checks = checks.iter().map(|row| Item::Check(row.check_id.clone()));
-            Telling {
+            CatalogUpdate {
                 items: of_service.chain(of_checks).collect(),
                 op: RecordOp::Register(RegisterRequest {
                     service,

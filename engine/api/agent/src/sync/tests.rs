@@ -32,14 +32,14 @@ fn the_node_is_registered_without_its_locality_at_level_one() {
     locality::set(&mut meta, locality::Locality { region, zone });
     let mut located = own();
     located.set_meta(&meta);
-    let mut telling = Seen::default().node_telling(&located).unwrap();
-    assert!(telling.remove_localities() && !telling.remove_localities());
-    assert_eq!(Some(telling), Seen::default().node_telling(&own()));
+    let mut update = Seen::default().node_update(&located).unwrap();
+    assert!(update.remove_localities() && !update.remove_localities());
+    assert_eq!(Some(update), Seen::default().node_update(&own()));
 }
 
 /// What comes of a command on its way.
-fn sent(telling: &Telling) -> RecordOp {
-    let command = telling.command();
+fn sent(update: &CatalogUpdate) -> RecordOp {
+    let command = update.command();
     let (_, op) = records::check_sent(&command).unwrap();
     op.unwrap()
 }
@@ -63,12 +63,12 @@ fn full(local: &mut Local, store: &mut Store, index: &mut u64, now_ms: u64) -> u
     for (id, tags) in seen.overridden_tags(local, &changed) {
         local.override_tags(&id, &tags);
     }
-    let mut tellings: Vec<Telling> = seen.node_telling(&own()).into_iter().collect();
-    tellings.extend(seen.tellings(local, &own(), now_ms, &seen.all(local)));
-    tellings
+    let mut updates: Vec<CatalogUpdate> = seen.node_update(&own()).into_iter().collect();
+    updates.extend(seen.updates(local, &own(), now_ms, &seen.all(local)));
+    updates
         .iter()
-        .for_each(|telling| carry_out(store, index, &sent(telling)));
-    tellings.len()
+        .for_each(|update| carry_out(store, index, &sent(update)));
+    updates.len()
 }
 
 fn register(local: &mut Local, body: serde_json::Value) {
@@ -207,7 +207,7 @@ fn an_output_waits_for_as_long_as_it_was_told_to() {
     let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
     register(&mut local, json!({"Name": "web", "Check": {"TTL": "1h"}}));
     full(&mut local, &mut store, &mut index, 0);
-    let mut tell = |local: &mut Local, output, now_ms| {
+    let mut set_output = |local: &mut Local, output, now_ms| {
         let version = local.version();
         local
             .update_ttl(1000, "service:web", Status::Critical, output)
@@ -222,10 +222,10 @@ fn an_output_waits_for_as_long_as_it_was_told_to() {
         });
     };
     told_after(&mut local, 10);
-    assert_eq!(tell(&mut local, "a", 10_999), (false, 0));
-    assert_eq!(tell(&mut local, "a", 11_000), (false, 1));
+    assert_eq!(set_output(&mut local, "a", 10_999), (false, 0));
+    assert_eq!(set_output(&mut local, "a", 11_000), (false, 1));
     told_after(&mut local, 0);
-    assert_eq!(tell(&mut local, "b", 1000), (true, 1));
+    assert_eq!(set_output(&mut local, "b", 1000), (true, 1));
 }
 
 #[test]
@@ -269,8 +269,8 @@ fn many_checks_go_in_several_commands_that_each_fit() {
             .unwrap();
     }
     let seen = read(&store);
-    for telling in seen.tellings(&local, &own(), 0, &seen.all(&local)) {
-        let bytes = telling.command().len();
+    for update in seen.updates(&local, &own(), 0, &seen.all(&local)) {
+        let bytes = update.command().len();
         assert!(bytes <= limits::RECORD_BYTES_MAX, "{bytes}");
     }
     assert_eq!(full(&mut local, &mut store, &mut index, 0), 4);
@@ -318,9 +318,9 @@ fn a_service_is_told_with_its_checks_however_many_there_are() {
     let portions = portions(&local, seen.all(&local), 4);
     assert!(portions.iter().all(|portion| portion.len() <= 4));
     for portion in portions {
-        for telling in seen.tellings(&local, &own(), 0, &portion) {
-            carry_out(&mut store, &mut index, &sent(&telling));
-            seen.told(&telling.op);
+        for update in seen.updates(&local, &own(), 0, &portion) {
+            carry_out(&mut store, &mut index, &sent(&update));
+            seen.record(&update.op);
         }
     }
     assert_eq!(full(&mut local, &mut store, &mut index, 0), 0);
@@ -337,23 +337,23 @@ fn what_is_forbidden_keeps_nothing_else_back() {
     ];
     register(&mut local, json!({"Name": "web", "Checks": checks}));
     let mut seen = Seen::default();
-    let tellings = seen.tellings(&local, &own(), 0, &seen.all(&local));
-    let [telling] = &tellings[..] else {
-        panic!("{tellings:?}");
+    let updates = seen.updates(&local, &own(), 0, &seen.all(&local));
+    let [update] = &updates[..] else {
+        panic!("{updates:?}");
     };
     let service = Item::Service("web".into());
     let check = |id: &str| Item::Check(id.into());
     let left = |forbidden: &[&Item], seen: &Seen| {
         let forbidden: BTreeSet<Item> = forbidden.iter().map(|item| (*item).clone()).collect();
-        let left = telling.clone().without(&forbidden, seen);
-        left.map(|telling| telling.items)
+        let left = update.clone().without(&forbidden, seen);
+        left.map(|update| update.items)
     };
     assert_eq!(
         left(&[&check("a")], &seen),
         Some(vec![service.clone(), check("b")])
     );
     assert_eq!(left(&[&service], &seen), None, "there is nothing to check");
-    seen.told(&telling.op);
+    seen.record(&update.op);
     assert_eq!(
         left(&[&service, &check("a")], &seen),
         Some(vec![check("b")])
@@ -393,12 +393,12 @@ proptest! {
                 }
             }
             let items = local.take_unsynced();
-            for telling in seen.tellings(&local, &own(), 0, &items) {
-                carry_out(&mut store, &mut index, &sent(&telling));
-                seen.told(&telling.op);
+            for update in seen.updates(&local, &own(), 0, &items) {
+                carry_out(&mut store, &mut index, &sent(&update));
+                seen.record(&update.op);
             }
             let left = read(&store);
-            prop_assert_eq!(left.tellings(&local, &own(), 0, &left.all(&local)), vec![]);
+            prop_assert_eq!(left.updates(&local, &own(), 0, &left.all(&local)), vec![]);
             prop_assert_eq!(names(&seen), names(&left));
         }
     }

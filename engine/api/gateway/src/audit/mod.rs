@@ -134,7 +134,7 @@ impl Auditor {
     fn push(&self, event: &Event<'_>) {
         // The writer's thread counts the drops in the log too, but not while it is blocked.
         if !self.log.push(self.executor, |out| event.append_to(out))
-            && let Some(others) = self.warnings.speak(Instant::now())
+            && let Some(others) = self.warnings.admit(Instant::now())
         {
             log::warn!(
                 target: "agent.audit",

@@ -151,7 +151,7 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
         LogThrottle::new(WARNING_PAUSE),
     );
     let fail = |error: io::Error| {
-        if failures.speak(Instant::now()).is_some() {
+        if failures.admit(Instant::now()).is_some() {
             let path = options.file.path.display();
             log::error!(
                 target: "agent.audit",
@@ -179,7 +179,7 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
             taken.lines.shrink_to(QUEUE_BYTES_KEPT);
         }
         let dropped = shared.dropped.load(Ordering::Relaxed);
-        if dropped > reported && (is_last || drops.speak(Instant::now()).is_some()) {
+        if dropped > reported && (is_last || drops.admit(Instant::now()).is_some()) {
             let count = dropped - mem::replace(&mut reported, dropped);
             log::warn!(target: "agent.audit", "audit events were dropped: dropped_count={count} dropped_total={dropped}");
         }

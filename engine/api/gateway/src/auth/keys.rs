@@ -56,7 +56,7 @@ pub struct Folders {
 }
 
 /// Keys of a folder that are read at a time.
-const KEYS_PER_LOOK: u64 = 512;
+const KEYS_PER_READ: u64 = 512;
 
 impl Folders {
     /// Starts the listing of a prefix of this length.
@@ -92,7 +92,7 @@ impl Folders {
                 prefix: name.clone(),
                 separator: Bytes::new(),
                 start_after,
-                limit: KEYS_PER_LOOK,
+                limit: KEYS_PER_READ,
             });
             let AnswerBody::Keys(mut keys) = answer.await?.body else {
                 return Err(internal("internal error: no keys of a folder"));

@@ -8,7 +8,7 @@ use std::{cell::Cell, rc::Rc};
 
 use curia_acl::{Access, Resource};
 use curia_gateway::Gateway;
-use curia_runtime::notify::News;
+use curia_runtime::notify::Notifier;
 use futures_lite::FutureExt;
 
 use crate::{auth::Rights, connection::socket::Connection};
@@ -17,13 +17,13 @@ use crate::{auth::Rights, connection::socket::Connection};
 #[derive(Default)]
 pub(crate) struct Stopping {
     begun: Cell<bool>,
-    news: News,
+    news: Notifier,
 }
 
 impl Stopping {
     pub(crate) fn begin(&self) {
         self.begun.set(true);
-        self.news.tell();
+        self.news.notify_all();
     }
 
     pub(crate) fn has_begun(&self) -> bool {

@@ -459,7 +459,7 @@ impl Local {
     }
 
     /// The catalog has this check's output now.
-    pub fn output_told(&mut self, id: &str, output: &str) {
+    pub fn output_synced(&mut self, id: &str, output: &str) {
         if let Some(check) = self.checks.get_mut(id)
             && check.output == output
         {

@@ -35,7 +35,7 @@ points! {
     CacheForgets: 2, "No applied entry is kept in memory.";
     NothingTrails: 2, "No entry is kept behind a snapshot.";
     AppendSplit: 4, "An append message holds one entry.";
-    CommitUntold: 2, "Followers hear later what is committed.";
+    CommitNotBroadcast: 2, "Followers hear later what is committed.";
     ElectionsCollide: 8, "A server waits no longer for its leader than any other may.";
     AppliedSingly: 2, "Committed entries are handed out one at a time.";
     // Snapshots.

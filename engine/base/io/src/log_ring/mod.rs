@@ -505,7 +505,7 @@ impl LogRing {
         let threads = self.threads.as_ref().expect("the ring is on epoll");
         // SAFETY: the range is in a buffer that stays in `flights` until its completion.
         unsafe { threads.submit(call) };
-        self.ring.stir();
+        self.ring.mark_busy();
     }
 
     fn keep(&mut self, flight: Flight) -> usize {

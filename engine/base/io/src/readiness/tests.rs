@@ -181,7 +181,7 @@ fn the_event_announces_what_nobody_looks_for_and_is_silent_otherwise() {
     let (mut near, far) = UnixStream::pair().unwrap();
     let (_, waker) = counter();
     for quiet in [true, false] {
-        ring.quieten(quiet);
+        ring.set_eventfd_suppressed(quiet);
         let mut readiness = Readiness::new(Rc::clone(&ring), Interest::Read);
         let polled = readiness.poll(far.as_raw_fd(), &mut Context::from_waker(&waker));
         assert!(polled.is_pending());

@@ -199,7 +199,7 @@ impl Executor {
             _ => self.ring.poll(),
         };
         if came.expect("epoll_wait fails only for wrong arguments") > 0 {
-            self.ring.stir();
+            self.ring.mark_busy();
         }
     }
 }

@@ -88,7 +88,7 @@ pub fn is_own(level: Level) -> bool {
 }
 
 /// Sends a record to every monitor.
-pub fn tell(record: &Record<'_>, now: SystemTime) {
+pub fn publish(record: &Record<'_>, now: SystemTime) {
     if !ANY.load(Ordering::Acquire) {
         return;
     }

@@ -78,7 +78,7 @@ pub(super) fn record(now_ns: u64, took_ns: u64, work: Work) {
     CPU_SAMPLE_NS.set((now_ns, cpu_ns));
     // The work is not to blame for a time in which its thread did not run.
     if took_ns.min(cpu_ns - cpu_before_ns) >= LOGGED_NS_MIN
-        && let Some(others) = LINES.with(|lines| lines.speak(Instant::now()))
+        && let Some(others) = LINES.with(|lines| lines.admit(Instant::now()))
     {
         let detail = shard_work.as_deref().filter(|_| work == Work::Shard);
         log::warn!(

@@ -218,7 +218,7 @@ impl Place {
             let Ok(ring) = reactor::ring() else {
                 return true;
             };
-            ring.stir();
+            ring.mark_busy();
             self.ticket = Some(with_queue(work, |queue| queue.join(waker.clone())));
         }
         false

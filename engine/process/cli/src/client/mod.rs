@@ -67,7 +67,7 @@ pub(crate) struct Client {
     who: Vec<(&'static str, String)>,
     query: Vec<String>,
     /// For a server to begin its answer, beyond what it was told to wait.
-    patience: Duration,
+    timeout: Duration,
     /// What to do if no server answers.
     remedy: &'static str,
 }
@@ -146,19 +146,19 @@ impl Client {
             address,
             who: credentials::headers(flags)?,
             query,
-            patience: ANSWER_TIMEOUT,
+            timeout: ANSWER_TIMEOUT,
             remedy: "Start one with `curia agent -dev`, or set the address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
         })
     }
 
     /// The same client with a different response timeout.
-    pub(crate) fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// GETs `path` with the pairs of `query`.
     pub(crate) fn get(&self, path: &str, query: &[String]) -> Result<Reply, CliError> {
-        self.get_within(path, query, self.patience)
+        self.get_within(path, query, self.timeout)
     }
 
     /// As [`Client::get`], of a server that was told to wait up to `wait` before it answers.
@@ -169,7 +169,7 @@ impl Client {
         wait: Duration,
     ) -> Result<Reply, CliError> {
         // Servers add up to a sixteenth.
-        self.get_within(path, query, wait + wait / 16 + self.patience)
+        self.get_within(path, query, wait + wait / 16 + self.timeout)
     }
 
     /// GETs an endless stream; returns its body once the server has started the response.
@@ -178,11 +178,11 @@ impl Client {
         path: &str,
         query: &[String],
     ) -> Result<impl Read + Send + 'static, CliError> {
-        let called = self.begin(path, query, self.patience);
-        let response = called.map_err(|error| self.failed(error, self.patience))?;
+        let called = self.begin(path, query, self.timeout);
+        let response = called.map_err(|error| self.failed(error, self.timeout))?;
         match response.status().as_u16() {
             200 => Ok(response.into_body().into_reader()),
-            _ => Err(self.read(Ok(response), self.patience)?.refusal()),
+            _ => Err(self.read(Ok(response), self.timeout)?.refusal()),
         }
     }
 
@@ -190,12 +190,12 @@ impl Client {
     /// The response timeout also limits each pause within the body.
     pub(crate) fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), CliError> {
         let request = self.signed(self.agent.get(self.url(path, &[]))).config();
-        let request = request.timeout_recv_response(Some(self.patience));
-        let called = request.timeout_per_read(Some(self.patience)).build().call();
-        let response = called.map_err(|error| self.failed(error, self.patience))?;
+        let request = request.timeout_recv_response(Some(self.timeout));
+        let called = request.timeout_per_read(Some(self.timeout)).build().call();
+        let response = called.map_err(|error| self.failed(error, self.timeout))?;
         match response.status().as_u16() {
             200 => Ok((index_of(&response), response.into_body().into_reader())),
-            _ => Err(self.read(Ok(response), self.patience)?.refusal()),
+            _ => Err(self.read(Ok(response), self.timeout)?.refusal()),
         }
     }
 
@@ -208,8 +208,8 @@ impl Client {
     ) -> Result<Reply, CliError> {
         let request = self.signed(self.agent.put(self.url(path, query)));
         let request = request.header("Expect", "100-continue").config();
-        let request = request.timeout_recv_response(Some(self.patience)).build();
-        self.read(request.send(SendBody::from_reader(body)), self.patience)
+        let request = request.timeout_recv_response(Some(self.timeout)).build();
+        self.read(request.send(SendBody::from_reader(body)), self.timeout)
     }
 
     fn get_within(
@@ -235,8 +235,8 @@ impl Client {
     /// PUTs `body` to `path`.
     pub(crate) fn put(&self, path: &str, query: &[String], body: &[u8]) -> Result<Reply, CliError> {
         let request = self.signed(self.agent.put(self.url(path, query))).config();
-        let request = request.timeout_recv_response(Some(self.patience)).build();
-        self.read(request.send(body), self.patience)
+        let request = request.timeout_recv_response(Some(self.timeout)).build();
+        self.read(request.send(body), self.timeout)
     }
 
     /// POSTs `body` to `path`.
@@ -247,8 +247,8 @@ impl Client {
         body: &[u8],
     ) -> Result<Reply, CliError> {
         let request = self.signed(self.agent.post(self.url(path, query))).config();
-        let request = request.timeout_recv_response(Some(self.patience)).build();
-        self.read(request.send(body), self.patience)
+        let request = request.timeout_recv_response(Some(self.timeout)).build();
+        self.read(request.send(body), self.timeout)
     }
 
     /// PUTs a document to `path`; the document that is answered.
@@ -287,8 +287,8 @@ impl Client {
         let request = self
             .signed(self.agent.delete(self.url(path, query)))
             .config();
-        let request = request.timeout_recv_response(Some(self.patience)).build();
-        self.read(request.call(), self.patience)
+        let request = request.timeout_recv_response(Some(self.timeout)).build();
+        self.read(request.call(), self.timeout)
     }
 
     fn url(&self, path: &str, query: &[String]) -> String {

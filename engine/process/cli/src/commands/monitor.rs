@@ -76,14 +76,14 @@ pub(crate) fn run(flags: &MonitorFlags) -> Result<ExitCode, CliError> {
 }
 
 /// Tells each line, and `None` at the end, however it comes.
-fn read(lines: impl Read, tell: &Sender<Event<Option<Vec<u8>>>>) {
+fn read(lines: impl Read, sender: &Sender<Event<Option<Vec<u8>>>>) {
     let mut lines = BufReader::new(lines);
     loop {
         let mut line = Vec::new();
         let read = lines.read_until(b'\n', &mut line);
         let over = line.is_empty() || read.is_err();
         let news = (!over).then_some(line);
-        if tell.send(Event::News(news)).is_err() || over {
+        if sender.send(Event::News(news)).is_err() || over {
             return;
         }
     }

@@ -212,7 +212,7 @@ fn files_at(paths: &[String]) -> Result<Vec<String>, CliError> {
     config::files_at(paths).map_err(|error| CliError(format!("Error reading services: {error}")))
 }
 
-fn tell_of_none(file: &str) {
+fn report_no_services(file: &str) {
     eprintln!("{file}: it defines no service: give service = {{...}} or services = [...]");
 }
 
@@ -227,7 +227,7 @@ fn definitions(paths: &[String]) -> Result<Vec<ServiceDefinition>, CliError> {
             lines.join("\n")
         })?;
         if found.is_empty() {
-            tell_of_none(file);
+            report_no_services(file);
         }
         for warning in warnings {
             eprintln!("{file}: {warning}");
@@ -268,7 +268,7 @@ fn ids(paths: &[String]) -> Result<Vec<String>, CliError> {
             ids.extend(services.iter().filter_map(named));
         }
         if ids.len() == before {
-            tell_of_none(file);
+            report_no_services(file);
         }
     }
     Ok(ids)

@@ -117,11 +117,11 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         None if dev => IpAddr::V4(Ipv4Addr::LOCALHOST),
         None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
     };
-    let told = match role_known && (all_read || layer.said("advertise_addr").is_some()) {
+    let advertised = match role_known && (all_read || layer.said("advertise_addr").is_some()) {
         true => advertise(layer, bind_ip),
         false => Ok(bind_ip),
     };
-    let told = out.or(told, bind_ip);
+    let advertised = out.or(advertised, bind_ip);
     let server_bind = SocketAddr::new(bind_ip, server_port);
     let http_addresses = http_addresses(layer);
     let http_addresses = out.or(http_addresses, Vec::new());
@@ -191,7 +191,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         datacenter,
         server_bind,
         gossip_port: gossip_port.filter(|port| ![0, *port].contains(&server_port)),
-        server_advertise: SocketAddr::new(told, server_port),
+        server_advertise: SocketAddr::new(advertised, server_port),
         wan_advertise: out.or(wan_advertise(layer), None),
         tagged_addresses: layer
             .map("tagged_addresses")

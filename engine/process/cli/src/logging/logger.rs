@@ -20,7 +20,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 use super::writer::LogThread;
 
 /// How long the end of a server waits for lines that are not written yet, in each place.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two warnings about a destination that fails.
 const FAILURE_PAUSE: Duration = Duration::from_secs(600);
 
@@ -131,11 +131,11 @@ impl Log for Logger {
             let line = monitor::line(self.form, record, now);
             self.places.iter().for_each(|place| place.push(&line));
         }
-        monitor::tell(record, now);
+        monitor::publish(record, now);
     }
 
     fn flush(&self) {
-        (self.places.iter()).for_each(|place| place.flush(FLUSH_PATIENCE));
+        (self.places.iter()).for_each(|place| place.flush(FLUSH_TIMEOUT));
     }
 }
 

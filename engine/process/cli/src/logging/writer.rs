@@ -45,13 +45,13 @@ impl LogThread {
         }
     }
 
-    /// Waits until all lines so far are written, but no longer than `patience`.
-    pub(crate) fn flush(&self, patience: Duration) {
+    /// Waits until all lines so far are written, but no longer than `timeout`.
+    pub(crate) fn flush(&self, timeout: Duration) {
         let waiting = self.0.waiting();
         let all = waiting.bytes_in;
         let is_behind = |waiting: &mut Waiting| waiting.bytes_done < all;
         let changed = &self.0.changed;
-        drop(changed.wait_timeout_while(waiting, patience, is_behind));
+        drop(changed.wait_timeout_while(waiting, timeout, is_behind));
     }
 }
 

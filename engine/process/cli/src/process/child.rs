@@ -98,7 +98,7 @@ pub(crate) fn command(args: &[String], shell: bool) -> Command {
 }
 
 /// How a child ended, in Go's words.
-pub(crate) fn told(status: ExitStatus) -> String {
+pub(crate) fn describe_exit(status: ExitStatus) -> String {
     match status.code() {
         Some(code) => format!("exit status {code}"),
         None => status.to_string(),

@@ -126,7 +126,7 @@ fn wait(eventfd: &OwnedFd, hangups: &OwnedFd, last: &AtomicI32) {
         if unsafe { libc::sigwait(&set, &mut signal) } != 0 {
             continue;
         }
-        let told = match signal {
+        let target = match signal {
             libc::SIGHUP => hangups,
             signal => {
                 last.store(signal, Ordering::Release);
@@ -135,6 +135,6 @@ fn wait(eventfd: &OwnedFd, hangups: &OwnedFd, last: &AtomicI32) {
         };
         let one = 1u64.to_ne_bytes();
         // SAFETY: 8 bytes from a valid buffer, as an eventfd takes them.
-        unsafe { libc::write(told.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+        unsafe { libc::write(target.as_raw_fd(), one.as_ptr().cast(), one.len()) };
     }
 }

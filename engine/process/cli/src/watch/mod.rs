@@ -139,7 +139,7 @@ pub(crate) fn follow(
     source: &Source,
     client: &Client,
     first: Option<Answer>,
-    tell: &Sender<Event<Answer>>,
+    sender: &Sender<Event<Answer>>,
     wanted: &Receiver<()>,
 ) {
     let mut plan = Plan::default();
@@ -148,7 +148,7 @@ pub(crate) fn follow(
         match next {
             Ok(answer) => {
                 let news = plan.answered(&answer);
-                if news && (tell.send(Event::News(answer)).is_err() || wanted.recv().is_err()) {
+                if news && (sender.send(Event::News(answer)).is_err() || wanted.recv().is_err()) {
                     return;
                 }
             }
@@ -207,7 +207,7 @@ pub(crate) fn handle(
         _ if stopping => Ok(Some(ExitCode::SUCCESS)),
         Ok(status) if status.success() => Ok(None),
         Ok(status) => {
-            let status = child::told(status);
+            let status = child::describe_exit(status);
             Err(CliError(format!("Error executing handler: {status}")))
         }
         Err(error) => Err(CliError(format!("Error executing handler: {error}"))),

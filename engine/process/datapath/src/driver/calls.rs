@@ -191,7 +191,7 @@ impl EventLoop {
             Some(batch) => self.send_calls(to, batch),
             None => {
                 self.calls.unsent.ring();
-                self.ring().stir();
+                self.ring().mark_busy();
             }
         }
     }

@@ -151,7 +151,7 @@ impl ClientAgents {
         lines: mpsc::Sender<Bytes>,
         link_closed: Latch,
     ) -> Rc<Attachment> {
-        self.tell_changes();
+        self.send_changes();
         let attachment = Rc::new(Attachment {
             id,
             address,
@@ -169,8 +169,8 @@ impl ClientAgents {
     }
 
     /// Counts an authorized heartbeat.
-    pub fn heard(&self, client: NodeId) {
-        self.presence.borrow_mut().heard(client);
+    pub fn record_heartbeat(&self, client: NodeId) {
+        self.presence.borrow_mut().record_heartbeat(client);
     }
 
     /// Has the leader decide on a claim; `None` without a decision. The error is the address at which the node
@@ -190,7 +190,7 @@ impl ClientAgents {
 
     /// Logs why a client is refused its node. A refused client keeps trying.
     pub fn log_refusal(&self, why: &str) {
-        if let Some(others) = self.refusals.speak(Instant::now()) {
+        if let Some(others) = self.refusals.admit(Instant::now()) {
             log::warn!(target: "agent.server", "client agent refused: {why}{}", left_out(others));
         }
     }
@@ -226,7 +226,7 @@ impl ClientAgents {
     /// Tells the clients to move to other servers. Returns whether there are any.
     pub fn send_on(&self) -> bool {
         self.is_stopping.set(true);
-        self.tell_changes();
+        self.send_changes();
         !self.attachments.borrow().is_empty()
     }
 
@@ -293,7 +293,7 @@ impl ClientAgents {
             if let (Some(leader), Some(report)) = (leader, report) {
                 self.send(leader, PresenceMessage::Report(report));
             }
-            self.tell_changes();
+            self.send_changes();
             self.each(|attachment| {
                 (attachment.silence).update(|silence| silence + passed.min(TICK_MAX));
                 if attachment.silence.get() > LINK_CLOSED_AFTER {
@@ -427,7 +427,7 @@ impl ClientAgents {
         self.event_loop.peers.flush();
     }
 
-    fn tell_changes(&self) {
+    fn send_changes(&self) {
         let status_cache = &self.event_loop.status_cache;
         let mut news = ClusterNews {
             servers: self.members().into_iter().map(|it| it.address).collect(),

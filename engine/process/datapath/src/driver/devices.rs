@@ -147,7 +147,7 @@ async fn stay_awake(
 ) {
     poll_fn(|cx| {
         if ring.borrow().in_flight() > 0 {
-            event_loop.ring().stir();
+            event_loop.ring().mark_busy();
             cx.waker().wake_by_ref();
         } else {
             *poller.borrow_mut() = Some(cx.waker().clone());

@@ -57,7 +57,7 @@ pub struct EventLoop {
     /// The status that other executors read.
     pub status_cache: StatusCache,
     /// Followers may not know yet what is committed.
-    has_commit_to_tell: Cell<bool>,
+    has_commit_to_broadcast: Cell<bool>,
     /// The generation of the directory that `peers` and the core have been told of.
     directory_generation: Cell<u64>,
     /// The changes of `leaders`.
@@ -97,7 +97,7 @@ impl EventLoop {
             refusals: RefCell::default(),
             peers,
             status_cache,
-            has_commit_to_tell: Cell::new(false),
+            has_commit_to_broadcast: Cell::new(false),
             directory_generation: Cell::new(0),
             leader_changes: LeaderChanges::default(),
             is_draining: Cell::new(false),
@@ -160,7 +160,7 @@ impl EventLoop {
     /// Runs `work` on the event loop of every executor.
     fn everywhere(&self, work: impl FnOnce(&Self) + Clone + Send + 'static) {
         work.clone()(self);
-        (self.channels).tell_others(|other: Rc<Self>| work(&other));
+        (self.channels).run_on_others(|other: Rc<Self>| work(&other));
     }
 
     /// Whether this executor's core has begun to take requests.
@@ -229,7 +229,7 @@ impl EventLoop {
                 *self.waker.borrow_mut() = Some(cx.waker().clone());
                 return Poll::Pending;
             }
-            self.ring.stir();
+            self.ring.mark_busy();
             Poll::Ready(mailbox.take(events))
         })
         .await
@@ -243,7 +243,7 @@ pub trait Devices {
 }
 
 /// How soon an overdue leader task that is blocked is checked again.
-const DUTY_PAUSE_MIN: Duration = Duration::from_millis(1);
+const LEADER_TASK_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Runs one executor's core until it has shut down. Returns why it must stop at once, if it must.
 pub fn run(
@@ -264,7 +264,7 @@ async fn turns(
     data_dir: &Path,
 ) -> Result<(), String> {
     let ticker = curia_runtime::spawn_local(tick_forever(Rc::clone(&event_loop), tick));
-    let at_rest = curia_runtime::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
+    let at_rest = curia_runtime::spawn_local(post_idle_events(Rc::clone(&event_loop)));
     let mut raft_frames = RaftFrames::default();
     let mut events = Vec::new();
     let mut effects = Effects::default();
@@ -273,13 +273,13 @@ async fn turns(
     let result = loop {
         // Sessions with a short TTL need a finer timer than the tick.
         let due = core
-            .next_duty_ns()
+            .next_deadline_ns()
             .map(|at| at.saturating_sub(boottime_ns()));
         let more = match due.map(Duration::from_nanos).filter(|due| *due < tick) {
             None => event_loop.gathered(&mut events).await,
             Some(due) => {
                 let gathered = event_loop.gathered(&mut events);
-                timer::timeout(due.max(DUTY_PAUSE_MIN), gathered)
+                timer::timeout(due.max(LEADER_TASK_PAUSE_MIN), gathered)
                     .await
                     .unwrap_or(false)
             }
@@ -300,7 +300,9 @@ async fn turns(
             break Err(why);
         }
         event_loop.note(&core, &mut effects);
-        event_loop.has_commit_to_tell.set(core.has_commit_to_tell());
+        event_loop
+            .has_commit_to_broadcast
+            .set(core.has_commit_to_broadcast());
         raft_frames.send(&event_loop.peers, &mut effects);
         event_loop.send_transfers(&mut effects);
         devices.submit(&mut effects.log, &mut effects.files);
@@ -334,12 +336,12 @@ async fn tick_forever(event_loop: Rc<EventLoop>, tick: Duration) {
     }
 }
 
-async fn tell_at_rest(event_loop: Rc<EventLoop>) {
-    let mut rests = 0;
+async fn post_idle_events(event_loop: Rc<EventLoop>) {
+    let mut idle_count = 0;
     loop {
-        poll_fn(|cx| event_loop.ring.poll_rest(&mut rests, cx)).await;
-        if event_loop.has_commit_to_tell.get() {
-            event_loop.post(Event::Rest);
+        poll_fn(|cx| event_loop.ring.poll_idle(&mut idle_count, cx)).await;
+        if event_loop.has_commit_to_broadcast.get() {
+            event_loop.post(Event::Idle);
         }
     }
 }

@@ -47,7 +47,7 @@ pub struct RaftMetrics {
 
 impl RaftMetrics {
     /// Observes a replica after a turn.
-    pub fn look(&mut self, now_ns: u64, replica: &Replica, meter: &Meter) {
+    pub fn observe(&mut self, now_ns: u64, replica: &Replica, meter: &Meter) {
         let seen = Seen {
             leads: replica.is_leader(),
             is_led: replica.leader().is_some(),

@@ -224,7 +224,7 @@ impl StatusCache {
         for (shard, member) in core.members() {
             let mut pulses = self.pulses.borrow_mut();
             let raft_metrics = pulses.entry(*shard).or_default();
-            raft_metrics.look(now_ns, member.replica(), &self.meter);
+            raft_metrics.observe(now_ns, member.replica(), &self.meter);
             let (newest, _) = member.replica().image_entry();
             raft_metrics.observe_images(now_ns, member.written_image(), newest, &self.meter);
             if shard.0 == 0 {

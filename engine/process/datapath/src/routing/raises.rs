@@ -48,7 +48,7 @@ impl Router {
     /// Has a raise proposed, without waiting for it. One that fails is not repeated.
     pub(super) fn request_raise(&self, shard: ShardId, raise: IndexRaise) {
         let executor = self.0.event_loop.executor_of(shard);
-        self.channels().tell(executor, move |inner| {
+        self.channels().run_on(executor, move |inner| {
             let router = Self(inner);
             if router.raise_queue(shard, |queue| queue.push(raise)) {
                 curia_runtime::spawn_local(router.propose_raises(shard)).detach();

@@ -115,7 +115,7 @@ impl Router {
 
     /// Runs `work` on the first executor, which has the agent and the client agents.
     pub fn on_first(&self, work: impl FnOnce(&Self) + Send + 'static) {
-        self.channels().tell(0, |inner| work(&Self(inner)));
+        self.channels().run_on(0, |inner| work(&Self(inner)));
     }
 
     /// This server's client agents. Only the first executor has any.
@@ -128,7 +128,7 @@ impl Router {
         self.client_agents().broadcast(bytes);
         // An event of a later release may not decode, and is then dropped.
         if let (Some(agent), Ok(event)) = (self.process().calls.agent(), UserEvent::decode(bytes)) {
-            agent.hear(event);
+            agent.receive_event(event);
         }
     }
 

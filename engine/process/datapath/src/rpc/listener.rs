@@ -206,7 +206,7 @@ impl RpcListener {
                 log::debug!(target: "agent.server.rpc", "connection refused: from={peer} error={end}");
             }
             End::Wire(_) | End::Refused(_) | End::Late => {
-                if let Some(others) = self.refusals.speak(Instant::now()) {
+                if let Some(others) = self.refusals.admit(Instant::now()) {
                     log::warn!(
                         target: "agent.server.rpc",
                         "connection refused: from={peer} error={end}{}",
@@ -314,7 +314,7 @@ impl RpcListener {
             Remote::Peer(_) | Remote::Client(_) => Some(Work::Native),
             Remote::Link { .. } => Some(Work::Link),
         };
-        self.channels.tell(to, move |listener: Rc<Self>| {
+        self.channels.run_on(to, move |listener: Rc<Self>| {
             let serve = async move {
                 let _slot = slot;
                 let served = async {
@@ -418,7 +418,7 @@ impl RpcListener {
                 .members
                 .iter()
                 .any(|it| it.raft_id == hello.raft_id);
-            if is_outdated && !is_listed && self.refusals.speak(Instant::now()).is_some() {
+            if is_outdated && !is_listed && self.refusals.admit(Instant::now()).is_some() {
                 log::warn!(
                     target: "agent.server.rpc",
                     "server {} at {} cannot join: its build knows feature level 1 only; upgrade it",

@@ -34,7 +34,7 @@ impl Episode {
     }
 
     /// Ends the episode once a quarter of the slots is free again.
-    fn look(&mut self, taken: usize, max: usize) {
+    fn update(&mut self, taken: usize, max: usize) {
         if taken <= max / 4 * 3 {
             self.0 = false;
         }
@@ -186,12 +186,12 @@ impl<C> Taken<C> {
         match kind {
             Kind::Stranger => {
                 let connection = self.strangers.remove(&arrival);
-                self.crowd.look(self.strangers.len(), STRANGERS_MAX);
+                self.crowd.update(self.strangers.len(), STRANGERS_MAX);
                 connection
             }
             Kind::Client => {
                 self.clients -= 1;
-                self.full.look(self.clients, CLIENTS_MAX);
+                self.full.update(self.clients, CLIENTS_MAX);
                 None
             }
             Kind::Link => {

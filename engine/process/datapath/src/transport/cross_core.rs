@@ -204,7 +204,7 @@ impl CoreChannels {
 
     /// Runs `work` on the service `S` of an executor; at once if that is this one. It is dropped if that executor has
     /// ended.
-    pub fn tell<S: 'static>(self: &Rc<Self>, to: u16, work: impl FnOnce(Rc<S>) + Send + 'static) {
+    pub fn run_on<S: 'static>(self: &Rc<Self>, to: u16, work: impl FnOnce(Rc<S>) + Send + 'static) {
         self.run(to, |channels| {
             if let Some(service) = channels.service() {
                 work(service);
@@ -212,13 +212,13 @@ impl CoreChannels {
         });
     }
 
-    /// [`Self::tell`] for every other executor.
-    pub fn tell_others<S: 'static>(
+    /// [`Self::run_on`] for every other executor.
+    pub fn run_on_others<S: 'static>(
         self: &Rc<Self>,
         work: impl FnOnce(Rc<S>) + Clone + Send + 'static,
     ) {
         for to in (0..self.count()).filter(|to| *to != self.index()) {
-            self.tell(to, work.clone());
+            self.run_on(to, work.clone());
         }
     }
 
@@ -229,7 +229,7 @@ impl CoreChannels {
         }
     }
 
-    /// As [`Self::tell`], with a result; `None` if that executor has ended. Dropping the future cancels the work.
+    /// As [`Self::run_on`], with a result; `None` if that executor has ended. Dropping the future cancels the work.
     pub async fn ask<S: 'static, T: Send + 'static>(
         self: &Rc<Self>,
         to: u16,
@@ -351,7 +351,7 @@ mod tests {
                     0 => first(Rc::clone(&channels)).await,
                     _ => ended.wait().await,
                 }
-                channels.tell_others(|ended: Rc<Latch>| ended.set());
+                channels.run_on_others(|ended: Rc<Latch>| ended.set());
             };
             curia_runtime::executor::spawn_thread(run)
         };
@@ -376,7 +376,7 @@ mod tests {
                     if round % 100 == 0 {
                         sleep(reactor::LINGER * 3).await;
                     }
-                    channels.tell(1, |counter: Rc<Cell<u32>>| counter.update(|it| it + 1));
+                    channels.run_on(1, |counter: Rc<Cell<u32>>| counter.update(|it| it + 1));
                     assert_eq!(count(&channels).await, round);
                 }
             })

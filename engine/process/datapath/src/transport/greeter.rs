@@ -167,7 +167,10 @@ impl Greeter {
     /// # Errors
     /// Why that server is not a peer.
     pub async fn admit(&self, theirs: &Greeting) -> Result<(), String> {
-        let old_address = match self.directory.with(|directory| directory.hear(theirs)) {
+        let old_address = match self
+            .directory
+            .with(|directory| directory.take_greeting(theirs))
+        {
             Admission::Accept => return Ok(()),
             Admission::Refuse(why) => return Err(why),
             Admission::Verify(old_address) => old_address,

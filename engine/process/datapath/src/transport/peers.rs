@@ -53,7 +53,7 @@ pub const FORWARDING_LANE: u16 = u16::MAX;
 /// How long connections to a removed server stay open, so that requests under way are answered.
 pub const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 /// Between two log lines about the same failing connection.
-const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Takes the server to which Raft's connection has broken.
 type Notify = Rc<dyn Fn(ServerId)>;
@@ -170,7 +170,7 @@ impl PeerPool {
     }
 
     /// Sends a user event to all servers that can be reached now.
-    pub fn tell_all(&self, frame: &Frame) {
+    pub fn broadcast(&self, frame: &Frame) {
         for peer in self.0.peers.borrow().values() {
             if let Some(write_buffer) = peer.forwarder.write_buffer()
                 && write_buffer.pending() <= UNSENT_BYTES_MAX
@@ -258,7 +258,7 @@ impl Peer {
             retired: Cell::new(false),
             is_first_release: Cell::new(false),
             redial: Default::default(),
-            log_throttle: LogThrottle::new(COMPLAINTS_PAUSE),
+            log_throttle: LogThrottle::new(WARNING_INTERVAL),
             dialled: RefCell::default(),
         }
     }
@@ -373,7 +373,7 @@ async fn connect(
         (Ok(()), Some(why)) => format!("server {} refuses this server: {why}", theirs.hello.name),
         (Err(why), _) => why,
     };
-    if peer.log_throttle.speak(Instant::now()).is_some() {
+    if peer.log_throttle.admit(Instant::now()).is_some() {
         log::error!(target: "agent.server.rpc", "{complaint}");
     }
     Err(())

@@ -59,7 +59,7 @@ impl LocalAgent for ClientAgent {
 
     fn event(&self, event: &[u8]) {
         if let Ok(event) = UserEvent::decode(event) {
-            self.agent.hear(event);
+            self.agent.receive_event(event);
         }
     }
 

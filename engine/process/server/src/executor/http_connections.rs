@@ -57,7 +57,7 @@ impl Executor {
         };
         let to = self.place.fronts.for_http();
         let seat = self.place.fronts.seat(to);
-        self.core_channels.tell(to, |executor: Rc<Self>| {
+        self.core_channels.run_on(to, |executor: Rc<Self>| {
             pacing::spawn(Work::Handshake, async move {
                 if let Some(connection) = executor.greeter.security.accept_https(socket).await {
                     executor.serve_http(connection, ticket, seat);
@@ -81,7 +81,7 @@ impl Executor {
 
     fn pass_on(&self, to: u16, connection: Detached, ticket: Option<ClientTicket>) {
         let seat = self.place.fronts.seat(to);
-        (self.core_channels).tell(to, |executor: Rc<Self>| {
+        (self.core_channels).run_on(to, |executor: Rc<Self>| {
             executor.serve_http(connection, ticket, seat)
         });
     }

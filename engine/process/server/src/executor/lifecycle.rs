@@ -79,7 +79,7 @@ impl Control for WeakExecutor {
             let executor = executor?;
             let result = executor.leave(false).await;
             if result.is_ok() {
-                executor.core_channels.tell(0, |first: Rc<Executor>| {
+                executor.core_channels.run_on(0, |first: Rc<Executor>| {
                     curia_runtime::spawn_local(first.stop_after_leave()).detach();
                 });
             }
@@ -209,7 +209,7 @@ impl Executor {
                 added.map(drop).map_err(|failure| failure.message)
             }
             (false, is_member) => {
-                self.core_channels.tell(0, move |first: Rc<Self>| {
+                self.core_channels.run_on(0, move |first: Rc<Self>| {
                     (first.bootstrap_state).add_seed(&name, first.config.retry_interval);
                 });
                 match is_member {

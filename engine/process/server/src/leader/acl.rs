@@ -26,7 +26,7 @@ use curia_state::records::{AclPolicy, AclToken};
 use wire::ReadMode;
 
 /// Polling interval until all built-in records exist, so that a server serves within a second of its start.
-const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
+const INITIAL_POLL: Duration = Duration::from_millis(100);
 
 /// Polling interval afterwards. Consul also reaps tokens once a second.
 const POLL: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_secs(1);
 pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() -> bool) {
     loop {
         let settled = leads() && initialize(&gateway, &options).await;
-        sleep(if settled { POLL } else { LOOK_AT_FIRST }).await;
+        sleep(if settled { POLL } else { INITIAL_POLL }).await;
     }
 }
 

@@ -20,7 +20,7 @@ use serde_json::Value;
 use wire::{Failure, FailureKind, ReadMode};
 
 /// Polling interval while this server does not lead or entries are missing.
-const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
+const INITIAL_POLL: Duration = Duration::from_millis(100);
 
 /// Polling interval afterwards.
 const POLL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub(crate) async fn keep(
         } else if made != entries && write_missing(&gateway, &entries).await.is_ok() {
             made.clone_from(&entries);
         }
-        sleep(if made == entries { POLL } else { LOOK_AT_FIRST }).await;
+        sleep(if made == entries { POLL } else { INITIAL_POLL }).await;
     }
 }
 

@@ -113,7 +113,7 @@ impl Claim {
 
     fn count(&self) {
         if self.counts.get() {
-            self.routes.router.client_agents().heard(self.id);
+            self.routes.router.client_agents().record_heartbeat(self.id);
         }
     }
 

@@ -48,7 +48,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two searches for a server.
 const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 /// Between two log lines about the same problem.
-const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Longest problem in a report, bytes. The rest is for the names.
 const PROBLEM_BYTES_MAX: usize = REPORT_BYTES_MAX - 400;
 
@@ -61,7 +61,7 @@ pub(super) struct Control {
     enrolment_tokens: Arc<Tokens>,
     files: Rc<WorkerThread>,
     last_complaint: Cell<String>,
-    complaints: LogThrottle,
+    log_throttle: LogThrottle,
 }
 
 impl Control {
@@ -96,7 +96,7 @@ impl Control {
             enrolment_tokens,
             files: WorkerThread::new("curia-import"),
             last_complaint: Cell::default(),
-            complaints: LogThrottle::new(COMPLAINTS_PAUSE),
+            log_throttle: LogThrottle::new(WARNING_INTERVAL),
         }
     }
 
@@ -160,7 +160,7 @@ impl Control {
                         why
                     }
                 };
-                self.complain(format!("not attached to curia's servers: {why}"));
+                self.warn_throttled(format!("not attached to curia's servers: {why}"));
                 sleep(SEARCH_PAUSE).await;
             }
         };
@@ -189,7 +189,7 @@ impl Control {
                         let record = self.gate.standby().record().clone();
                         // After a restart it would only hold until it has asked again.
                         if let Err(why) = self.store(&record).await {
-                            self.complain(why);
+                            self.warn_throttled(why);
                         }
                     }
                     Step::Switch { is_prepared } => return self.switch(link, is_prepared).await,
@@ -366,9 +366,9 @@ impl Control {
         Ok(statuses)
     }
 
-    fn complain(&self, text: String) {
+    fn warn_throttled(&self, text: String) {
         let is_new = self.last_complaint.replace(text.clone()) != text;
-        if self.complaints.speak(Instant::now()).is_some() || is_new {
+        if self.log_throttle.admit(Instant::now()).is_some() || is_new {
             log::warn!(target: TARGET, "{text}");
         }
     }

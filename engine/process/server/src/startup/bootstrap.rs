@@ -195,10 +195,13 @@ impl BootstrapHandler for BootstrapState {
                 accepted: false,
                 reason,
             },
-            None => self.promise.borrow_mut().judge(&self.own(), proposal),
+            None => self
+                .promise
+                .borrow_mut()
+                .answer_proposal(&self.own(), proposal),
         };
         if !answer.accepted
-            && let Some(others) = self.refusals.speak(Instant::now())
+            && let Some(others) = self.refusals.admit(Instant::now())
         {
             let by = proposer(proposal).map_or("nobody", |member| member.name.as_str());
             log::info!(
@@ -423,7 +426,7 @@ async fn probe_all<'s>(
         }
         // Of several addresses of a name, one is enough.
         if let Some(why) = failed.filter(|_| !answers)
-            && seed.log_throttle.speak(Instant::now()).is_some()
+            && seed.log_throttle.admit(Instant::now()).is_some()
         {
             log::warn!(target: "agent.server", "-retry-join={}: {why}", seed.name);
         }

@@ -43,7 +43,7 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Heartbeats leave at multiples of this time, so that a server wakes up once for those of many clients.
 const HEARTBEAT_SLOT: Duration = Duration::from_millis(100);
 /// Between two log lines about the same problem.
-const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the writes in flight on a retired link may take before it is closed.
 const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
 /// How long a new link waits until its cluster is recorded on disk.
@@ -116,7 +116,7 @@ impl Connector {
             current: Cell::new(None),
             acl_warning: Cell::new(None),
             last_complaint: RefCell::default(),
-            log_throttle: LogThrottle::new(COMPLAINTS_PAUSE),
+            log_throttle: LogThrottle::new(WARNING_INTERVAL),
         }
     }
 
@@ -194,7 +194,7 @@ impl Connector {
                 Err(why) => why,
             };
             self.install(None);
-            self.complain(format!("not attached to a server: {problem}"));
+            self.warn_throttled(format!("not attached to a server: {problem}"));
             self.upstream.set_problem(problem);
             timer::timeout(jittered(pause), self.search_now.rung()).await;
             pause = (2 * pause).min(SEARCH_PAUSE_MAX);
@@ -316,7 +316,7 @@ impl Connector {
             }
             News::Standing(Standing::Forbidden(why)) => {
                 let why = advice::not_registered(&why, self.agent.acl_mode());
-                self.complain(why.clone());
+                self.warn_throttled(why.clone());
                 self.upstream.set_standing(Standing::Forbidden(why));
             }
             News::Standing(standing) => {
@@ -410,7 +410,7 @@ impl Connector {
                     return Err("it has no leader".to_owned());
                 }
                 Err(Some(other)) => {
-                    self.complain(format!("this agent's server has no leader; {other}"))
+                    self.warn_throttled(format!("this agent's server has no leader; {other}"))
                 }
                 Err(None) => {}
             }
@@ -418,9 +418,9 @@ impl Connector {
         }
     }
 
-    fn complain(&self, text: String) {
+    fn warn_throttled(&self, text: String) {
         let is_new = self.last_complaint.replace(text.clone()) != text;
-        if self.log_throttle.speak(Instant::now()).is_some() || is_new {
+        if self.log_throttle.admit(Instant::now()).is_some() || is_new {
             log::warn!(target: "agent.client", "{text}");
         }
     }

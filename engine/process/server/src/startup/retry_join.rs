@@ -33,7 +33,7 @@ const SHORT_NAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Threads that look up the names which one program prints.
 const THREADS_PER_PROGRAM_MAX: usize = 32;
 /// How long the lookup of a program waits for these names.
-const PRINTED_PATIENCE: Duration = Duration::from_millis(500);
+const PRINTED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One server to join, or a program that prints some.
 pub struct Seed {
@@ -126,7 +126,7 @@ impl Seed {
         }
         self.printed.replace(printed.clone());
         self.addresses.replace(Some(Vec::new()));
-        look_up(&printed, PRINTED_PATIENCE).await;
+        look_up(&printed, PRINTED_LOOKUP_TIMEOUT).await;
         match printed.is_empty() {
             true => Err(io::Error::other("the program prints no address")),
             false => Ok(()),
@@ -148,7 +148,7 @@ impl Seed {
             }
         };
         if let Err(error) = &found
-            && self.log_throttle.speak(Instant::now()).is_some()
+            && self.log_throttle.admit(Instant::now()).is_some()
         {
             let (flag, seed) = (self.flag, &self.name);
             log::warn!(target: "agent.server", "{flag}={seed}: cannot be resolved: {error}");

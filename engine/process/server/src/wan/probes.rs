@@ -134,7 +134,7 @@ impl Prober {
             match joined {
                 Ok(_) => sleep(interval.max(PROBE_INTERVAL)).await,
                 Err(why) => {
-                    if warnings.speak(Instant::now()).is_some() {
+                    if warnings.admit(Instant::now()).is_some() {
                         log::warn!(target: LOG, "-retry-join-wan={seed}: {why}; retrying");
                     }
                     sleep(PROBE_INTERVAL).await;
@@ -295,7 +295,7 @@ impl Prober {
         let answered = self.exchange(address, Some(&datacenter), &mut link).await;
         let admitted = answered.and_then(|(report, round_trip)| {
             self.admit(address, report, round_trip).inspect_err(|why| {
-                if self.refusals.speak(Instant::now()).is_some() {
+                if self.refusals.admit(Instant::now()).is_some() {
                     log::warn!(target: LOG, "server refused: address={address} error={why}");
                 }
             })

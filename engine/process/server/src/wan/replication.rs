@@ -208,7 +208,7 @@ impl Replicator {
         warned.take_if(|(last, _)| *last != error);
         let (_, throttle) =
             warned.get_or_insert_with(|| (error.clone(), LogThrottle::new(WARNING_PAUSE)));
-        if throttle.speak(Instant::now()).is_some() {
+        if throttle.admit(Instant::now()).is_some() {
             log::warn!(target: LOG, "{error}");
         }
         self.wan.state.replication().last_error = Some((SystemTime::now(), error));

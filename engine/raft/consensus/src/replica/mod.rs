@@ -149,7 +149,7 @@ pub struct Replica {
     elections: u64,
     was_leader: bool,
     /// The commit index last broadcast to the followers.
-    told: Index,
+    commit_broadcast: Index,
     seen_term: u64,
     last_contact_ns: u64,
     /// The leader's commit index when contact resumed after an election timeout of silence; `u64::MAX` until
@@ -205,7 +205,7 @@ impl Replica {
             pre_vote: !mutant!(NoPreVote),
             batch_append: true,
             // Followers learn the commit index with the next append, or once the leader is idle
-            // ([`Self::tell_commit`]): a separate message per commit would cost each follower a wake-up, and
+            // ([`Self::broadcast_commit`]): a separate message per commit would cost each follower a wake-up, and
             // the leader another for the response.
             skip_bcast_commit: true,
             max_uncommitted_size: config.uncommitted_bytes_max,
@@ -263,7 +263,7 @@ impl Replica {
             drawn: (u64::MAX, 0, 0),
             elections: 0,
             was_leader: false,
-            told: Index(0),
+            commit_broadcast: Index(0),
             seen_term: 0,
             last_contact_ns: 0,
             missed: Index(u64::MAX),
@@ -311,7 +311,7 @@ impl Replica {
     /// means that another server should lead because of this one's disk: a leader then steps down, and a
     /// follower does not campaign.
     pub fn tick(&mut self, disk_stalled: bool) {
-        self.tell_commit();
+        self.broadcast_commit();
         self.gathered.hurry();
         // A sole voter has no successor: its clients wait for its disk either way.
         let alone = self.voters == [self.config.id.0];
@@ -351,15 +351,15 @@ impl Replica {
     }
 
     /// Whether this leader's commit index has advanced since it was last broadcast.
-    pub fn has_commit_to_tell(&self) -> bool {
-        self.is_leader() && self.commit() > self.told
+    pub fn has_commit_to_broadcast(&self) -> bool {
+        self.is_leader() && self.commit() > self.commit_broadcast
     }
 
     /// Broadcasts the commit index if it has advanced. Call this when nothing else is being sent (Consul's
     /// `CommitTimeout`), and at each tick.
-    pub fn tell_commit(&mut self) {
-        if self.has_commit_to_tell() && !buggify!(CommitUntold) {
-            self.told = self.commit();
+    pub fn broadcast_commit(&mut self) {
+        if self.has_commit_to_broadcast() && !buggify!(CommitNotBroadcast) {
+            self.commit_broadcast = self.commit();
             self.node.raft.bcast_append();
             self.after_input(0);
         }

@@ -27,7 +27,7 @@ fn offer(last: (u64, u64), term_start: Option<u64>) -> Message {
 /// A follower with entries 2 to 5 of term 3, of which 2 to 4 are committed.
 fn follower() -> Rig {
     let mut rig = Rig::new(3);
-    rig.told_by(2, append(3, (1, 1), &[(3, 1); 4], 4));
+    rig.responses_to(2, append(3, (1, 1), &[(3, 1); 4], 4));
     rig.drain();
     assert_eq!(rig.replica.commit(), Index(4));
     rig
@@ -45,10 +45,10 @@ fn entries_that_both_sides_have_committed_differently_are_a_fork() {
         (offer((9, 5), Some(4)), 4),
     ] {
         let mut rig = follower();
-        assert_eq!(rig.told_by(3, message.clone()), [], "{message:?}");
+        assert_eq!(rig.responses_to(3, message.clone()), [], "{message:?}");
         let (leader, index) = (ServerId(3), Index(index));
         assert_eq!(rig.replica.fork(), Some(Fork { leader, index }));
-        assert_eq!(rig.told_by(3, of_kind(MsgHeartbeat, 5, 0, 0)), []);
+        assert_eq!(rig.responses_to(3, of_kind(MsgHeartbeat, 5, 0, 0)), []);
         assert_eq!(rig.replica.last_entry(), (Index(5), Term(3)));
     }
 }
@@ -56,7 +56,7 @@ fn entries_that_both_sides_have_committed_differently_are_a_fork() {
 #[test]
 fn a_conflict_that_the_sender_has_not_committed_is_neither_a_fork_nor_acknowledged() {
     let mut rig = follower();
-    assert_eq!(rig.told_by(3, append(5, (2, 3), &[(5, 1)], 2)), []);
+    assert_eq!(rig.responses_to(3, append(5, (2, 3), &[(5, 1)], 2)), []);
     assert_eq!(rig.replica.fork(), None);
 }
 

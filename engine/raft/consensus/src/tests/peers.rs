@@ -150,7 +150,7 @@ fn a_replica_is_never_two_changes_behind_its_log() {
     let entries = vec![change(&first, &second), change(&second, &third)];
     let restarted = Rig::open(first.clone(), 1_000_000, &entries);
     let mut running = Rig::of(first);
-    running.told_by(2, append(2, entries));
+    running.responses_to(2, append(2, entries));
     for rig in [&restarted, &running] {
         assert_eq!(rig.replica.commit(), Index(1));
         assert_eq!(rig.replica.peer_set(), &second);
@@ -158,7 +158,7 @@ fn a_replica_is_never_two_changes_behind_its_log() {
     }
     let mut replacing = of_kind(MsgAppend, 3, 2, 2);
     replacing.set_entries(vec![entry(3, 3, 10)].into());
-    running.told_by(3, replacing);
+    running.responses_to(3, replacing);
     assert!(!running.replica.is_changing());
 }
 

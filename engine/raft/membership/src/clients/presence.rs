@@ -14,7 +14,7 @@ use super::{ABSENT_AFTER, PresenceReport, SERVER_LOST_AFTER, TICK_MAX};
 pub struct Presence {
     silences: AHashMap<NodeId, Duration>,
     /// The clients that the leader was told of. While there are none, a report is a full one.
-    told: AHashSet<NodeId>,
+    reported: AHashSet<NodeId>,
     leader: Option<ServerId>,
     sequence: u64,
     /// Time since the leader last accepted a report.
@@ -23,7 +23,7 @@ pub struct Presence {
 
 impl Presence {
     /// A client has sent a heartbeat.
-    pub fn heard(&mut self, client: NodeId) {
+    pub fn record_heartbeat(&mut self, client: NodeId) {
         self.silences.insert(client, Duration::ZERO);
     }
 
@@ -34,7 +34,7 @@ impl Presence {
 
     /// The leader needs a full report.
     pub fn resend(&mut self) {
-        self.told.clear();
+        self.reported.clear();
     }
 
     /// Whether the leader hears of this server's clients.
@@ -54,18 +54,18 @@ impl Presence {
             self.resend();
         }
         leader?;
-        if self.silences.is_empty() && self.told.is_empty() {
+        if self.silences.is_empty() && self.reported.is_empty() {
             self.accepted();
             return None;
         }
         self.sequence += 1;
-        let is_full = self.told.is_empty();
+        let is_full = self.reported.is_empty();
         let is_absent = |client: &NodeId| !self.silences.contains_key(client);
-        let absent = sorted(self.told.extract_if(is_absent));
-        let is_new = |client: &NodeId| self.told.insert(*client);
+        let absent = sorted(self.reported.extract_if(is_absent));
+        let is_new = |client: &NodeId| self.reported.insert(*client);
         let present = sorted(self.silences.keys().copied().filter(is_new));
         assert_eq!(
-            self.told.len(),
+            self.reported.len(),
             self.silences.len(),
             "the leader is told of exactly the clients that are heard"
         );

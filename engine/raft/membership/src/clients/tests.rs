@@ -74,7 +74,7 @@ impl World {
 
     fn attach(&mut self, client: u8, server: usize) {
         self.attached.insert(client, server);
-        self.presences[server].heard(Uuid([client; 16]));
+        self.presences[server].record_heartbeat(Uuid([client; 16]));
     }
 
     /// Claims a client's node for `address`, and registers it there if the leader agrees.

@@ -29,14 +29,17 @@ fn greeting(text: &str, process: u64, set: &PeerSet) -> Greeting {
 fn a_server_that_missed_changes_accepts_a_new_member() {
     let mut a = directory("a", 1, &peers("a; b; c"));
     let newer = peers("a; b; d; set index=9");
-    assert_eq!(a.hear(&greeting("d", 2, &newer)), Admission::Accept);
+    assert_eq!(
+        a.take_greeting(&greeting("d", 2, &newer)),
+        Admission::Accept
+    );
     assert_eq!(
         a.peers().into_keys().collect::<Vec<_>>(),
         [id("b"), id("d")]
     );
     let generation = a.generation();
     assert_eq!(
-        a.hear(&greeting("b", 3, &peers("a; b; c"))),
+        a.take_greeting(&greeting("b", 3, &peers("a; b; c"))),
         Admission::Accept
     );
     assert_eq!((a.system(), a.generation()), (Some(&newer), generation));
@@ -46,7 +49,7 @@ fn a_server_that_missed_changes_accepts_a_new_member() {
 fn a_removed_server_learns_it_from_a_greeting() {
     let mut c = directory("c", 1, &peers("a; b; c"));
     assert!(!c.is_removed());
-    c.hear(&greeting("a", 2, &peers("a; b; set index=9")));
+    c.take_greeting(&greeting("a", 2, &peers("a; b; set index=9")));
     assert!(c.is_removed() && !c.is_listed() && c.peers().is_empty());
 }
 
@@ -67,14 +70,14 @@ fn refusals_name_their_cause() {
         (greeting("c", 2, &peers("a; b; c")), "it was removed"),
     ] {
         let mut a = directory("a", 1, &set);
-        let admission = a.hear(&sender);
+        let admission = a.take_greeting(&sender);
         assert!(
             matches!(&admission, Admission::Refuse(why) if why.contains(cause)),
             "{admission:?}"
         );
         assert_eq!(a.system(), Some(&set));
     }
-    let admission = Directory::new(id("a"), 1).hear(&greeting("b", 2, &set));
+    let admission = Directory::new(id("a"), 1).take_greeting(&greeting("b", 2, &set));
     assert!(matches!(admission, Admission::Refuse(why) if why.contains("no cluster yet")));
 }
 
@@ -84,7 +87,10 @@ fn a_member_of_the_first_release_is_accepted() {
     let mut old = greeting("b", 2, &set);
     old.details = None;
     let old = Greeting::decode(&old.frame()).unwrap();
-    assert_eq!(directory("a", 1, &set).hear(&old), Admission::Accept);
+    assert_eq!(
+        directory("a", 1, &set).take_greeting(&old),
+        Admission::Accept
+    );
     assert_eq!(old.candidate().feature_level, 1);
 }
 
@@ -99,9 +105,12 @@ fn a_new_address_is_taken_unless_another_process_answers_at_the_old_one() {
         (Some(greeting("b", 3, &set)), false),
     ] {
         let mut a = directory("a", 1, &set);
-        assert_eq!(a.hear(&moved), Admission::Verify("b:8300".to_owned()));
+        assert_eq!(
+            a.take_greeting(&moved),
+            Admission::Verify("b:8300".to_owned())
+        );
         assert_eq!(a.verified(&moved, found.as_ref()).is_ok(), is_taken);
-        assert_eq!(a.hear(&moved) == Admission::Accept, is_taken);
+        assert_eq!(a.take_greeting(&moved) == Admission::Accept, is_taken);
         let address = if is_taken { "new:1" } else { "b:8300" };
         assert_eq!(a.address_of(id("b")), Some(address));
         assert_eq!(
@@ -118,7 +127,10 @@ fn a_peer_of_any_shard_is_admitted_and_a_joiner_waits_for_all_shards() {
     let admits = |a: &Directory| a.greeting(Hello::default()).admits(id("c"));
     assert_eq!(admits(&a), None);
     a.learn(ShardId(1), &peers("a; b; set shards=2"));
-    assert_eq!(a.hear(&greeting("b", 2, &system)), Admission::Accept);
+    assert_eq!(
+        a.take_greeting(&greeting("b", 2, &system)),
+        Admission::Accept
+    );
     assert_eq!(admits(&a), None);
     let followed = peers("a; c nonvoter; set shards=2 index=3");
     a.learn(ShardId(1), &followed);
@@ -159,7 +171,7 @@ fn nothing_is_learned_from_a_copy_of_this_server() {
     let set = peers("a; set index=5");
     let mut a = directory("a", 1, &set);
     let copy = greeting("a address=new:1", 2, &peers("a; b; set index=9"));
-    assert!(matches!(a.hear(&copy), Admission::Refuse(_)));
+    assert!(matches!(a.take_greeting(&copy), Admission::Refuse(_)));
     assert_eq!(a.system(), Some(&set));
 }
 
@@ -184,8 +196,11 @@ fn servers_of_different_epochs_get_the_same_advice_and_none_that_deletes_data() 
         (recovered("a; b; set"), &differently, "with the same list"),
         (recovered("a; set index=9"), &differently, "Choose the one"),
     ] {
-        let at_a = directory("a", 1, &of_a).hear(&greeting("b", 2, of_b));
-        assert_eq!(directory("b", 2, of_b).hear(&greeting("a", 1, &of_a)), at_a);
+        let at_a = directory("a", 1, &of_a).take_greeting(&greeting("b", 2, of_b));
+        assert_eq!(
+            directory("b", 2, of_b).take_greeting(&greeting("a", 1, &of_a)),
+            at_a
+        );
         assert!(
             matches!(&at_a, Admission::Refuse(why) if why.contains(advice) && !why.contains("delete")),
             "{at_a:?}"
@@ -199,5 +214,8 @@ fn peer_sets_beyond_the_limit_of_shards_are_ignored() {
     let mut long = greeting("b", 2, &set);
     let sets = &mut long.details.as_mut().unwrap().peer_sets;
     sets.resize(usize::from(u16::MAX) + 2, Default::default());
-    assert_eq!(directory("a", 1, &set).hear(&long), Admission::Accept);
+    assert_eq!(
+        directory("a", 1, &set).take_greeting(&long),
+        Admission::Accept
+    );
 }

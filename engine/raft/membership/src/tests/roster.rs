@@ -75,7 +75,7 @@ fn a_failure_and_a_return_are_logged_once() {
     assert!(a.count_silence(10 * SECOND - 1, &set, 2).is_empty());
     assert!(a.count_silence(1, &set, 2)[0].starts_with("server failed: name=b "));
     assert!(a.count_silence(SECOND, &set, 2).is_empty());
-    a.heard(id("b"));
+    a.record_contact(id("b"));
     assert!(a.count_silence(1, &set, 2)[0].starts_with("server returned: name=b "));
     let at_level_1 = a.count_silence(99 * SECOND, &set, 1);
     assert!(at_level_1.is_empty(), "release 0.1 sends no reports");
@@ -196,7 +196,7 @@ fn without_a_leader_this_servers_own_contact_tells_who_is_alive() {
     assert_eq!(contacts(&a, false, 2), ["b false", "c false"]);
     assert_eq!(contacts(&a, false, 1), ["b false"]);
     assert!(contacts(&a, true, 2).is_empty());
-    a.heard(id("b"));
+    a.record_contact(id("b"));
     a.count_silence(8 * SECOND, &set, 2);
     assert_eq!(contacts(&a, true, 2), ["c false"]);
 }

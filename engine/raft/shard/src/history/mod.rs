@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Size limit of the rows in one answer, bytes. The first row is included whatever its length.
 pub const CHANGES_BYTES_MAX: usize = 32 << 10;
 /// Changes that one query examines, including those of other keys: limits its time.
-pub const CHANGES_LOOKED_AT_MAX: usize = 4096;
+pub const CHANGES_SCANNED_MAX: usize = 4096;
 
 /// How many evictions ahead a row is prefetched.
 const PREFETCH_DISTANCE: usize = 4;
@@ -126,7 +126,7 @@ pub struct Changes {
     caught_up: bool,
     gone: bool,
     kept: Vec<Kept>,
-    looked_at: usize,
+    scanned: usize,
 }
 
 impl Changes {
@@ -137,7 +137,7 @@ impl Changes {
 
     /// The [work](crate::work) of finding them.
     pub(crate) fn units(&self) -> u64 {
-        (2 + self.kept.len() / 4 + self.looked_at / 16) as u64
+        (2 + self.kept.len() / 4 + self.scanned / 16) as u64
     }
 
     /// Converts the answer to its wire format.
@@ -271,7 +271,7 @@ impl History {
             caught_up: true,
             gone: false,
             kept: Vec::new(),
-            looked_at: 0,
+            scanned: 0,
         }
     }
 
@@ -288,13 +288,13 @@ impl History {
         }
         let first = self.changes.partition_point(|kept| kept.at <= after);
         let mut bytes = 0;
-        for (looked_at, kept) in self.changes.range(first..).enumerate() {
-            if looked_at == CHANGES_LOOKED_AT_MAX || bytes >= CHANGES_BYTES_MAX {
+        for (scanned, kept) in self.changes.range(first..).enumerate() {
+            if scanned == CHANGES_SCANNED_MAX || bytes >= CHANGES_BYTES_MAX {
                 found.caught_up = false;
-                found.next = self.changes[first + looked_at - 1].at;
+                found.next = self.changes[first + scanned - 1].at;
                 break;
             }
-            found.looked_at += 1;
+            found.scanned += 1;
             if kept.concerns(prefix) {
                 bytes += kept.bytes();
                 found.kept.push(kept.clone());

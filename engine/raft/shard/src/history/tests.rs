@@ -12,7 +12,7 @@ use super::*;
 const CLUSTER: ClusterId = Uuid([7; 16]);
 
 /// What one operation did: where, what, to which key, and the value since.
-type Told = (Cursor, ChangeOp, Vec<u8>, Vec<u8>);
+type Recorded = (Cursor, ChangeOp, Vec<u8>, Vec<u8>);
 
 /// Operations as they are drawn: verb, key, value.
 type Drawn = (TxnVerb, Vec<u8>, Vec<u8>);
@@ -85,7 +85,7 @@ fn encode(entry: &Entry) -> Bytes {
 #[derive(Clone, Debug, Default)]
 struct Model {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    told: Vec<Told>,
+    recorded: Vec<Recorded>,
 }
 
 impl Model {
@@ -120,7 +120,7 @@ impl Model {
             };
             if let Some((op, value)) = happened {
                 position += 1;
-                self.told
+                self.recorded
                     .push((Cursor { index, position }, op, key.clone(), value));
             }
         }
@@ -130,8 +130,8 @@ impl Model {
     }
 
     /// What is to be told of `prefix` behind a cursor.
-    fn since(&self, prefix: &[u8], after: Cursor) -> Vec<Told> {
-        self.told
+    fn since(&self, prefix: &[u8], after: Cursor) -> Vec<Recorded> {
+        self.recorded
             .iter()
             .filter(|(at, op, key, _)| {
                 let above = *op == ChangeOp::DeleteTree && prefix.starts_with(key);
@@ -150,13 +150,18 @@ impl Model {
 }
 
 /// Asks until there is no more; `None` when the history is gone.
-fn all_since(history: &History, prefix: &[u8], after: Cursor, applied: Index) -> Option<Vec<Told>> {
-    let (mut after, mut told) = (after, Vec::new());
+fn all_since(
+    history: &History,
+    prefix: &[u8],
+    after: Cursor,
+    applied: Index,
+) -> Option<Vec<Recorded>> {
+    let (mut after, mut recorded) = (after, Vec::new());
     loop {
         let found = history.since(prefix, after, applied);
         let wire = found.to_wire();
         if wire.gone {
-            assert!(wire.changes.is_empty() && told.is_empty());
+            assert!(wire.changes.is_empty() && recorded.is_empty());
             return None;
         }
         let bytes = |change: &KvChange| change.row.value.len();
@@ -166,7 +171,7 @@ fn all_since(history: &History, prefix: &[u8], after: Cursor, applied: Index) ->
         assert!(wire.next > after || wire.caught_up && wire.next >= after);
         for change in wire.changes {
             assert!(change.at > after && change.at <= wire.next);
-            told.push((
+            recorded.push((
                 change.at,
                 change.op,
                 change.row.key.to_vec(),
@@ -176,7 +181,7 @@ fn all_since(history: &History, prefix: &[u8], after: Cursor, applied: Index) ->
         after = wire.next;
         if wire.caught_up {
             assert_eq!(after, Cursor::behind(applied).max(after));
-            return Some(told);
+            return Some(recorded);
         }
     }
 }
@@ -208,8 +213,8 @@ proptest! {
             prop_assert!(history.bytes() <= bytes_max);
             prop_assert_eq!(history.changes.iter().map(Kept::bytes).sum::<usize>(), history.bytes());
             let (applied, _) = fsm.applied();
-            let dropped = model.told.len() - history.len();
-            let begin = dropped.checked_sub(1).map_or(Cursor::behind(Index(0)), |at| model.told[at].0);
+            let dropped = model.recorded.len() - history.len();
+            let begin = dropped.checked_sub(1).map_or(Cursor::behind(Index(0)), |at| model.recorded[at].0);
             prop_assert_eq!(history.begin, begin, "it forgets no more than it must");
             for prefix in &prefixes {
                 for (index, position) in &cursors {
@@ -220,7 +225,7 @@ proptest! {
                 }
             }
         }
-        prop_assert!(bytes_max < usize::MAX || history.len() == model.told.len());
+        prop_assert!(bytes_max < usize::MAX || history.len() == model.recorded.len());
     }
 
     /// A map that is kept up to date by what is told is the state, from whatever moment on.
@@ -295,12 +300,16 @@ fn locks_and_releases_are_told_as_such() {
         history.record(Index(index), &[put(before.replace(new.clone()), new)]);
     }
     history.record(Index(6), &[put(None, row(b"lock/2", b"one", 6))]);
-    let told = history
+    let recorded = history
         .since(b"lock", Cursor::behind(Index(0)), Index(6))
         .to_wire();
-    let ops: Vec<_> = told.changes.iter().map(|change| change.op.name()).collect();
+    let ops: Vec<_> = recorded
+        .changes
+        .iter()
+        .map(|change| change.op.name())
+        .collect();
     assert_eq!(ops, ["set", "lock", "set", "lock", "unlock", "lock"]);
-    assert_eq!(told.changes[3].row.session, "two");
+    assert_eq!(recorded.changes[3].row.session, "two");
 }
 
 #[test]
@@ -316,7 +325,7 @@ curia_fault::pins!(the_history_stays_within_its_size: HistoryUnbounded);
 #[test]
 fn changes_looked_at_max_bounds_one_question() {
     let mut history = History::new(CLUSTER, ShardId(0), Index(0), 64 << 20);
-    let others = 2 * CHANGES_LOOKED_AT_MAX as u64 + 10;
+    let others = 2 * CHANGES_SCANNED_MAX as u64 + 10;
     for index in 1..=others {
         history.record(Index(index), &[put(None, row(b"other", b"", index))]);
     }
@@ -327,7 +336,7 @@ fn changes_looked_at_max_bounds_one_question() {
         let found = history.since(b"mine", after, applied);
         assert!(found.is_news() && !found.caught_up && found.kept.is_empty());
         let looked_at = found.next.index.0 - after.index.0;
-        assert_eq!(looked_at, CHANGES_LOOKED_AT_MAX as u64);
+        assert_eq!(looked_at, CHANGES_SCANNED_MAX as u64);
         after = found.next;
     }
     let found = history.since(b"mine", after, applied);

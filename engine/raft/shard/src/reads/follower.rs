@@ -140,7 +140,7 @@ impl FollowerReads {
     }
 
     /// Takes the leader's answer, unless its group has been given up.
-    pub fn hear(
+    pub fn take_answer(
         &mut self,
         from: ServerId,
         id: ReadIndexId,

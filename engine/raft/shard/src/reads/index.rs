@@ -128,7 +128,7 @@ impl IndexRequests {
             false
         });
         if has_answered {
-            replica.tell_commit();
+            replica.broadcast_commit();
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::event::{Effects, Ticket};
 
 /// Minimum time that a read waits for its `min_index` to be applied, ns: as long as a request waits for a
 /// leader. A read whose index is never reached is then refused, which frees its slot.
-pub(crate) const INDEX_PATIENCE_NS: u64 = 7_000_000_000;
+pub(crate) const MIN_INDEX_TIMEOUT_NS: u64 = 7_000_000_000;
 
 /// Between two searches for reads that have waited too long, ns.
 const SWEEP_NS: u64 = 100_000_000;
@@ -33,7 +33,7 @@ impl EarlyReads {
 
     pub(super) fn hold(&mut self, now_ns: u64, asked: Asked) {
         self.needs_leader |= asked.query.mode != ReadMode::Stale;
-        let until_ns = (now_ns + INDEX_PATIENCE_NS).max(asked.deadline_ns);
+        let until_ns = (now_ns + MIN_INDEX_TIMEOUT_NS).max(asked.deadline_ns);
         let key = (asked.query.min_index, asked.ticket);
         self.reads.insert(key, (asked, until_ns));
     }

@@ -40,7 +40,7 @@ use wire::{
 use super::{
     snapshot,
     snapshot::{Progress, Pull},
-    votes::{Heard, Voters},
+    votes::{AnswerEffect, Voters},
 };
 use crate::{FIRST_INDEX, FIRST_TERM, open::stored_peer_set};
 
@@ -143,7 +143,7 @@ impl ShardRepair {
             silent_rounds: 0,
             resting: false,
         };
-        shard_repair.begin_anew(log);
+        shard_repair.restart_tail(log);
         shard_repair
     }
 
@@ -237,13 +237,13 @@ impl ShardRepair {
         log: &mut Log,
         snapshots: &dyn Disk,
         from: ServerId,
-        letter: PeerResponse,
+        response: PeerResponse,
     ) -> Result<bool, String> {
         // Several peers were asked. A leader's late answer for a gap could be mistaken for part of its tail.
         if self.is_whole(log) && !mutant!(LateAnswerTaken) {
             return Ok(false);
         }
-        let useful = match letter {
+        let useful = match response {
             PeerResponse::Entries(chunk) => self.take_entries(log, from, &chunk),
             PeerResponse::Image(chunk, bytes) => {
                 self.take_piece(log, snapshots, from, &chunk, &bytes)?
@@ -287,15 +287,15 @@ impl ShardRepair {
     fn take_entries(&mut self, log: &mut Log, from: ServerId, chunk: &EntriesChunk) -> bool {
         match self
             .voters
-            .hear(from, chunk.round, chunk.term, chunk.in_doubt)
+            .take_answer(from, chunk.round, chunk.term, chunk.in_doubt)
         {
             // A non-voter has no say on terms, but its entries and snapshots are as good as any.
-            Heard::Void
+            AnswerEffect::Void
                 if chunk.round == self.voters.round() && self.peers.member(from).is_some() => {}
-            Heard::Void => return false,
-            Heard::AskAnew => return true,
-            Heard::Counts if self.unsettled.contains(&from) => self.voters.withdraw(from),
-            Heard::Counts => {}
+            AnswerEffect::Void => return false,
+            AnswerEffect::AskAgain => return true,
+            AnswerEffect::Counts if self.unsettled.contains(&from) => self.voters.withdraw(from),
+            AnswerEffect::Counts => {}
         }
         let gap = closed_gap(log, self.shard);
         if chunk.refused {
@@ -379,7 +379,7 @@ impl ShardRepair {
             );
             log.doubt_hard_state(self.shard);
             log.cut(self.shard, first_unsure(log, self.shard));
-            self.begin_anew(log);
+            self.restart_tail(log);
         }
         given_up
     }
@@ -402,7 +402,7 @@ impl ShardRepair {
     }
 
     /// Restarts the copy of the tail after the log has changed.
-    fn begin_anew(&mut self, log: &Log) {
+    fn restart_tail(&mut self, log: &Log) {
         self.tail_first = first_unsure(log, self.shard);
         self.tail_next = self.tail_first;
         self.tail_whole = false;
@@ -433,7 +433,7 @@ impl ShardRepair {
                 if let Some(peers) = stored_peer_set(log, self.shard) {
                     self.learn(log, &peers);
                 }
-                self.begin_anew(log);
+                self.restart_tail(log);
             }
             // The next request brings another offer.
             Err(why) => self.give_up(&why),

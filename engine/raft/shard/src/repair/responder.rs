@@ -20,7 +20,7 @@ use wire::{
     EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, PeerSetStatus, ShardId, WireEntry, limits,
 };
 
-use crate::{Transfer, open::stored_peer_set, same_entries, travelling};
+use crate::{Transfer, open::stored_peer_set, same_entries, wire_entry};
 
 /// The remaining data of a server under repair. The log's contents must be durable.
 pub struct RepairResponder<'a> {
@@ -99,7 +99,7 @@ impl RepairResponder<'_> {
         let last = same_entries(fetch, behind, log.hard_state(shard).commit)?;
         let bytes_max = buggify!(RepairSingly, 1, limits::APPEND_BYTES_MAX);
         let entries = log.read_blocking(self.log_disk, shard, fetch.first, last, bytes_max);
-        Some(entries.ok()?.into_iter().map(travelling).collect())
+        Some(entries.ok()?.into_iter().map(wire_entry).collect())
     }
 
     /// A piece of a snapshot, or a chunk marked `missing` if it cannot be read here.

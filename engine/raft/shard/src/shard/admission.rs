@@ -157,7 +157,7 @@ impl Shard {
                 effects.fail(ticket, not_leader(&self.replica));
                 continue;
             }
-            let refusal = match self.judge_memory(&command) {
+            let refusal = match self.check_memory(&command) {
                 Verdict::Fits => None,
                 Verdict::Waits if now_ns < since_ns + self.hold_ns() => {
                     return self.admission.held.push_front((since_ns, ticket, command));
@@ -193,7 +193,7 @@ impl Shard {
     }
 
     /// Once a tick: takes this shard's share of the disk, and computes what may be written until the next.
-    pub(crate) fn tend_space(
+    pub(crate) fn update_space_admission(
         &mut self,
         now_ns: u64,
         share: Option<Share>,
@@ -202,7 +202,7 @@ impl Shard {
     ) {
         self.take_share(share, room);
         self.renew_credit();
-        self.tend_memory(effects);
+        self.update_memory_admission(effects);
         let hold_ns = self.hold_ns();
         let admission = &mut self.admission;
         let lasts = |since_ns: &mut Option<u64>, holds: bool| {

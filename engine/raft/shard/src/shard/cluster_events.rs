@@ -51,15 +51,15 @@ impl Shard {
     }
 
     fn observe_state(&mut self, effects: &mut Effects) {
-        let look = || Seen {
+        let current = || Seen {
             feature_level: self.fsm.feature_level(),
             restored: restore::completed_index(self.fsm.store().tables()),
             members: self.replica.peer_set().members.clone(),
         };
         let seen = self.observer.seen.take();
-        self.observer.seen = self.replica.reads_ready().then(look);
+        self.observer.seen = self.replica.reads_ready().then(current);
         let Some(before) = seen else { return };
-        let now = look();
+        let now = current();
         if now.feature_level > before.feature_level {
             let text = format!(
                 "The feature level rose from {} to {}",
@@ -95,7 +95,7 @@ impl Shard {
     fn observe_failures(&mut self, effects: &mut Effects) {
         let reports = self.replica.is_leader() || self.replica.leader().is_none();
         let mut before = std::mem::take(&mut self.observer.failed);
-        let mut tell = |id, kind, what| {
+        let mut record = |id, kind, what| {
             if let Some(member) = self.replica.peer_set().member(id) {
                 report(effects, Occurrence::of_server(kind, &member.name, what));
             }
@@ -103,7 +103,7 @@ impl Shard {
         for id in self.membership.roster.failed() {
             let is_reported = before.remove(&id).unwrap_or_else(|| {
                 if reports {
-                    tell(id, EventKind::NodeFailed, "does not respond");
+                    record(id, EventKind::NodeFailed, "does not respond");
                 }
                 reports
             });
@@ -111,7 +111,7 @@ impl Shard {
         }
         for (id, is_reported) in before {
             if is_reported || self.replica.is_leader() {
-                tell(id, EventKind::NodeRecovered, "responds again");
+                record(id, EventKind::NodeRecovered, "responds again");
             }
         }
     }
@@ -162,7 +162,7 @@ impl Shard {
     }
 
     /// Reports that this leader gives way because of its disk.
-    pub(super) fn report_disk_abdication(&self, effects: &mut Effects) {
+    pub(super) fn report_step_down_for_disk(&self, effects: &mut Effects) {
         let what = format!(
             "gave up leadership{}: its disk is slow or full",
             self.in_shard()

@@ -108,7 +108,13 @@ impl Shard {
 
     /// Begins a snapshot if one is due, removes old snapshots and ends idle transfers. `durable` is the log's
     /// durable LSN.
-    pub fn tend_images(&mut self, now_ns: u64, pinned: bool, durable: Lsn, effects: &mut Effects) {
+    pub fn maintain_snapshots(
+        &mut self,
+        now_ns: u64,
+        pinned: bool,
+        durable: Lsn,
+        effects: &mut Effects,
+    ) {
         self.snapshots.expire(now_ns, effects);
         (self.snapshots).drop_partial_up_to(self.replica.commit(), effects);
         self.snapshots.serve_waiting(now_ns, effects);

@@ -187,7 +187,7 @@ impl Shard {
     }
 
     /// Once a turn: sends the reports that are due, and lets a leader take its next step.
-    pub(super) fn tend_membership(&mut self, now_ns: u64, log_full: bool, effects: &mut Effects) {
+    pub(super) fn step_membership(&mut self, now_ns: u64, log_full: bool, effects: &mut Effects) {
         if self.stopping {
             return;
         }
@@ -222,7 +222,7 @@ impl Shard {
         self.serve_operations(now_ns, effects);
     }
 
-    /// Whether [`Self::tend_membership`] has work that should not wait for the next event.
+    /// Whether [`Self::step_membership`] has work that should not wait for the next event.
     pub(super) fn membership_is_due(&self, now_ns: u64) -> bool {
         !self.stopping
             && (self.membership.reconsider && self.may_step() || self.transfer_is_over(now_ns))
@@ -265,13 +265,18 @@ impl Shard {
         {
             let line = format!("shard {}: giving up leadership: {why}", self.shard);
             effects.notices.push(Notice::Warn(line));
-            self.report_disk_abdication(effects);
+            self.report_step_down_for_disk(effects);
             self.begin_transfer(now_ns, to, None, effects);
         }
     }
 
     /// Whether this server leaves the leadership to the others, because a write has been pending for so long.
-    pub(crate) fn gives_way(&self, now_ns: u64, pending_ns: u64, effects: &mut Effects) -> bool {
+    pub(crate) fn steps_down_for_disk(
+        &self,
+        now_ns: u64,
+        pending_ns: u64,
+        effects: &mut Effects,
+    ) -> bool {
         if !self.replica.is_leader() {
             return true;
         }
@@ -281,7 +286,7 @@ impl Shard {
             pending_ns / 1000,
         );
         if helps {
-            self.report_disk_abdication(effects);
+            self.report_step_down_for_disk(effects);
             effects.notices.push(Notice::Warn(format!(
                 "shard {}: giving up leadership: a write has waited {} ms for this server's disk",
                 self.shard,
@@ -378,7 +383,7 @@ impl Shard {
     }
 
     /// The catalog updates for the peer set, if a check is due.
-    pub(super) fn look_at_servers(&mut self, now_ns: u64) -> Vec<Bytes> {
+    pub(super) fn reconcile_servers(&mut self, now_ns: u64) -> Vec<Bytes> {
         if !self.reconciler.is_due(now_ns) {
             return Vec::new();
         }
@@ -406,7 +411,7 @@ impl Shard {
         let gone = gone.filter(|old| current.iter().all(|it| it.node_id != old.node_id));
         let tables = self.fsm.store().tables();
         let mut ops = crate::reconcile::deregistrations(gone, tables);
-        ops.extend((self.reconciler).look(now_ns, replica.last_heard(), contacts, tables));
+        ops.extend((self.reconciler).reconcile(now_ns, replica.last_heard(), contacts, tables));
         ops.iter().map(RecordOp::encode).collect()
     }
 }

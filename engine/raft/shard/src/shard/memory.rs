@@ -260,7 +260,7 @@ impl Shard {
     }
 
     /// Whether the voters have memory for a command.
-    pub(super) fn judge_memory(&mut self, command: &ClassifiedCommand) -> Verdict {
+    pub(super) fn check_memory(&mut self, command: &ClassifiedCommand) -> Verdict {
         let admission = &mut self.admission.memory;
         if admission.admits_any() {
             return Verdict::Fits;
@@ -278,7 +278,7 @@ impl Shard {
     }
 
     /// Once a tick: measures the state. The system shard logs when the server's use crosses a threshold.
-    pub(super) fn tend_memory(&mut self, effects: &mut Effects) {
+    pub(super) fn update_memory_admission(&mut self, effects: &mut Effects) {
         self.measure_memory();
         let admission = &mut self.admission.memory;
         let Some(server) = admission.server.as_ref().filter(|_| self.shard.0 == 0) else {

@@ -25,7 +25,7 @@ pub(super) struct Handover {
     term: Term,
     began_ns: u64,
     /// When the successor was last told to campaign.
-    told_ns: Option<u64>,
+    timeout_now_sent_ns: Option<u64>,
     /// The operations that wait for the outcome.
     requesters: Vec<Ticket>,
     held: Vec<(Ticket, Request)>,
@@ -66,7 +66,7 @@ impl Shard {
             to,
             term: self.replica.term(),
             began_ns: now_ns,
-            told_ns: None,
+            timeout_now_sent_ns: None,
             requesters: ticket.into_iter().collect(),
             held: Vec::new(),
         });
@@ -86,7 +86,9 @@ impl Shard {
         let handover = self.membership.handover.as_mut()?;
         let waits = match request {
             Request::Write(_) => true,
-            Request::Read(query) => query.mode != ReadMode::Stale && handover.told_ns.is_some(),
+            Request::Read(query) => {
+                query.mode != ReadMode::Stale && handover.timeout_now_sent_ns.is_some()
+            }
             Request::Operator(_) => false,
         };
         waits.then_some(&mut handover.held)
@@ -108,11 +110,12 @@ impl Shard {
         };
         let is_drained =
             self.proposals.is_empty() || now_ns >= handover.began_ns + self.membership.election_ns;
-        let is_due =
-            (handover.told_ns).is_none_or(|told_ns| now_ns >= told_ns + self.replica.tick_ns());
+        let is_due = (handover.timeout_now_sent_ns).is_none_or(|timeout_now_sent_ns| {
+            now_ns >= timeout_now_sent_ns + self.replica.tick_ns()
+        });
         let is_current = self.replica.term() == handover.term;
         if is_drained && is_due && is_current && self.replica.hand_over(handover.to) {
-            handover.told_ns = Some(now_ns);
+            handover.timeout_now_sent_ns = Some(now_ns);
         }
     }
 

@@ -186,7 +186,7 @@ pub struct Snapshots {
     /// Whether the last attempt to store a snapshot ran out of space.
     out_of_space: bool,
     /// When the entry count is checked next, ns.
-    look_ns: u64,
+    next_check_ns: u64,
     /// Earliest time of the next snapshot after a failure, ns.
     retry_ns: u64,
 }
@@ -240,7 +240,7 @@ impl Snapshots {
             image_bytes,
             written_ns: 0,
             out_of_space: false,
-            look_ns: 0,
+            next_check_ns: 0,
             retry_ns: 0,
         }
     }
@@ -293,7 +293,7 @@ impl Snapshots {
     pub fn set_bounds(&mut self, threshold_entries: u64, interval_ns: u64) {
         self.config.threshold_entries = threshold_entries;
         self.config.interval_ns = interval_ns;
-        self.look_ns = 0;
+        self.next_check_ns = 0;
     }
 
     /// Whether a snapshot should be started. `wanted`: a follower needs one regardless of the log's size.
@@ -307,11 +307,11 @@ impl Snapshots {
     /// A snapshot that followers repeatedly abandon is rewritten regardless of the log's size.
     pub fn is_due(&mut self, now_ns: u64, wanted: bool, pinned: bool) -> bool {
         let wanted = wanted || self.is_in_doubt();
-        let looked = now_ns >= self.look_ns;
-        if looked {
-            self.look_ns = now_ns + self.config.interval_ns;
+        let is_check_due = now_ns >= self.next_check_ns;
+        if is_check_due {
+            self.next_check_ns = now_ns + self.config.interval_ns;
         }
-        let many = looked && self.applied_entries >= self.config.threshold_entries;
+        let many = is_check_due && self.applied_entries >= self.config.threshold_entries;
         let is_small = self.image_bytes <= self.config.threshold_bytes;
         let outgrown = many && is_small && self.applied_bytes >= self.image_bytes / 2
             || self.applied_bytes >= self.due_bytes()

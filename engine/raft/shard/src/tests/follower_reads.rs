@@ -135,7 +135,7 @@ fn a_follower_that_is_behind_refuses_at_once_until_a_probe_is_in_time() {
     let id = requested(&world.one_turn(follower, vec![read(1, mode)]));
     let deadline_ns = world.now + GROUP_WAIT_NS_MAX;
     let core = world.nodes[follower].core.as_ref().unwrap();
-    assert_eq!(core.next_duty_ns(), Some(deadline_ns));
+    assert_eq!(core.next_deadline_ns(), Some(deadline_ns));
 
     let ahead = answer(id, Index(applied.0 + 1));
     world.now = deadline_ns - 2 * MS;
@@ -196,7 +196,7 @@ fn the_leader_answers_under_the_rule_of_the_mode_and_only_its_members() {
 #[test]
 fn the_leader_tells_its_commit_index_with_the_answer() {
     let (mut world, leader, follower, _) = cluster();
-    while !world.member(leader).replica().has_commit_to_tell() {
+    while !world.member(leader).replica().has_commit_to_broadcast() {
         world.written(leader, "k", b"v");
     }
     let id = requested(&world.one_turn(follower, vec![read(1, ReadMode::Default)]));

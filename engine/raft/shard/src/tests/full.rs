@@ -90,7 +90,7 @@ fn a_leader_whose_log_is_full_adds_nothing_of_its_own() {
         world.step();
         let core = world.nodes[0].core.as_ref().expect("it is up");
         assert!(
-            core.next_duty_ns().is_none_or(|due| due > world.now),
+            core.next_deadline_ns().is_none_or(|due| due > world.now),
             "an executor that waits for space must not spin"
         );
     }

@@ -509,7 +509,7 @@ impl World {
             && self.asked.is_empty()
     }
 
-    fn judge(&self) {
+    fn verify(&self) {
         let mut digests = BTreeSet::new();
         for (at, node) in self.nodes.iter().enumerate() {
             let fsm = node
@@ -597,7 +597,7 @@ fn run_with_faults(
         }
     }
     world.settle();
-    world.judge();
+    world.verify();
     world.outwait();
     *acknowledged += world.acknowledged.len();
     world.nodes.iter().map(|node| node.installs).sum()

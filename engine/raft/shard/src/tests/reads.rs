@@ -263,9 +263,9 @@ fn a_read_does_not_wait_for_ever_for_an_index_that_never_comes() {
         request: Request::Read(query),
     });
     assert!(answer_of_turn(&mut world, 0).is_none());
-    world.now += crate::reads::INDEX_PATIENCE_NS / 2;
+    world.now += crate::reads::MIN_INDEX_TIMEOUT_NS / 2;
     assert!(answer_of_turn(&mut world, 0).is_none());
-    world.now += crate::reads::INDEX_PATIENCE_NS;
+    world.now += crate::reads::MIN_INDEX_TIMEOUT_NS;
     let refused = answer_of_turn(&mut world, 0)
         .expect("an answer")
         .unwrap_err();

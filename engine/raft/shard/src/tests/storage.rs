@@ -62,7 +62,7 @@ impl World {
         self.kv(self.leading(), KvVerb::Set, "after", 2048);
         self.settle();
         assert!(self.acknowledged.contains("after"));
-        self.judge();
+        self.verify();
     }
 }
 
@@ -200,5 +200,5 @@ fn the_scrub_replaces_damaged_files_without_a_peer() {
         .expect("a single server finds nothing missing");
     assert_eq!(found.report.corrupt, []);
     world.settle();
-    world.judge();
+    world.verify();
 }

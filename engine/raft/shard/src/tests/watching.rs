@@ -22,7 +22,7 @@ struct Watcher {
     next: Option<Cursor>,
     /// Where it began, and what was told since.
     began: Cursor,
-    told: BTreeMap<Cursor, Done>,
+    received: BTreeMap<Cursor, Done>,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     resets: usize,
     moves: usize,
@@ -36,7 +36,7 @@ impl Watcher {
             patient_until: 0,
             next: None,
             began: Cursor::default(),
-            told: BTreeMap::new(),
+            received: BTreeMap::new(),
             rows: BTreeMap::new(),
             resets: 0,
             moves: 0,
@@ -49,7 +49,7 @@ impl Watcher {
             if let Some(found) = world.answers.iter().position(|(of, _)| *of == ticket) {
                 let (_, answer) = world.answers.swap_remove(found);
                 self.asked = None;
-                self.hear(from, answer, seen);
+                self.take_answer(from, answer, seen);
             } else if world.nodes[at].core.is_none() || world.now > self.patient_until {
                 // The server crashed, and may be back before anybody has looked.
                 self.asked = None;
@@ -83,7 +83,7 @@ impl Watcher {
         self.asked = Some((at, world.ask(at, Request::Read(query)), from));
     }
 
-    fn hear(
+    fn take_answer(
         &mut self,
         from: WatchFrom,
         answer: Result<Reply, wire::Failure>,
@@ -105,7 +105,7 @@ impl Watcher {
                     .collect();
                 self.began = Cursor::behind(answer.index);
                 self.next = Some(self.began);
-                self.told.clear();
+                self.received.clear();
                 return;
             }
             ReadBody::Changes(changes) => changes.to_wire(),
@@ -132,19 +132,23 @@ impl Watcher {
                 let first = seen.entry(change.at).or_insert_with(|| done.clone());
                 assert_eq!(*first, done, "two servers tell {:?} differently", change.at);
             }
-            self.told.insert(change.at, done);
+            self.received.insert(change.at, done);
         }
         assert!(changes.next >= next);
         self.next = Some(changes.next);
     }
 
     /// Nothing between its beginning and now was left out that somebody was told.
-    fn judge(&self, seed: u64, seen: &BTreeMap<Cursor, Done>) {
+    fn verify(&self, seed: u64, seen: &BTreeMap<Cursor, Done>) {
         let own = seen
             .range(self.began..)
             .filter(|(at, (_, key, _))| **at > self.began && key.starts_with(self.prefix));
         for (at, done) in own {
-            assert_eq!(self.told.get(at), Some(done), "SEED={seed}: lost {at:?}");
+            assert_eq!(
+                self.received.get(at),
+                Some(done),
+                "SEED={seed}: lost {at:?}"
+            );
         }
     }
 }
@@ -224,7 +228,7 @@ fn wander(seed: u64, image_threshold: u64, history_bytes: usize, diligence: u64)
         }
     }
     for (at, watcher) in watchers.iter().enumerate() {
-        watcher.judge(seed, &seen);
+        watcher.verify(seed, &seen);
         let mut rows = Vec::new();
         let store = world.member(at % 3).fsm().store();
         let mut list = store.kv_list(watcher.prefix, b"", 0);

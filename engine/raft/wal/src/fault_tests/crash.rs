@@ -14,12 +14,12 @@ use curia_io::mem::{MemDisk, Survival};
 
 use super::{
     Rig, Rng, Tally, Violation, ensure,
-    workload::{Commit, Fact, Life, Models, Recorder, equals},
+    workload::{Commit, Fact, Models, Recorder, Workload, equals},
 };
 use crate::{LogConfig, Verdict};
 
 /// The workload continues on one in this many recovered logs.
-const LIVES_ON: u64 = 32;
+const CONTINUE_EVERY: u64 = 32;
 /// Steps of a life before it is recorded, at most: over several segments.
 const STEPS_BEFORE: u64 = 120;
 /// Steps that are recorded.
@@ -46,25 +46,29 @@ enum End {
 /// # Errors
 /// The first broken promise.
 pub fn every_crash_of(seed: u64, images_max: u64) -> Result<Tally, Violation> {
-    let mut life = match seed % 3 {
-        0 => Life::within(seed, 5),
-        _ => Life::new(seed),
+    let mut workload = match seed % 3 {
+        0 => Workload::within(seed, 5),
+        _ => Workload::new(seed),
     };
-    let before = life.rng.below(STEPS_BEFORE);
-    live(&mut life, before);
-    life.record();
-    live(&mut life, STEPS);
-    every_crash(seed, life, images_max)
+    let before = workload.rng.below(STEPS_BEFORE);
+    run_steps(&mut workload, before);
+    workload.record();
+    run_steps(&mut workload, STEPS);
+    every_crash(seed, workload, images_max)
 }
 
 /// All crashes of a life that was recorded.
-pub(crate) fn every_crash(seed: u64, mut life: Life, images_max: u64) -> Result<Tally, Violation> {
+pub(crate) fn every_crash(
+    seed: u64,
+    mut workload: Workload,
+    images_max: u64,
+) -> Result<Tally, Violation> {
     let mut explorer = Explorer {
         rng: Rng(!seed),
         images_max,
         tally: Tally::default(),
     };
-    let explored = explorer.explore(&mut life, DEPTH);
+    let explored = explorer.explore(&mut workload, DEPTH);
     explored.map_err(|what| Violation {
         at: format!("seed {seed}"),
         what,
@@ -72,11 +76,11 @@ pub(crate) fn every_crash(seed: u64, mut life: Life, images_max: u64) -> Result<
     Ok(explorer.tally)
 }
 
-fn live(life: &mut Life, steps: u64) {
+fn run_steps(workload: &mut Workload, steps: u64) {
     for _ in 0..steps {
-        life.act();
-        if life.rng.below(3) > 0 {
-            life.drive();
+        workload.act();
+        if workload.rng.below(3) > 0 {
+            workload.drive();
         }
     }
 }
@@ -104,15 +108,15 @@ struct Opened {
 
 impl Explorer {
     /// Crashes the recorded life at each of its moments, in every way.
-    fn explore(&mut self, life: &mut Life, depth: u32) -> Result<(), String> {
-        let moments = life.rig.disk.take_moments();
-        let facts = std::mem::take(&mut life.facts);
-        let stats = life.rig.log.stats();
+    fn explore(&mut self, workload: &mut Workload, depth: u32) -> Result<(), String> {
+        let moments = workload.rig.disk.take_moments();
+        let facts = std::mem::take(&mut workload.facts);
+        let stats = workload.rig.log.stats();
         self.tally.add("segments recycled", stats.segments_recycled);
         self.tally.add("boundaries", moments.len() as u64);
         let mut past = Past {
-            config: life.config.clone(),
-            recorder: std::mem::take(&mut life.recorder),
+            config: workload.config.clone(),
+            recorder: std::mem::take(&mut workload.recorder),
             as_of: BTreeMap::new(),
         };
         for (no, (disk, fact)) in moments.into_iter().zip(facts).enumerate() {
@@ -156,13 +160,13 @@ impl Explorer {
         self.open(image, fact, past)
             .map_err(|what| format!("then {again:?} at boundary {at} of its recovery: {what}"))?;
         self.tally.add("within recovery", 1);
-        if depth > 0 && self.rng.below(LIVES_ON) == 0 {
+        if depth > 0 && self.rng.below(CONTINUE_EVERY) == 0 {
             let mut recorder = past.recorder.clone();
             recorder.cut(opened.last);
-            let mut life = Life::resume(Rng(self.rng.next()), opened.rig, recorder);
-            life.record();
-            live(&mut life, STEPS_AFTER);
-            self.explore(&mut life, depth - 1)
+            let mut workload = Workload::resume(Rng(self.rng.next()), opened.rig, recorder);
+            workload.record();
+            run_steps(&mut workload, STEPS_AFTER);
+            self.explore(&mut workload, depth - 1)
                 .map_err(|what| format!("then it lived on: {what}"))?;
         }
         Ok(())

@@ -13,7 +13,7 @@ use wire::ShardId;
 
 use super::{
     Rig, Tally, Violation, checkpoint, data, ensure, hard_state,
-    repair::{mend, offers_the_truth},
+    repair::{offers_the_truth, repair_from_models},
     small,
     workload::{Commit, Models, equals},
 };
@@ -138,7 +138,7 @@ impl Target {
     /// Flips each of these bits on its own; every `mend_every`-th (1: all) is repaired as well.
     ///
     /// Counts: `flips`, of which `refused alone`, `harmless` (in padding, or in a batch of which
-    /// nothing is needed) and `unused`; `mended`.
+    /// nothing is needed) and `unused`; `repaired`.
     ///
     /// # Errors
     /// The first broken promise.
@@ -160,7 +160,7 @@ impl Target {
         Ok(tally)
     }
 
-    fn flip(&self, bit: u64, mended: bool, tally: &mut Tally) -> Result<(), String> {
+    fn flip(&self, bit: u64, repaired: bool, tally: &mut Tally) -> Result<(), String> {
         let segment_bits = self.config.segment_bytes * 8;
         let (segment, bit) = (SegmentNo(1 + bit / segment_bits), bit % segment_bits);
         let disk = self.disk.clone();
@@ -190,9 +190,9 @@ impl Target {
                 tally.add(count, 1);
             }
         }
-        if mended {
-            self.mend(disk, place.as_ref())?;
-            tally.add("mended", 1);
+        if repaired {
+            self.repair_from_models(disk, place.as_ref())?;
+            tally.add("repaired", 1);
         }
         Ok(())
     }
@@ -217,16 +217,20 @@ impl Target {
         Ok(())
     }
 
-    fn mend(&self, disk: MemDisk, place: Option<&(String, u64)>) -> Result<(), String> {
+    fn repair_from_models(
+        &self,
+        disk: MemDisk,
+        place: Option<&(String, u64)>,
+    ) -> Result<(), String> {
         let (mut rig, recovered) = Rig::reopen(disk, self.config.clone(), false)
             .map_err(|error| format!("refused with peers: {error}"))?;
         self.located(place, &recovered.report.corrupt)?;
         offers_the_truth(&self.models, &rig, &recovered)?;
-        mend(&mut rig, &self.models, &mut |rig| rig.run());
+        repair_from_models(&mut rig, &self.models, &mut |rig| rig.run());
         let (rig, recovered) = Rig::reopen(rig.disk, self.config.clone(), true)
-            .map_err(|error| format!("refused after it was mended: {error}"))?;
+            .map_err(|error| format!("refused after it was repaired: {error}"))?;
         equals(&self.models, &rig, &recovered, Commit::Exact)
-            .map_err(|what| format!("mended: {what}"))
+            .map_err(|what| format!("repaired: {what}"))
     }
 
     /// The same log with a flipped bit that the checker does not know of, which it must detect.

@@ -120,7 +120,7 @@ impl Script {
                 disk.crash_as(survival, &mut || rng.next());
             }
             tally.add("recoveries", 1);
-            run.judge(disk)
+            run.verify(disk)
                 .map_err(|what| format!("then {end:?}: {what}"))?;
         }
         Ok(())
@@ -206,7 +206,7 @@ impl Left {
             }
             tally.add("recoveries", 1);
             self.run
-                .judge(disk)
+                .verify(disk)
                 .map_err(|what| format!("then {end:?}: {what}"))?;
         }
         Ok(struck)
@@ -215,7 +215,7 @@ impl Left {
 
 impl Run {
     /// The server starts again, without peers.
-    fn judge(&self, disk: MemDisk) -> Result<(), String> {
+    fn verify(&self, disk: MemDisk) -> Result<(), String> {
         let (rig, recovered) = Rig::reopen(disk, small(), true)
             .map_err(|error| format!("it does not open again: {error}"))?;
         let last = recovered.report.last_lsn.0;

@@ -14,7 +14,7 @@ use wire::{Index, ShardId, Term};
 
 use super::{
     Rig, Rng, Tally, Violation, checkpoint, ensure,
-    workload::{Commit, Life, Models, ShardModel, equals, is_same},
+    workload::{Commit, Models, ShardModel, Workload, equals, is_same},
 };
 use crate::{Entry, Gap, LogConfig, Recovered};
 
@@ -77,7 +77,7 @@ fn is_in(gap: &Gap, index: u64) -> bool {
 
 /// Gives a log what it misses, as a leader that has all of it does; `step` is called after each
 /// shard's part.
-pub fn mend(rig: &mut Rig, models: &Models, step: &mut dyn FnMut(&mut Rig)) {
+pub fn repair_from_models(rig: &mut Rig, models: &Models, step: &mut dyn FnMut(&mut Rig)) {
     // A server knows which shards it must have, and doubts each that its log does not know, whenever it
     // starts. Here only the log says so, and the head of its next segment lists those that there are.
     for (shard, truth) in models {
@@ -86,7 +86,7 @@ pub fn mend(rig: &mut Rig, models: &Models, step: &mut dyn FnMut(&mut Rig)) {
         }
     }
     for (shard, truth) in models {
-        mend_shard(rig, *shard, truth, step);
+        repair_shard(rig, *shard, truth, step);
         step(rig);
     }
     // Work goes on: until something is written the log has had no occasion to list all its shards
@@ -98,7 +98,7 @@ pub fn mend(rig: &mut Rig, models: &Models, step: &mut dyn FnMut(&mut Rig)) {
     }
 }
 
-fn mend_shard(rig: &mut Rig, shard: ShardId, truth: &ShardModel, step: &mut dyn FnMut(&mut Rig)) {
+fn repair_shard(rig: &mut Rig, shard: ShardId, truth: &ShardModel, step: &mut dyn FnMut(&mut Rig)) {
     let known = rig.log.recovered(shard);
     let snapshot = known.map(|known| known.checkpoint.snapshot_index.0);
     // A shard of which nothing is known, or whose snapshot is newer than all that is known.
@@ -203,32 +203,38 @@ impl Given {
 /// An idle log is damaged in one place, recovered with peers and repaired; the power fails at every
 /// boundary of that, and the repair is then completed.
 ///
-/// Counts: `images`, `mended lives`, and `harmless` damage.
+/// Counts: `images`, `repaired logs`, and `harmless` damage.
 ///
 /// # Errors
 /// The first broken promise.
-pub fn every_crash_while_mending(seed: u64) -> Result<Tally, Violation> {
+pub fn every_crash_during_repair(seed: u64) -> Result<Tally, Violation> {
     let violation = |what| Violation {
-        at: format!("mending seed {seed}"),
+        at: format!("repair seed {seed}"),
         what,
     };
-    let mut life = Life::new(seed);
+    let mut workload = Workload::new(seed);
     for _ in 0..60 {
-        life.act();
-        if life.rng.below(3) > 0 {
-            life.rig.run();
+        workload.act();
+        if workload.rng.below(3) > 0 {
+            workload.rig.run();
         }
     }
-    life.rig.now += 1_000_000_000;
-    life.rig.run();
+    workload.rig.now += 1_000_000_000;
+    workload.rig.run();
     // A commit index that no batch took along is not in the log.
-    life.recorder.cut(life.rig.log.open_lsn().0);
+    workload.recorder.cut(workload.rig.log.open_lsn().0);
     let mut rng = Rng(!seed);
-    damage(&life.rig, &mut rng);
+    damage(&workload.rig, &mut rng);
     let mut tally = Tally::default();
-    let models = life.recorder.now;
-    mend_and_crash(&life.rig.disk, &life.config, &models, &mut rng, &mut tally)
-        .map_err(violation)?;
+    let models = workload.recorder.now;
+    repair_and_crash(
+        &workload.rig.disk,
+        &workload.config,
+        &models,
+        &mut rng,
+        &mut tally,
+    )
+    .map_err(violation)?;
     Ok(tally)
 }
 
@@ -249,7 +255,7 @@ fn damage(rig: &Rig, rng: &mut Rng) {
     rig.disk.flip(&segment.file_name(), bit);
 }
 
-fn mend_and_crash(
+fn repair_and_crash(
     disk: &MemDisk,
     config: &LogConfig,
     models: &Models,
@@ -266,12 +272,12 @@ fn mend_and_crash(
         tally.add("harmless", 1);
         return Ok(());
     }
-    tally.add("mended lives", 1);
+    tally.add("repaired logs", 1);
     let in_doubt = recovered.shards.iter().filter(|s| s.1.hard_state_in_doubt);
     let doubted: Vec<ShardId> = in_doubt.map(|(shard, _)| *shard).collect();
     rig.disk.record();
     let mut facts: Vec<Given> = vec![Given::of(&rig, models, &doubted)];
-    mend(&mut rig, models, &mut |rig| {
+    repair_from_models(&mut rig, models, &mut |rig| {
         // Until the step is durable only what was whole before must be.
         rig.run();
         let before = facts.last().cloned().unwrap_or_default();
@@ -286,9 +292,9 @@ fn mend_and_crash(
             let judged = open(image).and_then(|(mut rig, recovered)| {
                 offers_the_truth(models, &rig, &recovered)?;
                 given.holds(&recovered)?;
-                mend(&mut rig, models, &mut |rig| rig.run());
+                repair_from_models(&mut rig, models, &mut |rig| rig.run());
                 let (rig, recovered) = Rig::reopen(rig.disk, config.clone(), true)
-                    .map_err(|error| format!("mended, and refused: {error}"))?;
+                    .map_err(|error| format!("repaired, and refused: {error}"))?;
                 equals(models, &rig, &recovered, Commit::MayLag)
             });
             judged.map_err(|what| format!("boundary {no}, {survival:?}: {what}"))?;

@@ -1,6 +1,6 @@
 //! A random workload for a log, and a model of what the log must contain.
 //!
-//! A workload ([`Life`]) appends, votes, commits, compacts, installs snapshots and idles at random; its
+//! A workload ([`Workload`]) appends, votes, commits, compacts, installs snapshots and idles at random; its
 //! writes are begun, finished or delayed at random. The [`Recorder`] notes the batch of each change, so
 //! it can give the expected state of the log as of any batch.
 
@@ -146,7 +146,7 @@ pub struct Fact {
 
 /// A random workload on one log.
 #[derive(Debug)]
-pub struct Life {
+pub struct Workload {
     /// The source of random choices.
     pub rng: Rng,
     /// Sizes.
@@ -164,7 +164,7 @@ pub struct Life {
     begun: Vec<Result<Begun, LogDone>>,
 }
 
-impl Life {
+impl Workload {
     /// A life that begins with a new log.
     pub fn new(seed: u64) -> Self {
         Self::within(seed, 32)

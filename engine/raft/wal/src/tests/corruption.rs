@@ -13,7 +13,7 @@ use crate::fault_tests::{
     Tally,
     flips::Target,
     repair::offers_the_truth,
-    workload::{Commit, Life, equals},
+    workload::{Commit, Workload, equals},
 };
 
 #[test]
@@ -38,7 +38,7 @@ fn every_flipped_bit_of_a_log_is_detected_and_located_and_a_sample_mended() {
         }
     });
     assert_eq!(tally.get("flips"), bits);
-    for seen in ["refused alone", "harmless", "unused", "mended"] {
+    for seen in ["refused alone", "harmless", "unused", "repaired"] {
         assert!(tally.get(seen) > 1000, "{seen} of {tally:?}");
     }
 }
@@ -52,9 +52,9 @@ fn the_judge_of_flips_finds_a_log_that_is_not_what_was_written() {
 }
 
 /// One damage to the files of a log.
-fn damage(life: &mut Life) -> String {
-    let rng = &mut life.rng;
-    let disk = &life.rig.disk;
+fn damage(workload: &mut Workload) -> String {
+    let rng = &mut workload.rng;
+    let disk = &workload.rig.disk;
     let files: Vec<_> = disk
         .list()
         .unwrap()
@@ -121,32 +121,32 @@ fn damage(life: &mut Life) -> String {
 }
 
 fn live_and_rot(seed: u64) -> (bool, bool) {
-    let mut life = Life::new(seed);
-    for _ in 0..life.rng.below(150) {
-        life.act();
-        if life.rng.below(3) > 0 {
-            life.rig.run();
+    let mut workload = Workload::new(seed);
+    for _ in 0..workload.rng.below(150) {
+        workload.act();
+        if workload.rng.below(3) > 0 {
+            workload.rig.run();
         }
     }
-    life.rig.run();
-    if life.rng.below(2) == 0 {
-        life.rig.now += 1_000_000_000;
-        life.rig.run();
+    workload.rig.run();
+    if workload.rng.below(2) == 0 {
+        workload.rig.now += 1_000_000_000;
+        workload.rig.run();
     }
     // A commit index that no batch took along is not in the log.
-    life.recorder.cut(life.rig.log.open_lsn().0);
+    workload.recorder.cut(workload.rig.log.open_lsn().0);
     let mut done = Vec::new();
-    for _ in 0..=life.rng.below(3) {
-        done.push(damage(&mut life));
+    for _ in 0..=workload.rng.below(3) {
+        done.push(damage(&mut workload));
     }
     let told = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        let alone = Rig::reopen(life.rig.disk.clone(), life.config.clone(), true);
+        let alone = Rig::reopen(workload.rig.disk.clone(), workload.config.clone(), true);
         if let Ok((rig, recovered)) = &alone {
-            equals(&life.recorder.now, rig, recovered, Commit::MayLag).unwrap();
+            equals(&workload.recorder.now, rig, recovered, Commit::MayLag).unwrap();
         }
-        let with_peers = Rig::reopen(life.rig.disk.clone(), life.config.clone(), false);
+        let with_peers = Rig::reopen(workload.rig.disk.clone(), workload.config.clone(), false);
         if let Ok((rig, recovered)) = &with_peers {
-            offers_the_truth(&life.recorder.now, rig, recovered).unwrap();
+            offers_the_truth(&workload.recorder.now, rig, recovered).unwrap();
         }
         (alone.is_ok(), with_peers.is_ok())
     }));

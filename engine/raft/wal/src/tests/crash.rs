@@ -8,8 +8,8 @@ use super::*;
 use crate::fault_tests::{
     Tally,
     crash::{every_crash, every_crash_of},
-    repair::every_crash_while_mending,
-    workload::{Commit, Life, equals},
+    repair::every_crash_during_repair,
+    workload::{Commit, Workload, equals},
 };
 
 /// Runs seeds on two threads until `enough`, or only the one that is to be replayed.
@@ -65,23 +65,23 @@ fn a_log_that_is_being_mended_survives_a_crash_at_every_boundary() {
     let mut replayed = false;
     let tally = seeds(
         |tally| tally.get("images") >= 5_000,
-        |seed| every_crash_while_mending(seed).unwrap_or_else(|broken| panic!("{broken}")),
+        |seed| every_crash_during_repair(seed).unwrap_or_else(|broken| panic!("{broken}")),
         &mut replayed,
     );
-    assert!(replayed || tally.get("mended lives") > 20, "{tally:?}");
+    assert!(replayed || tally.get("repaired logs") > 20, "{tally:?}");
 }
 
 #[test]
 fn the_judge_finds_an_acknowledgement_before_the_flush() {
     let found = (0..20).any(|seed| {
-        let mut life = Life::new(seed);
-        life.acknowledge_early = true;
-        life.record();
+        let mut workload = Workload::new(seed);
+        workload.acknowledge_early = true;
+        workload.record();
         for _ in 0..20 {
-            life.act();
-            life.drive();
+            workload.act();
+            workload.drive();
         }
-        let judged = every_crash(seed, life, 2_000);
+        let judged = every_crash(seed, workload, 2_000);
         judged.is_err_and(|broken| broken.what.contains("was acknowledged, and only"))
     });
     assert!(found);
@@ -89,25 +89,28 @@ fn the_judge_finds_an_acknowledgement_before_the_flush() {
 
 /// Lives through so many crashes in a row, some of them with a failing recovery before the one
 /// that succeeds; returns how many batches were issued.
-fn long_life(seed: u64, crashes: u64) -> u64 {
-    let mut life = Life::new(seed);
+fn crash_repeatedly(seed: u64, crashes: u64) -> u64 {
+    let mut workload = Workload::new(seed);
     let mut issued = 0;
     for _ in 0..crashes {
-        for _ in 0..life.rng.below(80) {
-            life.act();
-            if life.rng.below(3) > 0 {
-                life.drive();
+        for _ in 0..workload.rng.below(80) {
+            workload.act();
+            if workload.rng.below(3) > 0 {
+                workload.drive();
             }
         }
-        issued += life.issued;
-        life = crash(life);
+        issued += workload.issued;
+        workload = crash(workload);
     }
     issued
 }
 
-fn crash(life: Life) -> Life {
-    let (acknowledged, opened) = (life.rig.log.durable_lsn().0, life.rig.log.open_lsn().0);
-    let (disk, config, mut rng) = (life.rig.disk, life.config, life.rng);
+fn crash(workload: Workload) -> Workload {
+    let (acknowledged, opened) = (
+        workload.rig.log.durable_lsn().0,
+        workload.rig.log.open_lsn().0,
+    );
+    let (disk, config, mut rng) = (workload.rig.disk, workload.config, workload.rng);
     // Only the process dies: then everything that was begun reads back, and from then on it
     // must stay, although nobody had flushed it.
     if rng.below(3) > 0 {
@@ -125,10 +128,10 @@ fn crash(life: Life) -> Life {
         "{last} of {acknowledged}..={opened}"
     );
     assert_eq!(recovered.report.corrupt, []);
-    let mut recorder = life.recorder;
+    let mut recorder = workload.recorder;
     recorder.cut(last);
     equals(&recorder.now, &rig, &recovered, Commit::Exact).unwrap();
-    Life::resume(rng, rig, recorder)
+    Workload::resume(rng, rig, recorder)
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn long_lives_lose_nothing_and_invent_nothing() {
     let first = from_environment("LOG_SEED");
     let mut issued = 0;
     for seed in first.map_or(0..seeds, |seed| seed..seed + 1) {
-        let lived = std::panic::catch_unwind(|| long_life(seed, 12));
+        let lived = std::panic::catch_unwind(|| crash_repeatedly(seed, 12));
         issued += lived.unwrap_or_else(|panic| {
             eprintln!("replay with: LOG_SEED={seed} cargo test -p curia-wal --lib tests::crash");
             std::panic::resume_unwind(panic);

@@ -11,7 +11,7 @@ use super::{
     Keyed, RELEASED_PER_WRITE, Tree, View,
     node::{Fence, Inner, Link, fences},
     prefix_successor,
-    remove::{Edge, mend, merge_if_thin, remove_if_empty, widen},
+    remove::{Edge, merge_if_thin, rebalance, remove_if_empty, widen},
 };
 
 impl<T: Keyed> Tree<T> {
@@ -76,7 +76,7 @@ fn cut_below<T: Keyed>(
     let last = to.map_or(inner.children.len() - 1, |key| inner.route(key));
     if first == last {
         cut_child(inner, first, from, to, low, high);
-        mend(inner, first, low, high);
+        rebalance(inner, first, low, high);
         return;
     }
     cut_child(inner, last, None, to, low, high);

@@ -54,14 +54,19 @@ fn take<T: Keyed>(link: &mut Link<T>, key: &[u8], low: Fence<'_>, high: Fence<'_
             let (child_low, child_high) = fences(&inner.separators, at, low, high);
             let removed = take(&mut inner.children[at], key, child_low, child_high);
             inner.amend(at, Summary::NONE, Summary::of(&removed));
-            mend(inner, at, low, high);
+            rebalance(inner, at, low, high);
             removed
         }
     }
 }
 
 /// Restores the shape of a node whose child `at` lost rows. The node may end up without children.
-pub(super) fn mend<T: Keyed>(inner: &mut Inner<T>, at: usize, low: Fence<'_>, high: Fence<'_>) {
+pub(super) fn rebalance<T: Keyed>(
+    inner: &mut Inner<T>,
+    at: usize,
+    low: Fence<'_>,
+    high: Fence<'_>,
+) {
     if !remove_if_empty(inner, at, low, high) {
         merge_if_thin(inner, at, low, high);
     }

@@ -81,8 +81,8 @@ fn a_proxy_needs_write_on_its_destination() {
 #[test]
 fn anti_entropy_registers_a_proxy_only_with_write_on_its_destination() {
     let fake = Fake::default();
-    let judge = SyncAuthorizer::new(Some(acl_resolver(&options())), fake.clone());
-    let may = || block_on(judge.may_register(Bearer::Client(&uuid(102)), &proxy_of_db()));
+    let authorizer = SyncAuthorizer::new(Some(acl_resolver(&options())), fake.clone());
+    let may = || block_on(authorizer.may_register(Bearer::Client(&uuid(102)), &proxy_of_db()));
     let mine = ("service", "mine");
     fake.0.borrow_mut().here.policy(1, &writes(&[mine]), true);
     fake.0.borrow_mut().here.token(2, Some(1), 0);

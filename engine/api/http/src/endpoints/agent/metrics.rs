@@ -390,12 +390,12 @@ pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.acquire_for(Demand::Watch)?;
     let source = Source::of(call.context);
     let initial = (source, call.lifeline(), false);
-    let body = stream::unfold(initial, |(source, life, begun)| async move {
+    let body = stream::unfold(initial, |(source, lifeline, begun)| async move {
         if begun {
-            life.until(sleep(INTERVAL)).await?;
+            lifeline.until(sleep(INTERVAL)).await?;
         }
         let line = source.line();
-        Some((Ok(line), (source, life, true)))
+        Some((Ok(line), (source, lifeline, true)))
     });
     let body = Content::Events(EventsBody::of(body));
     let no_store = HeaderValue::from_static("no-store");

@@ -25,7 +25,7 @@ use crate::{
 /// The state of a log stream.
 struct Lines<G> {
     monitor: Monitor,
-    life: Lifeline<G>,
+    lifeline: Lifeline<G>,
     over: bool,
 }
 
@@ -45,16 +45,16 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
         .map_err(|error| HttpError::internal(format!("cannot stream the log: {error}")))?;
     let lines = Lines {
         monitor,
-        life: call.lifeline(),
+        lifeline: call.lifeline(),
         over: false,
     };
     let body = stream::unfold(lines, |mut lines| async {
         if lines.over {
             return None;
         }
-        let piece = match lines.life.until(lines.monitor.next()).await {
+        let piece = match lines.lifeline.until(lines.monitor.next()).await {
             Some(piece) => piece,
-            None if lines.life.stopping.has_begun() => {
+            None if lines.lifeline.stopping.has_begun() => {
                 lines.over = true;
                 lines.monitor.take()
             }

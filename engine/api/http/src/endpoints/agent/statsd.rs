@@ -29,9 +29,9 @@ const PACKET_BYTES_MAX: usize = 1400;
 /// Values that stand for one timer's interval.
 const SAMPLES_MAX: u64 = 20;
 /// How often to check whether an interval has ended.
-const INTERVAL_LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two log lines about a sink that cannot be reached.
-const COMPLAINTS_PAUSE: Duration = Duration::from_secs(300);
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 impl<G: Gateway> HttpService<G> {
     /// Sends metrics for as long as it is polled; returns at once if no sink is configured. One executor calls it.
@@ -40,13 +40,13 @@ impl<G: Gateway> HttpService<G> {
         if context.telemetry.borrow().sinks.is_empty() {
             return;
         }
-        let (worker, complaints) = (
+        let (worker, log_throttle) = (
             WorkerThread::new("curia-statsd"),
-            LogThrottle::new(COMPLAINTS_PAUSE),
+            LogThrottle::new(WARNING_INTERVAL),
         );
         let mut sent = None;
         loop {
-            sleep(INTERVAL_LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let last = context.meter.meters().last();
             if sent.replace(last.begun) == Some(last.begun) {
                 continue;
@@ -62,7 +62,7 @@ impl<G: Gateway> HttpService<G> {
                     )
                 };
                 if let Err(error) = worker.run(sending).await.flatten()
-                    && complaints.speak(Instant::now()).is_some()
+                    && log_throttle.admit(Instant::now()).is_some()
                 {
                     log::warn!(target: "agent.telemetry", "cannot send metrics: to={address} error={error}");
                 }

@@ -12,7 +12,7 @@ use super::{state::AgentError, *};
 
 /// What a check is, as far as the model goes: service, name, TTL (ms), status, output, deadline.
 #[derive(Clone, Debug, PartialEq)]
-struct Told {
+struct ModelCheck {
     service: String,
     ttl_ms: u64,
     status: Status,
@@ -24,36 +24,36 @@ struct Told {
 #[derive(Clone, Debug, Default)]
 struct Model {
     services: BTreeMap<String, u16>,
-    checks: BTreeMap<String, Told>,
+    checks: BTreeMap<String, ModelCheck>,
 }
 
 impl Model {
     fn put(&mut self, now_ms: u64, id: &str, service: &str, ttl_ms: u64) {
         let before = self.checks.get(id).cloned();
         let (status, output) = match before {
-            Some(told) => (told.status, told.output),
+            Some(modelled) => (modelled.status, modelled.output),
             None => (Status::Critical, String::new()),
         };
-        let told = Told {
+        let modelled = ModelCheck {
             service: service.to_owned(),
             ttl_ms,
             status,
             output,
             deadline_ms: (ttl_ms > 0).then_some(now_ms + ttl_ms),
         };
-        self.checks.insert(id.to_owned(), told);
+        self.checks.insert(id.to_owned(), modelled);
     }
 
     fn expire(&mut self, now_ms: u64) {
-        for told in self.checks.values_mut() {
-            if told.deadline_ms.is_some_and(|at| at <= now_ms) {
-                told.deadline_ms = None;
-                told.status = Status::Critical;
-                if told.output.is_empty() {
-                    told.output = "TTL expired".into();
-                } else if !told.output.starts_with("TTL expired") {
-                    let last = &told.output;
-                    told.output =
+        for modelled in self.checks.values_mut() {
+            if modelled.deadline_ms.is_some_and(|at| at <= now_ms) {
+                modelled.deadline_ms = None;
+                modelled.status = Status::Critical;
+                if modelled.output.is_empty() {
+                    modelled.output = "TTL expired".into();
+                } else if !modelled.output.starts_with("TTL expired") {
+                    let last = &modelled.output;
+                    modelled.output =
                         format!("TTL expired (last output before timeout follows): {last}");
                 }
             }
@@ -67,14 +67,14 @@ impl Model {
                 CheckKind::Ttl { ttl_ns } => ttl_ns / 1_000_000,
                 _ => 0,
             };
-            let told = Told {
+            let modelled = ModelCheck {
                 service: check.definition.service_id.clone(),
                 ttl_ms,
                 status: check.status,
                 output: check.output.clone(),
                 deadline_ms: check.deadline_ms,
             };
-            (id.clone(), told)
+            (id.clone(), modelled)
         });
         Self {
             services: services
@@ -203,8 +203,8 @@ fn perform(act: &Act, now_ms: u64, local: &mut Local, model: &mut Model) {
                 many => (1..=many).map(|n| format!("service:{id}:{n}")).collect(),
             };
             if *replace {
-                model.checks.retain(|check, told| {
-                    told.service != *id || ids.contains(check) || told.ttl_ms == 0
+                model.checks.retain(|check, modelled| {
+                    modelled.service != *id || ids.contains(check) || modelled.ttl_ms == 0
                 });
             }
             for (check, ttl_s) in ids.iter().zip(ttls) {
@@ -216,7 +216,7 @@ fn perform(act: &Act, now_ms: u64, local: &mut Local, model: &mut Model) {
             assert_eq!(done.is_ok(), model.services.remove(*id).is_some());
             model
                 .checks
-                .retain(|_, told| told.service != *id || id.is_empty());
+                .retain(|_, modelled| modelled.service != *id || id.is_empty());
         }
         Act::Check { id, service, ttl_s } => {
             let done = local.register_check(now_ms, check(id, service, *ttl_s), Origin::Client);
@@ -233,10 +233,10 @@ fn perform(act: &Act, now_ms: u64, local: &mut Local, model: &mut Model) {
         Act::Update(id, status, output) => {
             let done = local.update_ttl(now_ms, id, *status, output);
             assert_eq!(done.is_ok(), model.checks.contains_key(*id));
-            if let Some(told) = model.checks.get_mut(*id) {
-                told.status = *status;
-                told.output = (*output).to_owned();
-                told.deadline_ms = Some(now_ms + told.ttl_ms);
+            if let Some(modelled) = model.checks.get_mut(*id) {
+                modelled.status = *status;
+                modelled.output = (*output).to_owned();
+                modelled.deadline_ms = Some(now_ms + modelled.ttl_ms);
             }
         }
         Act::Maintain("", on) => {
@@ -287,18 +287,18 @@ proptest! {
                 now_ms += shift;
                 skew_ms += shift;
                 // What had expired and was not told since is expired still.
-                for told in model.checks.values_mut() {
-                    told.deadline_ms = told.deadline_ms.map(|at| at + shift);
+                for modelled in model.checks.values_mut() {
+                    modelled.deadline_ms = modelled.deadline_ms.map(|at| at + shift);
                 }
                 prop_assert!(!local.is_dirty());
             }
             let found = Model::of(&local);
             prop_assert_eq!(&found.services, &model.services);
             prop_assert_eq!(&found.checks, &model.checks, "after {:?}", act);
-            let next = model.checks.values().filter_map(|told| told.deadline_ms).min();
+            let next = model.checks.values().filter_map(|modelled| modelled.deadline_ms).min();
             prop_assert_eq!(local.next_deadline_ms(), next);
-            for told in found.checks.values() {
-                prop_assert!(told.service.is_empty() || found.services.contains_key(&told.service));
+            for modelled in found.checks.values() {
+                prop_assert!(modelled.service.is_empty() || found.services.contains_key(&modelled.service));
             }
         }
     }

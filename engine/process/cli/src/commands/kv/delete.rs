@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{fail, key_of, number, tell};
+use super::{fail, key_of, number, report_outcome};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path},
     error::CliError,
@@ -81,5 +81,5 @@ pub(super) fn run(flags: &KvDelete) -> Result<(), CliError> {
         .delete(&kv_path(&key), &query)
         .and_then(|reply| reply.took_effect())
         .map_err(|CliError(why)| CliError(format!("Error! Did not delete {what} {key}: {why}")))?;
-    tell(deleted, &did, did_not)
+    report_outcome(deleted, &did, did_not)
 }

@@ -45,7 +45,7 @@ fn key_of(args: &[String]) -> String {
     key.strip_prefix('/').unwrap_or(key).to_string()
 }
 
-fn tell(done: bool, did: &str, did_not: String) -> Result<(), CliError> {
+fn report_outcome(done: bool, did: &str, did_not: String) -> Result<(), CliError> {
     if !done {
         return fail(did_not);
     }

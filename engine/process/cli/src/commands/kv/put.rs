@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{fail, from_base64, key_of, number, read_data, tell};
+use super::{fail, from_base64, key_of, number, read_data, report_outcome};
 use crate::{
     client::{Client, check_key, flags::ClientFlags, kv_path, pair},
     error::CliError,
@@ -119,5 +119,5 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
         .put(&kv_path(&key), &query, &data)
         .and_then(|reply| reply.took_effect())
         .map_err(|CliError(why)| CliError(format!("Error! Failed writing data: {why}")))?;
-    tell(written, &did, did_not)
+    report_outcome(written, &did, did_not)
 }

@@ -41,7 +41,7 @@ impl Candidate {
         ttl: Duration,
         notify: Arc<dyn Fn(Change) + Send + Sync>,
     ) -> Result<Self, CliError> {
-        let client = client.clone().with_patience(session::TTL);
+        let client = client.clone().with_timeout(session::TTL);
         let terms = Terms {
             name,
             ttl,

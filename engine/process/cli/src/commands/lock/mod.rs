@@ -30,7 +30,7 @@ use self::{
     mutex::Mutex,
     semaphore::Semaphore,
     session::{Session, Terms},
-    store::{Failure, Look, Store},
+    store::{Failure, ReadOptions, Store},
 };
 use crate::{
     client::{Client, check_key, flags::ClientFlags},
@@ -195,10 +195,10 @@ impl Lock {
         Ok(Some(Held { fencing_token }))
     }
 
-    fn held(&self, look: Look) -> Result<(bool, u64), Failure> {
+    fn held(&self, read_options: ReadOptions) -> Result<(bool, u64), Failure> {
         match self {
-            Self::Mutex(mutex) => mutex.held(look),
-            Self::Semaphore(semaphore) => semaphore.held(look),
+            Self::Mutex(mutex) => mutex.held(read_options),
+            Self::Semaphore(semaphore) => semaphore.held(read_options),
         }
     }
 
@@ -218,22 +218,22 @@ impl Lock {
 
     /// Returns when the lock is lost, and why. `retries` failed looks in a row are ridden out.
     fn monitor(&self, retries: u32) -> String {
-        let mut look = Look {
+        let mut read_options = ReadOptions {
             index: 0,
             wait: MONITOR_WAIT,
             consistent: true,
         };
         let mut left = retries;
         loop {
-            match self.held(look) {
+            match self.held(read_options) {
                 Ok((true, index)) => {
-                    look.index = index;
+                    read_options.index = index;
                     left = retries;
                 }
                 Ok((false, _)) => return "it is no longer held by this session".into(),
                 Err(failure) if failure.passing && left > 0 => {
                     left -= 1;
-                    look.index = 0;
+                    read_options.index = 0;
                     thread::sleep(MONITOR_RETRY);
                 }
                 Err(failure) => return failure.why,
@@ -315,7 +315,7 @@ pub(crate) fn run(flags: &LockFlags) -> Result<ExitCode, CliError> {
         stale: false,
         ..flags.client.clone()
     };
-    let client = Client::new(&asked)?.with_patience(session::TTL);
+    let client = Client::new(&asked)?.with_timeout(session::TTL);
     let (events, news) = mpsc::channel();
     child::take_signals(events.clone())?;
     let holder = Holder {
@@ -461,7 +461,7 @@ impl Holder<'_> {
                     let well = match child.reap() {
                         Ok(status) if status.success() => true,
                         Ok(status) => {
-                            eprintln!("Error running handler: {}", child::told(status));
+                            eprintln!("Error running handler: {}", child::describe_exit(status));
                             false
                         }
                         Err(error) => {

@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     Cleanup,
-    store::{Entry, Look, Store},
+    store::{Entry, ReadOptions, Store},
 };
 use crate::error::CliError;
 
@@ -41,21 +41,21 @@ impl Mutex {
     /// Waits until the lock is ours; `false` if `patience` ends before.
     pub(super) fn acquire(&self, patience: Option<Duration>) -> Result<bool, CliError> {
         let begun = Instant::now();
-        let mut look = Look::default();
+        let mut read_options = ReadOptions::default();
         for attempt in 0.. {
-            look.wait = match left(patience, begun) {
+            read_options.wait = match left(patience, begun) {
                 Some(Duration::ZERO) if attempt > 0 => return Ok(false),
                 left => left.unwrap_or(WAIT).min(WAIT),
             };
             let (row, index) = self
                 .store
-                .get(&self.key, look)
+                .get(&self.key, read_options)
                 .map_err(|failure| failure.saying("failed to read lock"))?;
             match row {
                 Some(row) if row.flags != FLAGS => return Err(CliError(CONFLICT.into())),
                 Some(row) if row.session == self.session => return Ok(true),
                 Some(row) if !row.session.is_empty() => {
-                    look.index = index;
+                    read_options.index = index;
                     continue;
                 }
                 _ => {}
@@ -71,11 +71,17 @@ impl Mutex {
             // announces.
             let (row, index) = self
                 .store
-                .get(&self.key, Look { index: 0, ..look })
+                .get(
+                    &self.key,
+                    ReadOptions {
+                        index: 0,
+                        ..read_options
+                    },
+                )
                 .map_err(|failure| failure.saying("failed to read lock"))?;
-            look.index = 0;
+            read_options.index = 0;
             match row {
-                Some(row) if !row.session.is_empty() => look.index = index,
+                Some(row) if !row.session.is_empty() => read_options.index = index,
                 _ => thread::sleep(left(patience, begun).unwrap_or(RETRY).min(RETRY)),
             }
         }
@@ -84,20 +90,23 @@ impl Mutex {
 
     /// The key's modify index while this session holds it. Every later holder gets a greater one.
     pub(super) fn fencing_token(&self) -> Result<u64, CliError> {
-        let look = Look {
+        let read_options = ReadOptions {
             consistent: true,
-            ..Look::default()
+            ..ReadOptions::default()
         };
-        let read = self.store.get(&self.key, look);
+        let read = self.store.get(&self.key, read_options);
         let (row, _) = read.map_err(|failure| failure.saying("failed to read lock"))?;
         let own = row.filter(|row| row.session == self.session);
         let lost = || CliError("it is no longer held by this session".into());
         own.map(|row| row.modify_index).ok_or_else(lost)
     }
 
-    /// Whether we hold the lock, when `look` has seen news; and what to look with next.
-    pub(super) fn held(&self, look: Look) -> Result<(bool, u64), super::store::Failure> {
-        let (row, index) = self.store.get(&self.key, look)?;
+    /// Whether we hold the lock, when `read_options` has seen news; and what to look with next.
+    pub(super) fn held(
+        &self,
+        read_options: ReadOptions,
+    ) -> Result<(bool, u64), super::store::Failure> {
+        let (row, index) = self.store.get(&self.key, read_options)?;
         Ok((row.is_some_and(|row| row.session == self.session), index))
     }
 
@@ -112,7 +121,7 @@ impl Mutex {
     pub(super) fn clean_up(&self) -> Result<Cleanup, CliError> {
         let (row, _) = self
             .store
-            .get(&self.key, Look::default())
+            .get(&self.key, ReadOptions::default())
             .map_err(|failure| failure.saying("failed to read lock"))?;
         match row {
             None => Ok(Cleanup::Done),

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Cleanup,
     mutex::{WAIT, left},
-    store::{Entry, Failure, Look, Store, bytes},
+    store::{Entry, Failure, ReadOptions, Store, bytes},
 };
 use crate::{client::kv_row::Row, error::CliError};
 
@@ -122,13 +122,13 @@ impl Semaphore {
 
     fn contend(&self, patience: Option<Duration>) -> Result<bool, CliError> {
         let begun = Instant::now();
-        let mut look = Look::default();
+        let mut read_options = ReadOptions::default();
         for attempt in 0.. {
-            look.wait = match left(patience, begun) {
+            read_options.wait = match left(patience, begun) {
                 Some(Duration::ZERO) if attempt > 0 => return Ok(false),
                 left => left.unwrap_or(WAIT).min(WAIT),
             };
-            let (found, index) = self.read(look)?;
+            let (found, index) = self.read(read_options)?;
             if found.document.limit != self.limit {
                 return Err(CliError(format!(
                     "semaphore limit conflict (lock: {}, local: {})",
@@ -136,22 +136,22 @@ impl Semaphore {
                 )));
             }
             let Some(with_us) = found.document.with(&self.session) else {
-                look.index = index;
+                read_options.index = index;
                 continue;
             };
             if self.write(&with_us, found.index)? {
                 return Ok(true);
             }
             // Another contender was faster: look again at once.
-            look.index = 0;
+            read_options.index = 0;
         }
         Ok(false)
     }
 
-    fn read(&self, look: Look) -> Result<(Found, u64), CliError> {
+    fn read(&self, read_options: ReadOptions) -> Result<(Found, u64), CliError> {
         let (rows, index) = self
             .store
-            .list(&self.prefix, look)
+            .list(&self.prefix, read_options)
             .map_err(|failure| failure.saying("failed to read prefix"))?;
         Ok((Document::find(&rows, &self.key, self.limit)?, index))
     }
@@ -169,9 +169,9 @@ impl Semaphore {
             .map_err(|failure| failure.saying("failed to update lock"))
     }
 
-    /// Whether we hold a slot, when `look` has seen news; and what to look with next.
-    pub(super) fn held(&self, look: Look) -> Result<(bool, u64), Failure> {
-        let (rows, index) = self.store.list(&self.prefix, look)?;
+    /// Whether we hold a slot, when `read_options` has seen news; and what to look with next.
+    pub(super) fn held(&self, read_options: ReadOptions) -> Result<(bool, u64), Failure> {
+        let (rows, index) = self.store.list(&self.prefix, read_options)?;
         let found =
             Document::find(&rows, &self.key, self.limit).map_err(|CliError(why)| Failure {
                 why,
@@ -183,7 +183,7 @@ impl Semaphore {
 
     pub(super) fn release(&self) -> Result<(), CliError> {
         loop {
-            let (found, _) = self.read(Look::default())?;
+            let (found, _) = self.read(ReadOptions::default())?;
             let mut document = found.document;
             let holding = document.holders.remove(&self.session).is_some();
             if !holding || self.write(&document, found.index)? {
@@ -198,7 +198,7 @@ impl Semaphore {
 
     /// Deletes the document if nobody holds a slot.
     pub(super) fn clean_up(&self) -> Result<Cleanup, CliError> {
-        let (found, _) = self.read(Look::default())?;
+        let (found, _) = self.read(ReadOptions::default())?;
         if found.index == 0 {
             return Ok(Cleanup::Done);
         }

@@ -11,7 +11,7 @@ use crate::{
 
 /// How a read waits and what it may miss.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Look {
+pub(super) struct ReadOptions {
     /// Waits for a change after this index; 0 does not wait.
     pub(super) index: u64,
     /// Longest wait.
@@ -49,30 +49,43 @@ pub(super) struct Store {
 
 impl Store {
     /// The row of a key, and the index to wait with next.
-    pub(super) fn get(&self, key: &str, look: Look) -> Result<(Option<Row>, u64), Failure> {
-        let (rows, index) = self.rows(key, &[], look)?;
+    pub(super) fn get(
+        &self,
+        key: &str,
+        read_options: ReadOptions,
+    ) -> Result<(Option<Row>, u64), Failure> {
+        let (rows, index) = self.rows(key, &[], read_options)?;
         Ok((rows.into_iter().next(), index))
     }
 
     /// The rows below a prefix, and the index to wait with next.
-    pub(super) fn list(&self, prefix: &str, look: Look) -> Result<(Vec<Row>, u64), Failure> {
-        self.rows(prefix, &["recurse".into()], look)
+    pub(super) fn list(
+        &self,
+        prefix: &str,
+        read_options: ReadOptions,
+    ) -> Result<(Vec<Row>, u64), Failure> {
+        self.rows(prefix, &["recurse".into()], read_options)
     }
 
-    fn rows(&self, key: &str, more: &[String], look: Look) -> Result<(Vec<Row>, u64), Failure> {
+    fn rows(
+        &self,
+        key: &str,
+        more: &[String],
+        read_options: ReadOptions,
+    ) -> Result<(Vec<Row>, u64), Failure> {
         let mut query = more.to_vec();
-        if look.consistent {
+        if read_options.consistent {
             query.push("consistent".into());
         }
-        if look.index > 0 {
-            query.push(format!("index={}", look.index));
-            query.push(format!("wait={}ms", wait_ms(look.wait)));
+        if read_options.index > 0 {
+            query.push(format!("index={}", read_options.index));
+            query.push(format!("wait={}ms", wait_ms(read_options.wait)));
         }
         let reply = self
             .client
-            .get_blocking(&kv_path(key), &query, look.wait)
+            .get_blocking(&kv_path(key), &query, read_options.wait)
             .map_err(unanswered)?;
-        let index = next_index(look.index, reply.index);
+        let index = next_index(read_options.index, reply.index);
         if reply.status == 404 {
             return Ok((Vec::new(), index));
         }

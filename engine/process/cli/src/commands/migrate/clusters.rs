@@ -144,7 +144,7 @@ impl Clusters for Both {
         self.begun.elapsed()
     }
 
-    fn tell(&mut self, line: &str) {
+    fn show_progress(&mut self, line: &str) {
         eprintln!("{line}");
     }
 }

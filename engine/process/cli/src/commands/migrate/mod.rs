@@ -196,7 +196,7 @@ fn check(
     }
     let session_ttl = both.consul.shortest_session_ttl()?;
     warn(both.consul.warnings()?);
-    both.tell("Asking the standbys");
+    both.show_progress("Asking the standbys");
     let rehearsal = command::rehearse(both)?;
     found.extend(rehearsal.obstacles);
     let drops = std::mem::take(&mut both.warnings);
@@ -220,7 +220,7 @@ fn check(
     match timeout {
         Ok(timeout) if found.is_empty() && rehearsal.pause < timeout => {
             let (count, pause) = (rehearsal.standbys.len(), rehearsal.pause);
-            both.tell(&format!("Standbys: {count}. Expect a pause of about {pause:.1?}; the timeout is {timeout:?}"));
+            both.show_progress(&format!("Standbys: {count}. Expect a pause of about {pause:.1?}; the timeout is {timeout:?}"));
             return Ok((rehearsal.standbys, timeout));
         }
         Ok(timeout) if found.is_empty() => found.push(format!(
@@ -245,7 +245,9 @@ fn switch(flags: &SwitchFlags) -> Result<String, String> {
         format!("the fleet stays on Consul; if requests are held, the servers end that within {timeout:?}:\n{why}")
     })?;
     match decision {
-        Decision::Switched => both.tell(&format!("Switched after {:.1?}", begun.elapsed())),
+        Decision::Switched => {
+            both.show_progress(&format!("Switched after {:.1?}", begun.elapsed()))
+        }
         Decision::Aborted(why) => {
             return Err(format!(
                 "the switch was aborted, and the fleet stays on Consul:\n{why}"
@@ -312,7 +314,7 @@ fn release(curia: &Client, standbys: &[Report]) -> Option<String> {
 }
 
 fn fence(both: &mut Both, command: &str) -> Option<String> {
-    both.tell("Running the fence command");
+    both.show_progress("Running the fence command");
     match Command::new("/bin/sh").args(["-c", command]).status() {
         Ok(status) if status.success() => None,
         Ok(status) => Some(format!(

@@ -35,7 +35,7 @@ pub(crate) fn run(command: &SnapshotCommand) -> Result<(), CliError> {
 }
 
 /// For a server to read an archive, and for all to carry it out: seconds for each gigabyte.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The one argument, a file; Consul's words for anything else.
 fn file_of(args: &[String]) -> Result<&str, CliError> {

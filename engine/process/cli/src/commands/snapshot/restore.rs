@@ -4,7 +4,7 @@ use std::io::Read;
 
 use clap::Args;
 
-use super::{PATIENCE, file_of, open, progress::Progress};
+use super::{TRANSFER_TIMEOUT, file_of, open, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
     error::CliError,
@@ -35,7 +35,7 @@ pub(crate) struct Restore {
 pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
     let file = open(file_of(&flags.args)?)?;
     let bytes = file.metadata().ok().map(|metadata| metadata.len());
-    let client = Client::new(&flags.client)?.with_patience(PATIENCE);
+    let client = Client::new(&flags.client)?.with_timeout(TRANSFER_TIMEOUT);
     let query = Vec::from_iter(
         flags
             .grace

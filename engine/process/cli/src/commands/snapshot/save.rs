@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 use serde_json::Value;
 
-use super::{PATIENCE, file_of, files::keep, progress::Progress};
+use super::{TRANSFER_TIMEOUT, file_of, files::keep, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
     error::CliError,
@@ -58,7 +58,7 @@ pub(super) fn run(flags: &Save) -> Result<(), CliError> {
             name_with(file, parts, &itself)
         }
     };
-    let client = client.with_patience(PATIENCE);
+    let client = client.with_timeout(TRANSFER_TIMEOUT);
     let progress = Progress::on_terminal();
     progress.wait("Waiting for the server to make the snapshot");
     let (index, archive) = client.download("/v1/snapshot").map_err(saving)?;

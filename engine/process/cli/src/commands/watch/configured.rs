@@ -51,8 +51,8 @@ pub(crate) fn run(server: i32, address: &str) -> Result<ExitCode, CliError> {
     let (events, news) = mpsc::channel();
     child::take_signals(events.clone())?;
     let (ask_again, wanted) = mpsc::channel();
-    let telling = events.clone();
-    thread::spawn(move || follow(&source, &client, None, &telling, &wanted));
+    let sender = events.clone();
+    thread::spawn(move || follow(&source, &client, None, &sender, &wanted));
     attend(&flags, post, &events, &news, &ask_again)
 }
 

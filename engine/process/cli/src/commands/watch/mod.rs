@@ -28,8 +28,8 @@ pub(crate) fn run(flags: &WatchFlags) -> Result<ExitCode, CliError> {
     let (events, news) = mpsc::channel();
     child::take_signals(events.clone())?;
     let (ask_again, wanted) = mpsc::channel();
-    let telling = events.clone();
-    thread::spawn(move || follow(&source, &client, Some(first), &telling, &wanted));
+    let sender = events.clone();
+    thread::spawn(move || follow(&source, &client, Some(first), &sender, &wanted));
     loop {
         match news.recv() {
             Ok(Event::News(answer)) => {

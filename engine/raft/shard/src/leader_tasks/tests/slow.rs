@@ -159,7 +159,7 @@ impl World {
             let renewed = self.log[place].renews.filter(|_| answers);
             if place >= self.foremost || renewed.is_some() {
                 self.foremost = self.foremost.max(place + 1);
-                self.judge(at, renewed)?;
+                self.verify(at, renewed)?;
             }
         }
         let now_ns = self.clock_ns(at);
@@ -170,7 +170,7 @@ impl World {
 
     /// What has become of everybody, by the server that knows most or by the leader. `renewed` is told that
     /// it is.
-    fn judge(&mut self, at: usize, renewed: Option<usize>) -> Result<(), String> {
+    fn verify(&mut self, at: usize, renewed: Option<usize>) -> Result<(), String> {
         let tables = self.replicas[at].fsm.store().tables();
         let (counted_ms, passed_ms) = (lease_clock_ms(tables), self.now_ns / MS);
         if counted_ms > passed_ms * PACES[3] / 1_000 {

@@ -120,10 +120,10 @@ impl Server {
         shard_repair: &mut ShardRepair,
         log: &mut Log,
         from: ServerId,
-        letter: PeerResponse,
+        response: PeerResponse,
     ) -> bool {
         let useful = shard_repair
-            .take(log, &self.image_disk, from, letter)
+            .take(log, &self.image_disk, from, response)
             .unwrap();
         self.flush(log);
         useful
@@ -147,12 +147,12 @@ impl Server {
                 if shard_repair.is_whole(&log) {
                     return log;
                 }
-                let letter = match shard_repair.question(&log) {
+                let response = match shard_repair.question(&log) {
                     RepairRequest::Entries(fetch) => PeerResponse::Entries(peer.entries(&fetch)),
                     RepairRequest::Image(of, fetch) if of == *from => peer.piece(&fetch),
                     RepairRequest::Image(..) => continue,
                 };
-                useful |= self.take(&mut shard_repair, &mut log, *from, letter);
+                useful |= self.take(&mut shard_repair, &mut log, *from, response);
                 answers += 1;
                 if answers == killed_after {
                     let whole = shard_repair.is_whole(&log);

@@ -40,8 +40,8 @@ fn helped((server, mut log): (Server, Log), (helper, left): &(Server, Log)) -> (
         if shard_repair.is_whole(&log) {
             break;
         }
-        let letter = helper.answer(left, shard_repair.question(&log));
-        if !server.take(&mut shard_repair, &mut log, A, letter) {
+        let response = helper.answer(left, shard_repair.question(&log));
+        if !server.take(&mut shard_repair, &mut log, A, response) {
             shard_repair.round_over(&server.image_disk).unwrap();
         }
     }

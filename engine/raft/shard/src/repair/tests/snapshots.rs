@@ -123,8 +123,8 @@ fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
             };
             let mut bytes = bytes.to_vec();
             change(&mut chunk, &mut bytes);
-            let letter = PeerResponse::Image(chunk, bytes.into());
-            if !server.take(&mut shard_repair, &mut log, A, letter) {
+            let response = PeerResponse::Image(chunk, bytes.into());
+            if !server.take(&mut shard_repair, &mut log, A, response) {
                 break;
             }
         }
@@ -173,8 +173,8 @@ fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
     };
     assert!(fetch.image && fetch.first == Index(4), "{fetch:?}");
     for (from, peer) in [(A, &short), (B, &long)] {
-        let letter = PeerResponse::Entries(peer.entries(&fetch));
-        server.take(&mut shard_repair, &mut log, from, letter);
+        let response = PeerResponse::Entries(peer.entries(&fetch));
+        server.take(&mut shard_repair, &mut log, from, response);
     }
     shard_repair.round_over(&server.image_disk).unwrap();
     while let RepairRequest::Image(from, fetch) = shard_repair.question(&log) {
@@ -315,8 +315,8 @@ fn a_log_that_lost_its_very_beginning_is_made_whole() {
     let peer = Young(Peer::leader(2, &[1, 1, 2, 2]));
     for from in [A, B, A, B, A, B] {
         if let RepairRequest::Entries(fetch) = shard_repair.question(&log) {
-            let letter = PeerResponse::Entries(peer.entries(&fetch));
-            server.take(&mut shard_repair, &mut log, from, letter);
+            let response = PeerResponse::Entries(peer.entries(&fetch));
+            server.take(&mut shard_repair, &mut log, from, response);
         }
     }
     assert!(

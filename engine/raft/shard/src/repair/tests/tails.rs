@@ -43,7 +43,7 @@ fn entries_that_a_lost_batch_replaced_are_not_taken_for_committed() {
 #[test]
 fn a_tail_comes_from_one_leader_alone() {
     let (server, mut log, mut shard_repair) = in_doubt();
-    let mut take = |from, letter| server.take(&mut shard_repair, &mut log, from, letter);
+    let mut take = |from, response| server.take(&mut shard_repair, &mut log, from, response);
     take(B, follower(5));
     assert!(take(A, chunk(5, 2, &[5, 5], 4)));
     // B was elected meanwhile, without the entries that A had alone.
@@ -58,7 +58,7 @@ fn a_tail_comes_from_one_leader_alone() {
 #[test]
 fn a_deposed_leader_is_not_believed() {
     let (server, mut log, mut shard_repair) = in_doubt();
-    let mut take = |from, letter| server.take(&mut shard_repair, &mut log, from, letter);
+    let mut take = |from, response| server.take(&mut shard_repair, &mut log, from, response);
     assert!(!take(A, chunk(5, 2, &[5], 3)), "B was not heard yet");
     take(B, follower(6));
     assert!(!take(A, chunk(5, 2, &[5], 3)));

@@ -76,13 +76,13 @@ pub struct Voters {
 
 /// What an answer changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum AnswerEffect {
     /// The answer is from an earlier round or a non-voter, and must be ignored.
     Void,
     /// The answer counts.
     Counts,
     /// Another voter turned out to be under repair: all voters must be asked again.
-    AskAnew,
+    AskAgain,
 }
 
 impl Voters {
@@ -104,21 +104,27 @@ impl Voters {
     }
 
     /// A voter answered a request of `round`: its term, and whether it may have forgotten a later one.
-    pub fn hear(&mut self, from: ServerId, round: u64, term: Term, in_doubt: bool) -> Heard {
+    pub fn take_answer(
+        &mut self,
+        from: ServerId,
+        round: u64,
+        term: Term,
+        in_doubt: bool,
+    ) -> AnswerEffect {
         if round != self.round || !self.others.contains(&from) {
-            return Heard::Void;
+            return AnswerEffect::Void;
         }
         if !in_doubt {
             self.sure.insert(from, term);
-            return Heard::Counts;
+            return AnswerEffect::Counts;
         }
         self.sure.remove(&from);
         if !self.unsure.insert(from) {
-            return Heard::Counts;
+            return AnswerEffect::Counts;
         }
         self.sure.clear();
         self.round = self.round.wrapping_add(1);
-        Heard::AskAnew
+        AnswerEffect::AskAgain
     }
 
     /// Withdraws the answer of a voter whose peer set is behind, or is being changed.

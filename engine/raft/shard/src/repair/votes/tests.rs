@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use curia_consensus::Configuration;
 use wire::{Member, ServerId, Term, Uuid};
 
-use super::{Heard, Voters};
+use super::{AnswerEffect, Voters};
 
 /// Term, and what makes it different from all others.
 type Entry = (u64, u64);
@@ -36,7 +36,7 @@ enum Slip {
     /// A vote counts for a later process of the candidate that asked for it.
     VoteOfAnotherProcess,
     /// Who was heard before somebody was found under repair is not asked anew.
-    NobodyAskedAnew,
+    NobodyAskedAgain,
     /// A server under repair tells the term that it remembers as if it were sure.
     DoubtKeptSecret,
 }
@@ -174,7 +174,7 @@ impl World {
         self.servers.len() / 2 + 1
     }
 
-    fn tell_all(&mut self, from: usize, message: &Message) {
+    fn broadcast(&mut self, from: usize, message: &Message) {
         for to in (0..self.servers.len()).filter(|to| *to != from) {
             self.send(from, to, message.clone());
         }
@@ -255,7 +255,7 @@ impl World {
     fn inquire(&mut self, at: usize) {
         if let Role::Repairs { voters, .. } = &self.servers[at].role {
             let round = voters.round();
-            self.tell_all(at, &Message::Question { round });
+            self.broadcast(at, &Message::Question { round });
         }
     }
 
@@ -271,7 +271,7 @@ impl World {
             log: Rc::new(server.log.clone()),
             commit: server.commit,
         };
-        self.tell_all(at, &append);
+        self.broadcast(at, &append);
     }
 
     fn campaign(&mut self, at: usize) {
@@ -284,7 +284,7 @@ impl World {
             term: server.term,
             last: last(&server.log),
         };
-        self.tell_all(at, &ask);
+        self.broadcast(at, &ask);
     }
 
     fn take(&mut self, from: usize, at: usize, message: Message) -> Result<(), String> {
@@ -380,17 +380,17 @@ impl World {
         else {
             return Ok(());
         };
-        match voters.hear(id(from), round, Term(term), in_doubt) {
-            Heard::Void => return Ok(()),
-            Heard::Counts if !in_doubt => {
+        match voters.take_answer(id(from), round, Term(term), in_doubt) {
+            AnswerEffect::Void => return Ok(()),
+            AnswerEffect::Counts if !in_doubt => {
                 kept.insert(from, term);
             }
-            Heard::AskAnew if self.slip == Slip::NobodyAskedAnew => {
+            AnswerEffect::AskAgain if self.slip == Slip::NobodyAskedAgain => {
                 for (from, term) in kept {
-                    voters.hear(id(*from), voters.round(), Term(*term), false);
+                    voters.take_answer(id(*from), voters.round(), Term(*term), false);
                 }
             }
-            Heard::Counts | Heard::AskAnew => {}
+            AnswerEffect::Counts | AnswerEffect::AskAgain => {}
         }
         if let Some(log) = leads_with
             && voters.may_follow(Term(term))
@@ -628,7 +628,7 @@ fn each_part_of_the_rule_is_needed() {
     type Told = fn(Slip) -> Result<(), String>;
     let stories: [(Slip, Told); 3] = [
         (Slip::VoteOfAnotherProcess, a_vote_outlives_its_candidate),
-        (Slip::NobodyAskedAnew, an_election_after_the_answers),
+        (Slip::NobodyAskedAgain, an_election_after_the_answers),
         (Slip::DoubtKeptSecret, a_majority_forgets),
     ];
     for (slip, told) in stories {
@@ -642,17 +642,22 @@ fn each_part_of_the_rule_is_needed() {
 #[test]
 fn two_of_five_do_not_wait_for_each_other() {
     let mut voters = Voters::new(id(0), &configuration(5), 70);
-    let mut hear = |from, round, term, in_doubt| voters.hear(id(from), round, Term(term), in_doubt);
+    let mut take_answer =
+        |from, round, term, in_doubt| voters.take_answer(id(from), round, Term(term), in_doubt);
     for from in [1, 2, 3] {
-        assert_eq!(hear(from, 70, 3, false), Heard::Counts);
+        assert_eq!(take_answer(from, 70, 3, false), AnswerEffect::Counts);
     }
-    assert_eq!(hear(4, 70, 1, true), Heard::AskAnew);
-    assert_eq!(hear(1, 70, 3, false), Heard::Void, "it was asked before");
-    assert_eq!(hear(1, 71, 3, false), Heard::Counts);
-    assert_eq!(hear(2, 71, 4, false), Heard::Counts);
-    assert_eq!(hear(4, 71, 1, true), Heard::Counts);
+    assert_eq!(take_answer(4, 70, 1, true), AnswerEffect::AskAgain);
+    assert_eq!(
+        take_answer(1, 70, 3, false),
+        AnswerEffect::Void,
+        "it was asked before"
+    );
+    assert_eq!(take_answer(1, 71, 3, false), AnswerEffect::Counts);
+    assert_eq!(take_answer(2, 71, 4, false), AnswerEffect::Counts);
+    assert_eq!(take_answer(4, 71, 1, true), AnswerEffect::Counts);
     assert!(!voters.may_follow(Term(4)), "two are no quorum");
-    voters.hear(id(3), 71, Term(4), false);
+    voters.take_answer(id(3), 71, Term(4), false);
     assert!(!voters.may_follow(Term(3)), "2 knows a later term");
     assert!(voters.may_follow(Term(4)));
     assert_eq!(voters.newest_term(), Term(4));
@@ -662,9 +667,9 @@ fn two_of_five_do_not_wait_for_each_other() {
 #[test]
 fn without_a_sure_quorum_nobody_is_followed() {
     let mut voters = Voters::new(id(0), &configuration(3), 1);
-    voters.hear(id(1), 1, Term(2), true);
-    voters.hear(id(2), 2, Term(2), false);
+    voters.take_answer(id(1), 1, Term(2), true);
+    voters.take_answer(id(2), 2, Term(2), false);
     assert!(!voters.may_follow(Term(9)));
-    voters.hear(id(1), 2, Term(2), false);
+    voters.take_answer(id(1), 2, Term(2), false);
     assert!(voters.may_follow(Term(2)), "it was repaired since");
 }

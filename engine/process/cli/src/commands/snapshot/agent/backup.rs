@@ -54,7 +54,7 @@ impl Backup {
     /// A verified archive in a file without a name, and its index.
     fn download(&self, cancel: &Cancel) -> Result<(File, u64), String> {
         let mut file = files::scratch(&self.scratch_path)?;
-        let client = self.client.clone().with_patience(SERVER_TIMEOUT);
+        let client = self.client.clone().with_timeout(SERVER_TIMEOUT);
         let (_, mut body) = client.download("/v1/snapshot").map_err(|error| error.0)?;
         io::copy(&mut cancel.reader(&mut body), &mut file).map_err(|error| {
             let folder = self.scratch_path.display();

@@ -75,7 +75,7 @@ pub(super) struct Reporter {
 
 impl Reporter {
     pub(super) fn start(mut service: Service) -> Self {
-        service.client = service.client.with_patience(HEARTBEAT);
+        service.client = service.client.with_timeout(HEARTBEAT);
         let (updates, received) = mpsc::channel();
         let thread = thread::spawn(move || service.maintain(&received));
         Self { updates, thread }
