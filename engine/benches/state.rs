@@ -290,9 +290,9 @@ fn writes(c: &mut Criterion, filled: &mut Filled) {
     group.finish();
 }
 
-fn images(c: &mut Criterion, filled: &mut Filled) {
+fn snapshots(c: &mut Criterion, filled: &mut Filled) {
     let Filled { fsm, count, .. } = filled;
-    let mut group = c.benchmark_group("image");
+    let mut group = c.benchmark_group("snapshot");
     group
         .sample_size(10)
         .throughput(Throughput::Elements(*count as u64));
@@ -330,6 +330,6 @@ fn main() {
     let mut filled = fill(count);
     reads(&mut criterion, &mut filled);
     writes(&mut criterion, &mut filled);
-    images(&mut criterion, &mut filled);
+    snapshots(&mut criterion, &mut filled);
     criterion.final_summary();
 }

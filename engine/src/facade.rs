@@ -233,7 +233,7 @@ pub mod server {
 
     pub mod repair {
         pub use curia_shard::repair::{
-            REFUSAL, adopt_image, damaged,
+            REFUSAL, adopt_snapshot as adopt_image, damaged,
             responder::{RepairResponder as Aid, Verified},
         };
         pub mod patient {
@@ -291,13 +291,18 @@ pub mod shard {
 
 /// Raft snapshots.
 pub mod snapshot {
-    pub use curia_snapshot::{fault_tests as proof, stored};
+    pub use curia_snapshot::stored;
+
+    #[doc(hidden)]
+    pub mod proof {
+        pub use curia_snapshot::fault_tests::{SnapshotTarget as ImageTarget, *};
+    }
 
     /// The snapshot file format.
     pub mod image {
         pub use curia_snapshot::format::{
-            CHUNK_FILL_BYTES, CONFIGURATION_BYTES_MAX, IMAGE_VERSION, SnapshotError as ImageError,
-            SnapshotLoader as ImageLoader, SnapshotMeta as ImageMeta,
+            CHUNK_FILL_BYTES, CONFIGURATION_BYTES_MAX, SNAPSHOT_VERSION as IMAGE_VERSION,
+            SnapshotError as ImageError, SnapshotLoader as ImageLoader, SnapshotMeta as ImageMeta,
             SnapshotWriter as ImageWriter,
         };
     }

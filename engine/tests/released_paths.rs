@@ -211,12 +211,22 @@ fn the_renamed_items_of_release_0_3_resolve() {
     assert_eq!((PATHS, engine::fsm::sessions::shards::LEVEL), (15, 4));
 }
 
-/// Methods that have got another name since. That this compiles is the test.
+/// Methods, and items of `wire`, that have got another name since. That this compiles is the test.
 const _: () = {
-    use engine::{cluster::forming::Promise, consensus::Replica, io::Ring};
+    use engine::{
+        cluster::forming::Promise,
+        consensus::{EntryStore, Replica},
+        io::Ring,
+    };
 
     let _ = (Ring::stir, Ring::take_stirred, Ring::quieten);
     let _ = Promise::judge;
     let _ = (Ring::rest, Ring::poll_rest);
     let _ = (Replica::tell_commit, Replica::has_commit_to_tell);
+    let _ = (Replica::report_image, Replica::has_pending_image);
+    let _ = (Replica::image_entry, EntryStore::image_entry);
+    let _ = (EntryStore::offer_image, EntryStore::want_image);
+    let _ = EntryStore::take_image_wanted;
+    let _ = (wire::ImageChunk::decode, wire::ImageFetch::decode);
+    let _ = wire::limits::IMAGE_CHUNK_BYTES_MAX + wire::limits::IMAGE_DESCRIPTOR_BYTES_MAX;
 };

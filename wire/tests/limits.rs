@@ -330,7 +330,7 @@ fn raft_context_and_image_descriptor() {
         envelope.message.mut_snapshot().data = Bytes::from(vec![0; n]);
         envelope
     };
-    reached(limits::IMAGE_DESCRIPTOR_BYTES_MAX, image, decode);
+    reached(limits::SNAPSHOT_DESCRIPTOR_BYTES_MAX, image, decode);
     let voters = |n| {
         let mut envelope: RaftEnvelope = snapshot.clone();
         let metadata = envelope.message.mut_snapshot().mut_metadata();
@@ -421,7 +421,7 @@ fn image_chunks() {
         fetch.encode()
     };
     let decode = |bytes: &Bytes| ImageFetch::decode(bytes).map(drop);
-    reached(limits::IMAGE_CHUNK_BYTES_MAX, fetch, decode);
+    reached(limits::SNAPSHOT_CHUNK_BYTES_MAX, fetch, decode);
     let check = |blob: &Vec<u8>| {
         let chunk = ImageChunk {
             total: u64::MAX,
@@ -430,7 +430,7 @@ fn image_chunks() {
         };
         chunk.check(blob)
     };
-    reached(limits::IMAGE_CHUNK_BYTES_MAX, |n| vec![0; n], check);
+    reached(limits::SNAPSHOT_CHUNK_BYTES_MAX, |n| vec![0; n], check);
     let chunk = ImageChunk {
         offset: 90,
         total: 100,

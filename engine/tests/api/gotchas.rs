@@ -411,14 +411,15 @@ fn a_blocked_query_returns_when_the_state_is_replaced() {
     }
     // The second snapshot comes after everything that it will know by then.
     for _ in 0..2 {
-        let images = group[leader].images();
-        wait_for("an image is written", || {
+        let snapshots = group[leader].snapshots();
+        wait_for("a snapshot is written", || {
             for salt in 0..60 {
                 let put = http.put("/v1/kv/k", salt.to_string().as_bytes());
                 check(put.is_ok_and(|put| put.is_true()), || "not written".into())?;
             }
-            let now = group[leader].images();
-            let is_new = |image: &String| !images.contains(image) && !image.contains("tmp");
+            let now = group[leader].snapshots();
+            let is_new =
+                |snapshot: &String| !snapshots.contains(snapshot) && !snapshot.contains("tmp");
             check(now.iter().any(is_new), || format!("{now:?}"))
         });
     }

@@ -49,12 +49,12 @@ fn locks_that_a_restore_takes_away_keep_their_lock_delay_across_a_restart() {
     assert!(write(server, format!("new?acquire={a}")));
     put(server, "/v1/snapshot", &archive.body);
 
-    let before = server.images();
+    let before = server.snapshots();
     wait_for("a Raft snapshot of the restored state", || {
         write(server, "other".into());
-        let is_new = |image: &String| !before.contains(image);
+        let is_new = |snapshot: &String| !before.contains(snapshot);
         check(
-            server.images().iter().filter(|it| is_new(it)).count() > 1,
+            server.snapshots().iter().filter(|it| is_new(it)).count() > 1,
             String::new,
         )
     });

@@ -116,12 +116,12 @@ fn an_installed_snapshot_changes_the_results_of_a_follower() {
     register(&group[leader], "b", "web");
     register(&group[leader], "b", "db");
     // The log is compacted once the older snapshots are gone.
-    let before = group[leader].images();
+    let before = group[leader].snapshots();
     wait_for("newer snapshots", || {
         (0..50).for_each(|_| write());
-        let images = group[leader].images();
-        let are_new = images.iter().all(|image| !before.contains(image));
-        check(are_new, || format!("{images:?}"))
+        let snapshots = group[leader].snapshots();
+        let are_new = snapshots.iter().all(|snapshot| !before.contains(snapshot));
+        check(are_new, || format!("{snapshots:?}"))
     });
     group[follower].resume();
     group[follower].wait_for_log("installed the leader's snapshot");

@@ -177,7 +177,7 @@ impl Server {
     }
 
     /// Names of its completed snapshots.
-    pub fn images(&self) -> Vec<String> {
+    pub fn snapshots(&self) -> Vec<String> {
         let Ok(files) = fs::read_dir(self.data.join("images")) else {
             return Vec::new();
         };

@@ -326,7 +326,7 @@ fn a_restarted_server_knows_its_history_from_its_log() {
 /// A snapshot holds rows but no history, so a watch from an earlier index is told that the history
 /// is gone.
 #[test]
-fn a_history_ends_at_the_image_that_a_server_starts_from() {
+fn a_history_ends_at_the_snapshot_that_a_server_starts_from() {
     let flags = [
         "-set=raft_snapshot_threshold=50",
         "-set=raft_snapshot_interval=20ms",
@@ -340,9 +340,9 @@ fn a_history_ends_at_the_image_that_a_server_starts_from() {
     }
     // This server still knows.
     assert_eq!(Watch::open(&group[0], "k?watch", &id).news().name, "change");
-    let images = group[0].data.join("images");
-    wait_for("an image", || {
-        let files = std::fs::read_dir(&images).map_err(|error| error.to_string())?;
+    let snapshots = group[0].data.join("images");
+    wait_for("a snapshot", || {
+        let files = std::fs::read_dir(&snapshots).map_err(|error| error.to_string())?;
         check(
             files
                 .flatten()

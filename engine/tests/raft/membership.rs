@@ -113,9 +113,9 @@ fn a_cluster_grows_from_one_server_and_shrinks_to_one() {
     group.add_unjoined(&first).start();
     written.add(&group[0], 50);
     wait_for("a snapshot", || {
-        let images = group[0].images();
-        let is_complete = images.iter().any(|name| !name.contains("tmp"));
-        check(is_complete, || format!("{images:?}"))
+        let snapshots = group[0].snapshots();
+        let is_complete = snapshots.iter().any(|name| !name.contains("tmp"));
+        check(is_complete, || format!("{snapshots:?}"))
     });
     grow(&mut group, &mut written);
     remove_the_leader(&mut group, &mut written);

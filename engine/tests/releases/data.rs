@@ -63,7 +63,11 @@ fn opens(release: &str, shards: usize) {
         format!("-executors={}", shards.min(2)),
     ]);
     fs::rename(home.join("data"), &server.data).unwrap();
-    assert!(server.images().len() >= shards, "{:?}", server.images());
+    assert!(
+        server.snapshots().len() >= shards,
+        "{:?}",
+        server.snapshots()
+    );
 
     server.start();
     wait_for("this build's feature level", || {

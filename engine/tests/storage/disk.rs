@@ -104,7 +104,7 @@ fn a_full_ext4_is_no_different() {
 
 /// The same while snapshots are written, which also need space.
 #[test]
-fn a_disk_that_is_full_of_images_and_log_is_no_worse() {
+fn a_disk_that_is_full_of_snapshots_and_log_is_no_worse() {
     full_and_back(&[
         "-set=raft_snapshot_threshold=20",
         "-set=raft_snapshot_interval=50ms",
@@ -428,7 +428,7 @@ fn a_damaged_tail_is_asked_for_and_not_cut() {
 
 /// The peers may already have compacted the damaged record's entries into their snapshots.
 #[test]
-fn a_damaged_log_that_the_peers_have_compacted_is_replaced_by_an_image() {
+fn a_damaged_log_that_the_peers_have_compacted_is_replaced_by_a_snapshot() {
     let mut group = Group::formed(
         3,
         &[
@@ -470,8 +470,8 @@ fn a_reload_during_a_repair_counts() {
     group[0].signal(libc::SIGHUP);
     group[0].wait_for_log("changed=raft_snapshot_threshold");
     (1..3).for_each(|at| group[at].start());
-    wait_for("an image", || {
-        check(!group[0].images().is_empty(), || "none".into())
+    wait_for("a snapshot", || {
+        check(!group[0].snapshots().is_empty(), || "none".into())
     });
 }
 
@@ -534,7 +534,7 @@ fn servers_that_are_all_damaged_make_each_other_whole() {
 
 /// A server with a flipped bit in its snapshot starts with a snapshot from a peer.
 #[test]
-fn a_damaged_image_is_replaced_by_a_peers() {
+fn a_damaged_snapshot_is_replaced_by_a_peers() {
     let mut group = Group::formed(
         3,
         &[
@@ -545,20 +545,22 @@ fn a_damaged_image_is_replaced_by_a_peers() {
     let damaged = group.followers()[0];
     fill(&group[damaged], 120, 2_000);
     for round in 0..2 {
-        wait_for("an image is in its place", || {
-            let images = group[damaged].images();
-            let whole = images.iter().any(|image| image.ends_with(".image"));
-            check(whole, || format!("{images:?}"))
+        wait_for("a snapshot is in its place", || {
+            let snapshots = group[damaged].snapshots();
+            let whole = snapshots
+                .iter()
+                .any(|snapshot| snapshot.ends_with(".image"));
+            check(whole, || format!("{snapshots:?}"))
         });
         group.wait_for_equal_states();
         group[damaged].kill();
         let log = group[damaged].segments()[0].clone();
         let folder = log.ancestors().nth(2).unwrap().join("images");
-        let images = group[damaged].images().into_iter();
-        for image in images.filter(|image| image.ends_with(".image")) {
+        let snapshots = group[damaged].snapshots().into_iter();
+        for snapshot in snapshots.filter(|snapshot| snapshot.ends_with(".image")) {
             match round {
-                0 => flip(&folder.join(image), 5_000),
-                _ => fs::remove_file(folder.join(image)).unwrap(),
+                0 => flip(&folder.join(snapshot), 5_000),
+                _ => fs::remove_file(folder.join(snapshot)).unwrap(),
             }
         }
         group[damaged].start();

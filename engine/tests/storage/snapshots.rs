@@ -24,24 +24,24 @@ fn addresses(group: &Group) -> Vec<SocketAddr> {
         .collect()
 }
 
-fn wait_for_new_image(server: &Server, before: &[String]) {
-    wait_for(&format!("{} writes an image", server.name), || {
-        let images = server.images();
-        let new = images
+fn wait_for_new_snapshot(server: &Server, before: &[String]) {
+    wait_for(&format!("{} writes a snapshot", server.name), || {
+        let snapshots = server.snapshots();
+        let new = snapshots
             .iter()
-            .any(|image| !before.contains(image) && !image.contains("tmp"));
-        check(new, || format!("{images:?}"))
+            .any(|snapshot| !before.contains(snapshot) && !snapshot.contains("tmp"));
+        check(new, || format!("{snapshots:?}"))
     });
 }
 
 #[test]
-fn a_server_comes_back_from_image_and_log() {
+fn a_server_comes_back_from_snapshot_and_log() {
     let mut group = Group::formed(1, &SMALL);
     let load = Load::start(&addresses(&group), 4, 500);
     for _ in 0..6 {
-        let images = group[0].images();
+        let snapshots = group[0].snapshots();
         load.wait_for_more(100);
-        wait_for_new_image(&group[0], &images);
+        wait_for_new_snapshot(&group[0], &snapshots);
         group[0].kill();
         group[0].start();
         load.wait_for_more(1);
@@ -49,9 +49,9 @@ fn a_server_comes_back_from_image_and_log() {
     let history = load.finish();
     history.check(&group.wait_for_equal_states());
     assert!(
-        group[0].images().len() <= 3,
-        "older images are removed: {:?}",
-        group[0].images()
+        group[0].snapshots().len() <= 3,
+        "older snapshots are removed: {:?}",
+        group[0].snapshots()
     );
     // The server did recover from the snapshot.
     group[0].stop();
@@ -84,7 +84,7 @@ fn number_after(line: &str, name: &str) -> u64 {
 /// A received snapshot is reported to Raft as applied only after its checkpoint is durable.
 /// Otherwise the server stops itself.
 #[test]
-fn images_under_load_and_kills_lose_nothing() {
+fn snapshots_under_load_and_kills_lose_nothing() {
     let mut group = Group::formed(3, &SMALL);
     let load = Load::start(&addresses(&group), 4, 500);
     for round in 0..8 {
@@ -93,9 +93,9 @@ fn images_under_load_and_kills_lose_nothing() {
         group[at].kill();
         // Long enough for the others to write a snapshot and compact the log behind it.
         let other = (at + 1) % 3;
-        let images = group[other].images();
+        let snapshots = group[other].snapshots();
         load.wait_for_more(60);
-        wait_for_new_image(&group[other], &images);
+        wait_for_new_snapshot(&group[other], &snapshots);
         group[at].start();
     }
     load.wait_for_more(50);
@@ -109,7 +109,7 @@ fn images_under_load_and_kills_lose_nothing() {
     });
     assert!(
         fetched.count() > 0,
-        "nobody ever needed an image: the test proves nothing"
+        "nobody ever needed a snapshot: the test proves nothing"
     );
 }
 
@@ -127,14 +127,14 @@ fn with_a_follower_far_behind() -> (Group, usize) {
     fill(&group, leader, 1);
     let behind = group.followers()[0];
     group[behind].kill();
-    let images = group[leader].images();
+    let snapshots = group[leader].snapshots();
     fill(&group, leader, 2);
-    wait_for_new_image(&group[leader], &images);
+    wait_for_new_snapshot(&group[leader], &snapshots);
     (group, behind)
 }
 
 #[test]
-fn a_follower_far_behind_is_killed_while_it_fetches_the_image() {
+fn a_follower_far_behind_is_killed_while_it_fetches_the_snapshot() {
     let (mut group, behind) = with_a_follower_far_behind();
     for pause_ms in [0, 5, 20, 50, 100, 200] {
         let said = group[behind]
@@ -159,7 +159,7 @@ fn a_follower_far_behind_is_killed_while_it_fetches_the_image() {
 }
 
 #[test]
-fn the_leader_is_killed_while_a_follower_fetches_its_image() {
+fn the_leader_is_killed_while_a_follower_fetches_its_snapshot() {
     let (mut group, behind) = with_a_follower_far_behind();
     group[behind].start();
     for pause_ms in [0, 30, 100] {

@@ -123,7 +123,7 @@ fn the_scrub_repairs_the_log_and_the_snapshot_of_a_running_server() {
     repaired(1.0);
     let name = segment.file_name().unwrap().to_string_lossy();
     group[0].wait_for_log(&format!("scrub found damage in log segment {name}"));
-    let snapshot = group[0].images().into_iter().max().expect("a snapshot");
+    let snapshot = group[0].snapshots().into_iter().max().expect("a snapshot");
     damage(&group[0].data.join("images").join(snapshot), 100_000);
     repaired(2.0);
     assert_eq!(group[0].metric("curia.scrub.damaged"), 2.0);
@@ -154,14 +154,14 @@ fn a_throttled_transfer_resumes_after_a_restart_of_the_follower() {
         group[other].put_through_elections(&format!("/v1/kv/{number}"), &VALUE);
     }
     let leader = group.wait_for_leader();
-    let has_snapshot = |server: &Server| server.images().iter().any(|it| it.ends_with(".image"));
+    let has_snapshot = |server: &Server| server.snapshots().iter().any(|it| it.ends_with(".image"));
     wait_for("a snapshot", || {
         check(has_snapshot(&group[leader]), String::new)
     });
     group[behind].start();
     wait_for("a part of the snapshot has arrived", || {
         let folder = group[behind].data.join("images");
-        let files = group[behind].images().into_iter();
+        let files = group[behind].snapshots().into_iter();
         let sizes = files.filter_map(|file| Some(fs::metadata(folder.join(file)).ok()?.len()));
         check(sizes.sum::<u64>() > 1 << 20, String::new)
     });

@@ -82,7 +82,7 @@ fn servers_need_a_servers_certificate_and_the_key() {
         group[0].put_through_elections(&format!("/v1/kv/big/{at}"), &[at; 300_000]);
     }
     wait_for("a snapshot", || {
-        check(!group[0].images().is_empty(), String::new)
+        check(!group[0].snapshots().is_empty(), String::new)
     });
 
     // Each row: the configuration of a server that tries to join, its own line, and the member's.

@@ -44,9 +44,9 @@ pub enum FrameKind {
     BootstrapAnswer = 7,
     /// A [`crate::Bootstrap`] decision.
     BootstrapCommit = 8,
-    /// An [`crate::ImageFetch`]; answered by ImageChunk.
+    /// A [`crate::SnapshotFetch`]; answered by ImageChunk.
     ImageFetch = 9,
-    /// An [`crate::ImageChunk`].
+    /// A [`crate::SnapshotChunk`].
     ImageChunk = 10,
     /// An [`crate::EntriesFetch`]; answered by EntriesChunk.
     EntriesFetch = 11,

@@ -129,7 +129,7 @@ fn check_snapshot(snapshot: &Snapshot, message_term: u64) -> Result<(), WireErro
     codec::at_most(
         "image descriptor",
         snapshot.data.len(),
-        limits::IMAGE_DESCRIPTOR_BYTES_MAX,
+        limits::SNAPSHOT_DESCRIPTOR_BYTES_MAX,
     )?;
     check_peer_set(metadata.get_conf_state())
 }

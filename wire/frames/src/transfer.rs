@@ -14,7 +14,7 @@ use crate::{
 
 /// Asks the leader for a piece of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ImageFetch {
+pub struct SnapshotFetch {
     /// Last index the snapshot contains.
     pub index: Index,
     /// Term of the entry at `index`.
@@ -27,7 +27,7 @@ pub struct ImageFetch {
 
 /// A piece of a snapshot; its bytes are the frame's blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ImageChunk {
+pub struct SnapshotChunk {
     /// Last index the snapshot contains.
     pub index: Index,
     /// Term of the entry at `index`.
@@ -105,7 +105,7 @@ pub struct EntriesChunk {
     pub in_doubt: bool,
 }
 
-impl ImageFetch {
+impl SnapshotFetch {
     /// Verifies and decodes the message.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         const WHAT: &str = "image fetch";
@@ -114,7 +114,7 @@ impl ImageFetch {
         codec::at_most(
             "image chunk",
             length as usize,
-            limits::IMAGE_CHUNK_BYTES_MAX,
+            limits::SNAPSHOT_CHUNK_BYTES_MAX,
         )?;
         Ok(Self {
             index: codec::index(WHAT, fetch.index())?,
@@ -139,7 +139,7 @@ impl ImageFetch {
     }
 }
 
-impl ImageChunk {
+impl SnapshotChunk {
     const WHAT: &str = "image chunk";
 
     /// Verifies and decodes the message. The blob must still be checked with [`Self::check`].
@@ -162,7 +162,7 @@ impl ImageChunk {
 
     /// Checks the frame's blob: its CRC matches, it is within the chunk limit and it fits in the snapshot.
     pub fn check(&self, blob: &[u8]) -> Result<(), WireError> {
-        codec::at_most(Self::WHAT, blob.len(), limits::IMAGE_CHUNK_BYTES_MAX)?;
+        codec::at_most(Self::WHAT, blob.len(), limits::SNAPSHOT_CHUNK_BYTES_MAX)?;
         if blob.len() as u64 > self.total - self.offset.min(self.total) {
             let (length, offset, total) = (blob.len(), self.offset, self.total);
             let why = format_args!("{length} bytes at {offset} of a snapshot of {total} bytes");

@@ -42,7 +42,7 @@ struct Script {
 pub fn run(data: &[u8]) {
     let mut feed = Feed::new(data);
     let (is_body, run_length) = (feed.flag(), 1 + feed.below(9));
-    let mut image_at = feed.below(COMMANDS_MAX) as u64;
+    let mut snapshot_at = feed.below(COMMANDS_MAX) as u64;
     let mut script = Script::default();
     script.push(level::raise(FEATURE_LEVEL));
     if is_body {
@@ -54,12 +54,12 @@ pub fn run(data: &[u8]) {
         let fixed = Vec::from_iter((0..600_u32).map(|at| ((at * 7919) >> 5) as u8));
         script.extend(&mut Feed::new(&fixed));
         script.push(command.clone());
-        image_at = script.entries.len() as u64;
+        snapshot_at = script.entries.len() as u64;
         script.push(command);
     } else {
         script.extend(&mut feed);
     }
-    machine::check(&script.entries, run_length, image_at, &[]);
+    machine::check(&script.entries, run_length, snapshot_at, &[]);
 }
 
 impl Script {

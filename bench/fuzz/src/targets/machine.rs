@@ -20,20 +20,25 @@ const COMMANDS_MAX: usize = 48;
 pub fn run(data: &[u8]) {
     let mut feed = Feed::new(data);
     let questions = [(); 3].map(|()| questions::question(&mut feed));
-    let (run_length, image_at) = (1 + feed.below(9), feed.below(COMMANDS_MAX) as u64);
+    let (run_length, snapshot_at) = (1 + feed.below(9), feed.below(COMMANDS_MAX) as u64);
     let mut script = Vec::new();
     while !feed.is_empty() && script.len() < COMMANDS_MAX {
         let index = script.len() as u64 + 1;
         script.push((Index(index), Term(1), commands::command(&mut feed, index)));
     }
-    check(&script, run_length, image_at, &questions);
+    check(&script, run_length, snapshot_at, &questions);
 }
 
 /// An entry of a log: a command.
 pub(super) type Entry = (Index, Term, Bytes);
 
 /// Applies these commands in all ways and compares.
-pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, questions: &[RecordQuery]) {
+pub(super) fn check(
+    script: &[Entry],
+    run_length: usize,
+    snapshot_at: u64,
+    questions: &[RecordQuery],
+) {
     let (mut one_by_one, mut in_runs, mut replaced) = (Fsm::new(), Fsm::new(), Fsm::new());
     let mut outcomes = [const { Vec::<Outcome>::new() }; 3];
     let mut told = vec![(Index(0), None); questions.len()];
@@ -44,8 +49,8 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
             &mut outcomes[0],
         );
         apply(&mut replaced, std::slice::from_ref(entry), &mut outcomes[2]);
-        if entry.0.0 == image_at {
-            let loaded = load(&image(&replaced), 7);
+        if entry.0.0 == snapshot_at {
+            let loaded = load(&snapshot(&replaced), 7);
             replaced.replace(loaded);
         }
         for (question, (before, answer)) in questions.iter().zip(&mut told) {
@@ -72,9 +77,9 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
     );
     one_by_one.store().tables().check();
     replaced.store().tables().check();
-    let bytes = image(&one_by_one);
-    assert_eq!(bytes, image(&in_runs));
-    assert_eq!(bytes, image(&replaced));
+    let bytes = snapshot(&one_by_one);
+    assert_eq!(bytes, snapshot(&in_runs));
+    assert_eq!(bytes, snapshot(&replaced));
     let loaded = load(&bytes, bytes.len());
     for fsm in [&in_runs, &replaced, &loaded] {
         assert_eq!(fsm.digest(), one_by_one.digest());
@@ -113,13 +118,18 @@ fn apply(fsm: &mut Fsm, entries: &[Entry], outcomes: &mut Vec<Outcome>) {
 }
 
 /// The snapshot of a state.
-pub(super) fn image(fsm: &Fsm) -> Vec<u8> {
+pub(super) fn snapshot(fsm: &Fsm) -> Vec<u8> {
     let configuration = Bytes::from_static(b"members");
-    image_of(fsm, Uuid([7; 16]), ShardId(0), configuration)
+    snapshot_of(fsm, Uuid([7; 16]), ShardId(0), configuration)
 }
 
 /// The snapshot of a state, for the given cluster, shard and configuration.
-pub(super) fn image_of(fsm: &Fsm, cluster: Uuid, shard: ShardId, configuration: Bytes) -> Vec<u8> {
+pub(super) fn snapshot_of(
+    fsm: &Fsm,
+    cluster: Uuid,
+    shard: ShardId,
+    configuration: Bytes,
+) -> Vec<u8> {
     let mut writer =
         SnapshotWriter::with_staged(fsm.view(), fsm.staged(), cluster, shard, configuration);
     let mut bytes = Vec::new();

@@ -11,7 +11,7 @@ use curia_fsm::records;
 use curia_query::RecordQuery;
 use wire::{
     Bootstrap, BootstrapAnswer, Command, Credit, EntriesChunk, EntriesFetch, FrameDecoder,
-    FrameKind, Hello, ImageChunk, ImageFetch, Query, QueryBody, Reply, ShardId, WireError,
+    FrameKind, Hello, Query, QueryBody, Reply, ShardId, SnapshotChunk, SnapshotFetch, WireError,
     decode_raft_frame, encode_raft_frame,
 };
 
@@ -52,10 +52,10 @@ pub(super) fn check(kind: FrameKind, payload: &Bytes, blob: &Bytes) {
         FrameKind::BootstrapAnswer => {
             twice(payload, BootstrapAnswer::decode, BootstrapAnswer::encode);
         }
-        FrameKind::ImageFetch => twice(payload, ImageFetch::decode, ImageFetch::encode),
+        FrameKind::ImageFetch => twice(payload, SnapshotFetch::decode, SnapshotFetch::encode),
         FrameKind::ImageChunk => {
-            twice(payload, ImageChunk::decode, ImageChunk::encode);
-            let _ = ImageChunk::decode(payload).map(|chunk| chunk.check(blob));
+            twice(payload, SnapshotChunk::decode, SnapshotChunk::encode);
+            let _ = SnapshotChunk::decode(payload).map(|chunk| chunk.check(blob));
         }
         FrameKind::EntriesFetch => twice(payload, EntriesFetch::decode, EntriesFetch::encode),
         FrameKind::EntriesChunk => {

@@ -14,7 +14,6 @@ mod frames;
 mod http_bodies;
 mod http_lines;
 mod http_requests;
-mod image;
 mod join_output;
 mod key_challenge;
 mod level_4;
@@ -29,6 +28,7 @@ mod pages;
 mod rules;
 mod rules_text;
 mod session;
+mod snapshot;
 
 /// Something that reads bytes, and what must hold whatever they are.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ pub const TARGETS: [Target; 29] = [
     target("machine", 4096, machine::run),
     target("log_lives", 512, log_lives::run),
     target("log_bytes", 1024, log_bytes::run),
-    target("image", 1024, image::run),
+    target("snapshot", 1024, snapshot::run),
     target("http_lines", 512, http_lines::run),
     target("http_bodies", 2048, http_bodies::run),
     target("http_requests", 2048, http_requests::run),

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use clap::Args;
-use curia_snapshot::fault_tests::ImageTarget;
+use curia_snapshot::fault_tests::SnapshotTarget;
 use curia_wal::fault_tests::flips::Target;
 
 use crate::{
@@ -33,8 +33,11 @@ pub fn run(options: &Options) -> Result<()> {
         let why = "--bytes must be 1 to 1073741824, --mend-every at least 1";
         return Err(Error::Usage(why.to_owned()));
     }
-    let (log, image) = (Target::new(options.bytes), ImageTarget::new(options.bytes));
-    let (log_bits, total) = (log.bits(), log.bits() + image.bits());
+    let (log, snapshot) = (
+        Target::new(options.bytes),
+        SnapshotTarget::new(options.bytes),
+    );
+    let (log_bits, total) = (log.bits(), log.bits() + snapshot.bits());
     // A disk in memory belongs to one thread; a copy of it costs next to nothing.
     let log = Mutex::new(log);
     let crowd = Crowd::new(options.common.threads(), total, "flipped bits");
@@ -51,10 +54,10 @@ pub fn run(options: &Options) -> Result<()> {
                 log.flip_each(bits, options.mend_every, &mut || crowd.advance(1))
             })?;
         }
-        let bits = part(image.bits(), log_bits);
+        let bits = part(snapshot.bits(), log_bits);
         if !bits.is_empty() {
-            crowd.prove("bits of an image", || {
-                image.flip_each(bits, &mut || crowd.advance(1))
+            crowd.prove("bits of a snapshot", || {
+                snapshot.flip_each(bits, &mut || crowd.advance(1))
             })?;
         }
         Ok(first + RANGE_BITS < total)

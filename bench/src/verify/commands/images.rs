@@ -41,7 +41,7 @@ const PROOFS: [(&str, Proof); 3] = [
         "power cuts during repair",
         repair::every_crash_during_repair,
     ),
-    ("power cuts of images", fault_tests::every_crash_of),
+    ("power cuts of snapshots", fault_tests::every_crash_of),
 ];
 
 /// The command that runs a seed alone.

@@ -65,10 +65,10 @@ pub fn run(options: &Options) -> Result<()> {
         })
         .map_err(|(_, violation)| fails(violation))?;
     let recovering = every(&crowd, "recovery", |nth| left.fail_recovering(nth)).map_err(fails)?;
-    let of_images = every(&crowd, "images", fail_each).map_err(fails)?;
+    let of_snapshots = every(&crowd, "snapshots", fail_each).map_err(fails)?;
     let parts = crowd.finish();
     let notes = [format!(
-        "each of {operations} operations of writing, {recovering} of recovery and {of_images} of writing and loading an image failed in five ways (EIO, ENOSPC, EIO after it happened, EIO and lost unnoticed, half of it), then the process was killed or the power failed in five ways: {} recoveries, nothing acknowledged was lost.",
+        "each of {operations} operations of writing, {recovering} of recovery and {of_snapshots} of writing and loading a snapshot failed in five ways (EIO, ENOSPC, EIO after it happened, EIO and lost unnoticed, half of it), then the process was killed or the power failed in five ways: {} recoveries, nothing acknowledged was lost.",
         sum(&parts, "recoveries"),
     )];
     options

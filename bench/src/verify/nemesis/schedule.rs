@@ -476,8 +476,8 @@ impl Schedule {
             }
         }
         self.done.bits += flipped.len() as u64;
-        let images = flipped.iter().filter(|(file, ..)| is_image(file));
-        self.done.image_bits += images.count() as u64;
+        let snapshots = flipped.iter().filter(|(file, ..)| is_snapshot(file));
+        self.done.image_bits += snapshots.count() as u64;
         if servers.start_ends(self.rotten, WHOLE_MAX)? {
             return Err(Error::Violation(format!(
                 "after bits of {flipped:?} were flipped, {} ended by itself, though its peers are whole:\n{}",
@@ -561,7 +561,7 @@ fn damageable(data: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn is_image(file: &Path) -> bool {
+fn is_snapshot(file: &Path) -> bool {
     file.parent()
         .is_some_and(|folder| folder.ends_with("images"))
 }

@@ -34,7 +34,7 @@ use super::{
 /// Strikes in one run: each reads all logs twice.
 const STRIKES_MAX: u32 = 4;
 /// Of a thousand hits on a server that has a snapshot, those on the snapshot.
-const IMAGE_HITS: u32 = 300;
+const SNAPSHOT_HITS: u32 = 300;
 /// Of a thousand sectors of a log that rot, those that the device refuses to read.
 const UNREADABLE: u32 = 250;
 /// Of a thousand strikes, those after which the power of all servers fails.
@@ -45,7 +45,7 @@ const BLACKOUTS: u32 = 500;
 struct Remains {
     log: Recovered,
     /// Shards whose snapshot is damaged.
-    lost_images: Vec<ShardId>,
+    lost_snapshots: Vec<ShardId>,
 }
 
 /// Of each member that is not forsaken.
@@ -109,15 +109,21 @@ impl World {
         let spared = servers.filter(|(_, server)| self.is_spared(server));
         let remains = spared.map(|(at, server)| {
             let log = read(&server.log_disk, server, &self.plan);
-            let images = untroubled(&server.image_disk);
+            let snapshots = untroubled(&server.snapshot_disk);
             let named = log
                 .shards
                 .iter()
-                .filter_map(|(shard, found)| image(*shard, found));
+                .filter_map(|(shard, found)| snapshot(*shard, found));
             let hit = named.filter(|name| server.rotten.contains(&Some(name.shard)));
-            let lost = hit.filter(|name| stored::load(&images, *name).is_err());
-            let lost_images = lost.map(|name| name.shard).collect();
-            (at, Remains { log, lost_images })
+            let lost = hit.filter(|name| stored::load(&snapshots, *name).is_err());
+            let lost_snapshots = lost.map(|name| name.shard).collect();
+            (
+                at,
+                Remains {
+                    log,
+                    lost_snapshots,
+                },
+            )
         });
         remains.collect()
     }
@@ -129,13 +135,14 @@ impl World {
         let has_peers = |it: &&mut Remains| server.peer_set_in(&it.log).members.len() > 1;
         let remains = after.get_mut(&at).filter(has_peers)?;
         let shard = *draw.pick(&shards(&self.plan));
-        let image = image(shard, &remains.log.shards[&shard]).filter(|_| draw.chance(IMAGE_HITS));
-        let (disk, hit) = match image {
+        let snapshot =
+            snapshot(shard, &remains.log.shards[&shard]).filter(|_| draw.chance(SNAPSHOT_HITS));
+        let (disk, hit) = match snapshot {
             Some(name) => {
-                remains.lost_images.push(shard);
+                remains.lost_snapshots.push(shard);
                 (
-                    &server.image_disk,
-                    in_image(&server.image_disk, name, draw)?,
+                    &server.snapshot_disk,
+                    in_snapshot(&server.snapshot_disk, name, draw)?,
                 )
             }
             None => {
@@ -155,7 +162,9 @@ impl World {
         *survey = can_be_repaired(&after).then_some(after)?;
         hit.strike(disk);
         self.narrate(|| format!("server {at} rots: {hit:?}"));
-        self.servers[at].rotten.push(image.map(|name| name.shard));
+        self.servers[at]
+            .rotten
+            .push(snapshot.map(|name| name.shard));
         self.counts.rotted += 1;
         Some(())
     }
@@ -175,7 +184,7 @@ fn untroubled(disk: &MemDisk) -> MemDisk {
 }
 
 /// The snapshot behind which a log begins.
-fn image(shard: ShardId, found: &RecoveredShard) -> Option<SnapshotName> {
+fn snapshot(shard: ShardId, found: &RecoveredShard) -> Option<SnapshotName> {
     let (index, term) = (
         found.checkpoint.snapshot_index,
         found.checkpoint.snapshot_term,
@@ -183,7 +192,7 @@ fn image(shard: ShardId, found: &RecoveredShard) -> Option<SnapshotName> {
     (index > FIRST_INDEX).then_some(SnapshotName { shard, index, term })
 }
 
-fn in_image(disk: &MemDisk, name: SnapshotName, draw: &mut Draw) -> Option<Hit> {
+fn in_snapshot(disk: &MemDisk, name: SnapshotName, draw: &mut Draw) -> Option<Hit> {
     let file = name.file_name();
     let bit = draw.below(untroubled(disk).length(&file).ok()?? * 8);
     Some(Hit {
@@ -253,12 +262,15 @@ fn can_be_repaired(survey: &Survey) -> bool {
     survey.values().all(|remains| {
         remains.log.shards.iter().all(|(&shard, found)| {
             let begins = found.checkpoint.snapshot_index;
-            let image_is_left = anybody(&|other| {
-                other.has_image(shard, begins) || other.is_whole() && other.has_entry(shard, begins)
+            let snapshot_is_left = anybody(&|other| {
+                other.has_snapshot(shard, begins)
+                    || other.is_whole() && other.has_entry(shard, begins)
             });
-            image_is_left
+            snapshot_is_left
                 && missing(found).all(|index| {
-                    anybody(&|other| other.has_image(shard, index) || other.has_entry(shard, index))
+                    anybody(&|other| {
+                        other.has_snapshot(shard, index) || other.has_entry(shard, index)
+                    })
                 })
         })
     })
@@ -272,11 +284,12 @@ fn missing(found: &RecoveredShard) -> impl Iterator<Item = Index> {
 
 impl Remains {
     fn is_whole(&self) -> bool {
-        self.lost_images.is_empty() && self.log.shards.values().all(|found| found.gaps.is_empty())
+        self.lost_snapshots.is_empty()
+            && self.log.shards.values().all(|found| found.gaps.is_empty())
     }
 
-    fn has_image(&self, shard: ShardId, index: Index) -> bool {
-        index < self.log.shards[&shard].first_index && !self.lost_images.contains(&shard)
+    fn has_snapshot(&self, shard: ShardId, index: Index) -> bool {
+        index < self.log.shards[&shard].first_index && !self.lost_snapshots.contains(&shard)
     }
 
     fn has_entry(&self, shard: ShardId, index: Index) -> bool {

@@ -110,7 +110,7 @@ impl Pasts {
 }
 
 /// In so many of a thousand strikes on a server that has snapshots, one of them is hit.
-const IMAGE_HITS: u32 = 250;
+const SNAPSHOT_HITS: u32 = 250;
 /// Searches for the write with a log's first uncommitted entry in one run, and the writes that each tries. Each try
 /// reads the whole log.
 const SEARCHES_MAX: u32 = 8;
@@ -275,11 +275,12 @@ impl World {
     pub(super) fn corrupt(&mut self, at: usize) {
         let draw = &mut self.nemesis.draw;
         let server = &self.servers[at];
-        let images = server.image_disk.list().unwrap_or_default();
-        let images: Vec<(String, u64)> = images.into_iter().filter(|file| file.1 > 0).collect();
-        if !images.is_empty() && draw.chance(IMAGE_HITS) {
-            let (name, bytes) = draw.pick(&images);
-            server.image_disk.flip(name, draw.below(*bytes * 8));
+        let snapshots = server.snapshot_disk.list().unwrap_or_default();
+        let snapshots: Vec<(String, u64)> =
+            snapshots.into_iter().filter(|file| file.1 > 0).collect();
+        if !snapshots.is_empty() && draw.chance(SNAPSHOT_HITS) {
+            let (name, bytes) = draw.pick(&snapshots);
+            server.snapshot_disk.flip(name, draw.below(*bytes * 8));
             return;
         }
         let Ok(files) = server.log_disk.list() else {

@@ -68,8 +68,8 @@ impl Frames {
 fn copy(transfer: &Transfer) -> Transfer {
     use Transfer::*;
     match transfer {
-        ImageFetch(fetch) => ImageFetch(Clone::clone(fetch)),
-        ImageChunk(chunk, bytes) => ImageChunk(Clone::clone(chunk), bytes.clone()),
+        SnapshotFetch(fetch) => SnapshotFetch(Clone::clone(fetch)),
+        SnapshotChunk(chunk, bytes) => SnapshotChunk(Clone::clone(chunk), bytes.clone()),
         EntriesFetch(fetch) => EntriesFetch(fetch.clone()),
         EntriesChunk(chunk, peers) => EntriesChunk(chunk.clone(), peers.clone()),
         Report(report) => Report(report.clone()),
@@ -80,8 +80,8 @@ fn copy(transfer: &Transfer) -> Transfer {
 fn are_equal(sent: &Transfer, read: &Transfer) -> bool {
     use Transfer::*;
     match (sent, read) {
-        (ImageFetch(a), ImageFetch(b)) => a == b,
-        (ImageChunk(a, x), ImageChunk(b, y)) => (a, x) == (b, y),
+        (SnapshotFetch(a), SnapshotFetch(b)) => a == b,
+        (SnapshotChunk(a, x), SnapshotChunk(b, y)) => (a, x) == (b, y),
         (EntriesFetch(a), EntriesFetch(b)) => a == b,
         (EntriesChunk(a, x), EntriesChunk(b, y)) => (a, x) == (b, y),
         (Report(a), Report(b)) => a == b,

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// Of a thousand full disks, those that snapshots lie on.
-const IMAGES_FILLED: u32 = 300;
+const SNAPSHOTS_FILLED: u32 = 300;
 /// Of a thousand full disks, those that their server measures before a write fails.
 const MEASURED: u32 = 500;
 /// Of a thousand of those, the ones with which all other servers are short of space too.
@@ -218,15 +218,15 @@ impl World {
         use curia_io::Disk;
         let (draw, limits) = (&mut self.nemesis.draw, &self.plan.limits);
         let server = &mut self.servers[at];
-        let images = draw.chance(IMAGES_FILLED);
-        let (disk, more_max) = match images {
-            true => (&server.image_disk, limits.image_threshold_bytes),
+        let snapshots = draw.chance(SNAPSHOTS_FILLED);
+        let (disk, more_max) = match snapshots {
+            true => (&server.snapshot_disk, limits.snapshot_threshold_bytes),
             false => (&server.log_disk, 2 * limits.segment_bytes),
         };
         let Ok(files) = disk.list() else { return };
         let used: u64 = files.iter().map(|file| file.1).sum();
         disk.set_capacity(Some(used + draw.below(more_max)));
-        server.is_full |= !images;
+        server.is_full |= !snapshots;
         let short = match (draw.chance(MEASURED), draw.chance(ALL_SHORT)) {
             (false, _) => 0..0,
             (true, false) => at..at + 1,
@@ -254,7 +254,7 @@ impl World {
             return;
         }
         match kind {
-            Fault::FailedImage => server.image_disk.fail_at(nth, fault),
+            Fault::FailedImage => server.snapshot_disk.fail_at(nth, fault),
             _ => server.log_disk.fail_at(nth, fault),
         }
     }

@@ -264,9 +264,9 @@ pub struct Limits {
     /// Proposed and uncommitted, bytes.
     pub uncommitted_bytes_max: u64,
     /// Applied payload that calls for a snapshot, bytes.
-    pub image_threshold_bytes: u64,
+    pub snapshot_threshold_bytes: u64,
     /// Applied entries that call for a snapshot.
-    pub image_threshold_entries: u64,
+    pub snapshot_threshold_entries: u64,
     /// Of a piece of a snapshot, bytes.
     pub slice_bytes: usize,
     /// Of the history that watches read, bytes.
@@ -503,8 +503,8 @@ impl Limits {
             cache_bytes_max: 1 << 20,
             trailing_entries_max: 10_000,
             uncommitted_bytes_max: 1 << 20,
-            image_threshold_bytes: draw.spread(32 << 10, 1 << 20),
-            image_threshold_entries: u64::MAX,
+            snapshot_threshold_bytes: draw.spread(32 << 10, 1 << 20),
+            snapshot_threshold_entries: u64::MAX,
             slice_bytes: 16 << 10,
             history_bytes_max: 256 << 10,
         };
@@ -519,8 +519,8 @@ impl Limits {
             trailing_entries_max: draw.spread(1, 1000),
             // raft-rs asks for at least one full append.
             uncommitted_bytes_max: wire::limits::APPEND_BYTES_MAX as u64,
-            image_threshold_bytes: draw.spread(2 << 10, 64 << 10),
-            image_threshold_entries: draw.spread(4, 400),
+            snapshot_threshold_bytes: draw.spread(2 << 10, 64 << 10),
+            snapshot_threshold_entries: draw.spread(4, 400),
             slice_bytes: draw.spread(512, 8 << 10) as usize,
             history_bytes_max: draw.spread(1 << 10, 64 << 10) as usize,
         };

@@ -57,7 +57,7 @@ impl Server {
     fn starting(&mut self) -> (&mut Starting, Disks<'_>) {
         let disks = Disks {
             log: &self.log_disk,
-            snapshots: &self.image_disk,
+            snapshots: &self.snapshot_disk,
         };
         (self.starting.as_mut().expect("it is starting"), disks)
     }
@@ -84,10 +84,10 @@ impl World {
     }
 
     /// A server has found its log damaged, or a snapshot lost.
-    fn count_repair(&mut self, at: usize, lost_image: Option<ShardId>) -> Result<(), Broken> {
-        if !self.servers[at].forsaken && !self.servers[at].rotten.contains(&lost_image) {
+    fn count_repair(&mut self, at: usize, lost_snapshot: Option<ShardId>) -> Result<(), Broken> {
+        if !self.servers[at].forsaken && !self.servers[at].rotten.contains(&lost_snapshot) {
             return Err(format!(
-                "server {at} finds its log or the image of {lost_image:?} damaged, and nothing has damaged it"
+                "server {at} finds its log or the snapshot of {lost_snapshot:?} damaged, and nothing has damaged it"
             ));
         }
         // What a repair writes is not among them, and would seem to have been there before.
@@ -96,10 +96,10 @@ impl World {
         let at_once = (0..self.servers.len()).filter(|it| repairs(*it)).count() > 1;
         let of_most = self.chains.voters(ShardId(0), at).has_quorum(repairs);
         self.counts.repairs += 1;
-        self.counts.images_lost += u64::from(lost_image.is_some());
+        self.counts.images_lost += u64::from(lost_snapshot.is_some());
         self.counts.repairs_at_once += u64::from(at_once);
         self.counts.repairs_of_most += u64::from(of_most);
-        self.narrate(|| format!("server {at} repairs its log, or a snapshot: {lost_image:?}"));
+        self.narrate(|| format!("server {at} repairs its log, or a snapshot: {lost_snapshot:?}"));
         Ok(())
     }
 
@@ -196,7 +196,10 @@ impl World {
         {
             observed.heard.insert(*from);
         }
-        let is_answer = matches!(event, Event::EntriesChunk { .. } | Event::ImageChunk { .. });
+        let is_answer = matches!(
+            event,
+            Event::EntriesChunk { .. } | Event::SnapshotChunk { .. }
+        );
         let (whole, mut effects) = (starting.whole(), Effects::default());
         let useful = match starting.startup.take(clock_ns, event, disks, &mut effects) {
             Ok(useful) => useful,

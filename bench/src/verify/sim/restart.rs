@@ -72,7 +72,7 @@ impl World {
         let server = &mut self.servers[at];
         server.kill();
         server.stage = Stage::Destroyed;
-        (server.log_disk, server.image_disk) = (MemDisk::new(), MemDisk::new());
+        (server.log_disk, server.snapshot_disk) = (MemDisk::new(), MemDisk::new());
         self.hang_up(at);
     }
 

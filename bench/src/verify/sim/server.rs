@@ -139,7 +139,7 @@ pub struct Server {
     /// Where its log lies.
     pub log_disk: MemDisk,
     /// Where its snapshots lie.
-    pub image_disk: MemDisk,
+    pub snapshot_disk: MemDisk,
     /// The shipped code, while it runs.
     pub core: Option<Core>,
     /// Its fronts and the requests under way, while it runs.
@@ -246,7 +246,7 @@ impl Server {
             lingers: draw.chance(LINGERING),
             connections: Connections::default(),
             log_disk: MemDisk::new(),
-            image_disk: MemDisk::new(),
+            snapshot_disk: MemDisk::new(),
             core: None,
             fronts: Fronts::new(plan, 0),
             inbox: Vec::new(),
@@ -390,8 +390,8 @@ impl Server {
             uncommitted_bytes_max: limits.uncommitted_bytes_max,
             restarted: self.boot > 1,
             snapshots: SnapshotConfig {
-                threshold_bytes: limits.image_threshold_bytes,
-                threshold_entries: limits.image_threshold_entries,
+                threshold_bytes: limits.snapshot_threshold_bytes,
+                threshold_entries: limits.snapshot_threshold_entries,
                 interval_ns: 100 * MS,
                 slice_bytes: limits.slice_bytes,
                 idle_ns_max: match Pacing::of(plan).transfer_bytes_per_second {
@@ -456,7 +456,7 @@ impl Server {
     /// Its disks have plenty of space again.
     pub fn make_room(&mut self) {
         self.log_disk.set_capacity(None);
-        self.image_disk.set_capacity(None);
+        self.snapshot_disk.set_capacity(None);
         (self.is_full, self.usable_bytes) = (false, None);
     }
 
@@ -464,7 +464,7 @@ impl Server {
     pub fn lose_power(&mut self, now_ns: u64, draw: &mut dyn FnMut() -> u64) {
         self.kill();
         self.log_disk.crash(draw);
-        self.image_disk.crash(draw);
+        self.snapshot_disk.crash(draw);
         if draw().is_multiple_of(2) {
             (self.clock.zero_ns, self.clock.since_ns) = (1 + draw() % (100 * MS), now_ns);
         }
@@ -493,14 +493,14 @@ impl Server {
     /// It is started: what has struck its disks before excuses nothing any more.
     pub fn begin_start(&mut self) {
         self.log_disk.take_struck();
-        self.image_disk.take_struck();
+        self.snapshot_disk.take_struck();
         (self.struck, self.lacked_space) = (false, false);
     }
 
     /// Whether a planted fault has struck one of its disks since it was started. It may do harm later:
     /// a segment that could not be prepared is missed when it is needed.
     pub fn was_struck(&mut self) -> bool {
-        self.struck |= self.log_disk.take_struck() | self.image_disk.take_struck();
+        self.struck |= self.log_disk.take_struck() | self.snapshot_disk.take_struck();
         self.struck
     }
 

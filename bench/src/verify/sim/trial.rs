@@ -148,7 +148,7 @@ impl World {
             server.stalled_until_ns = server.stalled_until_ns.min(self.now_ns);
             server.make_room();
             server.log_disk.fail_never();
-            server.image_disk.fail_never();
+            server.snapshot_disk.fail_never();
             if server.turn_is_due {
                 let boot = server.boot;
                 self.queue.at(self.now_ns, Happening::Turn(at, boot));

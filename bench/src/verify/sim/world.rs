@@ -328,7 +328,7 @@ impl World {
                 self.post(at, Event::Log(done));
             }
             Happening::Filed(at, boot, op) if self.is_up(at, boot) => {
-                let done = self.servers[at].image_disk.execute_file(op);
+                let done = self.servers[at].snapshot_disk.execute_file(op);
                 self.post(at, Event::File(done));
             }
             Happening::Tick(at, boot) if self.is_up(at, boot) => {

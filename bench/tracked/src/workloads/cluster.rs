@@ -95,8 +95,8 @@ pub fn open_core(at: usize, disk: &CountingDisk, log: Log, recovered: &Recovered
             ..Settings::default()
         },
     };
-    let images = CountingDisk::default();
-    let shards = open_shards(&settings, &[SHARD], &log, recovered, disk, &images, 0);
+    let snapshots = CountingDisk::default();
+    let shards = open_shards(&settings, &[SHARD], &log, recovered, disk, &snapshots, 0);
     let config = CoreConfig {
         tick_ns: TICK_NS,
         election_ticks: ELECTION_TICKS as u64,

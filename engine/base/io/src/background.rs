@@ -42,26 +42,26 @@ pub enum BackgroundDone {
 #[derive(Debug)]
 pub struct BackgroundLane {
     log: Worker<LogOp>,
-    images: Worker<FileOp>,
+    snapshots: Worker<FileOp>,
     answers: Receiver<BackgroundDone>,
     event: Event,
 }
 
 impl BackgroundLane {
-    /// Starts the threads: segments lie in `log`, snapshots in `images`.
+    /// Starts the threads: segments lie in `log`, snapshots in `snapshots`.
     ///
     /// # Errors
     /// When `log` is not a directory, or no thread can be started.
-    pub fn start(log: &Path, images: &Path) -> io::Result<Self> {
+    pub fn start(log: &Path, snapshots: &Path) -> io::Result<Self> {
         let event = Event::new()?;
         let (outbox, answers) = channel();
-        let (segments, images) = (Dir::open(log)?, Images(images.to_owned()));
+        let (segments, snapshots) = (Dir::open(log)?, SnapshotDir(snapshots.to_owned()));
         Ok(Self {
             log: Worker::start("curia-segments", &event, outbox.clone(), move |op| {
                 BackgroundDone::Log(perform(&segments, op))
             })?,
-            images: Worker::start("curia-images", &event, outbox, move |op| {
-                BackgroundDone::File(images.perform(op))
+            snapshots: Worker::start("curia-images", &event, outbox, move |op| {
+                BackgroundDone::File(snapshots.perform(op))
             })?,
             answers,
             event,
@@ -75,7 +75,7 @@ impl BackgroundLane {
 
     /// Asks for a file operation.
     pub fn file(&self, op: FileOp) {
-        self.images.send(op);
+        self.snapshots.send(op);
     }
 
     /// An event that rings when there are answers.
@@ -141,9 +141,9 @@ impl<Op> Drop for Worker<Op> {
 }
 
 /// The folder of the snapshots.
-struct Images(PathBuf);
+struct SnapshotDir(PathBuf);
 
-impl Images {
+impl SnapshotDir {
     fn perform(&self, op: FileOp) -> FileDone {
         let none = |result: io::Result<()>| result.map(|()| Bytes::new());
         match op {
@@ -323,7 +323,7 @@ mod tests {
     /// Flushing a large snapshot takes seconds and must not delay the log's next segment, or writes would
     /// be refused as if the disk were full.
     #[test]
-    fn a_segment_does_not_wait_for_an_image() {
+    fn a_segment_does_not_wait_for_a_snapshot() {
         let place = tempfile::tempdir().unwrap();
         let (lane, event) = lane(place.path());
         let pipe = place.path().join("slow");

@@ -15,7 +15,7 @@ use crate::{Disk, LogDone, LogOp, prepare_segment};
 /// # Errors
 /// What the disk reports.
 pub fn publish(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
-    if !mutant!(ImageNotFlushed) {
+    if !mutant!(SnapshotNotFlushed) {
         disk.sync(from)?;
     }
     disk.rename(from, to)

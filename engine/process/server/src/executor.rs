@@ -75,7 +75,7 @@ use crate::{
         bootstrap::BootstrapState,
         connector::Connector,
         discovery, host,
-        recover::{ExecutorSpec, Opened, RepairTransport, image_config, profile, tick},
+        recover::{ExecutorSpec, Opened, RepairTransport, profile, snapshot_config, tick},
         systemd,
     },
     wan::{probes::Prober, replication},
@@ -640,7 +640,7 @@ impl Executor {
             meta: profile(&in_force.config).meta,
             ..profile(&self.config)
         })));
-        let snapshots = image_config(&in_force.config, self.place.identity.server_id());
+        let snapshots = snapshot_config(&in_force.config, self.place.identity.server_id());
         self.event_loop.post(Event::Compaction(CompactionBounds {
             threshold_entries: snapshots.threshold_entries,
             interval_ns: snapshots.interval_ns,

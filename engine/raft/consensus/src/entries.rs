@@ -66,9 +66,9 @@ pub struct EntryStore {
     cache_bytes: usize,
     cache_bytes_max: usize,
     trailing_entries_max: u64,
-    image: Option<SnapshotDescriptor>,
-    image_conf: ConfState,
-    image_wanted: Cell<bool>,
+    offered: Option<SnapshotDescriptor>,
+    offered_conf: ConfState,
+    snapshot_wanted: Cell<bool>,
     wanted: RefCell<Vec<WantedEntries>>,
     /// Entries read from disk for a follower. All are applied, so no leader ever replaces them.
     fetched: Vec<Entry>,
@@ -100,9 +100,9 @@ impl EntryStore {
             cache_bytes: 0,
             cache_bytes_max,
             trailing_entries_max,
-            image: None,
-            image_conf: ConfState::default(),
-            image_wanted: Cell::new(false),
+            offered: None,
+            offered_conf: ConfState::default(),
+            snapshot_wanted: Cell::new(false),
             wanted: RefCell::default(),
             fetched: Vec::new(),
         }
@@ -259,16 +259,16 @@ impl EntryStore {
     }
 
     /// Sets the snapshot that is offered to lagging followers.
-    pub fn offer_image(&mut self, image: SnapshotDescriptor, conf_state: ConfState) {
-        self.image = Some(image);
-        self.image_conf = conf_state;
-        self.image_wanted.set(false);
+    pub fn offer_snapshot(&mut self, offered: SnapshotDescriptor, conf_state: ConfState) {
+        self.offered = Some(offered);
+        self.offered_conf = conf_state;
+        self.snapshot_wanted.set(false);
     }
 
     /// Sets the configuration that raft-rs starts with, and that snapshots are offered with.
     pub(crate) fn set_conf_state(&mut self, conf_state: ConfState) {
         self.initial.conf_state = conf_state.clone();
-        self.image_conf = conf_state;
+        self.offered_conf = conf_state;
     }
 
     /// The entries after `applied`, which are always in memory.
@@ -283,19 +283,19 @@ impl EntryStore {
     }
 
     /// The last entry of the newest snapshot; zeros where there is none.
-    pub fn image_entry(&self) -> (Index, Term) {
-        let image = self.image.as_ref();
-        image.map_or_else(Default::default, |image| (image.index, image.term))
+    pub fn snapshot_entry(&self) -> (Index, Term) {
+        let offered = self.offered.as_ref();
+        offered.map_or_else(Default::default, |offered| (offered.index, offered.term))
     }
 
     /// Records that a peer needs a snapshot that does not exist yet.
-    pub fn want_image(&self) {
-        self.image_wanted.set(true);
+    pub fn want_snapshot(&self) {
+        self.snapshot_wanted.set(true);
     }
 
     /// Whether raft-rs or a peer requested a missing snapshot since the last call.
-    pub fn take_image_wanted(&self) -> bool {
-        self.image_wanted.take()
+    pub fn take_snapshot_wanted(&self) -> bool {
+        self.snapshot_wanted.take()
     }
 
     /// Takes raft-rs's requests for entries that are only on disk.
@@ -417,19 +417,21 @@ impl Storage for EntryStore {
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> Result<Snapshot> {
-        match &self.image {
-            Some(image) if image.index.0 >= request_index && image.index.0 + 1 >= self.first => {
+        match &self.offered {
+            Some(offered)
+                if offered.index.0 >= request_index && offered.index.0 + 1 >= self.first =>
+            {
                 let mut snapshot = Snapshot::default();
-                snapshot.mut_metadata().index = image.index.0;
-                snapshot.mut_metadata().term = image.term.0;
+                snapshot.mut_metadata().index = offered.index.0;
+                snapshot.mut_metadata().term = offered.term.0;
                 snapshot
                     .mut_metadata()
-                    .set_conf_state(self.image_conf.clone());
-                snapshot.data = image.configuration.clone();
+                    .set_conf_state(self.offered_conf.clone());
+                snapshot.data = offered.configuration.clone();
                 Ok(snapshot)
             }
             _ => {
-                self.image_wanted.set(true);
+                self.snapshot_wanted.set(true);
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }
@@ -481,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_entries_trail_an_image_than_asked_for() {
+    fn no_more_entries_trail_a_snapshot_than_asked_for() {
         let mut store = store();
         store.cache_bytes_max = usize::MAX;
         store.trailing_entries_max = 3;

@@ -391,7 +391,7 @@ fn a_commit_index_is_never_on_disk_before_its_entries() {
 /// A leader's snapshot and the next leader's first entry may arrive in one turn. The entry must not be
 /// written first, which would stop the server.
 #[test]
-fn an_append_in_the_turn_of_an_image_waits() {
+fn an_append_in_the_turn_of_a_snapshot_waits() {
     let mut rig = Rig::new(3);
     let mut offer = of_kind(MessageType::MsgSnapshot, 2, 0, 0);
     let meta = offer.mut_snapshot().mut_metadata();
@@ -449,12 +449,12 @@ fn a_heartbeat_beyond_the_log_is_answered() {
 /// A follower does not campaign while the checkpoint of its new snapshot waits for the disk: raft-rs would
 /// look for entries that the snapshot has replaced, and stop the server.
 #[test]
-fn nobody_stands_for_election_before_an_image_is_durable() {
+fn nobody_stands_for_election_before_a_snapshot_is_durable() {
     let mut rig = Rig::new(3);
     let mut offer = of_kind(MessageType::MsgSnapshot, 2, 0, 0);
-    let image = offer.mut_snapshot().mut_metadata();
-    (image.index, image.term) = (9, 2);
-    image.mut_conf_state().voters = vec![1, 2, 3];
+    let metadata = offer.mut_snapshot().mut_metadata();
+    (metadata.index, metadata.term) = (9, 2);
+    metadata.mut_conf_state().voters = vec![1, 2, 3];
     rig.take(2, offer);
     let mut out = Output::default();
     rig.replica.drain(rig.now, &mut rig.log, &mut out);
@@ -474,8 +474,8 @@ fn a_snapshot_is_acknowledged_only_when_its_checkpoint_is_durable() {
     let mut rig = Rig::new(3);
     // In the present term: a new one would hold the answer back too.
     let mut offer = of_kind(MessageType::MsgSnapshot, 1, 0, 0);
-    let image = offer.mut_snapshot().mut_metadata();
-    (image.index, image.term) = (9, 1);
+    let metadata = offer.mut_snapshot().mut_metadata();
+    (metadata.index, metadata.term) = (9, 1);
     rig.take(2, offer);
     let mut out = Output::default();
     rig.replica.drain(rig.now, &mut rig.log, &mut out);

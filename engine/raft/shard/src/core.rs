@@ -327,12 +327,12 @@ impl Core {
                     member.file_done(now_ns, done, &mut self.log, effects);
                 }
             }
-            Event::ImageFetch { from, shard, fetch } => {
+            Event::SnapshotFetch { from, shard, fetch } => {
                 if let Some(member) = self.members.get_mut(&shard) {
                     member.snapshots().serve(now_ns, from, &fetch, effects);
                 }
             }
-            Event::ImageChunk {
+            Event::SnapshotChunk {
                 from,
                 shard,
                 chunk,

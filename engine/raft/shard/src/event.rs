@@ -9,9 +9,9 @@ use curia_membership::{PeerSets, Profile, Report};
 use curia_query::Document;
 use curia_state::{KvKeys, KvList, KvRow};
 use wire::{
-    ClusterStatus, EntriesChunk, EntriesFetch, FLAG_REPORT, Failure, Frame, FrameKind, ImageChunk,
-    ImageFetch, Index, Lsn, PeerSet, PeerSetStatus, Query, RaftEnvelope, RequestId, ServerId,
-    ShardId, Term, WireError,
+    ClusterStatus, EntriesChunk, EntriesFetch, FLAG_REPORT, Failure, Frame, FrameKind, Index, Lsn,
+    PeerSet, PeerSetStatus, Query, RaftEnvelope, RequestId, ServerId, ShardId, SnapshotChunk,
+    SnapshotFetch, Term, WireError,
 };
 
 use crate::{
@@ -85,22 +85,22 @@ pub enum Event {
     /// A background file operation ended.
     File(FileDone),
     /// A peer wants a piece of a snapshot.
-    ImageFetch {
+    SnapshotFetch {
         /// The requester.
         from: ServerId,
         /// The shard.
         shard: ShardId,
         /// The requested piece.
-        fetch: ImageFetch,
+        fetch: SnapshotFetch,
     },
     /// A piece of a snapshot arrived.
-    ImageChunk {
+    SnapshotChunk {
         /// The sender.
         from: ServerId,
         /// The shard.
         shard: ShardId,
         /// The piece's position and checksum.
-        chunk: ImageChunk,
+        chunk: SnapshotChunk,
         /// The piece's bytes.
         bytes: Bytes,
     },
@@ -323,9 +323,9 @@ pub struct Trace {
 #[derive(Debug)]
 pub enum Transfer {
     /// Asks for a piece of a snapshot.
-    ImageFetch(ImageFetch),
+    SnapshotFetch(SnapshotFetch),
     /// A piece of a snapshot.
-    ImageChunk(ImageChunk, Bytes),
+    SnapshotChunk(SnapshotChunk, Bytes),
     /// Asks for lost entries.
     EntriesFetch(EntriesFetch),
     /// Lost entries, and the sender's peer set.
@@ -340,8 +340,12 @@ impl Transfer {
     /// The frame that carries this message.
     pub fn into_frame(self, shard: ShardId) -> Frame {
         let (kind, flags, (payload, blob)) = match self {
-            Self::ImageFetch(fetch) => (FrameKind::ImageFetch, 0, (fetch.encode(), Bytes::new())),
-            Self::ImageChunk(chunk, bytes) => (FrameKind::ImageChunk, 0, (chunk.encode(), bytes)),
+            Self::SnapshotFetch(fetch) => {
+                (FrameKind::ImageFetch, 0, (fetch.encode(), Bytes::new()))
+            }
+            Self::SnapshotChunk(chunk, bytes) => {
+                (FrameKind::ImageChunk, 0, (chunk.encode(), bytes))
+            }
             Self::EntriesFetch(fetch) => {
                 (FrameKind::EntriesFetch, 0, (fetch.encode(), Bytes::new()))
             }
@@ -375,8 +379,10 @@ impl Transfer {
     pub fn from_frame(frame: &Frame) -> Result<Option<Self>, WireError> {
         let Frame { payload, blob, .. } = frame;
         Ok(Some(match frame.kind {
-            FrameKind::ImageFetch => Self::ImageFetch(ImageFetch::decode(payload)?),
-            FrameKind::ImageChunk => Self::ImageChunk(ImageChunk::decode(payload)?, blob.clone()),
+            FrameKind::ImageFetch => Self::SnapshotFetch(SnapshotFetch::decode(payload)?),
+            FrameKind::ImageChunk => {
+                Self::SnapshotChunk(SnapshotChunk::decode(payload)?, blob.clone())
+            }
             FrameKind::EntriesFetch => Self::EntriesFetch(EntriesFetch::decode(payload)?),
             FrameKind::EntriesChunk => Self::EntriesChunk(
                 EntriesChunk::decode(payload, blob)?,
@@ -395,8 +401,8 @@ impl Transfer {
     /// The event that this message is for its receiver.
     pub fn into_event(self, from: ServerId, shard: ShardId) -> Event {
         match self {
-            Self::ImageFetch(fetch) => Event::ImageFetch { from, shard, fetch },
-            Self::ImageChunk(chunk, bytes) => Event::ImageChunk {
+            Self::SnapshotFetch(fetch) => Event::SnapshotFetch { from, shard, fetch },
+            Self::SnapshotChunk(chunk, bytes) => Event::SnapshotChunk {
                 from,
                 shard,
                 chunk,

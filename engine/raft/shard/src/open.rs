@@ -48,7 +48,7 @@ pub enum OpenError {
         "snapshot {}: {error}; restore a copy of the data directory, or of this file alone",
         name.file_name()
     )]
-    Image {
+    Snapshot {
         /// The snapshot.
         name: SnapshotName,
         /// Why it cannot be loaded.
@@ -80,9 +80,9 @@ pub enum OpenError {
 
 impl OpenError {
     /// The shard whose snapshot is lost, if another snapshot would help.
-    pub fn lost_image(&self) -> Option<ShardId> {
+    pub fn lost_snapshot(&self) -> Option<ShardId> {
         match self {
-            Self::Image { name, error } if error.is_damage() => Some(name.shard),
+            Self::Snapshot { name, error } if error.is_damage() => Some(name.shard),
             _ => None,
         }
     }
@@ -151,7 +151,7 @@ pub fn open_shards(
     log: &Log,
     recovered: &Recovered,
     log_disk: &dyn Disk,
-    image_disk: &dyn Disk,
+    snapshot_disk: &dyn Disk,
     now_ns: u64,
 ) -> Result<OpenedShard, OpenError> {
     let mut opened = OpenedShard::new();
@@ -159,10 +159,10 @@ pub fn open_shards(
     for shard in shards {
         let found = recovered.shards.get(shard);
         let found = found.ok_or(OpenError::Missing(*shard))?;
-        loaded.push((shard, found, load_image(*shard, found, image_disk)?));
+        loaded.push((shard, found, load_snapshot(*shard, found, snapshot_disk)?));
     }
     // Only after each snapshot is known to be intact: a leftover one could replace a lost one.
-    let snapshots = remove_leftovers(shards, image_disk, recovered)?;
+    let snapshots = remove_leftovers(shards, snapshot_disk, recovered)?;
     for (shard, found, fsm) in loaded {
         let own = snapshots.iter().filter(|(name, _)| name.shard == *shard);
         let (kept, partial): (Vec<_>, Vec<_>) =
@@ -198,9 +198,9 @@ fn open_shard(
         settings.cache_bytes_max,
         settings.trailing_entries_max,
     );
-    let image_index = fsm.client_index(fsm.applied().0);
+    let snapshot_index = fsm.client_index(fsm.applied().0);
     let (cluster, bytes_max) = (settings.cluster_id, settings.history_bytes_max);
-    let mut history = History::new(cluster, shard, image_index, bytes_max);
+    let mut history = History::new(cluster, shard, snapshot_index, bytes_max);
     let replayed_bytes = replay(
         shard,
         log,
@@ -213,7 +213,7 @@ fn open_shard(
     )?;
     let applied = fsm.applied().0;
     if let Some((name, _)) = kept.last() {
-        store.offer_image(descriptor(*name), ConfState::default());
+        store.offer_snapshot(descriptor(*name), ConfState::default());
     }
     let config = ReplicaConfig {
         id: settings.id,
@@ -251,7 +251,11 @@ fn open_shard(
     ))
 }
 
-fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result<Fsm, OpenError> {
+fn load_snapshot(
+    shard: ShardId,
+    found: &RecoveredShard,
+    disk: &dyn Disk,
+) -> Result<Fsm, OpenError> {
     let checkpoint = &found.checkpoint;
     if checkpoint.snapshot_index == FIRST_INDEX {
         let mut fsm = Fsm::new();
@@ -270,7 +274,7 @@ fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result
             name: name.file_name(),
             error,
         }),
-        Err(error) => Err(OpenError::Image { name, error }),
+        Err(error) => Err(OpenError::Snapshot { name, error }),
     }
 }
 

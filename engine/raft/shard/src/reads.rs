@@ -770,7 +770,7 @@ pub fn status(replica: &Replica, now_ns: u64) -> wire::ClusterStatus {
         applied: replica.applied_index(),
         members,
         last: replica.last_entry(),
-        image: replica.image_entry(),
+        image: replica.snapshot_entry(),
         peers: match replica.is_leader() {
             true => peers(replica, now_ns),
             false => Vec::new(),

@@ -30,7 +30,7 @@ pub struct Repairs {
 }
 
 impl Repairs {
-    /// Answers immediately from memory, or starts a disk read for the answer. `image` is the snapshot that
+    /// Answers immediately from memory, or starts a disk read for the answer. `snapshot` is the snapshot that
     /// holds the requested entries, if they are no longer in the log or a snapshot was requested.
     #[allow(clippy::too_many_arguments)]
     pub fn serve(
@@ -39,7 +39,7 @@ impl Repairs {
         from: ServerId,
         fetch: &EntriesFetch,
         replica: &Replica,
-        image: Option<SnapshotName>,
+        snapshot: Option<SnapshotName>,
         log: &mut Log,
         effects: &mut Effects,
     ) {
@@ -61,8 +61,8 @@ impl Repairs {
                 chunk.refused = true;
                 chunk.reason = refusal.to_string();
                 chunk.other_history = refusal == Refusal::OtherHistory;
-                if let Some(image) = image {
-                    (chunk.image_index, chunk.image_term) = (image.index, image.term);
+                if let Some(snapshot) = snapshot {
+                    (chunk.image_index, chunk.image_term) = (snapshot.index, snapshot.term);
                 }
                 effects.transfers.push((from, shard, answer(chunk, peers)));
                 return;
@@ -120,7 +120,7 @@ impl Repairs {
             }
             Err(error) => {
                 // The entries are applied, or they would be in memory: a snapshot will hold them.
-                replica.store().want_image();
+                replica.store().want_snapshot();
                 effects.notices.push(Notice::Warn(format!(
                     "shard {shard}: entries cannot be read for a damaged peer: {error}"
                 )));
@@ -147,14 +147,14 @@ enum Refusal {
     #[error("only the leader can say what a damaged tail held")]
     NotLeader,
     #[error("the request is for a snapshot, not for entries")]
-    ImageOnly,
+    SnapshotOnly,
 }
 
 /// The last index that may be served, or the reason to refuse.
 fn provable(fetch: &EntriesFetch, replica: &Replica) -> Result<Index, Refusal> {
     let store = replica.store();
     if fetch.image {
-        return Err(Refusal::ImageOnly);
+        return Err(Refusal::SnapshotOnly);
     }
     if fetch.first < store.first() {
         return Err(Refusal::Compacted(store.first()));

@@ -333,8 +333,8 @@ impl Shard {
             }
             match envelope.message.get_msg_type() {
                 // A snapshot is being installed in this turn; the leader will offer another.
-                MessageType::MsgSnapshot if self.replica.has_pending_image() => {}
-                MessageType::MsgSnapshot if self.needs_image(&envelope) => {
+                MessageType::MsgSnapshot if self.replica.has_pending_snapshot() => {}
+                MessageType::MsgSnapshot if self.needs_snapshot(&envelope) => {
                     self.snapshots.receive(now_ns, from, envelope, effects);
                 }
                 MessageType::MsgTimeoutNow => {
@@ -347,7 +347,7 @@ impl Shard {
     }
 
     /// A snapshot message of the present or a later term, ahead of what is committed here.
-    fn needs_image(&self, envelope: &RaftEnvelope) -> bool {
+    fn needs_snapshot(&self, envelope: &RaftEnvelope) -> bool {
         let message = &envelope.message;
         Term(message.term) >= self.replica.term()
             && message.get_snapshot().get_metadata().index > self.replica.commit().0
@@ -620,7 +620,7 @@ impl Shard {
 
     /// Requests a snapshot, because entries that a follower needs cannot be read.
     fn unreadable(&self, wanted: &WantedEntries, error: &LogError, effects: &mut Effects) {
-        self.replica.store().want_image();
+        self.replica.store().want_snapshot();
         effects.notices.push(unreadable(self.shard, wanted, error));
     }
 
@@ -653,18 +653,18 @@ impl Shard {
     ) {
         self.membership.roster.record_contact(from);
         let store = self.replica.store();
-        let image = self.snapshots.newest().filter(|image| {
+        let snapshot = self.snapshots.newest().filter(|snapshot| {
             // Only the snapshot can satisfy the request.
-            fetch.first <= image.index && (fetch.image || fetch.first < store.first())
+            fetch.first <= snapshot.index && (fetch.image || fetch.first < store.first())
         });
-        if image.is_some() {
+        if snapshot.is_some() {
             self.snapshots.offered(now_ns, from);
         } else if fetch.image && fetch.first <= self.fsm.applied().0 {
-            store.want_image();
+            store.want_snapshot();
         }
         let replica = &self.replica;
         self.repairs
-            .serve(self.shard, from, fetch, replica, image, log, effects);
+            .serve(self.shard, from, fetch, replica, snapshot, log, effects);
     }
 
     /// Sets new compaction limits.

@@ -16,7 +16,7 @@ use crate::{
     open::stored_peer_set,
     open_shards,
     repair::{
-        adopt_image, damaged, note_repaired,
+        adopt_snapshot, damaged, note_repaired,
         requester::{PeerResponse, RepairRequest, ShardRepair},
         responder::{RepairResponder, Verified},
     },
@@ -182,11 +182,11 @@ impl Startup {
         };
         // A replacement that cannot be read either is on a disk that must not be trusted.
         let lost = error
-            .lost_image()
+            .lost_snapshot()
             .filter(|shard| self.replaced.insert(*shard));
         let shard = lost.ok_or_else(|| error.to_string())?;
         log::error!(target: "agent.server.log", "{error}");
-        if !adopt_image(shard, settings.cluster_id, log, recovered, disks.snapshots)? {
+        if !adopt_snapshot(shard, settings.cluster_id, log, recovered, disks.snapshots)? {
             if is_alone(recovered, &self.joined) {
                 return Err(error.to_string());
             }
@@ -195,18 +195,18 @@ impl Startup {
         Ok(None)
     }
 
-    fn begin_repair(&mut self, shard: ShardId, lacks_image: bool) {
+    fn begin_repair(&mut self, shard: ShardId, lacks_snapshot: bool) {
         log::error!(
             target: "agent.server.log",
             "the {} is damaged; shard {shard} will be repaired from the peers before this server takes part",
-            if lacks_image { "snapshot" } else { "log" }
+            if lacks_snapshot { "snapshot" } else { "log" }
         );
         // The seed is drawn at each start, so no answer to an earlier process or repair matches this round.
         self.repairs_begun += 1;
         let round =
             xxhash_rust::xxh64::xxh64(&self.settings.seed.to_le_bytes(), self.repairs_begun);
         let (own, log) = (self.settings.id, &mut self.log);
-        let repair = ShardRepair::new(shard, own, &self.joined, log, round, lacks_image);
+        let repair = ShardRepair::new(shard, own, &self.joined, log, round, lacks_snapshot);
         self.repair = Some((shard, repair));
         self.verified.clear();
     }
@@ -223,10 +223,10 @@ impl Startup {
                 let requests = others.map(|to| (to, shard, Transfer::EntriesFetch(fetch.clone())));
                 effects.transfers.extend(requests);
             }
-            RepairRequest::Image(to, fetch) => {
+            RepairRequest::Snapshot(to, fetch) => {
                 effects
                     .transfers
-                    .push((to, shard, Transfer::ImageFetch(fetch)));
+                    .push((to, shard, Transfer::SnapshotFetch(fetch)));
             }
         }
         effects.notices.push(Notice::PeerSet(shard, peers));
@@ -251,7 +251,7 @@ impl Startup {
         let mut responder = RepairResponder {
             log,
             log_disk: disks.log,
-            image_disk: disks.snapshots,
+            snapshot_disk: disks.snapshots,
             verified: &mut self.verified,
         };
         let useful = match event {
@@ -261,7 +261,7 @@ impl Startup {
                     .push((from, shard, responder.entries(shard, &fetch)));
                 return Ok(false);
             }
-            Event::ImageFetch { from, shard, fetch } => {
+            Event::SnapshotFetch { from, shard, fetch } => {
                 effects
                     .transfers
                     .push((from, shard, responder.piece(shard, &fetch)));
@@ -276,7 +276,7 @@ impl Startup {
                 let is_newer = peers.is_some_and(|peers| repair.take_peers(log, from, &peers));
                 is_newer || repair.take(log, disks.snapshots, from, PeerResponse::Entries(chunk))?
             }
-            Event::ImageChunk {
+            Event::SnapshotChunk {
                 from,
                 shard,
                 chunk,
@@ -285,7 +285,7 @@ impl Startup {
                 log,
                 disks.snapshots,
                 from,
-                PeerResponse::Image(chunk, bytes),
+                PeerResponse::Snapshot(chunk, bytes),
             )?,
             Event::PeerSets(known) => {
                 let mut useful = false;

@@ -64,12 +64,12 @@ fn writer(fsm: &Fsm) -> SnapshotWriter {
 
 /// A snapshot, and where its parts begin.
 #[derive(Clone, Debug)]
-pub struct ImageTarget {
+pub struct SnapshotTarget {
     bytes: Vec<u8>,
     parts: Vec<u64>,
 }
 
-impl ImageTarget {
+impl SnapshotTarget {
     /// A snapshot of at least `bytes` bytes, in chunks of about 16 KiB.
     ///
     /// # Panics
@@ -120,7 +120,7 @@ impl ImageTarget {
             bytes[at] ^= 1 << (bit % 8);
             let judged = self.verify(&bytes, at as u64, &mut tally);
             judged.map_err(|what| Violation {
-                at: format!("bit {bit} of the image"),
+                at: format!("bit {bit} of the snapshot"),
                 what,
             })?;
             bytes[at] ^= 1 << (bit % 8);
@@ -162,7 +162,7 @@ struct Server {
     digests: BTreeMap<u64, u64>,
     facts: Vec<Fact>,
     acknowledged: u64,
-    image: Option<SnapshotName>,
+    snapshot: Option<SnapshotName>,
 }
 
 /// All crashes of a server that writes and installs snapshots.
@@ -174,7 +174,7 @@ struct Server {
 /// The first violation.
 pub fn every_crash_of(seed: u64) -> Result<Tally, Violation> {
     let violation = |what| Violation {
-        at: format!("image seed {seed}"),
+        at: format!("snapshot seed {seed}"),
         what,
     };
     let mut tally = Tally::default();
@@ -185,7 +185,7 @@ pub fn every_crash_of(seed: u64) -> Result<Tally, Violation> {
         digests: BTreeMap::from([(0, Fsm::new().digest())]),
         facts: Vec::new(),
         acknowledged: 0,
-        image: None,
+        snapshot: None,
     };
     server.rig.disk.record();
     for _ in 0..4 {
@@ -276,7 +276,7 @@ impl Server {
             .log
             .put_checkpoint(SHARD, checkpoint(state, meta.index.0, meta.term.0));
         self.rig.run();
-        if let Some(old) = self.image.replace(name).filter(|old| *old != name) {
+        if let Some(old) = self.snapshot.replace(name).filter(|old| *old != name) {
             self.rig
                 .disk
                 .remove(&old.file_name())
@@ -350,16 +350,19 @@ impl Server {
     fn verify(&self, disk: MemDisk, fact: Fact, tally: &mut Tally) -> Result<MemDisk, String> {
         tally.add("images", 1);
         let files = disk.list().map_err(|error| error.to_string())?;
-        let mut images = BTreeMap::new();
+        let mut snapshots = BTreeMap::new();
         for (file, _) in files {
             let Some(name) = SnapshotName::parse(&file) else {
                 continue;
             };
             let (fsm, meta) = load(&disk.contents(&file))
                 .map_err(|error| format!("{file} has its final name, and: {error}"))?;
-            ensure!(name_of(&meta) == name, "{file} is another image: {meta:?}");
+            ensure!(
+                name_of(&meta) == name,
+                "{file} is another snapshot: {meta:?}"
+            );
             tally.add("loaded", 1);
-            images.insert(name.index.0, fsm);
+            snapshots.insert(name.index.0, fsm);
         }
         let (rig, recovered) = Rig::reopen(disk, small(), true)
             .map_err(|error| format!("the log does not open: {error}"))?;
@@ -368,8 +371,8 @@ impl Server {
         if let Some(shard) = recovered.shards.get(&SHARD) {
             let at = shard.checkpoint.snapshot_index.0;
             if at > 0 {
-                fsm = images.remove(&at).ok_or_else(|| {
-                    format!("the log begins behind an image at {at} that is gone")
+                fsm = snapshots.remove(&at).ok_or_else(|| {
+                    format!("the log begins behind a snapshot at {at} that is gone")
                 })?;
             }
             last = shard.last_index.0;
@@ -408,7 +411,7 @@ pub fn fail_each(nth: u64) -> Result<(bool, Tally), Violation> {
     for fault in FAULTS {
         let lived = fail_one(nth, fault, &mut tally);
         struck |= lived.map_err(|what| Violation {
-            at: format!("operation {nth} of an image, {fault:?}"),
+            at: format!("operation {nth} of a snapshot, {fault:?}"),
             what,
         })?;
     }
@@ -524,7 +527,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_are_whole_or_absent_at_every_crash() {
+    fn snapshots_are_whole_or_absent_at_every_crash() {
         let mut tally = Tally::default();
         for seed in 0..40 {
             tally += every_crash_of(seed).unwrap_or_else(|broken| panic!("{broken}"));
@@ -537,7 +540,7 @@ mod tests {
     /// A read that fails once, or for lack of a descriptor, does not make a snapshot count as lost.
     /// Otherwise a starting server would ask its peers for another, and wait for ever if none can make one.
     #[test]
-    fn a_read_that_fails_once_does_not_lose_an_image() {
+    fn a_read_that_fails_once_does_not_lose_a_snapshot() {
         let (disk, mut fsm) = (MemDisk::new(), Fsm::new());
         write_keys(&mut fsm).unwrap();
         let name = store(&disk, &fsm).unwrap();
@@ -558,7 +561,7 @@ mod tests {
 
     /// Each single operation on a snapshot is made to fail, like those of the log.
     #[test]
-    fn the_nth_operation_of_an_image_fails_for_every_n_and_one_image_is_always_there() {
+    fn the_nth_operation_of_a_snapshot_fails_for_every_n_and_one_snapshot_is_always_there() {
         let mut tally = Tally::default();
         let mut nth = 0;
         loop {
@@ -569,15 +572,15 @@ mod tests {
                 break;
             }
         }
-        assert!(nth > 10, "an image has only {nth} operations");
+        assert!(nth > 10, "a snapshot has only {nth} operations");
         assert!(tally.get("written again") > 20, "{tally:?}");
         assert_eq!(tally.get("loaded again"), 2, "after ENOSPC: {tally:?}");
     }
-    curia_fault::pins!(the_nth_operation_of_an_image_fails_for_every_n_and_one_image_is_always_there: ImageNotFlushed);
+    curia_fault::pins!(the_nth_operation_of_a_snapshot_fails_for_every_n_and_one_snapshot_is_always_there: SnapshotNotFlushed);
 
     #[test]
-    fn every_flipped_bit_of_an_image_is_placed() {
-        let target = ImageTarget::new(12 * 1024);
+    fn every_flipped_bit_of_a_snapshot_is_placed() {
+        let target = SnapshotTarget::new(12 * 1024);
         let tally = target
             .flip_each(0..target.bits(), &mut || {})
             .unwrap_or_else(|broken| panic!("{broken}"));

@@ -144,7 +144,7 @@ impl Log {
         // A missing entry does not contradict the snapshot; what follows it was appended to the
         // log that it belonged to.
         let keep =
-            index.term(at) == term || index.is_missing(at) || mutant!(ConflictKeptBehindImage);
+            index.term(at) == term || index.is_missing(at) || mutant!(ConflictKeptBehindSnapshot);
         index.hard_state = checkpoint.hard_state;
         index.configuration = checkpoint.configuration;
         index.compact(at, term, keep);
@@ -155,7 +155,7 @@ impl Log {
         self.write_checkpoint(shard, !keep);
         self.find_oldest();
         if at > before {
-            self.carry_after_image();
+            self.carry_after_snapshot();
         }
         if mutant!(SegmentFreedEarly) {
             self.segments.free_below(self.oldest);

@@ -87,7 +87,7 @@ impl Carry {
 
 impl Log {
     /// A snapshot has made entries needless, perhaps most of a log that is full: and there no segment ends.
-    pub(crate) fn carry_after_image(&mut self) {
+    pub(crate) fn carry_after_snapshot(&mut self) {
         self.carry.allowance = self.carry.allowance.max(self.config.segment_bytes);
         self.carry_if_short();
     }

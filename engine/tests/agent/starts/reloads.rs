@@ -208,12 +208,12 @@ fn a_reload_brings_other_bounds_for_compaction() {
         let path = format!("/v1/kv/{at}");
         assert!(http.put(&path, &[b'x'; 1000]).unwrap().is_true());
     }
-    let images = || -> usize {
+    let snapshots = || -> usize {
         let homes = fs::read_dir(dir.path()).unwrap().flatten();
-        let images = homes.filter_map(|home| fs::read_dir(home.path().join("images")).ok());
-        images.flatten().count()
+        let snapshots = homes.filter_map(|home| fs::read_dir(home.path().join("images")).ok());
+        snapshots.flatten().count()
     };
-    assert_eq!(images(), 0, "20 entries are no reason for an image");
+    assert_eq!(snapshots(), 0, "20 entries are no reason for a snapshot");
     let keys = json!({
         "ports": ports, "raft_snapshot_threshold": 5, "raft_snapshot_interval": "10ms",
         "raft_trailing_logs": 3,
@@ -223,6 +223,6 @@ fn a_reload_brings_other_bounds_for_compaction() {
     agent.wait_for_output(
         "changed=raft_snapshot_threshold, raft_snapshot_interval, raft_trailing_logs",
     );
-    wait_for("an image", || check(images() > 0, || "none".into()));
+    wait_for("a snapshot", || check(snapshots() > 0, || "none".into()));
     agent.end(libc::SIGINT);
 }

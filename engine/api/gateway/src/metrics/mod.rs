@@ -53,9 +53,9 @@ pub enum Timed {
     /// As a follower: a durable write of the log.
     FollowerWrite,
     /// A snapshot was written.
-    ImageWritten,
+    SnapshotWritten,
     /// The same under Consul's other name: taking a view of the state takes no time.
-    ImageTaken,
+    SnapshotTaken,
     /// A DNS question about a name in the domain was resolved.
     DnsDomainQuery,
     /// A reverse DNS question was resolved.

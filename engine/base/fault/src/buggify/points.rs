@@ -39,7 +39,7 @@ points! {
     ElectionsCollide: 8, "A server waits no longer for its leader than any other may.";
     AppliedSingly: 2, "Committed entries are handed out one at a time.";
     // Snapshots.
-    ImageEarly: 4, "A snapshot is made of a state that has hardly changed.";
+    SnapshotEarly: 4, "A snapshot is made of a state that has hardly changed.";
     SliceShort: 4, "A snapshot is written a row at a time.";
     PieceShort: 4, "A follower is given a few bytes of a snapshot at a time.";
     // The state machine. All servers must agree on it: armed, it strikes always.

@@ -68,7 +68,7 @@ mutants! {
     VoteFreedWithSegment: "one vote in a term", "The head of a segment does not repeat the hard states, which go with older segments.";
     SegmentFreedEarly: "what is needed is kept", "Segments are freed before the checkpoint that frees them is durable.";
     CutForgotten: "log matching", "Recovery keeps entries that a checkpoint has cut off.";
-    ConflictKeptBehindImage: "log matching", "An installed snapshot leaves the entries of another history behind it.";
+    ConflictKeptBehindSnapshot: "log matching", "An installed snapshot leaves the entries of another history behind it.";
     DoubtForgotten: "a damaged server does not vote", "A server takes part although its hard state is in doubt.";
     RepairFromAnyLeader: "a repair restores what was acknowledged", "A deposed leader's log repairs a damaged tail.";
     LateAnswerTaken: "a repair restores what was acknowledged", "A shard that is repaired takes a leader's late answer for its tail.";
@@ -111,11 +111,11 @@ mutants! {
     LeaseKeptInTransfer: "no stale read", "A leader keeps its lease after it has told a follower to campaign.";
     RepairAsksOldVoters: "a repair restores what was acknowledged", "A server under repair asks the voters of its own peer set only.";
     // Snapshots.
-    ImageNamedEarly: "a snapshot is complete before use", "The checkpoint is written before the snapshot has its name.";
-    ImageNotFlushed: "a snapshot is complete before use", "A snapshot gets its name without a flush.";
-    ImageAheadOfItself: "a snapshot holds what it claims", "A snapshot claims to hold the last entry of the log.";
+    SnapshotNamedEarly: "a snapshot is complete before use", "The checkpoint is written before the snapshot has its name.";
+    SnapshotNotFlushed: "a snapshot is complete before use", "A snapshot gets its name without a flush.";
+    SnapshotAheadOfItself: "a snapshot holds what it claims", "A snapshot claims to hold the last entry of the log.";
     AppliedIndexBehindState: "nothing is applied twice", "A snapshot claims to hold one entry less than it does.";
-    ImageMissesRow: "a snapshot holds what it claims", "A table of one row is left out of snapshots.";
+    SnapshotMissesRow: "a snapshot holds what it claims", "A table of one row is left out of snapshots.";
     InstallAckedEarly: "a snapshot is complete before use", "A snapshot is acknowledged before its checkpoint is durable.";
     // Responses to clients.
     TicketTermIgnored: "acknowledged is decided", "A write is acknowledged when any entry is applied at its index.";

@@ -42,7 +42,7 @@ pub struct RaftMetrics {
     /// Number of entries in the last commit.
     committed: u64,
     /// The last entry of the snapshot that is being written, and since when, ns.
-    image: Option<(Index, u64)>,
+    snapshot: Option<(Index, u64)>,
 }
 
 impl RaftMetrics {
@@ -73,24 +73,24 @@ impl RaftMetrics {
     }
 
     /// Observes, after a turn, the last index of the snapshot being written and of the newest one.
-    pub fn observe_images(
+    pub fn observe_snapshots(
         &mut self,
         now_ns: u64,
         written: Option<Index>,
         newest: Index,
         meter: &Meter,
     ) {
-        if self.image.map(|(index, _)| index) == written {
+        if self.snapshot.map(|(index, _)| index) == written {
             return;
         }
-        let before = std::mem::replace(&mut self.image, written.map(|index| (index, now_ns)));
+        let before = std::mem::replace(&mut self.snapshot, written.map(|index| (index, now_ns)));
         // An aborted snapshot has not become the newest.
         if let Some((index, since_ns)) = before
             && newest >= index
         {
             let took = Duration::from_nanos(now_ns.saturating_sub(since_ns));
-            meter.took(Timed::ImageWritten, took, 1);
-            meter.took(Timed::ImageTaken, took, 1);
+            meter.took(Timed::SnapshotWritten, took, 1);
+            meter.took(Timed::SnapshotTaken, took, 1);
         }
     }
 
@@ -200,7 +200,7 @@ mod tests {
 
     /// The metrics show a leader that falls silent, and how long snapshots take.
     #[test]
-    fn lost_leaders_and_images_are_measured() {
+    fn lost_leaders_and_snapshots_are_measured() {
         let meter = Meter::default();
         let mut raft_metrics = RaftMetrics::default();
         let at = |leads, is_led, term| Seen {
@@ -231,7 +231,7 @@ mod tests {
             // The disk was full.
             (11_000, None, 7),
         ] {
-            raft_metrics.observe_images(now_ns, written.map(Index), Index(newest), &meter);
+            raft_metrics.observe_snapshots(now_ns, written.map(Index), Index(newest), &meter);
         }
         let Figures { times, counts } = meter.meters().totals();
         let counted = |what: Counted| counts[what as usize];
@@ -239,7 +239,7 @@ mod tests {
             (counted(Counted::LeaderSilent), counted(Counted::GaveUp)),
             (1, 1)
         );
-        let snapshots = &times[Timed::ImageWritten as usize];
+        let snapshots = &times[Timed::SnapshotWritten as usize];
         assert_eq!((snapshots.count, snapshots.sum_us), (1, 7));
     }
 }

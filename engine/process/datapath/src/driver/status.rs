@@ -225,8 +225,13 @@ impl StatusCache {
             let mut pulses = self.pulses.borrow_mut();
             let raft_metrics = pulses.entry(*shard).or_default();
             raft_metrics.observe(now_ns, member.replica(), &self.meter);
-            let (newest, _) = member.replica().image_entry();
-            raft_metrics.observe_images(now_ns, member.written_image(), newest, &self.meter);
+            let (newest, _) = member.replica().snapshot_entry();
+            raft_metrics.observe_snapshots(
+                now_ns,
+                member.snapshot_being_written(),
+                newest,
+                &self.meter,
+            );
             if shard.0 == 0 {
                 let is_behind = member.replica().is_behind();
                 if self.is_behind() != is_behind {

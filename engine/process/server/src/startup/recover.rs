@@ -64,7 +64,7 @@ pub(super) fn log_config(config: &AgentConfig) -> LogConfig {
     }
 }
 
-pub(crate) fn image_config(config: &AgentConfig, id: ServerId) -> SnapshotConfig {
+pub(crate) fn snapshot_config(config: &AgentConfig, id: ServerId) -> SnapshotConfig {
     // Between one and two intervals, as in Consul, and different for each server, so that they do not all write
     // snapshots at once.
     let stretch = 1.0 + (id.0 % 1024) as f64 / 1024.0;
@@ -211,7 +211,7 @@ impl Opened {
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
             restarted,
             trailing_entries_max: config.raft.trailing_logs,
-            snapshots: image_config(config, id),
+            snapshots: snapshot_config(config, id),
             history_bytes_max: config.watch_history_bytes,
             membership: Settings {
                 profile: profile(config),

@@ -396,7 +396,7 @@ impl Replica {
             return;
         }
         // In the same `Ready` as the snapshot, the entries would be written before the log is reset to it.
-        if kind == MessageType::MsgAppend && self.has_pending_image() {
+        if kind == MessageType::MsgAppend && self.has_pending_snapshot() {
             return;
         }
         // A vote counts only for the process that requested it. After log damage, a candidate may have
@@ -572,7 +572,7 @@ impl Replica {
     }
 
     /// Reports whether a follower installed the snapshot that it was offered.
-    pub fn report_image(&mut self, peer: ServerId, installed: bool) {
+    pub fn report_snapshot(&mut self, peer: ServerId, installed: bool) {
         let status = if installed {
             raft::SnapshotStatus::Finish
         } else {
@@ -700,8 +700,8 @@ impl Replica {
     }
 
     /// The last entry that the newest snapshot holds; zeros where there is none.
-    pub fn image_entry(&self) -> (Index, Term) {
-        self.node.store().image_entry()
+    pub fn snapshot_entry(&self) -> (Index, Term) {
+        self.node.store().snapshot_entry()
     }
 
     /// Term, vote and commit index as raft-rs has them; not necessarily durable.
@@ -710,7 +710,7 @@ impl Replica {
     }
 
     /// Whether raft-rs accepted a snapshot that the next drain will hand out.
-    pub fn has_pending_image(&self) -> bool {
+    pub fn has_pending_snapshot(&self) -> bool {
         self.node
             .snap()
             .is_some_and(|snapshot| !snapshot.is_empty())

@@ -26,6 +26,6 @@ impl Replica {
 
     /// Whether this server may campaign when its leader tells it to.
     pub(super) fn can_take_over(&self) -> bool {
-        self.can_campaign() && self.installed.is_none() && !self.has_pending_image()
+        self.can_campaign() && self.installed.is_none() && !self.has_pending_snapshot()
     }
 }

@@ -82,14 +82,14 @@ fn delayed_messages_and_replaced_uncommitted_entries_are_no_fork() {
 fn a_snapshot_offer_names_the_first_entry_of_the_leaders_term() {
     let mut rig = Rig::new(3);
     rig.lead();
-    let image = crate::SnapshotDescriptor {
+    let snapshot = crate::SnapshotDescriptor {
         index: Index(2),
         term: Term(2),
         configuration: Bytes::new(),
     };
     let conf_state = rig.replica.configuration().conf_state();
     rig.replica.set_trailing_entries_max(0);
-    rig.replica.store_mut().offer_image(image, conf_state);
+    rig.replica.store_mut().offer_snapshot(snapshot, conf_state);
     rig.replica.store_mut().compact(Index(3));
     rig.take(3, of_kind(MsgHeartbeatResponse, 2, 0, 0));
     let sent = rig.drain().send.into_iter().map(|it| it.envelope.message);

@@ -232,9 +232,9 @@ fn a_change_is_committed_by_the_old_voters_and_the_next_waits_for_it() {
 fn a_new_member_installs_a_snapshot_from_before_it_joined() {
     let mut rig = Rig::of(set(12, &[2, 3], &[1]));
     let mut offer = of_kind(MsgSnapshot, 2, 0, 0);
-    let image = offer.mut_snapshot().mut_metadata();
-    (image.index, image.term) = (9, 2);
-    image.mut_conf_state().voters = vec![2, 3];
+    let metadata = offer.mut_snapshot().mut_metadata();
+    (metadata.index, metadata.term) = (9, 2);
+    metadata.mut_conf_state().voters = vec![2, 3];
     rig.take(2, offer);
     assert!(rig.drain_stalled().install);
     rig.replica.adopt(&set(0, &[2, 3], &[]));

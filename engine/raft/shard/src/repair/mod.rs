@@ -30,7 +30,7 @@ pub fn damaged(recovered: &Recovered, shards: &[ShardId]) -> Vec<ShardId> {
 
 /// Lets a shard's log begin after a newer intact snapshot that is stored beside the lost one. Returns
 /// whether there was one; then the shard may be opened.
-pub fn adopt_image(
+pub fn adopt_snapshot(
     shard: ShardId,
     cluster: ClusterId,
     log: &mut Log,

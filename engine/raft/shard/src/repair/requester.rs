@@ -33,8 +33,8 @@ use curia_io::Disk;
 use curia_snapshot::names::SnapshotName;
 use curia_wal::{Checkpoint, Entry, Gap, HardState, Log};
 use wire::{
-    EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, Index, PeerSet, PeerSetStatus, ServerId,
-    ShardId, Term,
+    EntriesChunk, EntriesFetch, Index, PeerSet, PeerSetStatus, ServerId, ShardId, SnapshotChunk,
+    SnapshotFetch, Term,
 };
 
 use super::{
@@ -54,7 +54,7 @@ pub enum RepairRequest {
     /// Requests entries from every other member.
     Entries(EntriesFetch),
     /// Requests a snapshot piece from the given server.
-    Image(ServerId, ImageFetch),
+    Snapshot(ServerId, SnapshotFetch),
 }
 
 /// A peer's answer to a repair request.
@@ -63,7 +63,7 @@ pub enum PeerResponse {
     /// Entries, or a refusal.
     Entries(EntriesChunk),
     /// A piece of a snapshot.
-    Image(ImageChunk, Bytes),
+    Snapshot(SnapshotChunk, Bytes),
 }
 
 /// A shard under repair.
@@ -77,7 +77,7 @@ pub struct ShardRepair {
     /// The other voters' answers.
     voters: Voters,
     /// The snapshot that precedes the log is lost.
-    lacks_image: bool,
+    lacks_snapshot: bool,
     /// First entry wanted of the leader's log, for a damaged tail.
     tail_first: Index,
     /// The leader whose log is being copied, and its term.
@@ -99,7 +99,7 @@ pub struct ShardRepair {
 
 impl ShardRepair {
     /// Starts the repair of a shard. The caller must flush the log before sending any request. `first_round`
-    /// is random; `lacks_image` means that the snapshot that precedes the log is lost. `joined` is the peer set that
+    /// is random; `lacks_snapshot` means that the snapshot that precedes the log is lost. `joined` is the peer set that
     /// this server started with, for a log that has lost its own.
     pub fn new(
         shard: ShardId,
@@ -107,7 +107,7 @@ impl ShardRepair {
         joined: &PeerSet,
         log: &mut Log,
         first_round: u64,
-        lacks_image: bool,
+        lacks_snapshot: bool,
     ) -> Self {
         if log.recovered(shard).is_none() {
             // Every record of the shard is lost, including its vote.
@@ -132,7 +132,7 @@ impl ShardRepair {
             voters: Voters::new(own, &Configuration::of(&peers), first_round),
             peers,
             unsettled: BTreeSet::new(),
-            lacks_image,
+            lacks_snapshot,
             tail_first: Index(0),
             leader: None,
             tail_next: Index(0),
@@ -149,7 +149,9 @@ impl ShardRepair {
 
     /// Whether the repair is complete.
     pub fn is_whole(&self, log: &Log) -> bool {
-        log.gaps(self.shard).is_empty() && !log.hard_state_in_doubt(self.shard) && !self.lacks_image
+        log.gaps(self.shard).is_empty()
+            && !log.hard_state_in_doubt(self.shard)
+            && !self.lacks_snapshot
     }
 
     /// The leader whose log replaces this log's tail, and its term.
@@ -188,13 +190,13 @@ impl ShardRepair {
     /// The repair status, for the operator.
     pub fn describe(&self, log: &Log) -> String {
         let gaps: Vec<String> = log.gaps(self.shard).iter().map(spell).collect();
-        let image = match (&self.pull, self.lacks_image) {
+        let snapshot = match (&self.pull, self.lacks_snapshot) {
             (Some(pull), _) => format!("fetching {}", pull.name.index),
             (None, true) => "wanted".to_owned(),
             (None, false) => "none".to_owned(),
         };
         format!(
-            "shard={} missing=[{}] image={image} hard_state_in_doubt={} {}",
+            "shard={} missing=[{}] image={snapshot} hard_state_in_doubt={} {}",
             self.shard,
             gaps.join(", "),
             log.hard_state_in_doubt(self.shard),
@@ -205,7 +207,7 @@ impl ShardRepair {
     /// The request to send now.
     pub fn question(&self, log: &Log) -> RepairRequest {
         if let Some(pull) = &self.pull {
-            return RepairRequest::Image(pull.from, pull.wanted());
+            return RepairRequest::Snapshot(pull.from, pull.wanted());
         }
         let any = EntriesFetch {
             first: self.tail_next,
@@ -213,8 +215,8 @@ impl ShardRepair {
             ..EntriesFetch::default()
         };
         RepairRequest::Entries(match closed_gap(log, self.shard) {
-            _ if self.lacks_image => EntriesFetch {
-                first: lost_image(log, self.shard),
+            _ if self.lacks_snapshot => EntriesFetch {
+                first: lost_snapshot(log, self.shard),
                 image: true,
                 ..any
             },
@@ -245,7 +247,7 @@ impl ShardRepair {
         }
         let useful = match response {
             PeerResponse::Entries(chunk) => self.take_entries(log, from, &chunk),
-            PeerResponse::Image(chunk, bytes) => {
+            PeerResponse::Snapshot(chunk, bytes) => {
                 self.take_piece(log, snapshots, from, &chunk, &bytes)?
             }
         };
@@ -301,7 +303,7 @@ impl ShardRepair {
         if chunk.refused {
             return self.take_refusal(log, from, chunk, gap);
         }
-        if self.lacks_image {
+        if self.lacks_snapshot {
             // The answer to an earlier request.
             return false;
         }
@@ -341,7 +343,7 @@ impl ShardRepair {
         gap: Option<(Gap, (Index, Term))>,
     ) -> bool {
         let wanted = match gap {
-            _ if self.lacks_image => lost_image(log, self.shard),
+            _ if self.lacks_snapshot => lost_snapshot(log, self.shard),
             Some((gap, _)) => gap.first,
             None => self.tail_next,
         };
@@ -417,7 +419,7 @@ impl ShardRepair {
         log: &mut Log,
         snapshots: &dyn Disk,
         from: ServerId,
-        chunk: &ImageChunk,
+        chunk: &SnapshotChunk,
         bytes: &Bytes,
     ) -> Result<bool, String> {
         let Some(pull) = &mut self.pull else {
@@ -428,7 +430,7 @@ impl ShardRepair {
             Ok(Progress::Piece) => self.silent_rounds = 0,
             Ok(Progress::Whole(meta)) => {
                 self.pull = None;
-                self.lacks_image &= meta.index < lost_image(log, self.shard);
+                self.lacks_snapshot &= meta.index < lost_snapshot(log, self.shard);
                 snapshot::install(self.shard, log, meta)?;
                 if let Some(peers) = stored_peer_set(log, self.shard) {
                     self.learn(log, &peers);
@@ -500,7 +502,7 @@ fn restore_beginning(shard: ShardId, peers: &PeerSet, log: &mut Log) {
 }
 
 /// Last index of the snapshot that precedes the log.
-fn lost_image(log: &Log, shard: ShardId) -> Index {
+fn lost_snapshot(log: &Log, shard: ShardId) -> Index {
     Index(log.first_index(shard).0 - 1)
 }
 

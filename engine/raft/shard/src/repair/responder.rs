@@ -17,7 +17,8 @@ use curia_io::Disk;
 use curia_snapshot::{names::SnapshotName, stored, stored::StoredError};
 use curia_wal::Log;
 use wire::{
-    EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, PeerSetStatus, ShardId, WireEntry, limits,
+    EntriesChunk, EntriesFetch, PeerSetStatus, ShardId, SnapshotChunk, SnapshotFetch, WireEntry,
+    limits,
 };
 
 use crate::{Transfer, open::stored_peer_set, same_entries, wire_entry};
@@ -29,7 +30,7 @@ pub struct RepairResponder<'a> {
     /// The log's directory.
     pub log_disk: &'a dyn Disk,
     /// The snapshot directory.
-    pub image_disk: &'a dyn Disk,
+    pub snapshot_disk: &'a dyn Disk,
     /// Cached verification results of the snapshots.
     pub verified: &'a mut Verified,
 }
@@ -63,18 +64,18 @@ impl RepairResponder<'_> {
         }
         chunk.refused = true;
         chunk.reason = "this server is under repair itself".to_owned();
-        if let Some(image) = self.image(shard, fetch) {
-            (chunk.image_index, chunk.image_term) = (image.index, image.term);
+        if let Some(snapshot) = self.snapshot(shard, fetch) {
+            (chunk.image_index, chunk.image_term) = (snapshot.index, snapshot.term);
         }
         Transfer::EntriesChunk(chunk, peers)
     }
 
     /// The newest intact snapshot that holds what is requested.
-    fn image(&mut self, shard: ShardId, fetch: &EntriesFetch) -> Option<SnapshotName> {
+    fn snapshot(&mut self, shard: ShardId, fetch: &EntriesFetch) -> Option<SnapshotName> {
         if fetch.is_for_tail() {
             return None;
         }
-        let snapshots = stored::list(self.image_disk, shard).ok()?;
+        let snapshots = stored::list(self.snapshot_disk, shard).ok()?;
         let mut names = snapshots.into_iter().map(|(name, _)| name);
         names.rfind(|name| name.index >= fetch.first && self.is_whole(*name))
     }
@@ -83,7 +84,7 @@ impl RepairResponder<'_> {
         if let Some(whole) = self.verified.get(&name) {
             return *whole;
         }
-        match stored::load(self.image_disk, name) {
+        match stored::load(self.snapshot_disk, name) {
             // Not cached: the next read may succeed.
             Err(StoredError::Lost(_) | StoredError::Refused(_)) => false,
             loaded => *self.verified.entry(name).or_insert(loaded.is_ok()),
@@ -103,18 +104,18 @@ impl RepairResponder<'_> {
     }
 
     /// A piece of a snapshot, or a chunk marked `missing` if it cannot be read here.
-    pub fn piece(&self, shard: ShardId, fetch: &ImageFetch) -> Transfer {
+    pub fn piece(&self, shard: ShardId, fetch: &SnapshotFetch) -> Transfer {
         let (index, term, offset) = (fetch.index, fetch.term, fetch.offset);
         let file = SnapshotName { shard, index, term }.file_name();
         let read = || {
-            let total = self.image_disk.length(&file).ok()??;
+            let total = self.snapshot_disk.length(&file).ok()??;
             let length = total.checked_sub(offset)?.min(u64::from(fetch.length));
             let mut bytes = vec![0; length as usize];
-            self.image_disk.read_at(&file, offset, &mut bytes).ok()?;
+            self.snapshot_disk.read_at(&file, offset, &mut bytes).ok()?;
             Some((total, Bytes::from(bytes)))
         };
         let (total, bytes) = read().unwrap_or((offset, Bytes::new()));
-        let chunk = ImageChunk {
+        let chunk = SnapshotChunk {
             index,
             term,
             offset,
@@ -122,6 +123,6 @@ impl RepairResponder<'_> {
             crc: crc32c::crc32c(&bytes),
             missing: bytes.is_empty(),
         };
-        Transfer::ImageChunk(chunk, bytes)
+        Transfer::SnapshotChunk(chunk, bytes)
     }
 }

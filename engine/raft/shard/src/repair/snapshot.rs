@@ -17,7 +17,7 @@ use curia_snapshot::{
     stored::StoredError,
 };
 use curia_wal::{Checkpoint, HardState, Log};
-use wire::{ClusterId, ImageChunk, ImageFetch, Index, PeerSet, ServerId, ShardId, limits};
+use wire::{ClusterId, Index, PeerSet, ServerId, ShardId, SnapshotChunk, SnapshotFetch, limits};
 
 use crate::open::stored_peer_set;
 
@@ -64,12 +64,12 @@ impl Pull {
     }
 
     /// The next piece wanted.
-    pub fn wanted(&self) -> ImageFetch {
-        ImageFetch {
+    pub fn wanted(&self) -> SnapshotFetch {
+        SnapshotFetch {
             index: self.name.index,
             term: self.name.term,
             offset: self.offset,
-            length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
+            length: limits::SNAPSHOT_CHUNK_BYTES_MAX as u32,
         }
     }
 
@@ -78,7 +78,7 @@ impl Pull {
         &mut self,
         disk: &dyn Disk,
         from: ServerId,
-        chunk: &ImageChunk,
+        chunk: &SnapshotChunk,
         bytes: &Bytes,
     ) -> Result<Progress, String> {
         let asked = (self.from, self.name.index, self.name.term, self.offset);
@@ -131,7 +131,7 @@ pub(crate) fn adopt(
     log: &mut Log,
     disk: &dyn Disk,
 ) -> Result<bool, String> {
-    let snapshots = stored::list(disk, shard).map_err(|error| format!("images: {error}"))?;
+    let snapshots = stored::list(disk, shard).map_err(|error| format!("snapshots: {error}"))?;
     let newer = |name: &SnapshotName| name.index >= log.first_index(shard);
     let names: Vec<SnapshotName> = snapshots.iter().rev().map(|(name, _)| *name).collect();
     for name in names.into_iter().take_while(newer) {

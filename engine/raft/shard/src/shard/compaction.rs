@@ -85,7 +85,7 @@ impl Shard {
     fn checkpoint(&self, log: &Log, index: Index, term: Term) -> Checkpoint {
         let state = self.replica.hard_state();
         assert!(
-            index <= state.commit || mutant!(ImageAheadOfItself),
+            index <= state.commit || mutant!(SnapshotAheadOfItself),
             "a snapshot holds only committed entries"
         );
         let known = log.hard_state(self.shard).commit.max(index);
@@ -103,7 +103,7 @@ impl Shard {
     fn offer(&mut self, name: SnapshotName) {
         let conf_state = self.replica.configuration().conf_state();
         let store = self.replica.store_mut();
-        store.offer_image(descriptor(name), conf_state);
+        store.offer_snapshot(descriptor(name), conf_state);
     }
 
     /// Begins a snapshot if one is due, removes old snapshots and ends idle transfers. `durable` is the log's
@@ -120,17 +120,17 @@ impl Shard {
         self.snapshots.serve_waiting(now_ns, effects);
         self.snapshots.release(durable, effects);
         for server in self.snapshots.take_idle(now_ns) {
-            let needed = |image: SnapshotName| self.replica.matched(server) < image.index;
+            let needed = |snapshot: SnapshotName| self.replica.matched(server) < snapshot.index;
             if self.replica.is_leader() && self.snapshots.newest().is_some_and(needed) {
                 self.snapshots.gave_up();
             }
-            self.replica.report_image(server, false);
+            self.replica.report_snapshot(server, false);
         }
-        let wanted = self.replica.store().take_image_wanted();
+        let wanted = self.replica.store().take_snapshot_wanted();
         if self.snapshots.is_due(now_ns, wanted, pinned) {
             let configuration = self.replica.peer_set().encode();
             let mut view = self.fsm.view();
-            if mutant!(ImageAheadOfItself) {
+            if mutant!(SnapshotAheadOfItself) {
                 view.index = self.replica.last_index();
             }
             self.snapshots
@@ -152,7 +152,7 @@ impl Shard {
             SnapshotEvent::Received(boxed) => {
                 let (from, message) = *boxed;
                 self.replica.step(now_ns, from, message);
-                if !self.replica.has_pending_image() {
+                if !self.replica.has_pending_snapshot() {
                     self.snapshots.drop_loaded(effects);
                 }
             }
@@ -165,7 +165,7 @@ impl Shard {
     }
 
     /// The last entry of the snapshot that is being written.
-    pub fn written_image(&self) -> Option<Index> {
+    pub fn snapshot_being_written(&self) -> Option<Index> {
         self.snapshots.written()
     }
 

@@ -73,7 +73,7 @@ impl Shard {
             raft_applied == applied || persisted < applied && applied == snapshot,
             [raft_applied, applied, persisted, snapshot]
         );
-        let (offered, written) = (replica.image_entry().0, self.snapshots.written());
+        let (offered, written) = (replica.snapshot_entry().0, self.snapshots.written());
         invariant!(
             self,
             "followers are offered the newest snapshot",

@@ -32,7 +32,7 @@ use curia_snapshot::{
 };
 use scrub::Scrub;
 use sending::Throttle;
-use wire::{ClusterId, ImageChunk, Index, Lsn, RaftEnvelope, ServerId, ShardId};
+use wire::{ClusterId, Index, Lsn, RaftEnvelope, ServerId, ShardId, SnapshotChunk};
 use writing::Writing;
 
 use crate::event::{Effects, Notice, Transfer};
@@ -82,7 +82,7 @@ enum Purpose {
     Publish(SnapshotName),
     Serve {
         to: ServerId,
-        chunk: ImageChunk,
+        chunk: SnapshotChunk,
     },
     /// Holds the attempt number, since the write may complete long after another attempt has begun.
     Receive(u64),
@@ -180,7 +180,7 @@ pub struct Snapshots {
     begun_bytes: u64,
     /// Whether something may have been deleted since then.
     shrunk: bool,
-    image_bytes: u64,
+    newest_bytes: u64,
     /// When the last snapshot was complete, ns.
     written_ns: u64,
     /// Whether the last attempt to store a snapshot ran out of space.
@@ -199,7 +199,7 @@ const SILENCES_MAX: u32 = 2;
 const LOG_PERCENT_MAX: u64 = 225;
 
 /// Snapshots kept on disk: the newest, and the one before it that a follower may be pulling.
-pub const IMAGES_KEPT_MAX: usize = 2;
+pub const SNAPSHOTS_KEPT_MAX: usize = 2;
 
 impl Snapshots {
     /// `kept`: the snapshots on disk that the log's checkpoint names, with their sizes in bytes.
@@ -209,7 +209,7 @@ impl Snapshots {
         config: SnapshotConfig,
         kept: Vec<(SnapshotName, u64)>,
     ) -> Self {
-        let image_bytes = kept.last().map_or(0, |(_, bytes)| *bytes);
+        let newest_bytes = kept.last().map_or(0, |(_, bytes)| *bytes);
         Self {
             shard,
             shards: 1,
@@ -235,9 +235,9 @@ impl Snapshots {
             applied_bytes: 0,
             applied_entries: 0,
             applied_bytes_total: 0,
-            begun_bytes: image_bytes,
+            begun_bytes: newest_bytes,
             shrunk: false,
-            image_bytes,
+            newest_bytes,
             written_ns: 0,
             out_of_space: false,
             next_check_ns: 0,
@@ -312,10 +312,10 @@ impl Snapshots {
             self.next_check_ns = now_ns + self.config.interval_ns;
         }
         let many = is_check_due && self.applied_entries >= self.config.threshold_entries;
-        let is_small = self.image_bytes <= self.config.threshold_bytes;
-        let outgrown = many && is_small && self.applied_bytes >= self.image_bytes / 2
+        let is_small = self.newest_bytes <= self.config.threshold_bytes;
+        let outgrown = many && is_small && self.applied_bytes >= self.newest_bytes / 2
             || self.applied_bytes >= self.due_bytes()
-            || self.applied_entries > 1 && buggify!(ImageEarly);
+            || self.applied_entries > 1 && buggify!(SnapshotEarly);
         self.writing.is_none()
             && self.receiving.is_none()
             && self.loaded.is_none()
@@ -326,7 +326,7 @@ impl Snapshots {
     /// The length of the log at which a snapshot is due, bytes. A jitter takes off up to a third. It is drawn
     /// again for each snapshot, so that two servers with similar draws do not stay in step.
     fn due_bytes(&self) -> u64 {
-        let most = (self.image_bytes / 100 * LOG_PERCENT_MAX).max(self.config.threshold_bytes);
+        let most = (self.newest_bytes / 100 * LOG_PERCENT_MAX).max(self.config.threshold_bytes);
         let last = self.newest().map_or(0, |name| name.index.0);
         let draw = Rng(Rng(self.jitter_seed).next() ^ last).next();
         most - most / 3 / 256 * (draw % 256)
@@ -372,7 +372,7 @@ impl Snapshots {
                 let bytes = result.unwrap_or_default();
                 chunk.missing = bytes.is_empty();
                 chunk.crc = crc32c::crc32c(&bytes);
-                let transfer = Transfer::ImageChunk(chunk, bytes);
+                let transfer = Transfer::SnapshotChunk(chunk, bytes);
                 effects.transfers.push((to, self.shard, transfer));
             }
             (
@@ -437,7 +437,7 @@ impl Snapshots {
     /// The checkpoint of this snapshot is in the log, as part of the batch `checkpoint`: older snapshots may
     /// go once that is durable.
     pub fn keep(&mut self, name: SnapshotName, bytes: u64, checkpoint: Lsn) {
-        (self.image_bytes, self.begun_bytes) = (bytes, bytes);
+        (self.newest_bytes, self.begun_bytes) = (bytes, bytes);
         (self.checkpoint, self.out_of_space) = (checkpoint, false);
         self.rewrites = if self.is_in_doubt() {
             self.rewrites + 1
@@ -450,7 +450,7 @@ impl Snapshots {
         // A snapshot that was in doubt may have been rewritten under the same name.
         self.kept.retain(|(kept, _)| *kept != name);
         self.kept.push((name, bytes));
-        self.keep_at_most(IMAGES_KEPT_MAX);
+        self.keep_at_most(SNAPSHOTS_KEPT_MAX);
     }
 
     fn keep_at_most(&mut self, count: usize) {
@@ -473,8 +473,8 @@ impl Snapshots {
     }
 
     /// Size of the newest snapshot written here, bytes.
-    pub fn image_bytes(&self) -> u64 {
-        self.image_bytes
+    pub fn newest_bytes(&self) -> u64 {
+        self.newest_bytes
     }
 }
 

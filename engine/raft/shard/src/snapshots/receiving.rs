@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use curia_io::FileOp;
 use curia_snapshot::{format::SnapshotLoader, names::SnapshotName};
-use wire::{ImageChunk, ImageFetch, Index, RaftEnvelope, ServerId, Term, limits};
+use wire::{Index, RaftEnvelope, ServerId, SnapshotChunk, SnapshotFetch, Term, limits};
 
 use super::{Loaded, Purpose, Receiving, Snapshots, Writing};
 use crate::event::{Effects, Notice, Transfer};
@@ -95,7 +95,7 @@ impl Snapshots {
             receiving.requested += step;
             effects
                 .transfers
-                .push((receiving.from, self.shard, Transfer::ImageFetch(fetch)));
+                .push((receiving.from, self.shard, Transfer::SnapshotFetch(fetch)));
         }
     }
 
@@ -113,7 +113,7 @@ impl Snapshots {
         &mut self,
         now_ns: u64,
         from: ServerId,
-        chunk: &ImageChunk,
+        chunk: &SnapshotChunk,
         bytes: Bytes,
         effects: &mut Effects,
     ) {
@@ -264,17 +264,17 @@ impl Snapshots {
             let offset = receiving.offset.max(receiving.stored);
             receiving.repeated_ns = now_ns;
             (receiving.requested, receiving.piece_bytes) = (offset + 1, None);
-            let fetch = Transfer::ImageFetch(fetch(name, offset));
+            let fetch = Transfer::SnapshotFetch(fetch(name, offset));
             effects.transfers.push((receiving.from, shard, fetch));
         }
     }
 }
 
-fn fetch(name: SnapshotName, offset: u64) -> ImageFetch {
-    ImageFetch {
+fn fetch(name: SnapshotName, offset: u64) -> SnapshotFetch {
+    SnapshotFetch {
         index: name.index,
         term: name.term,
         offset,
-        length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
+        length: limits::SNAPSHOT_CHUNK_BYTES_MAX as u32,
     }
 }

@@ -62,7 +62,8 @@ impl Snapshots {
         }
         receiving.storing += 1;
         let name = receiving.name.temporary_name();
-        let length = (receiving.stored - offset).min(limits::IMAGE_CHUNK_BYTES_MAX as u64) as usize;
+        let length =
+            (receiving.stored - offset).min(limits::SNAPSHOT_CHUNK_BYTES_MAX as u64) as usize;
         let token = self.token(Purpose::Reload(attempt));
         effects.files.push(FileOp::Read {
             name,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use curia_fault::buggify;
 use curia_io::FileOp;
 use curia_snapshot::names::SnapshotName;
-use wire::{ImageChunk, ImageFetch, ServerId, limits};
+use wire::{ServerId, SnapshotChunk, SnapshotFetch, limits};
 
 use super::{Purpose, SILENCES_MAX, Serving, Snapshots};
 use crate::event::{Effects, Transfer};
@@ -30,7 +30,7 @@ pub(super) struct Throttle {
     bytes_per_second: u64,
     /// When the next piece may be read, ns.
     next_ns: u64,
-    waiting: VecDeque<(ServerId, ImageFetch)>,
+    waiting: VecDeque<(ServerId, SnapshotFetch)>,
     bytes_sent: u64,
 }
 
@@ -52,9 +52,9 @@ impl Snapshots {
 
     /// Whether the newest snapshot may be damaged and should be rewritten.
     pub(super) fn is_in_doubt(&self) -> bool {
-        let (image, times) = self.silences;
+        let (snapshot, times) = self.silences;
         let borne = SILENCES_MAX.saturating_pow(1 + self.rewrites);
-        self.scrub.damaged || image.is_some() && image == self.newest() && times >= borne
+        self.scrub.damaged || snapshot.is_some() && snapshot == self.newest() && times >= borne
     }
 
     /// A follower was sent a snapshot message, or a damaged peer the name of a snapshot.
@@ -79,13 +79,19 @@ impl Snapshots {
     pub fn gave_up(&mut self) {
         let newest = self.newest();
         self.silences = match self.silences {
-            (image, times) if image == newest => (image, times + 1),
+            (snapshot, times) if snapshot == newest => (snapshot, times + 1),
             _ => (newest, 1),
         };
     }
 
     /// Serves the snapshot piece that a peer requested, as soon as the throttle allows.
-    pub fn serve(&mut self, now_ns: u64, to: ServerId, fetch: &ImageFetch, effects: &mut Effects) {
+    pub fn serve(
+        &mut self,
+        now_ns: u64,
+        to: ServerId,
+        fetch: &SnapshotFetch,
+        effects: &mut Effects,
+    ) {
         let name = self.name_in(fetch);
         if let Some(serving) = self.serving.get_mut(&to) {
             if serving.pulled.is_none() && fetch.offset > 0 {
@@ -116,7 +122,7 @@ impl Snapshots {
         }
     }
 
-    fn name_in(&self, fetch: &ImageFetch) -> SnapshotName {
+    fn name_in(&self, fetch: &SnapshotFetch) -> SnapshotName {
         SnapshotName {
             shard: self.shard,
             index: fetch.index,
@@ -125,22 +131,22 @@ impl Snapshots {
     }
 
     /// Starts to read a piece for a peer, and returns its length.
-    fn read_piece(&mut self, to: ServerId, fetch: &ImageFetch, effects: &mut Effects) -> u64 {
+    fn read_piece(&mut self, to: ServerId, fetch: &SnapshotFetch, effects: &mut Effects) -> u64 {
         let name = self.name_in(fetch);
-        let mut chunk = ImageChunk {
+        let mut chunk = SnapshotChunk {
             index: fetch.index,
             term: fetch.term,
             offset: fetch.offset,
             // Placeholder for an unknown length: the decoder rejects a piece beyond the end.
             total: fetch.offset,
-            ..ImageChunk::default()
+            ..SnapshotChunk::default()
         };
         let mut kept = self.kept.iter();
         let Some(&(_, total)) = kept.find(|it| it.0 == name && fetch.offset < it.1) else {
             chunk.missing = true;
             effects
                 .transfers
-                .push((to, self.shard, Transfer::ImageChunk(chunk, Bytes::new())));
+                .push((to, self.shard, Transfer::SnapshotChunk(chunk, Bytes::new())));
             return 0;
         };
         chunk.total = total;
@@ -148,7 +154,8 @@ impl Snapshots {
             0 => usize::MAX,
             rate => rate.div_ceil(PIECES_PER_SECOND_MIN) as usize,
         };
-        let length_max = length_max.min(buggify!(PieceShort, 100, limits::IMAGE_CHUNK_BYTES_MAX));
+        let length_max =
+            length_max.min(buggify!(PieceShort, 100, limits::SNAPSHOT_CHUNK_BYTES_MAX));
         let length = (fetch.length as usize).min(length_max);
         let left = total - fetch.offset;
         if let Some(serving) = self.serving.get_mut(&to) {

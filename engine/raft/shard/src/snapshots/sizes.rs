@@ -55,7 +55,7 @@ impl Snapshots {
 
     /// Whether a peer without room should be offered a snapshot of the state after the last deletions.
     pub fn would_help_peer(&self, now_ns: u64) -> bool {
-        let by_size_ns = self.image_bytes / FOR_PEER_BYTES_PER_SECOND * 1_000_000_000;
+        let by_size_ns = self.newest_bytes / FOR_PEER_BYTES_PER_SECOND * 1_000_000_000;
         self.shrunk && now_ns >= self.written_ns + self.config.idle_ns_max.max(by_size_ns)
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use curia_snapshot::format::SnapshotWriter;
-use wire::{ImageFetch, Index, Term};
+use wire::{Index, SnapshotFetch, Term};
 
 use super::{
     receiving::{PIECES_REQUESTED_MAX, PIECES_STORING_MAX},
@@ -11,7 +11,7 @@ use super::{
 
 const BYTES: u64 = 1 << 40;
 
-fn snapshots(threshold_entries: u64, image_bytes: u64) -> Snapshots {
+fn snapshots(threshold_entries: u64, newest_bytes: u64) -> Snapshots {
     let config = SnapshotConfig {
         threshold_entries,
         interval_ns: 100,
@@ -26,7 +26,7 @@ fn snapshots(threshold_entries: u64, image_bytes: u64) -> Snapshots {
         ShardId(0),
         ClusterId::default(),
         config,
-        vec![(name, image_bytes)],
+        vec![(name, newest_bytes)],
     )
 }
 
@@ -34,7 +34,7 @@ fn snapshots(threshold_entries: u64, image_bytes: u64) -> Snapshots {
 /// snapshots during one stalled log write, the only durable checkpoint would name a removed snapshot, and
 /// the server would not start after a power cut.
 #[test]
-fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
+fn a_snapshot_goes_only_when_no_durable_checkpoint_can_name_it() {
     let mut snapshots = snapshots(10, 0);
     let at = |index| SnapshotName {
         index: Index(index),
@@ -50,7 +50,7 @@ fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
     assert_eq!(
         removed(&mut effects),
         0,
-        "the image at 5 may be the durable one"
+        "the snapshot at 5 may be the durable one"
     );
     snapshots.release(Lsn(3), &mut effects);
     assert_eq!(
@@ -67,7 +67,7 @@ fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
 /// answers. That answer must not be taken for the new snapshot's, of which only the first piece is
 /// written.
 #[test]
-fn an_image_is_written_when_its_own_name_is_durable() {
+fn a_snapshot_is_written_when_its_own_name_is_durable() {
     let mut snapshots = snapshots(10, 0);
     let view = |index| {
         let mut view = Fsm::new().view();
@@ -91,7 +91,7 @@ fn an_image_is_written_when_its_own_name_is_durable() {
                     "it has no name yet"
                 );
             }
-            other => panic!("an image is written, then named: {other:?}"),
+            other => panic!("a snapshot is written, then named: {other:?}"),
         }
     };
     snapshots.take_loaded(&mut effects);
@@ -106,7 +106,7 @@ fn an_image_is_written_when_its_own_name_is_durable() {
         ..snapshots.kept[0].0
     }));
 }
-curia_fault::pins!(an_image_is_written_when_its_own_name_is_durable: ImageNamedEarly);
+curia_fault::pins!(a_snapshot_is_written_when_its_own_name_is_durable: SnapshotNamedEarly);
 
 /// No piece is requested while many wait for the disk, so a slow disk must not be taken for a silent leader.
 #[test]
@@ -131,7 +131,7 @@ fn a_slow_disk_is_no_silent_leader() {
 /// A received snapshot cannot be stored, and another is offered before the disk has answered everything.
 /// The late answer must not be taken for the new snapshot's.
 #[test]
-fn a_late_answer_is_not_of_the_image_that_comes_now() {
+fn a_late_answer_is_not_of_the_snapshot_that_comes_now() {
     let mut snapshots = snapshots(10, 0);
     let mut effects = Effects::default();
     let from = ServerId(2);
@@ -183,9 +183,9 @@ fn a_state_is_not_written_for_a_log_of_less_than_half_its_size() {
 
 #[test]
 fn servers_write_a_large_state_at_different_lengths_of_about_twice_its_size() {
-    const IMAGE_MIB: u64 = 400;
+    const SNAPSHOT_MIB: u64 = 400;
     let due_mib = |seed, index| {
-        let mut snapshots = snapshots(1, IMAGE_MIB << 20);
+        let mut snapshots = snapshots(1, SNAPSHOT_MIB << 20);
         (snapshots.jitter_seed, snapshots.kept[0].0.index) = (seed, Index(index));
         let is_due = |mib: &u64| {
             snapshots.count_applied(1000, 1 << 20);
@@ -205,7 +205,7 @@ fn servers_write_a_large_state_at_different_lengths_of_about_twice_its_size() {
 /// A leader whose newest snapshot is damaged on its disk writes it again, or the follower that needs it
 /// would never catch up.
 #[test]
-fn an_image_that_nobody_can_use_is_written_anew() {
+fn a_snapshot_that_nobody_can_use_is_written_anew() {
     let mut snapshots = snapshots(u64::MAX, 0);
     let mut effects = Effects::default();
     let mut view = Fsm::new().view();
@@ -246,12 +246,12 @@ fn an_image_that_nobody_can_use_is_written_anew() {
 /// A server under repair never falls silent, so its repeated requests also put a snapshot in doubt.
 /// Otherwise it would be offered the same damaged snapshot for as long as no client writes.
 #[test]
-fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
+fn a_snapshot_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
     let mut snapshots = snapshots(u64::MAX, 100);
-    let fetch = ImageFetch {
+    let fetch = SnapshotFetch {
         index: Index(5),
         term: Term(1),
-        ..ImageFetch::default()
+        ..SnapshotFetch::default()
     };
     for _ in 0..10 {
         snapshots.offered(0, ServerId(2));
@@ -267,8 +267,8 @@ fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
 /// A peer that pulls a removed snapshot must get a valid frame. It would reject "byte 4096 of 0 bytes"
 /// and close the connection, with all raft messages in flight on it.
 #[test]
-fn the_word_that_an_image_is_gone_can_be_read() {
-    let fetch = ImageFetch {
+fn the_word_that_a_snapshot_is_gone_can_be_read() {
+    let fetch = SnapshotFetch {
         index: Index(4),
         term: Term(1),
         offset: 4096,
@@ -276,14 +276,14 @@ fn the_word_that_an_image_is_gone_can_be_read() {
     };
     let mut effects = Effects::default();
     snapshots(1, 0).serve(0, ServerId(2), &fetch, &mut effects);
-    let [(_, _, Transfer::ImageChunk(chunk, _))] = &effects.transfers[..] else {
+    let [(_, _, Transfer::SnapshotChunk(chunk, _))] = &effects.transfers[..] else {
         panic!("one answer")
     };
-    assert!(ImageChunk::decode(&chunk.encode()).unwrap().missing);
+    assert!(SnapshotChunk::decode(&chunk.encode()).unwrap().missing);
 }
 
 #[test]
-fn a_follower_that_pulls_an_image_keeps_the_log_behind_it() {
+fn a_follower_that_pulls_a_snapshot_keeps_the_log_behind_it() {
     let mut snapshots = snapshots(1, 0);
     snapshots.count_applied(10, 10);
     snapshots.offered(1000, ServerId(2));
@@ -335,11 +335,11 @@ impl Pull {
     /// Delivers a piece, and returns the offsets that are requested in response.
     fn deliver(&mut self, offset: u64) -> Vec<u64> {
         let bytes = self.file.slice(offset as usize..=offset as usize);
-        let chunk = ImageChunk {
+        let chunk = SnapshotChunk {
             offset,
             total: self.file.len() as u64,
             crc: crc32c::crc32c(&bytes),
-            ..ImageChunk::default()
+            ..SnapshotChunk::default()
         };
         (self.snapshots).chunk(0, ServerId(2), &chunk, bytes, &mut self.effects);
         self.requested()
@@ -347,7 +347,7 @@ impl Pull {
 
     fn requested(&mut self) -> Vec<u64> {
         let offset = |(_, _, transfer)| match transfer {
-            Transfer::ImageFetch(fetch) => fetch.offset,
+            Transfer::SnapshotFetch(fetch) => fetch.offset,
             other => panic!("a follower only requests: {other:?}"),
         };
         self.effects.transfers.drain(..).map(offset).collect()
@@ -425,7 +425,7 @@ fn the_log_is_kept_for_a_while_after_a_transfer_was_interrupted() {
     let mut snapshots = snapshots(1, 100);
     snapshots.count_applied(1, BYTES);
     snapshots.offered(0, ServerId(2));
-    let fetch = ImageFetch {
+    let fetch = SnapshotFetch {
         index: Index(5),
         term: Term(1),
         offset: 0,
@@ -444,7 +444,7 @@ fn all_peers_together_get_no_more_than_the_rate() {
     snapshots.throttle(1 << 20);
     let mut effects = Effects::default();
     for ms in 0..10_000 {
-        let fetch = ImageFetch {
+        let fetch = SnapshotFetch {
             index: Index(5),
             term: Term(1),
             offset: ms,

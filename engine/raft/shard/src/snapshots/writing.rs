@@ -87,7 +87,7 @@ impl Snapshots {
             writing.in_flight -= 1;
         }
         self.write_slices(effects);
-        if mutant!(ImageNamedEarly)
+        if mutant!(SnapshotNamedEarly)
             && let Some(FileOp::Publish { .. }) = effects.files.last()
             && let Some(writing) = self.writing.take()
         {
@@ -111,7 +111,7 @@ impl Snapshots {
             let slice_bytes = buggify!(SliceShort, 1, self.config.slice_bytes);
             let Some(bytes) = writing.writer.next_chunk(slice_bytes) else {
                 if writing.in_flight == 0 {
-                    self.image_bytes = writing.offset;
+                    self.newest_bytes = writing.offset;
                     let token = self.token(Purpose::Publish(name));
                     let (from, to) = (name.temporary_name(), name.file_name());
                     effects.files.push(FileOp::Publish { from, to, token });

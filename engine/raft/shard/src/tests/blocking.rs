@@ -424,7 +424,7 @@ fn woken_per_turn_max_bounds_a_turn_and_all_are_answered() {
 /// A follower that gets a snapshot holds another state from one moment to the next: whoever waits
 /// there is answered, since what has changed in between is not known row by row.
 #[test]
-fn an_installed_image_returns_the_stale_waiters() {
+fn an_installed_snapshot_returns_the_stale_waiters() {
     let mut world = World::new(8, 3, 0, 20 << 10);
     world.steps(600);
     let leader = world.leader().expect("a leader");
@@ -450,7 +450,7 @@ fn an_installed_image_returns_the_stale_waiters() {
                 .wire
                 .retain(|(_, from, to, _)| *from != lagging && *to != lagging);
         }
-        assert!(writes < 20_000, "no image was installed");
+        assert!(writes < 20_000, "no snapshot was installed");
     }
     assert!(world.nodes[lagging].installs > installs);
     let (index, value) = index_and_value(world.answer(ticket));

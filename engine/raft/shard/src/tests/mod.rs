@@ -56,7 +56,7 @@ type Begun = Result<curia_io::mem::Begun, LogDone>;
 #[derive(Default)]
 struct Node {
     log_disk: MemDisk,
-    image_disk: MemDisk,
+    snapshot_disk: MemDisk,
     core: Option<Core>,
     /// In a script: the start, until the log is repaired and the core runs.
     startup: Option<crate::startup::Startup>,
@@ -97,7 +97,7 @@ struct World {
     loss_percent: u64,
     /// Whether messages and disk operations take a random time.
     has_delays: bool,
-    image_threshold: u64,
+    snapshot_threshold: u64,
     history_bytes: usize,
     log_bytes_max: u64,
 }
@@ -118,8 +118,8 @@ fn log_config() -> LogConfig {
 }
 
 impl World {
-    fn new(seed: u64, servers: usize, loss_percent: u64, image_threshold: u64) -> Self {
-        Self::with_shards(seed, servers, 1, loss_percent, image_threshold)
+    fn new(seed: u64, servers: usize, loss_percent: u64, snapshot_threshold: u64) -> Self {
+        Self::with_shards(seed, servers, 1, loss_percent, snapshot_threshold)
     }
 
     fn with_shards(
@@ -127,7 +127,7 @@ impl World {
         servers: usize,
         shards: u16,
         loss_percent: u64,
-        image_threshold: u64,
+        snapshot_threshold: u64,
     ) -> Self {
         let member = |node: usize| Server {
             raft_id: ServerId(node as u64 + 1),
@@ -156,7 +156,7 @@ impl World {
             leaders: BTreeMap::new(),
             loss_percent,
             has_delays: true,
-            image_threshold,
+            snapshot_threshold,
             history_bytes: 64 << 10,
             log_bytes_max: log_config().log_bytes_max,
         };
@@ -200,7 +200,7 @@ impl World {
             &log,
             &recovered,
             &node.log_disk,
-            &node.image_disk,
+            &node.snapshot_disk,
             now,
         )
         .unwrap_or_else(|error| panic!("SEED={}: server {at} does not open: {error}", self.seed));
@@ -219,7 +219,7 @@ impl World {
             uncommitted_bytes_max: 1 << 20,
             restarted,
             snapshots: SnapshotConfig {
-                threshold_bytes: self.image_threshold,
+                threshold_bytes: self.snapshot_threshold,
                 slice_bytes: 4 << 10,
                 idle_ns_max: 200 * MS,
                 threshold_entries: u64::MAX,
@@ -259,7 +259,7 @@ impl World {
         node.later.clear();
         node.down_until = self.now + for_ms * MS;
         node.log_disk.crash(&mut || draw.next());
-        node.image_disk.crash(&mut || draw.next());
+        node.snapshot_disk.crash(&mut || draw.next());
         self.wire
             .retain(|(_, from, to, _)| *from != at && *to != at);
         self.asked.retain(|(node, _), _| *node != at);
@@ -370,7 +370,7 @@ impl World {
         }
         for op in effects.files {
             let delay = self.delay(4);
-            let done = self.nodes[at].image_disk.execute_file(op);
+            let done = self.nodes[at].snapshot_disk.execute_file(op);
             // Background work is in order: later answers do not overtake earlier ones.
             let after = self.nodes[at]
                 .later
@@ -576,11 +576,11 @@ fn seeds(count: u64) -> Vec<u64> {
 fn run_with_faults(
     seed: u64,
     servers: usize,
-    image_threshold: u64,
+    snapshot_threshold: u64,
     acknowledged: &mut usize,
 ) -> u64 {
     let mut draw = Rng(seed ^ 0xFEED);
-    let mut world = World::new(seed, servers, draw.below(6), image_threshold);
+    let mut world = World::new(seed, servers, draw.below(6), snapshot_threshold);
     let (crash_per_mille, write_percent) = (draw.below(8), 20 + draw.below(60));
     for _ in 0..3_000 {
         world.step();
@@ -618,7 +618,7 @@ fn three_servers_keep_what_they_acknowledged_through_crashes_and_losses() {
 /// Among other cases: a snapshot that this server is writing while a newer one is installed must not move
 /// the log's checkpoint back.
 #[test]
-fn with_small_images_lagging_followers_are_brought_up_and_nothing_is_lost() {
+fn with_small_snapshots_lagging_followers_are_brought_up_and_nothing_is_lost() {
     let mut acknowledged = 0;
     let installs: u64 = seeds(40)
         .into_iter()
@@ -626,7 +626,7 @@ fn with_small_images_lagging_followers_are_brought_up_and_nothing_is_lost() {
         .sum();
     assert!(
         installs > 0 || std::env::var("SEED").is_ok(),
-        "no image was ever installed: the test tests nothing"
+        "no snapshot was ever installed: the test tests nothing"
     );
 }
 

@@ -178,7 +178,7 @@ fn who_was_cut_off_is_behind_until_it_has_what_it_missed() {
 /// report the snapshot's index. With the previous state's index, a client would take new rows for old
 /// ones, and the watch would have to start again.
 #[test]
-fn what_is_read_from_a_new_image_has_its_index() {
+fn what_is_read_from_a_new_snapshot_has_its_index() {
     let get = TxnOp {
         verb: TxnVerb::GetTree,
         key: b"key/",
@@ -214,7 +214,7 @@ fn what_is_read_from_a_new_image_has_its_index() {
                 // Without a snapshot to offer, it could not lead a follower that lacks the earlier
                 // entries.
                 let replica = core.member(SHARD).expect("it is up").replica();
-                assert!(replica.image_entry().0.0 + 1 >= replica.store().first().0);
+                assert!(replica.snapshot_entry().0.0 + 1 >= replica.store().first().0);
                 for body in &bodies {
                     let query = Query {
                         mode: ReadMode::Stale,
@@ -239,7 +239,10 @@ fn what_is_read_from_a_new_image_has_its_index() {
             }
         }
     }
-    assert!(looked > 0, "no image was installed: the test tests nothing");
+    assert!(
+        looked > 0,
+        "no snapshot was installed: the test tests nothing"
+    );
 }
 
 /// A read that wants an index which never comes does not wait for ever. It is not counted as a blocking

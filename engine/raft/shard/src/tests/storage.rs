@@ -76,7 +76,7 @@ fn a_state_of_many_times_the_logs_limit_is_loaded_without_a_refusal() {
     let mut snapshots = BTreeSet::new();
     for _ in 0..1000 {
         world.load(0, 1, 4);
-        snapshots.insert(world.shard(0).replica().image_entry());
+        snapshots.insert(world.shard(0).replica().snapshot_entry());
     }
     world.settle();
     assert_eq!((world.acknowledged.len(), world.refused.len()), (4000, 0));
@@ -99,7 +99,7 @@ fn a_disk_with_little_room_gets_snapshots_earlier_and_refuses_no_replacement() {
             world.next_key = 0;
             for _ in 0..1000 {
                 world.load(0, 1, 1);
-                snapshots.insert(world.shard(0).replica().image_entry());
+                snapshots.insert(world.shard(0).replica().snapshot_entry());
             }
         }
         world.settle();
@@ -133,7 +133,7 @@ fn a_follower_without_room_holds_up_nobody_and_returns_after_a_deletion() {
     world.steps(600);
     let (leader, small) = (world.leading(), (world.leading() + 1) % 3);
     world.set_usable(small, 4 * MIB);
-    world.nodes[small].image_disk.set_capacity(Some(MIB));
+    world.nodes[small].snapshot_disk.set_capacity(Some(MIB));
     world.load(leader, 1500, 2);
     world.steps(500);
     assert_eq!(world.acknowledged.len(), 3000);
@@ -182,7 +182,7 @@ fn the_scrub_replaces_damaged_files_without_a_peer() {
     assert!(stats.passes > 1 && stats.damaged == 0, "{stats:?}");
     for (round, in_log) in (1..).zip([true, false, true]) {
         let node = &world.nodes[0];
-        let disk = [&node.image_disk, &node.log_disk][usize::from(in_log)];
+        let disk = [&node.snapshot_disk, &node.log_disk][usize::from(in_log)];
         let mut files = disk.list().unwrap();
         // The last segment is the prepared one. The head of the active one holds the term and the vote.
         files.truncate(files.len() - usize::from(in_log));

@@ -181,9 +181,9 @@ fn command(draw: &mut Rng) -> Request {
 
 /// Watchers look for an answer with `diligence` percent each millisecond. Returns how often one had
 /// to begin anew.
-fn wander(seed: u64, image_threshold: u64, history_bytes: usize, diligence: u64) -> usize {
+fn wander(seed: u64, snapshot_threshold: u64, history_bytes: usize, diligence: u64) -> usize {
     let mut draw = Rng(seed ^ 0xACE);
-    let mut world = World::new(seed, 3, draw.below(4), image_threshold);
+    let mut world = World::new(seed, 3, draw.below(4), snapshot_threshold);
     world.history_bytes = history_bytes;
     for at in 0..3 {
         world.crash(at, 1);

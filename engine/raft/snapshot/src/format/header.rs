@@ -4,7 +4,7 @@ use bytes::Bytes;
 use wire::{ClusterId, Index, ShardId, Term};
 
 use super::{
-    CONFIGURATION_BYTES_MAX, HEADER_BYTES, HEADER_MAGIC, HEADER_TABLE_BYTES, IMAGE_VERSION,
+    CONFIGURATION_BYTES_MAX, HEADER_BYTES, HEADER_MAGIC, HEADER_TABLE_BYTES, SNAPSHOT_VERSION,
     SnapshotError, SnapshotMeta, TABLES_MAX,
 };
 
@@ -40,7 +40,7 @@ pub(super) fn encode(meta: &SnapshotMeta, tables: &[(u16, u64)]) -> Vec<u8> {
     let length = HEADER_BYTES + tables.len() * HEADER_TABLE_BYTES + meta.configuration.len();
     let mut out = Vec::with_capacity(length);
     out.extend_from_slice(HEADER_MAGIC);
-    out.extend_from_slice(&IMAGE_VERSION.to_le_bytes());
+    out.extend_from_slice(&SNAPSHOT_VERSION.to_le_bytes());
     out.extend_from_slice(&(length as u32).to_le_bytes());
     out.extend_from_slice(&meta.cluster_id.0);
     out.extend_from_slice(&meta.index.0.to_le_bytes());
@@ -68,7 +68,7 @@ pub(super) fn length(start: &[u8]) -> Result<usize, SnapshotError> {
     }
     // Another version may have a different header layout, so the checksum cannot be verified first.
     let found = u32_at(start, 8);
-    if found != IMAGE_VERSION {
+    if found != SNAPSHOT_VERSION {
         return Err(SnapshotError::Version { found });
     }
     let length = u32_at(start, 12) as usize;

@@ -119,7 +119,7 @@ impl SnapshotLoader {
         let length = u32_at(bytes, 4) as usize;
         if bytes[..4] == *CHUNK_MAGIC {
             return match CHUNK_HEADER_BYTES.checked_add(length) {
-                Some(whole) if whole <= limits::IMAGE_CHUNK_BYTES_MAX => Ok(Some(whole)),
+                Some(whole) if whole <= limits::SNAPSHOT_CHUNK_BYTES_MAX => Ok(Some(whole)),
                 _ => Err(self.malformed("chunk", format!("a payload of {length} bytes"))),
             };
         }

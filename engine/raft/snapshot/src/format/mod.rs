@@ -56,7 +56,7 @@ use wire::{ClusterId, Index, ShardId, Term, limits};
 pub use writer::SnapshotWriter;
 
 /// Version of the format that this build writes, and the only one that it reads.
-pub const IMAGE_VERSION: u32 = 1;
+pub const SNAPSHOT_VERSION: u32 = 1;
 
 /// Rows are added to a chunk until it holds this many bytes: small enough that checking and
 /// loading one takes a quarter of a millisecond.
@@ -84,8 +84,9 @@ const CHUNK_HEADER_BYTES: usize = 24;
 const FOOTER_BYTES: usize = 40;
 
 // A chunk below its fill size may take one more row of any size: a command's bytes plus a row header.
-const _: () =
-    assert!(CHUNK_FILL_BYTES + limits::COMMAND_BYTES_MAX + 4096 <= limits::IMAGE_CHUNK_BYTES_MAX);
+const _: () = assert!(
+    CHUNK_FILL_BYTES + limits::COMMAND_BYTES_MAX + 4096 <= limits::SNAPSHOT_CHUNK_BYTES_MAX
+);
 
 /// The fields of a snapshot's header, except the table list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -113,7 +114,9 @@ pub enum SnapshotError {
     #[error("not a snapshot: it does not begin with 'CURIAIMG'")]
     NotAnImage,
     /// A snapshot of another version of the format.
-    #[error("snapshot format version {found} is not supported (this build reads {IMAGE_VERSION})")]
+    #[error(
+        "snapshot format version {found} is not supported (this build reads {SNAPSHOT_VERSION})"
+    )]
     Version {
         /// The version in the header.
         found: u32,

@@ -75,7 +75,7 @@ fn pieces(mut writer: SnapshotWriter, budget: usize) -> Vec<Bytes> {
     pieces
 }
 
-fn image(fsm: &Fsm, budget: usize) -> Vec<u8> {
+fn snapshot(fsm: &Fsm, budget: usize) -> Vec<u8> {
     pieces(writer(fsm), budget).concat()
 }
 
@@ -106,9 +106,9 @@ fn same(a: &Fsm, b: &Fsm) {
 }
 
 #[test]
-fn an_image_gives_the_state_back() {
+fn a_snapshot_gives_the_state_back() {
     let fsm = small();
-    let (loaded, meta) = load(&image(&fsm, 64)).expect("whole");
+    let (loaded, meta) = load(&snapshot(&fsm, 64)).expect("whole");
     same(&fsm, &loaded);
     let expected = SnapshotMeta {
         cluster_id: CLUSTER,
@@ -122,12 +122,12 @@ fn an_image_gives_the_state_back() {
     assert_eq!(&meta, &expected);
     assert_eq!(writer(&fsm).meta(), &expected);
 }
-curia_fault::pins!(an_image_gives_the_state_back: AppliedIndexBehindState);
+curia_fault::pins!(a_snapshot_gives_the_state_back: AppliedIndexBehindState);
 
 #[test]
 fn a_loaded_state_goes_on_like_the_one_it_was_taken_from() {
     let mut fsm = small();
-    let (mut loaded, _) = load(&image(&fsm, 1000)).expect("whole");
+    let (mut loaded, _) = load(&snapshot(&fsm, 1000)).expect("whole");
     for machine in [&mut fsm, &mut loaded] {
         apply(machine, KvVerb::Set, b"k\x01", b"new");
         apply(machine, KvVerb::DeleteTree, b"k", b"");
@@ -137,7 +137,7 @@ fn a_loaded_state_goes_on_like_the_one_it_was_taken_from() {
 
 /// Rows of all kinds of tables, among them the longest record that may be.
 #[test]
-fn an_image_gives_records_back() {
+fn a_snapshot_gives_records_back() {
     let mut fsm = small();
     let mut register = |node: &str, output: usize| {
         let request = RegisterRequest {
@@ -164,7 +164,7 @@ fn an_image_gives_records_back() {
         register(&format!("n{n}"), n);
     }
     register("long", limits::RECORD_BYTES_MAX - 2048);
-    let (loaded, _) = load(&image(&fsm, 1000)).expect("whole");
+    let (loaded, _) = load(&snapshot(&fsm, 1000)).expect("whole");
     same(&fsm, &loaded);
     let tables = loaded.store().tables();
     assert_eq!((tables.nodes.len(), tables.checks.len()), (201, 201));
@@ -174,7 +174,7 @@ fn an_image_gives_records_back() {
 /// The kind of a service is part of a row's key and must not be longer than the loader accepts. Otherwise
 /// no server could load a later snapshot, and none could restart.
 #[test]
-fn no_registration_makes_an_image_that_cannot_be_loaded() {
+fn no_registration_makes_a_snapshot_that_cannot_be_loaded() {
     let mut fsm = small();
     let digest = fsm.digest();
     let mut register = |service: Service, checks: usize| {
@@ -207,13 +207,13 @@ fn no_registration_makes_an_image_that_cannot_be_loaded() {
     // gigabytes.
     assert_eq!(register(service(1, 100_000), 20), digest);
     assert_ne!(register(service(1, 100_000), 2), digest);
-    load(&image(&fsm, 1000)).expect("whole");
+    load(&snapshot(&fsm, 1000)).expect("whole");
 }
 
 #[test]
-fn an_empty_state_has_an_image() {
+fn an_empty_state_has_a_snapshot() {
     let fsm = Fsm::new();
-    let bytes = image(&fsm, usize::MAX);
+    let bytes = snapshot(&fsm, usize::MAX);
     assert_eq!(
         bytes.len(),
         HEADER_BYTES + 13 + FOOTER_BYTES,
@@ -234,7 +234,7 @@ proptest! {
         for (key, length) in &values {
             apply(&mut fsm, KvVerb::Set, key, &vec![7; *length]);
         }
-        let bytes = image(&fsm, budget);
+        let bytes = snapshot(&fsm, budget);
         let mut loader = SnapshotLoader::new();
         let mut rest = &bytes[..];
         for cut in cuts.iter().cycle() {
@@ -251,7 +251,7 @@ proptest! {
 
 #[test]
 fn every_flipped_bit_is_an_error() {
-    let bytes = image(&small(), 100);
+    let bytes = snapshot(&small(), 100);
     assert!(bytes.windows(4).filter(|window| window == b"CHNK").count() > 3);
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
@@ -266,7 +266,7 @@ fn every_flipped_bit_is_an_error() {
 
 #[test]
 fn every_truncation_is_an_error() {
-    let bytes = image(&small(), 100);
+    let bytes = snapshot(&small(), 100);
     for length in 0..bytes.len() {
         let error = load(&bytes[..length]).map(|_| ()).expect_err("incomplete");
         assert_eq!(
@@ -280,7 +280,7 @@ fn every_truncation_is_an_error() {
 
 #[test]
 fn what_follows_the_footer_is_an_error() {
-    let mut bytes = image(&small(), 100);
+    let mut bytes = snapshot(&small(), 100);
     let end = bytes.len() as u64;
     bytes.push(0);
     assert_eq!(
@@ -373,7 +373,7 @@ fn a_wrong_writer_is_noticed_too() {
 
 #[test]
 fn other_files_versions_and_levels_are_named() {
-    let bytes = image(&small(), 100);
+    let bytes = snapshot(&small(), 100);
     assert_eq!(
         load(b"something else entirely").map(|_| ()),
         Err(SnapshotError::NotAnImage)
@@ -404,7 +404,7 @@ fn other_files_versions_and_levels_are_named() {
 
 #[test]
 fn an_error_is_final() {
-    let bytes = image(&small(), 100);
+    let bytes = snapshot(&small(), 100);
     let mut loader = SnapshotLoader::new();
     let mut damaged = bytes.clone();
     damaged[40] ^= 1;
@@ -443,13 +443,13 @@ fn the_longest_rows_and_configurations_fit() {
     assert!(
         written
             .iter()
-            .all(|piece| piece.len() <= limits::IMAGE_CHUNK_BYTES_MAX)
+            .all(|piece| piece.len() <= limits::SNAPSHOT_CHUNK_BYTES_MAX)
     );
     same(&fsm, &load(&written.concat()).expect("whole").0);
     // A chunk over the limit is refused before it is waited for.
     let mut loader = SnapshotLoader::new();
     loader.push(&written[0]).expect("the header");
-    let over = (limits::IMAGE_CHUNK_BYTES_MAX - CHUNK_HEADER_BYTES + 1) as u32;
+    let over = (limits::SNAPSHOT_CHUNK_BYTES_MAX - CHUNK_HEADER_BYTES + 1) as u32;
     let start = [&b"CHNK"[..], &over.to_le_bytes()].concat();
     assert!(matches!(
         loader.push(&start),
@@ -458,7 +458,7 @@ fn the_longest_rows_and_configurations_fit() {
 }
 
 #[test]
-fn an_image_shows_the_moment_it_was_begun() {
+fn a_snapshot_shows_the_moment_it_was_begun() {
     let mut fsm = Fsm::new();
     for n in 0..500u32 {
         apply(&mut fsm, KvVerb::Set, &n.to_be_bytes(), b"before");
@@ -485,13 +485,13 @@ fn an_image_shows_the_moment_it_was_begun() {
 /// A snapshot of format version 1 as it was first written. When the format changes, the version is
 /// raised and this file stays. `CURIA_WRITE_GOLDEN=1` writes it anew.
 #[test]
-fn the_golden_image_loads_and_is_what_we_write() {
+fn the_golden_snapshot_loads_and_is_what_we_write() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/image/version-1.image");
-    let written = image(&small(), 200);
+    let written = snapshot(&small(), 200);
     if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
         std::fs::write(path, &written).expect("the golden directory");
     }
-    let golden = std::fs::read(path).expect("the golden image");
+    let golden = std::fs::read(path).expect("the golden snapshot");
     assert_eq!(written, golden, "the format changed");
     let (loaded, meta) = load(&golden).expect("whole");
     same(&small(), &loaded);
@@ -561,7 +561,7 @@ fn a_snapshot_holds_the_staged_state_of_a_restore() {
     assert_eq!((restarted.store().kv_len(), offset), (2, expected));
     assert_eq!(expected, 97);
 }
-curia_fault::pins!(a_snapshot_holds_the_staged_state_of_a_restore: ImageMissesRow);
+curia_fault::pins!(a_snapshot_holds_the_staged_state_of_a_restore: SnapshotMissesRow);
 
 #[test]
 fn a_snapshot_keeps_a_raised_client_index() {

@@ -56,7 +56,7 @@ impl SnapshotVerifier {
         }
         let stated = u32_at(bytes, 4) as usize;
         let is_chunk = bytes[..4] == *CHUNK_MAGIC
-            && CHUNK_HEADER_BYTES + stated <= limits::IMAGE_CHUNK_BYTES_MAX
+            && CHUNK_HEADER_BYTES + stated <= limits::SNAPSHOT_CHUNK_BYTES_MAX
             && u32_at(bytes, 8) as usize == self.chunks;
         let is_footer = bytes[..4] == *FOOTER_MAGIC && stated == FOOTER_BYTES + 8 * self.chunks;
         let (what, length) = match offset {

@@ -64,7 +64,7 @@ impl SnapshotWriter {
         for (table, rows, source) in staged.iter().flat_map(|it| it.views().sources()) {
             sources.push((STAGED_TABLES + table, rows, source));
         }
-        sources.retain(|(_, rows, _)| *rows > u64::from(mutant!(ImageMissesRow)));
+        sources.retain(|(_, rows, _)| *rows > u64::from(mutant!(SnapshotMissesRow)));
         let counts: Vec<(u16, u64)> = sources
             .iter()
             .map(|(table, rows, _)| (*table, *rows))
@@ -95,7 +95,7 @@ impl SnapshotWriter {
     }
 
     /// The next piece: the header, the footer, or a chunk of at least one row and about `budget` bytes at
-    /// most (never more than [`limits::IMAGE_CHUNK_BYTES_MAX`]). `None` after the last.
+    /// most (never more than [`limits::SNAPSHOT_CHUNK_BYTES_MAX`]). `None` after the last.
     ///
     /// # Panics
     /// If the rows do not match the state machine's digest. The snapshot is then unusable, and the state in
@@ -134,7 +134,7 @@ impl SnapshotWriter {
     /// Writes the chunk's header in front of its rows.
     fn seal(&mut self, chunk: &mut [u8], table: u16, rows: u32) {
         assert!(
-            chunk.len() <= limits::IMAGE_CHUNK_BYTES_MAX,
+            chunk.len() <= limits::SNAPSHOT_CHUNK_BYTES_MAX,
             "rows are bounded by commands"
         );
         let payload = (chunk.len() - CHUNK_HEADER_BYTES) as u32;

@@ -230,7 +230,7 @@ fn segments_roll_are_freed_by_checkpoints_and_recycled() {
 curia_fault::pins!(segments_roll_are_freed_by_checkpoints_and_recycled: VoteFreedWithSegment);
 
 #[test]
-fn an_installed_image_replaces_the_log() {
+fn an_installed_snapshot_replaces_the_log() {
     let mut rig = Rig::new(small());
     for index in 1..=5 {
         rig.append(S0, index, 1, b"old");

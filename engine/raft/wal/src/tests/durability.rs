@@ -51,7 +51,7 @@ fn a_snapshot_keeps_only_the_later_entries_of_its_own_history() {
         assert_eq!(rig.restart().1.shards[&S0].last_index, Index(last));
     }
 }
-curia_fault::pins!(a_snapshot_keeps_only_the_later_entries_of_its_own_history: ConflictKeptBehindImage);
+curia_fault::pins!(a_snapshot_keeps_only_the_later_entries_of_its_own_history: ConflictKeptBehindSnapshot);
 
 #[test]
 fn segments_stay_until_the_checkpoint_that_frees_them_is_durable() {

@@ -21,7 +21,7 @@ fn with_peers(rig: &Rig) -> (Rig, Recovered) {
 /// say so. Otherwise, with that batch's records damaged and a later vote intact, the server would assume
 /// the earlier end and could vote for a candidate that lacks committed entries.
 #[test]
-fn a_lost_image_of_a_shard_without_entries_leaves_its_end_in_doubt() {
+fn a_lost_snapshot_of_a_shard_without_entries_leaves_its_end_in_doubt() {
     let mut rig = Rig::new(small());
     rig.log
         .put_checkpoint(S0, checkpoint(hard_state(1, 7, 0), 0, 0));

@@ -127,7 +127,7 @@ fn a_log_that_carrying_makes_no_shorter_comes_to_rest() {
 /// and its snapshot makes nearly all of it unneeded, but another shard has one uncommitted entry in the
 /// oldest segment. The log must accept writes again without a restart.
 #[test]
-fn an_image_frees_a_full_log_that_an_entry_of_another_shard_holds_back() {
+fn a_snapshot_frees_a_full_log_that_an_entry_of_another_shard_holds_back() {
     // With the long entries, the allowance has been used up without effect by then.
     for (segments, bytes) in [(6, 3_000), (16, 9_000)] {
         let mut rig = Rig::new(of_segments(segments));

@@ -18,7 +18,7 @@ fn a_second_answer_for_a_gap_cuts_nothing_off() {
         false,
     );
     let RepairRequest::Entries(fetch) = shard_repair.question(&log) else {
-        panic!("no image is on offer");
+        panic!("no snapshot is on offer");
     };
     for (from, peer) in [(B, Peer::follower(3, &terms)), (A, Peer::leader(3, &terms))] {
         let answer = PeerResponse::Entries(peer.entries(&fetch));
@@ -37,7 +37,7 @@ fn a_gap_is_filled_by_any_server_that_holds_the_entry_behind_it() {
     ];
     let damaged = || Server::damaged(&[1, 1, 2, 2, 2], 3, 4);
     heal(damaged, &peers, |_, log| {
-        assert_eq!(held(log), (1, vec![1, 1, 2, 2, 2]), "no image is needed");
+        assert_eq!(held(log), (1, vec![1, 1, 2, 2, 2]), "no snapshot is needed");
         assert_eq!(log.hard_state(SHARD).vote, A.0, "its vote is not in doubt");
     });
 }

@@ -16,12 +16,12 @@ use curia_io::{Disk, SegmentNo, mem::MemDisk};
 use curia_snapshot::{format::SnapshotWriter, names::SnapshotName};
 use curia_wal::{Checkpoint, EntryRef, HardState, Log, LogConfig, LogIdentity, Recovered};
 use wire::{
-    ClusterId, Command, EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, Index, Member,
-    ServerId, ShardId, Term, Uuid, WireEntry,
+    ClusterId, Command, EntriesChunk, EntriesFetch, Index, Member, ServerId, ShardId,
+    SnapshotChunk, SnapshotFetch, Term, Uuid, WireEntry,
 };
 
 use super::{
-    adopt_image, damaged as shards_to_repair,
+    adopt_snapshot, damaged as shards_to_repair,
     requester::{PeerResponse, RepairRequest, ShardRepair},
 };
 use crate::bootstrap_log;
@@ -62,7 +62,7 @@ fn log_config() -> LogConfig {
 #[derive(Default)]
 struct Server {
     log_disk: MemDisk,
-    image_disk: MemDisk,
+    snapshot_disk: MemDisk,
 }
 
 impl Server {
@@ -123,7 +123,7 @@ impl Server {
         response: PeerResponse,
     ) -> bool {
         let useful = shard_repair
-            .take(log, &self.image_disk, from, response)
+            .take(log, &self.snapshot_disk, from, response)
             .unwrap();
         self.flush(log);
         useful
@@ -149,8 +149,8 @@ impl Server {
                 }
                 let response = match shard_repair.question(&log) {
                     RepairRequest::Entries(fetch) => PeerResponse::Entries(peer.entries(&fetch)),
-                    RepairRequest::Image(of, fetch) if of == *from => peer.piece(&fetch),
-                    RepairRequest::Image(..) => continue,
+                    RepairRequest::Snapshot(of, fetch) if of == *from => peer.piece(&fetch),
+                    RepairRequest::Snapshot(..) => continue,
                 };
                 useful |= self.take(&mut shard_repair, &mut log, *from, response);
                 answers += 1;
@@ -174,7 +174,7 @@ impl Server {
                 }
             }
             if !useful {
-                shard_repair.round_over(&self.image_disk).unwrap();
+                shard_repair.round_over(&self.snapshot_disk).unwrap();
             }
         }
         panic!(
@@ -189,7 +189,7 @@ struct Peer {
     term: u64,
     leader: bool,
     /// The snapshot's index and term: entries up to there are in it alone.
-    image: (u64, u64),
+    snapshot: (u64, u64),
     /// Terms of the entries behind it.
     terms: Vec<u64>,
     /// What is read of the snapshot is not what was written.
@@ -201,7 +201,7 @@ impl Peer {
         Self {
             term,
             leader: true,
-            image: (1, 1),
+            snapshot: (1, 1),
             terms: terms.to_vec(),
             rotten: false,
         }
@@ -216,19 +216,19 @@ impl Peer {
 
     /// Its log up to `index` is gone into a snapshot.
     fn compacted(mut self, index: u64) -> Self {
-        let gone = (index - self.image.0) as usize;
-        self.image = (index, self.terms[gone - 1]);
+        let gone = (index - self.snapshot.0) as usize;
+        self.snapshot = (index, self.terms[gone - 1]);
         self.terms.drain(..gone);
         self
     }
 
     fn last(&self) -> u64 {
-        self.image.0 + self.terms.len() as u64
+        self.snapshot.0 + self.terms.len() as u64
     }
 
     fn term_of(&self, index: u64) -> Option<u64> {
-        match index.checked_sub(self.image.0)? {
-            0 => Some(self.image.1),
+        match index.checked_sub(self.snapshot.0)? {
+            0 => Some(self.snapshot.1),
             behind => self.terms.get(behind as usize - 1).copied(),
         }
     }
@@ -242,9 +242,9 @@ impl Peer {
             ..EntriesChunk::default()
         };
         let mut last = self.last();
-        if fetch.image || fetch.first.0 <= self.image.0 {
+        if fetch.image || fetch.first.0 <= self.snapshot.0 {
             chunk.refused = true;
-            (chunk.image_index, chunk.image_term) = (Index(self.image.0), Term(self.image.1));
+            (chunk.image_index, chunk.image_term) = (Index(self.snapshot.0), Term(self.snapshot.1));
         } else if fetch.next_index.0 != 0 {
             chunk.other_history = self.term_of(fetch.next_index.0) != Some(fetch.next_term.0);
             chunk.refused = chunk.other_history;
@@ -261,17 +261,17 @@ impl Peer {
         chunk
     }
 
-    fn piece(&self, fetch: &ImageFetch) -> PeerResponse {
-        let (index, term) = self.image;
+    fn piece(&self, fetch: &SnapshotFetch) -> PeerResponse {
+        let (index, term) = self.snapshot;
         assert_eq!((fetch.index, fetch.term), (Index(index), Term(term)));
-        let whole = image(index, term, CLUSTER);
+        let whole = snapshot(index, term, CLUSTER);
         let from = fetch.offset as usize;
         // In pieces of a few bytes, or one would do.
         let mut bytes = whole.slice(from..whole.len().min(from + 300));
         if self.rotten {
             bytes = bytes.iter().map(|byte| byte ^ 1).collect();
         }
-        let chunk = ImageChunk {
+        let chunk = SnapshotChunk {
             index: fetch.index,
             term: fetch.term,
             offset: fetch.offset,
@@ -279,7 +279,7 @@ impl Peer {
             crc: crc32c::crc32c(&bytes),
             missing: false,
         };
-        PeerResponse::Image(chunk, bytes)
+        PeerResponse::Snapshot(chunk, bytes)
     }
 }
 
@@ -293,7 +293,7 @@ fn entry(index: u64, term: u64) -> WireEntry {
 }
 
 /// A snapshot up to `index`, of which the last entry has `term`.
-fn image(index: u64, term: u64, cluster: ClusterId) -> Bytes {
+fn snapshot(index: u64, term: u64, cluster: ClusterId) -> Bytes {
     let mut fsm = Fsm::new();
     let run: Vec<(Index, Term, Bytes)> = (1..=index)
         .map(|at| (Index(at), Term(term), Command::Ignorable.encode()))
@@ -366,7 +366,7 @@ fn in_doubt() -> (Server, Log, ShardRepair) {
 }
 
 /// A server whose log begins behind a snapshot up to 4, and has entries up to 7.
-fn with_an_image() -> (Server, Log) {
+fn with_a_snapshot() -> (Server, Log) {
     let (server, mut log) = Server::with(&[1, 1, 2, 2, 2, 2], 5);
     let known = log.recovered(SHARD).unwrap().checkpoint;
     let checkpoint = Checkpoint {

@@ -11,16 +11,16 @@ impl Server {
         let mut aid = RepairResponder {
             log,
             log_disk: &self.log_disk,
-            image_disk: &self.image_disk,
+            snapshot_disk: &self.snapshot_disk,
             verified: &mut Verified::new(),
         };
         let answer = match question {
             RepairRequest::Entries(fetch) => aid.entries(SHARD, &fetch),
-            RepairRequest::Image(_, fetch) => aid.piece(SHARD, &fetch),
+            RepairRequest::Snapshot(_, fetch) => aid.piece(SHARD, &fetch),
         };
         match answer {
             Transfer::EntriesChunk(chunk, _) => PeerResponse::Entries(chunk),
-            Transfer::ImageChunk(chunk, bytes) => PeerResponse::Image(chunk, bytes),
+            Transfer::SnapshotChunk(chunk, bytes) => PeerResponse::Snapshot(chunk, bytes),
             _ => panic!("a question for an answer"),
         }
     }
@@ -42,7 +42,7 @@ fn helped((server, mut log): (Server, Log), (helper, left): &(Server, Log)) -> (
         }
         let response = helper.answer(left, shard_repair.question(&log));
         if !server.take(&mut shard_repair, &mut log, A, response) {
-            shard_repair.round_over(&server.image_disk).unwrap();
+            shard_repair.round_over(&server.snapshot_disk).unwrap();
         }
     }
     held(&log)
@@ -79,22 +79,22 @@ fn entries_of_another_history_are_not_given() {
 }
 
 /// Gives a server a snapshot, and returns the name of its file.
-fn store_image(server: &Server, index: u64, term: u64) -> String {
+fn store_snapshot(server: &Server, index: u64, term: u64) -> String {
     let name = SnapshotName {
         shard: SHARD,
         index: Index(index),
         term: Term(term),
     };
-    let (file, bytes) = (name.file_name(), image(index, term, CLUSTER));
-    server.image_disk.write_at(&file, 0, &bytes).unwrap();
+    let (file, bytes) = (name.file_name(), snapshot(index, term, CLUSTER));
+    server.snapshot_disk.write_at(&file, 0, &bytes).unwrap();
     file
 }
 
 #[test]
-fn a_damaged_server_gives_its_newest_whole_image() {
+fn a_damaged_server_gives_its_newest_whole_snapshot() {
     let helper = Server::damaged(&[2; 8], 9, 4);
-    let [.., newest] = [5, 6, 8].map(|index| store_image(&helper.0, index, 2));
-    helper.0.image_disk.flip(&newest, 800);
+    let [.., newest] = [5, 6, 8].map(|index| store_snapshot(&helper.0, index, 2));
+    helper.0.snapshot_disk.flip(&newest, 800);
     assert_eq!(
         helped(Server::damaged(&[2; 8], 9, 4), &helper),
         (6, vec![2; 3])
@@ -104,8 +104,8 @@ fn a_damaged_server_gives_its_newest_whole_image() {
 /// A snapshot that ends in a gap must not keep later entries of an abandoned history: terms in the log
 /// would decrease, and the server would report a later term than its own.
 #[test]
-fn an_image_that_ends_in_a_gap_leaves_no_older_terms_behind_it() {
+fn a_snapshot_that_ends_in_a_gap_leaves_no_older_terms_behind_it() {
     let helper = Server::damaged(&[2, 2, 5, 5, 5], 6, 4);
-    store_image(&helper.0, 4, 5);
+    store_snapshot(&helper.0, 4, 5);
     assert_eq!(helped(Server::damaged(&[2; 6], 3, 4), &helper), (4, vec![]));
 }

@@ -5,7 +5,7 @@ use super::*;
 /// If the newest snapshot on offer is damaged at its peer, a sufficient older one of another peer is
 /// used.
 #[test]
-fn an_image_that_is_damaged_at_its_peer_is_looked_for_elsewhere() {
+fn a_snapshot_that_is_damaged_at_its_peer_is_looked_for_elsewhere() {
     let all = [1; 8];
     let mut rotten = Peer::leader(1, &all).compacted(7);
     rotten.rotten = true;
@@ -19,7 +19,7 @@ fn an_image_that_is_damaged_at_its_peer_is_looked_for_elsewhere() {
 
 /// The repair ends even if the peers have compacted their logs past the wanted entries.
 #[test]
-fn entries_that_are_in_images_only_come_as_an_image() {
+fn entries_that_are_in_snapshots_only_come_as_a_snapshot() {
     let all = [1, 1, 2, 2, 2, 2, 2, 2];
     let peers = [
         (A, &Peer::leader(2, &all).compacted(7)),
@@ -38,7 +38,7 @@ fn entries_that_are_in_images_only_come_as_an_image() {
                 index: Index(7),
                 term: Term(2),
             };
-            let files = server.image_disk.list().unwrap();
+            let files = server.snapshot_disk.list().unwrap();
             assert_eq!(files.len(), 1, "{files:?}");
             assert_eq!(files[0].0, name.file_name());
         },
@@ -56,7 +56,7 @@ fn entries_that_are_in_images_only_come_as_an_image() {
 /// The vote and the tail are lost, and the leader has compacted its log. The snapshot alone must not
 /// complete the repair, since the server may have acknowledged entries after it.
 #[test]
-fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
+fn a_lost_tail_is_a_snapshot_and_the_leaders_log_behind_it() {
     let all = [1, 1, 2, 2, 2, 4, 4, 4];
     let leader = Peer::leader(4, &all).compacted(6);
     let other = Peer::follower(4, &all).compacted(8);
@@ -89,8 +89,8 @@ fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
         A,
         PeerResponse::Entries(refusal),
     );
-    shard_repair.round_over(&server.image_disk).unwrap();
-    while let RepairRequest::Image(_, fetch) = shard_repair.question(&log) {
+    shard_repair.round_over(&server.snapshot_disk).unwrap();
+    while let RepairRequest::Snapshot(_, fetch) = shard_repair.question(&log) {
         server.take(&mut shard_repair, &mut log, A, leader.piece(&fetch));
     }
     assert_eq!(held(&log), (6, vec![]));
@@ -98,10 +98,10 @@ fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
 }
 
 #[test]
-fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
+fn a_snapshot_that_is_damaged_or_of_another_cluster_is_not_installed() {
     let all = [1, 1, 2, 2, 2, 2];
     let peer = Peer::leader(2, &all).compacted(6);
-    let garble = |change: fn(&mut ImageChunk, &mut Vec<u8>)| {
+    let garble = |change: fn(&mut SnapshotChunk, &mut Vec<u8>)| {
         let (server, mut log) = Server::damaged(&all[..4], 4, 3);
         let mut shard_repair = ShardRepair::new(
             SHARD,
@@ -113,24 +113,24 @@ fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
         );
         let gap = match shard_repair.question(&log) {
             RepairRequest::Entries(fetch) => peer.entries(&fetch),
-            RepairRequest::Image(..) => panic!("nobody offered one"),
+            RepairRequest::Snapshot(..) => panic!("nobody offered one"),
         };
         server.take(&mut shard_repair, &mut log, A, PeerResponse::Entries(gap));
-        shard_repair.round_over(&server.image_disk).unwrap();
-        while let RepairRequest::Image(_, fetch) = shard_repair.question(&log) {
-            let PeerResponse::Image(mut chunk, bytes) = peer.piece(&fetch) else {
+        shard_repair.round_over(&server.snapshot_disk).unwrap();
+        while let RepairRequest::Snapshot(_, fetch) = shard_repair.question(&log) {
+            let PeerResponse::Snapshot(mut chunk, bytes) = peer.piece(&fetch) else {
                 panic!("a piece")
             };
             let mut bytes = bytes.to_vec();
             change(&mut chunk, &mut bytes);
-            let response = PeerResponse::Image(chunk, bytes.into());
+            let response = PeerResponse::Snapshot(chunk, bytes.into());
             if !server.take(&mut shard_repair, &mut log, A, response) {
                 break;
             }
         }
         assert_eq!(held(&log).0, 1, "nothing is installed");
         assert!(!shard_repair.is_whole(&log));
-        let files = server.image_disk.list().unwrap();
+        let files = server.snapshot_disk.list().unwrap();
         assert!(
             files
                 .iter()
@@ -146,7 +146,7 @@ fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
     });
     garble(|chunk, _| chunk.missing = true);
     garble(|chunk, bytes| {
-        let whole = image(6, 2, Uuid([8; 16]));
+        let whole = snapshot(6, 2, Uuid([8; 16]));
         let from = chunk.offset as usize;
         *bytes = whole[from..whole.len().min(from + 300)].to_vec();
         chunk.crc = crc32c::crc32c(bytes);
@@ -155,11 +155,11 @@ fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
 
 /// A server whose snapshot has a flipped bit fetches another from its peers.
 #[test]
-fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
+fn a_lost_snapshot_is_replaced_by_a_peers_that_reaches_as_far() {
     let all = [1, 1, 2, 2, 2, 2];
     let short = Peer::leader(2, &all).compacted(3);
     let long = Peer::follower(2, &all).compacted(6);
-    let (server, mut log) = with_an_image();
+    let (server, mut log) = with_a_snapshot();
     let mut shard_repair = ShardRepair::new(
         SHARD,
         OWN,
@@ -176,8 +176,8 @@ fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
         let response = PeerResponse::Entries(peer.entries(&fetch));
         server.take(&mut shard_repair, &mut log, from, response);
     }
-    shard_repair.round_over(&server.image_disk).unwrap();
-    while let RepairRequest::Image(from, fetch) = shard_repair.question(&log) {
+    shard_repair.round_over(&server.snapshot_disk).unwrap();
+    while let RepairRequest::Snapshot(from, fetch) = shard_repair.question(&log) {
         assert_eq!(from, B, "the other one ends before the log begins");
         server.take(&mut shard_repair, &mut log, B, long.piece(&fetch));
     }
@@ -193,32 +193,32 @@ fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
 /// The batch with the newest checkpoint is destroyed, and the snapshot that the previous checkpoint names
 /// is gone. The server starts from the newer snapshot, which is intact.
 #[test]
-fn a_newer_whole_image_beside_the_lost_one_is_taken() {
-    let (server, mut log) = with_an_image();
+fn a_newer_whole_snapshot_beside_the_lost_one_is_taken() {
+    let (server, mut log) = with_a_snapshot();
     let place = |index, term, bytes: &[u8]| {
         let name = SnapshotName {
             shard: SHARD,
             index: Index(index),
             term: Term(term),
         };
-        let disk = &server.image_disk;
+        let disk = &server.snapshot_disk;
         disk.write_at(&name.file_name(), 0, bytes).unwrap();
     };
     let adopted = |log: &mut Log| {
-        let snapshots = &server.image_disk;
-        adopt_image(SHARD, CLUSTER, log, &mut Recovered::default(), snapshots).unwrap()
+        let snapshots = &server.snapshot_disk;
+        adopt_snapshot(SHARD, CLUSTER, log, &mut Recovered::default(), snapshots).unwrap()
     };
-    place(3, 1, &image(3, 1, CLUSTER));
-    place(7, 2, &image(7, 2, CLUSTER)[1..]);
-    place(8, 2, &image(8, 2, Uuid([8; 16])));
-    place(9, 2, &image(6, 2, CLUSTER));
+    place(3, 1, &snapshot(3, 1, CLUSTER));
+    place(7, 2, &snapshot(7, 2, CLUSTER)[1..]);
+    place(8, 2, &snapshot(8, 2, Uuid([8; 16])));
+    place(9, 2, &snapshot(6, 2, CLUSTER));
     assert!(!adopted(&mut log), "older, damaged, foreign, misnamed");
     assert_eq!(held(&log), (4, vec![2, 2, 2]));
-    place(6, 2, &image(6, 2, CLUSTER));
+    place(6, 2, &snapshot(6, 2, CLUSTER));
     // One that cannot be asked for is not passed over: it may be the only one.
-    let snapshots = server.image_disk.clone();
+    let snapshots = server.snapshot_disk.clone();
     snapshots.fail_at(2, curia_io::mem::Fault::Errno(libc::EMFILE));
-    adopt_image(
+    adopt_snapshot(
         SHARD,
         CLUSTER,
         &mut log,
@@ -255,7 +255,7 @@ fn a_shard_of_which_every_record_is_lost_comes_back() {
 
 /// A snapshot of another history than what is known to be committed here is refused aloud.
 #[test]
-fn an_image_that_contradicts_what_is_committed_stops_the_server() {
+fn a_snapshot_that_contradicts_what_is_committed_stops_the_server() {
     let peer = Peer::leader(5, &[1, 1, 3, 3, 5]).compacted(5);
     let (server, mut log) = Server::damaged(&[1, 1, 2, 2, 2], 6, 3);
     let mut shard_repair = ShardRepair::new(
@@ -275,12 +275,13 @@ fn an_image_that_contradicts_what_is_committed_stops_the_server() {
         A,
         PeerResponse::Entries(peer.entries(&fetch)),
     );
-    shard_repair.round_over(&server.image_disk).unwrap();
+    shard_repair.round_over(&server.snapshot_disk).unwrap();
     let why = loop {
-        let RepairRequest::Image(_, fetch) = shard_repair.question(&log) else {
-            panic!("the image is wanted")
+        let RepairRequest::Snapshot(_, fetch) = shard_repair.question(&log) else {
+            panic!("the snapshot is wanted")
         };
-        if let Err(why) = shard_repair.take(&mut log, &server.image_disk, A, peer.piece(&fetch)) {
+        if let Err(why) = shard_repair.take(&mut log, &server.snapshot_disk, A, peer.piece(&fetch))
+        {
             break why;
         }
     };

@@ -128,7 +128,7 @@ impl Cluster {
     /// A power loss, which no unflushed write survives.
     pub fn crash(&mut self, at: usize) {
         let node = &self.world.nodes[at];
-        for disk in [&node.log_disk, &node.image_disk] {
+        for disk in [&node.log_disk, &node.snapshot_disk] {
             disk.crash_as(Survival::Nothing, &mut || 0);
         }
         self.world.crash(at, 0);
@@ -164,7 +164,7 @@ impl Cluster {
         };
         let disks = Disks {
             log: &node.log_disk,
-            snapshots: &node.image_disk,
+            snapshots: &node.snapshot_disk,
         };
         let (mut effects, mut is_useful) = (Effects::default(), false);
         for event in node.events.drain(..) {

@@ -31,7 +31,7 @@ pub fn run(data: &[u8]) {
     match (whole, split) {
         (Ok((fsm, meta)), Ok(_)) => {
             fsm.store().tables().check();
-            let again = machine::image_of(&fsm, meta.cluster_id, meta.shard, meta.configuration);
+            let again = machine::snapshot_of(&fsm, meta.cluster_id, meta.shard, meta.configuration);
             assert!(again == bytes, "taken, and not what was written");
         }
         (Err(whole), Err(split)) => assert_eq!(whole, split),
@@ -112,5 +112,5 @@ fn make_right(bytes: &mut [u8]) {
 /// A snapshot with rows in most tables.
 fn whole() -> &'static [u8] {
     static WHOLE: OnceLock<Vec<u8>> = OnceLock::new();
-    WHOLE.get_or_init(|| machine::image(&commands::some_of_each()))
+    WHOLE.get_or_init(|| machine::snapshot(&commands::some_of_each()))
 }
