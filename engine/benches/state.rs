@@ -23,7 +23,7 @@ const KEY_BYTES: usize = 64;
 
 /// What a plain map would keep of a row.
 #[allow(dead_code)] // Only its size matters.
-struct Plain {
+struct MapRow {
     value: Rc<[u8]>,
     flags: u64,
     create_index: u64,
@@ -108,17 +108,17 @@ fn resident_mib() -> f64 {
 
 struct Filled {
     fsm: Fsm,
-    map: BTreeMap<Box<[u8]>, Plain>,
+    map: BTreeMap<Box<[u8]>, MapRow>,
     keys: Keys,
     count: usize,
     index: u64,
     outcomes: Vec<Outcome>,
 }
 
-fn plain_value(salt: u64) -> Plain {
+fn map_row(salt: u64) -> MapRow {
     let mut value = [0x5a; VALUE_BYTES];
     value[..8].copy_from_slice(&salt.to_le_bytes());
-    Plain {
+    MapRow {
         value: Rc::from(value),
         flags: 0,
         create_index: 1,
@@ -144,7 +144,7 @@ fn fill(count: usize) -> Filled {
     let before = resident_mib();
     keys.next = 0;
     let map = (0..count)
-        .map(|n| (Box::from(keys.next()), plain_value(n as u64)))
+        .map(|n| (Box::from(keys.next()), map_row(n as u64)))
         .collect();
     println!("resident: BTreeMap {:.0} MiB", resident_mib() - before);
     Filled {
@@ -233,7 +233,7 @@ fn writes(c: &mut Criterion, filled: &mut Filled) {
     group.bench_function("btreemap", |b| {
         b.iter(|| {
             salt += 1;
-            map.insert(Box::from(keys.next()), plain_value(salt))
+            map.insert(Box::from(keys.next()), map_row(salt))
         })
     });
     for size in [1usize, 64, 1024] {

@@ -221,7 +221,7 @@ const _: () = {
 
     let _ = (Ring::stir, Ring::take_stirred, Ring::quieten);
     let _ = Promise::judge;
-    let _ = (Ring::rest, Ring::poll_rest);
+    let _ = (Ring::rest, Ring::poll_rest, Ring::is_plain);
     let _ = (Replica::tell_commit, Replica::has_commit_to_tell);
     let _ = (Replica::report_image, Replica::has_pending_image);
     let _ = (Replica::image_entry, EntryStore::image_entry);

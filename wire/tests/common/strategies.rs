@@ -449,7 +449,7 @@ fn read_message() -> impl Strategy<Value = Message> {
     )
 }
 
-fn plain_message() -> impl Strategy<Value = Message> {
+fn message_without_payload() -> impl Strategy<Value = Message> {
     let kinds = [
         MessageType::MsgAppendResponse,
         MessageType::MsgRequestVote,
@@ -488,7 +488,12 @@ fn plain_message() -> impl Strategy<Value = Message> {
 }
 
 pub fn envelope() -> impl Strategy<Value = RaftEnvelope> {
-    let message = prop_oneof![append(), snapshot(), read_message(), plain_message()];
+    let message = prop_oneof![
+        append(),
+        snapshot(),
+        read_message(),
+        message_without_payload()
+    ];
     let stamps = (1..u64::MAX, 1..u64::MAX, any::<u64>(), any::<u64>());
     (message, stamps).prop_map(|(mut message, (to, from, sent_at, echo))| {
         (message.to, message.from) = (to, from);

@@ -498,8 +498,8 @@ mod tests {
 
     /// `PUT`s answered by a script; the key travels as the path.
     #[derive(Clone, Copy)]
-    struct Plain;
-    impl Dialect for Plain {
+    struct Scripted;
+    impl Dialect for Scripted {
         fn put(&self, host: SocketAddr, key: &[u8], value: &[u8], out: &mut BytesMut) {
             let path = std::str::from_utf8(key).unwrap();
             crate::harness::http::encode_request("PUT", path, host, value, out);
@@ -577,7 +577,7 @@ mod tests {
 
     #[test]
     fn every_request_is_answered_counted_and_in_the_ledger() {
-        let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
         for in_flight in [1, 7, 64] {
             let mut ledger = ledger(1000, 256);
             let rung = puts(in_flight, Until::Requests(2000));
@@ -589,7 +589,7 @@ mod tests {
 
     #[test]
     fn requests_wait_until_they_are_due() {
-        let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
         let outcome = load.run(&one_each_ms(4), &mut ledger(100, 16), &mut Unwatched);
         let outcome = outcome.unwrap();
         assert_eq!((outcome.succeeded(), outcome.lateness.len()), (100, 100));
@@ -605,7 +605,7 @@ mod tests {
             }
             Some(OK)
         };
-        let mut load = Mux::new(Http(Plain), vec![server(script)]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(script)]).unwrap();
         let outcome = load.run(&one_each_ms(1), &mut ledger(100, 16), &mut Unwatched);
         let outcome = outcome.unwrap();
         assert_eq!((outcome.succeeded(), outcome.failed()), (100, 0));
@@ -620,7 +620,7 @@ mod tests {
 
     #[test]
     fn a_body_larger_than_the_socket_buffer_is_sent_whole() {
-        let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
         let mut ledger = ledger(4, 4 << 20);
         let rung = puts(2, Until::Requests(6));
         let outcome = load.run(&rung, &mut ledger, &mut Unwatched).unwrap();
@@ -629,7 +629,7 @@ mod tests {
 
     #[test]
     fn a_fill_ends_by_itself_after_the_last_key() {
-        let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
         let mut ledger = ledger(333, 16);
         ledger.start_fill();
         let rung = puts(10, Until::Requests(u64::MAX));
@@ -646,7 +646,7 @@ mod tests {
             2 => Some("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"),
             _ => None,
         };
-        let mut load = Mux::new(Http(Plain), vec![server(script)]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(script)]).unwrap();
         let mut ledger = ledger(100, 16);
         let rung = puts(3, Until::Requests(90));
         let outcome = load.run(&rung, &mut ledger, &mut Unwatched).unwrap();
@@ -657,7 +657,7 @@ mod tests {
 
     #[test]
     fn a_server_that_hangs_up_does_not_hang_the_run() {
-        let mut load = Mux::new(Http(Plain), vec![server(|_| None)]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(|_| None)]).unwrap();
         let rung = puts(2, Until::Requests(10));
         let outcome = load
             .run(&rung, &mut ledger(10, 16), &mut Unwatched)
@@ -681,7 +681,7 @@ mod tests {
                 self.0 += 1;
             }
         }
-        let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
         let mut stopper = Stopper(0);
         let rung = puts(4, Until::Time(Duration::from_secs(600)));
         let outcome = load.run(&rung, &mut ledger(100, 16), &mut stopper).unwrap();
@@ -692,7 +692,7 @@ mod tests {
     #[test]
     fn nobody_listening_is_an_error_that_names_the_address() {
         let free = curia_harness::network::reserve_port();
-        let mut load = Mux::new(Http(Plain), vec![free, server(|_| Some(OK))]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![free, server(|_| Some(OK))]).unwrap();
         // With one of two targets down every connection finds the other.
         let rung = puts(4, Until::Requests(40));
         let outcome = load
@@ -731,7 +731,7 @@ mod tests {
             STOPPED.wait();
             None
         };
-        let mut load = Mux::new(Http(Plain), vec![server(script)]).unwrap();
+        let mut load = Mux::new(Http(Scripted), vec![server(script)]).unwrap();
         let mut probing = Probing(0);
         let rung = puts(1, Until::Time(Duration::from_secs(600)));
         let outcome = load.run(&rung, &mut ledger(100, 16), &mut probing).unwrap();

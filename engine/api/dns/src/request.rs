@@ -13,7 +13,7 @@ use crate::answer::wire_bytes;
 /// Length of a message's header, bytes.
 pub(crate) const HEADER_BYTES: usize = 12;
 /// Longest UDP message without EDNS, bytes.
-pub(crate) const PLAIN_UDP_BYTES_MAX: usize = 512;
+pub(crate) const UDP_WITHOUT_EDNS_BYTES_MAX: usize = 512;
 /// Longest UDP message, bytes: what an IP packet with the longest header holds.
 const UDP_BYTES_MAX: usize = 65_467;
 /// Length of a question's type and class, bytes.
@@ -108,7 +108,7 @@ impl Request {
     pub(crate) fn response_bytes_max(&self) -> usize {
         let offered = self.edns.as_ref().map_or(0, Edns::max_payload);
         match self.transport {
-            Transport::Udp => usize::from(offered).clamp(PLAIN_UDP_BYTES_MAX, UDP_BYTES_MAX),
+            Transport::Udp => usize::from(offered).clamp(UDP_WITHOUT_EDNS_BYTES_MAX, UDP_BYTES_MAX),
             Transport::Tcp => usize::from(u16::MAX),
         }
     }
@@ -122,8 +122,8 @@ fn sections(
     let query = Query::read(decoder).ok()?;
     let end = decoder.index();
     // The question is copied into the response, where a pointer into the header would mean another name.
-    let is_plain = end == HEADER_BYTES + wire_bytes(query.name()) + TYPE_AND_CLASS_BYTES;
-    if counts.queries != 1 || !is_plain {
+    let is_uncompressed = end == HEADER_BYTES + wire_bytes(query.name()) + TYPE_AND_CLASS_BYTES;
+    if counts.queries != 1 || !is_uncompressed {
         return None;
     }
     let others = usize::from(counts.answers) + usize::from(counts.authorities);

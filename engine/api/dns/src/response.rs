@@ -19,7 +19,7 @@ use hickory_proto::{
 
 use crate::{
     answer::{Answer, Encoded, Group},
-    request::{HEADER_BYTES, PLAIN_UDP_BYTES_MAX, Request},
+    request::{HEADER_BYTES, Request, UDP_WITHOUT_EDNS_BYTES_MAX},
 };
 
 /// The UDP payload size that responses advertise, bytes. Such a datagram is not fragmented on usual networks.
@@ -35,7 +35,7 @@ const ADDITIONAL: usize = 2;
 pub(crate) fn encode(request: &Request, answer: &Answer, options: &DnsOptions) -> Vec<u8> {
     let opt = opt_record(request, answer);
     let groups_max = match request.response_bytes_max() {
-        PLAIN_UDP_BYTES_MAX => options.udp_answers_max,
+        UDP_WITHOUT_EDNS_BYTES_MAX => options.udp_answers_max,
         _ => usize::MAX,
     };
     let mut writer = Writer::new(request, opt.len(), !options.disable_compression);
@@ -97,7 +97,7 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn new(request: &'a Request, reserved_bytes: usize, compresses: bool) -> Self {
-        let mut first = Vec::with_capacity(PLAIN_UDP_BYTES_MAX);
+        let mut first = Vec::with_capacity(UDP_WITHOUT_EDNS_BYTES_MAX);
         first.extend_from_slice(request.head());
         Self {
             sections: [first, Vec::new(), Vec::new()],

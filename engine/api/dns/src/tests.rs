@@ -155,9 +155,9 @@ async fn ask(resolver: &Resolver, name: &str, kind: RecordType) -> Message {
 fn responses_are_filled_with_whole_instances_up_to_the_size_limit() {
     on_executor(async || {
         let fake = Fake::with_instances(1500);
-        for (truncates, plain) in [(false, false), (true, true)] {
+        for (truncates, uncompressed) in [(false, false), (true, true)] {
             let resolver = fake.resolver(|options| {
-                (options.enable_truncate, options.disable_compression) = (truncates, plain);
+                (options.enable_truncate, options.disable_compression) = (truncates, uncompressed);
             });
             for (transport, edns_bytes, at_least) in [
                 (Transport::Udp, None, 3),
@@ -344,7 +344,7 @@ fn a_denied_token_loses_the_cached_answers_of_all_names() {
 fn an_alias_has_as_many_addresses_as_fit() {
     on_executor(async || {
         let host = format!("{}.service.consul", "h".repeat(46));
-        for (count, plain, fitting) in [(6, false, 6), (40, false, 25), (6, true, 4)] {
+        for (count, uncompressed, fitting) in [(6, false, 6), (40, false, 25), (6, true, 4)] {
             let host = host.clone();
             let fake = Fake::new(move |target| match target.contains("/web") {
                 true => json!([instance(0, &host)]),
@@ -353,7 +353,7 @@ fn an_alias_has_as_many_addresses_as_fit() {
                     .collect(),
             });
             let resolver = fake.resolver(|options| {
-                (options.enable_truncate, options.disable_compression) = (true, plain);
+                (options.enable_truncate, options.disable_compression) = (true, uncompressed);
                 options.node_meta_txt = false;
             });
             let udp =

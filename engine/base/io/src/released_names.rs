@@ -5,6 +5,12 @@ use std::task::{Context, Poll};
 use crate::Ring;
 
 impl Ring {
+    /// The same as [`Self::lacks_single_issuer`].
+    #[inline]
+    pub fn is_plain(&self) -> bool {
+        self.lacks_single_issuer()
+    }
+
     /// The same as [`Self::mark_busy`].
     #[inline]
     pub fn stir(&self) {

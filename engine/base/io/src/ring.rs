@@ -75,7 +75,7 @@ pub struct Ring {
     backend: Backend,
     pub(crate) event: Event,
     /// The kernel has no single-issuer rings (before 6.0).
-    plain: bool,
+    lacks_single_issuer: bool,
     pub(crate) watches: RefCell<Watches>,
     /// Completions of the log's operations, by id.
     log_done: RefCell<Vec<(usize, i32)>>,
@@ -105,7 +105,7 @@ impl Ring {
             .setup_coop_taskrun()
             .setup_taskrun_flag()
             .setup_cqsize(COMPLETIONS);
-        let (uring, plain) = match builder.build(SUBMISSIONS) {
+        let (uring, lacks_single_issuer) = match builder.build(SUBMISSIONS) {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                 (IoUring::new(SUBMISSIONS)?, true)
             }
@@ -113,7 +113,11 @@ impl Ring {
         };
         let event = Event::new()?;
         uring.submitter().register_eventfd(event.as_raw_fd())?;
-        Ok(Self::on(Backend::IoUring(uring.into()), event, plain))
+        Ok(Self::on(
+            Backend::IoUring(uring.into()),
+            event,
+            lacks_single_issuer,
+        ))
     }
 
     /// A ring of this thread that makes none of io_uring's system calls.
@@ -125,11 +129,11 @@ impl Ring {
         Ok(Self::on(Backend::Epoll(Epoll::new(&event)?), event, false))
     }
 
-    fn on(backend: Backend, event: Event, plain: bool) -> Rc<Self> {
+    fn on(backend: Backend, event: Event, lacks_single_issuer: bool) -> Rc<Self> {
         Rc::new(Self {
             backend,
             event,
-            plain,
+            lacks_single_issuer,
             watches: RefCell::default(),
             log_done: RefCell::default(),
             log_waker: RefCell::default(),
@@ -160,8 +164,8 @@ impl Ring {
     }
 
     /// Whether the kernel lacks single-issuer rings (Linux 6.0).
-    pub fn is_plain(&self) -> bool {
-        self.plain
+    pub fn lacks_single_issuer(&self) -> bool {
+        self.lacks_single_issuer
     }
 
     /// A descriptor that becomes readable (8 bytes) when something has completed, unless

@@ -144,8 +144,8 @@ pub fn too_many_names() -> String {
 /// Refuses a name that is no DNS name, or that is a server's or below one.
 pub fn check_name(name: &str, domain: &str) -> Result<(), String> {
     let lower = name.trim_end_matches('.').to_ascii_lowercase();
-    let plain = lower.strip_prefix("*.").unwrap_or(&lower);
-    if DnsName::try_from(plain).is_err() {
+    let without_wildcard = lower.strip_prefix("*.").unwrap_or(&lower);
+    if DnsName::try_from(without_wildcard).is_err() {
         return Err(format!("{name:?} is not a DNS name"));
     }
     let labels = lower

@@ -33,11 +33,11 @@ pub struct WanName {
 
 impl WanName {
     fn is_valid(&self) -> bool {
-        let is_plain = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
+        let is_allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
         let fits = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         fits(&self.datacenter)
             && fits(&self.node)
-            && self.datacenter.chars().all(is_plain)
+            && self.datacenter.chars().all(is_allowed)
             && !self.node.contains(char::is_control)
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     shard::{Shard, Share},
     snapshots::Snapshots,
     space::{LogRoom, budget::Usage},
-    work::{Budget, TURN_UNITS_MAX},
+    work::{TURN_UNITS_MAX, TurnBudget},
     write_times::WriteTimes,
 };
 
@@ -43,7 +43,7 @@ pub struct Core {
     log: Log,
     members: BTreeMap<ShardId, Shard>,
     feeder: TickFeeder,
-    budget: Budget,
+    budget: TurnBudget,
     now_ns: u64,
     /// When the log became full, and how long that is tolerated, ns.
     full: Option<(u64, u64)>,
@@ -75,7 +75,7 @@ impl Core {
             log,
             members,
             feeder,
-            budget: Budget::new(TURN_UNITS_MAX),
+            budget: TurnBudget::new(TURN_UNITS_MAX),
             now_ns,
             full: None,
             write_times: WriteTimes::default(),
@@ -89,7 +89,7 @@ impl Core {
 
     /// Replaces [`TURN_UNITS_MAX`], for tests and the simulator. With 1, each step takes a turn.
     pub fn set_budget(&mut self, units_max: u64) {
-        self.budget = Budget::new(units_max);
+        self.budget = TurnBudget::new(units_max);
     }
 
     /// Starts the background scrub.

@@ -17,7 +17,7 @@ use wire::{
 use crate::{
     history::Changes,
     reads::{FLAG_READ_INDEX, ReadIndex},
-    work::Work,
+    work::TurnWork,
 };
 
 /// The event loop's id of a pending request.
@@ -300,7 +300,7 @@ pub struct Effects {
     /// More work is ready: run another turn once the executor has polled for events.
     pub again: bool,
     /// What the last turn has spent of its budget.
-    pub work: Work,
+    pub work: TurnWork,
     /// What the turn decided, for an observer (the simulator); recorded only if this is `Some`.
     pub trace: Option<Box<Trace>>,
 }

@@ -52,6 +52,6 @@ pub use repair_source::{same_entries, wire_entry};
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;
 pub use snapshots::SnapshotConfig;
-pub use work::{TURN_UNITS_MAX, Work, WorkKind};
+pub use work::{TURN_UNITS_MAX, TurnWork, WorkKind};
 
 pub use self::core::{Core, CoreConfig};

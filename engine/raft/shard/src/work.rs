@@ -78,7 +78,7 @@ type Claim = (ShardId, WorkKind);
 
 /// The work of one turn.
 #[derive(Debug, Default)]
-pub struct Work {
+pub struct TurnWork {
     units_max: u64,
     total: u64,
     last_step: u64,
@@ -94,7 +94,7 @@ pub struct Work {
     is_left: bool,
 }
 
-impl Work {
+impl TurnWork {
     /// The units that the turn has spent.
     pub fn total(&self) -> u64 {
         self.total
@@ -156,7 +156,7 @@ impl Work {
 
 /// The budget of an executor's turns, and the work that they have passed over.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct TurnBudget {
     units_max: u64,
     /// Longest wait first.
     passed_over: Vec<Claim>,
@@ -164,7 +164,7 @@ pub(crate) struct Budget {
     first: Option<Claim>,
 }
 
-impl Budget {
+impl TurnBudget {
     pub(crate) fn new(units_max: u64) -> Self {
         assert!(units_max > 0, "a turn takes at least one step");
         Self {
@@ -180,16 +180,16 @@ impl Budget {
     }
 
     #[inline]
-    pub(crate) fn begin_turn(&self, work: &mut Work) {
-        *work = Work {
+    pub(crate) fn begin_turn(&self, work: &mut TurnWork) {
+        *work = TurnWork {
             units_max: self.units_max,
             first: self.first,
-            ..Work::default()
+            ..TurnWork::default()
         };
     }
 
     #[inline]
-    pub(crate) fn end_turn(&mut self, work: &Work) {
+    pub(crate) fn end_turn(&mut self, work: &TurnWork) {
         if self.passed_over.is_empty() && work.passed_over.is_empty() {
             return;
         }
@@ -213,7 +213,7 @@ mod tests {
         let of_shard = |shard| WorkKind::ALL.map(|kind| (ShardId(shard), kind));
         let claims: Vec<Claim> = (0..3).flat_map(of_shard).collect();
         for (units_max, step) in [(1, 1), (64, 1), (64, 20), (64, 1000)] {
-            let (mut budget, mut work) = (Budget::new(units_max), Work::default());
+            let (mut budget, mut work) = (TurnBudget::new(units_max), TurnWork::default());
             let mut served = vec![0; claims.len()];
             for turn in 0..200 {
                 budget.begin_turn(&mut work);

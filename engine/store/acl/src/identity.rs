@@ -33,14 +33,16 @@ pub fn node_identity(node: &str) -> Rules {
 /// Whether a name may stand in an identity: lower-case letters, digits, `-` and `_`, the last two
 /// not at its ends.
 pub fn valid_identity_name(name: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = name.as_bytes();
     match (bytes.first(), bytes.last()) {
         (Some(first), Some(last)) => {
             bytes.len() <= NAME_BYTES_MAX
-                && plain(*first)
-                && plain(*last)
-                && bytes.iter().all(|b| plain(*b) || matches!(b, b'-' | b'_'))
+                && is_alphanumeric(*first)
+                && is_alphanumeric(*last)
+                && bytes
+                    .iter()
+                    .all(|b| is_alphanumeric(*b) || matches!(b, b'-' | b'_'))
         }
         _ => false,
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_bytes::ByteBuf;
 use serde_json::Value;
 
-use super::values::{Counted, Int, Json, field, plain_fields};
+use super::values::{Counted, Int, Json, field, scalar_fields};
 
 /// Names of the kinds of rows, by their numbers (Consul: `structs.MessageType`).
 const KINDS: [&str; 44] = [
@@ -95,7 +95,7 @@ macro_rules! rows {
         pub(super) struct $name {
             $($(#[$attribute])* #[serde(deserialize_with = "field")] pub(super) $field: $type,)*
         }
-        plain_fields!($name);
+        scalar_fields!($name);
     )*};
 }
 
@@ -371,7 +371,7 @@ rows! {
 #[serde(transparent)]
 pub(super) struct Entry(pub(super) Value);
 
-plain_fields!(Entry);
+scalar_fields!(Entry);
 
 impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

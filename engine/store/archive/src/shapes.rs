@@ -83,7 +83,7 @@ impl Serialize for Timed<'_> {
                 }
                 map.end()
             }
-            plain => plain.serialize(serializer),
+            scalar => scalar.serialize(serializer),
         }
     }
 }

@@ -106,7 +106,7 @@ fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String
 }
 
 /// A table's rows without what a restore does anew.
-fn plain<D, T>(tables: &Tables) -> Vec<Value>
+fn comparable_rows<D, T>(tables: &Tables) -> Vec<Value>
 where
     D: InSchema<Row = curia_state::RecordRow<T>>,
     T: Record,
@@ -136,22 +136,28 @@ fn said(fsm: &Fsm) -> BTreeMap<&'static str, Vec<Value>> {
         true
     }) {}
     // A count of nothing may have a row or none.
-    let mut counts = plain::<Usages, _>(tables);
+    let mut counts = comparable_rows::<Usages, _>(tables);
     counts.retain(|count| count["Count"] != 0);
     [
         ("keys", keys),
-        ("nodes", plain::<Nodes, _>(tables)),
-        ("services", plain::<Services, _>(tables)),
-        ("checks", plain::<Checks, _>(tables)),
-        ("coordinates", plain::<Coordinates, _>(tables)),
-        ("sessions", plain::<Sessions, _>(tables)),
-        ("session checks", plain::<SessionChecks, _>(tables)),
-        ("config entries", plain::<ConfigEntries, _>(tables)),
-        ("queries", plain::<PreparedQueries, _>(tables)),
-        ("autopilot", plain::<AutopilotConfigs, _>(tables)),
-        ("tokens", plain::<AclTokens, _>(tables)),
-        ("policies", plain::<AclPolicies, _>(tables)),
-        ("roles", plain::<AclRoles, _>(tables)),
+        ("nodes", comparable_rows::<Nodes, _>(tables)),
+        ("services", comparable_rows::<Services, _>(tables)),
+        ("checks", comparable_rows::<Checks, _>(tables)),
+        ("coordinates", comparable_rows::<Coordinates, _>(tables)),
+        ("sessions", comparable_rows::<Sessions, _>(tables)),
+        (
+            "session checks",
+            comparable_rows::<SessionChecks, _>(tables),
+        ),
+        (
+            "config entries",
+            comparable_rows::<ConfigEntries, _>(tables),
+        ),
+        ("queries", comparable_rows::<PreparedQueries, _>(tables)),
+        ("autopilot", comparable_rows::<AutopilotConfigs, _>(tables)),
+        ("tokens", comparable_rows::<AclTokens, _>(tables)),
+        ("policies", comparable_rows::<AclPolicies, _>(tables)),
+        ("roles", comparable_rows::<AclRoles, _>(tables)),
         ("counts", counts),
     ]
     .into()

@@ -59,7 +59,7 @@ fn or_zero<T: Field>(encoded: Option<T::Encoded>) -> T {
 }
 
 /// Implements [`Field`] for types that serde decodes as they are.
-macro_rules! plain_fields {
+macro_rules! scalar_fields {
     ($($type:ty),*) => {$(
         impl $crate::values::Field for $type {
             type Encoded = Self;
@@ -70,9 +70,9 @@ macro_rules! plain_fields {
         }
     )*};
 }
-pub(super) use plain_fields;
+pub(super) use scalar_fields;
 
-plain_fields!(bool, u64, f64, ByteBuf, Value, Int);
+scalar_fields!(bool, u64, f64, ByteBuf, Value, Int);
 
 /// Invalid UTF-8 becomes U+FFFD, as in Consul's JSON. A check's output, for one, may begin in the
 /// middle of a character.

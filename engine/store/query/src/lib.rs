@@ -210,9 +210,9 @@ pub fn json(value: &impl Serialize) -> Vec<u8> {
         assert!(bounded.0.len() > limits::DOCUMENT_BYTES_MAX, "plain data");
         return bounded.0;
     }
-    let Bounded(mut plain) = bounded;
-    escape(&mut plain, 0);
-    plain
+    let Bounded(mut unescaped) = bounded;
+    escape(&mut unescaped, 0);
+    unescaped
 }
 
 /// Appends JSON as Go's encoder writes it, compact: an element of a longer document.
@@ -232,10 +232,10 @@ fn escape(json: &mut Vec<u8>, start: usize) {
     {
         return;
     }
-    let plain = String::from_utf8(json.split_off(start)).expect("JSON is UTF-8");
-    json.reserve(plain.len() + 64);
+    let unescaped = String::from_utf8(json.split_off(start)).expect("JSON is UTF-8");
+    json.reserve(unescaped.len() + 64);
     let mut utf8 = [0; 4];
-    for c in plain.chars() {
+    for c in unescaped.chars() {
         let escaped: &str = match c {
             '<' => "\\u003c",
             '>' => "\\u003e",

@@ -224,7 +224,7 @@ impl LogRing {
             fallbacks.buffered = !path.direct;
             fallbacks.separate_flush = !path.dsync;
         }
-        if ring.is_plain() {
+        if ring.lacks_single_issuer() {
             warnings.push("this kernel has no single-issuer rings (Linux 6.0): log writes are safe but slower".into());
             fallbacks.plain_ring = true;
         }

@@ -334,37 +334,37 @@ mod tests {
     #[test]
     fn shared_bytes_are_a_vector() {
         let mut bytes = Bytes::default();
-        let mut plain: Vec<u8> = Vec::new();
+        let mut model: Vec<u8> = Vec::new();
         let mut rng = curia_fault::Rng(7);
         let mut draw = |bound| rng.below(bound);
         for step in 0..500u64 {
             let kept = bytes.clone();
-            let before = plain.clone();
+            let before = model.clone();
             let (at, length) = (draw(20_000) as usize, draw(9_000) as usize);
             match draw(4) {
                 0 => {
                     bytes.resize(at);
-                    plain.resize(at, 0);
+                    model.resize(at, 0);
                 }
-                1 if !plain.is_empty() => {
-                    let bit = draw(plain.len() as u64 * 8);
+                1 if !model.is_empty() => {
+                    let bit = draw(model.len() as u64 * 8);
                     bytes.flip(bit);
-                    plain[(bit / 8) as usize] ^= 1 << (bit % 8);
+                    model[(bit / 8) as usize] ^= 1 << (bit % 8);
                 }
                 _ => {
                     let new = vec![step as u8; length];
                     bytes.write(at, &new);
-                    plain.resize(plain.len().max(at + length), 0);
-                    plain[at..at + length].copy_from_slice(&new);
+                    model.resize(model.len().max(at + length), 0);
+                    model[at..at + length].copy_from_slice(&new);
                 }
             }
-            assert_eq!(bytes.to_vec(), plain);
-            let end = draw(plain.len() as u64 + 1) as usize;
+            assert_eq!(bytes.to_vec(), model);
+            let end = draw(model.len() as u64 + 1) as usize;
             let part = draw(end as u64 + 1) as usize..end;
             let piece = bytes.piece(part.clone()).expect("it is within");
-            assert_eq!(piece.to_vec(), plain[part]);
+            assert_eq!(piece.to_vec(), model[part]);
             assert_eq!(kept.to_vec(), before, "a copy does not change");
-            assert!(!bytes.read(plain.len(), &mut [0]));
+            assert!(!bytes.read(model.len(), &mut [0]));
         }
     }
 

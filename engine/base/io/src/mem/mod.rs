@@ -122,7 +122,7 @@ impl State {
     }
 
     /// Whether an atomic operation takes effect, and its result.
-    fn plain_operation(&mut self) -> (bool, io::Result<()>) {
+    fn atomic_operation(&mut self) -> (bool, io::Result<()>) {
         match self.operation() {
             Ok(()) => (true, Ok(())),
             Err(fault) => (matches!(fault, Fault::Late(_)), Err(error_of(fault))),
@@ -465,7 +465,7 @@ impl MemDisk {
 impl Disk for MemDisk {
     fn list(&self) -> io::Result<Vec<(String, u64)>> {
         let state = &mut *self.state.borrow_mut();
-        state.plain_operation().1?;
+        state.atomic_operation().1?;
         let names = state.names.iter();
         Ok(names
             .map(|(name, id)| (name.clone(), state.files[id].now.len() as u64))
@@ -474,7 +474,7 @@ impl Disk for MemDisk {
 
     fn read_at(&self, name: &str, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         let state = &mut *self.state.borrow_mut();
-        state.plain_operation().1?;
+        state.atomic_operation().1?;
         let end = offset + buf.len() as u64;
         let bad = state
             .unreadable
@@ -513,7 +513,7 @@ impl Disk for MemDisk {
 
     fn drop_cached(&self, name: &str) -> io::Result<()> {
         let state = &mut *self.state.borrow_mut();
-        state.plain_operation().1?;
+        state.atomic_operation().1?;
         state.file(name)?.drop_cached();
         Ok(())
     }
@@ -521,7 +521,7 @@ impl Disk for MemDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         {
             let state = &mut *self.state.borrow_mut();
-            let (happens, result) = state.plain_operation();
+            let (happens, result) = state.atomic_operation();
             if happens {
                 state.names.get(from).ok_or_else(|| not_found(from))?;
                 let (from, to) = (from.to_owned(), to.to_owned());
@@ -536,7 +536,7 @@ impl Disk for MemDisk {
     fn remove(&self, name: &str) -> io::Result<()> {
         {
             let state = &mut *self.state.borrow_mut();
-            let (happens, result) = state.plain_operation();
+            let (happens, result) = state.atomic_operation();
             if happens && state.names.contains_key(name) {
                 let name = name.to_owned();
                 state.change_names(NameChange::Unlink { name });
@@ -549,7 +549,7 @@ impl Disk for MemDisk {
 
     fn sync_dir(&self) -> io::Result<()> {
         let state = &mut *self.state.borrow_mut();
-        let (happens, result) = state.plain_operation();
+        let (happens, result) = state.atomic_operation();
         if happens {
             state.sync_dir();
         }

@@ -259,12 +259,14 @@ fn runs_on(c: char) -> bool {
 fn unescape(rest: &str) -> Option<(char, usize)> {
     let coded = |digits: std::ops::Range<usize>, radix: u32| {
         let text = rest.get(digits.clone())?;
-        let plain = text.bytes().all(|b| char::from(b).is_digit(radix));
-        let code = u32::from_str_radix(text, radix).ok().filter(|_| plain)?;
+        let is_digits = text.bytes().all(|b| char::from(b).is_digit(radix));
+        let code = u32::from_str_radix(text, radix)
+            .ok()
+            .filter(|_| is_digits)?;
         Some((char::from_u32(code)?, digits.end))
     };
     let ascii = |(c, length): (char, usize)| c.is_ascii().then_some((c, length));
-    let plain = match rest.chars().next()? {
+    let unescaped = match rest.chars().next()? {
         'a' => '\x07',
         'b' => '\x08',
         'f' => '\x0c',
@@ -280,5 +282,5 @@ fn unescape(rest: &str) -> Option<(char, usize)> {
         '0'..='7' => return coded(0..3, 8).and_then(ascii),
         _ => return None,
     };
-    Some((plain, 1))
+    Some((unescaped, 1))
 }

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// A name without case and underscores: as files and the API spell it alike.
-fn plain(key: &str) -> String {
+fn normalize(key: &str) -> String {
     key.bytes()
         .filter(|b| *b != b'_')
         .map(|b| char::from(b.to_ascii_lowercase()))
@@ -40,7 +40,7 @@ fn list(value: &Value) -> Option<Vec<String>> {
 /// Members of an object that are taken out one by one.
 pub(super) struct Fields<'o> {
     pub(super) at: &'o str,
-    /// By plain name: the name as written, and the value.
+    /// By normalized name: the name as written, and the value.
     members: BTreeMap<String, (String, Value)>,
     pub(super) out: &'o mut Findings,
 }
@@ -53,7 +53,7 @@ impl<'o> Fields<'o> {
         };
         let members = members
             .into_iter()
-            .map(|(key, value)| (plain(&key), (key, value)))
+            .map(|(key, value)| (normalize(&key), (key, value)))
             .collect();
         Some(Self { at, members, out })
     }
@@ -64,7 +64,7 @@ impl<'o> Fields<'o> {
 
     /// A member, unless it is absent or null.
     pub(super) fn take(&mut self, key: &str) -> Option<Value> {
-        let (_, value) = self.members.remove(&plain(key))?;
+        let (_, value) = self.members.remove(&normalize(key))?;
         Some(value).filter(|value| !value.is_null())
     }
 
@@ -119,7 +119,7 @@ impl<'o> Fields<'o> {
     pub(super) fn close(self, ignored: &[&str], known: &[&'static str]) {
         for (name, (written, value)) in self.members {
             let at = self.at;
-            if ignored.iter().any(|key| plain(key) == name) {
+            if ignored.iter().any(|key| normalize(key) == name) {
                 if !value.is_null() {
                     self.out
                         .warnings

@@ -3,8 +3,8 @@
 //! Every server applies every entry, also at each restart. An entry that exhausts the memory would therefore stop
 //! all of them for good, so the leader refuses it before it is proposed.
 //!
-//! [`server`] sums the shards of one server, [`budget`] divides its limit, and [`need`] classifies commands.
+//! [`server`] sums the shards of one server, [`capacity`] divides its limit, and [`need`] classifies commands.
 
-pub mod budget;
+pub mod capacity;
 pub mod need;
 pub mod server;

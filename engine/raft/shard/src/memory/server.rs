@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use curia_fsm::Feature;
 use wire::ShardId;
 
-use super::budget::{Footprint, capacity_bytes};
+use super::capacity::{Footprint, capacity_bytes};
 
 /// A state that exceeds the capacity by this fraction was not admitted under it.
 pub(crate) const UNADMITTED_DIVISOR: u64 = 8;

@@ -14,7 +14,7 @@ use super::Shard;
 use crate::{
     event::{Effects, Notice},
     memory::{
-        budget::Footprint,
+        capacity::Footprint,
         need::Need,
         server::{ServerMemory, UNADMITTED_DIVISOR},
     },

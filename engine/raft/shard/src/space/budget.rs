@@ -7,8 +7,8 @@
 //! Both snapshots are counted at the estimated size of the state. A snapshot in progress may become the old one
 //! at any time, and the next one must fit beside it whether or not it has freed a segment.
 //!
-//! Invariant: as long as new data stays within [`Budget::room_bytes`] and the log within
-//! [`Budget::log_bytes_max`], the slack stays above minus the reserve, so the next snapshot fits.
+//! Invariant: as long as new data stays within [`DiskBudget::room_bytes`] and the log within
+//! [`DiskBudget::log_bytes_max`], the slack stays above minus the reserve, so the next snapshot fits.
 
 /// The fixed part of the reserve, bytes. It covers two copies of the last command before the refusals, and of
 /// the sessions and locks that are [still admitted](super::credit::COORDINATION_BYTES).
@@ -40,7 +40,7 @@ pub struct Usage {
 
 /// What follows from a [`Usage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct DiskBudget {
     /// The space without which no data may be added, bytes.
     pub needed_bytes: u64,
     /// Bytes of commands that may be added; negative if there is too much already.
@@ -53,7 +53,7 @@ pub struct Budget {
 
 impl Usage {
     /// Divides the space.
-    pub fn budget(&self) -> Budget {
+    pub fn budget(&self) -> DiskBudget {
         let reserve = RESERVE_BYTES_MIN + self.usable / RESERVE_DIVISOR;
         let beside_log = 2 * self.state + reserve;
         let needed_bytes = beside_log + self.log.max(2 * self.segment);
@@ -66,7 +66,7 @@ impl Usage {
             // A new segment must leave the room that was promised before it.
             false => beside_log + self.segment,
         };
-        Budget {
+        DiskBudget {
             needed_bytes,
             // A byte counts in both snapshots, and in the log if that may still grow.
             room_bytes: match slack > 2 * self.segment as i64 {

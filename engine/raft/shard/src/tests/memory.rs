@@ -10,7 +10,7 @@ use curia_fsm::{
 use curia_state::records::{Check, Session};
 
 use super::*;
-use crate::{Enforcement, ServerMemory, memory::budget::Footprint};
+use crate::{Enforcement, ServerMemory, memory::capacity::Footprint};
 
 const SESSION: &str = "adf4238a-882b-9ddc-4a9d-5b6758e4159e";
 const CAPACITY: u64 = 512 << 10;

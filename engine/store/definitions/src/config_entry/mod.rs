@@ -185,7 +185,7 @@ impl Slips {
                     items.map(|(at, item)| self.value(*each, item, &format!("{path}[{at}]")));
                 Value::Array(items.collect())
             }
-            (holds, given) => plain(holds, &given, path).unwrap_or_else(|why| {
+            (holds, given) => scalar_value(holds, &given, path).unwrap_or_else(|why| {
                 self.unfit.push(why);
                 given
             }),
@@ -217,7 +217,7 @@ fn unknown(known: &[Field], name: &str, path: &str) -> String {
 }
 
 /// A value that is neither list nor object, or why the field cannot hold it.
-fn plain(holds: Holds, given: &Value, path: &str) -> Result<Value, String> {
+fn scalar_value(holds: Holds, given: &Value, path: &str) -> Result<Value, String> {
     let unread = |wanted: &str, why: &str| format!("cannot parse '{path}' as {wanted}: {why}");
     let syntax = |text: &str| format!("parsing {}: invalid syntax", quote(text));
     let wanted = match (holds, given) {

@@ -22,7 +22,7 @@ pub const TEMPLATE_REGEX_BYTES_MAX: usize = 1024 * 1024;
 /// A piece of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece<'t> {
-    Plain(&'t str),
+    Literal(&'t str),
     Hole(Hole),
 }
 
@@ -88,7 +88,7 @@ pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
             Fault::Unknown(why) => format!("Bad evaluation for '{text}' in Service{path}: {why}"),
         })?;
         let filled = |piece: &Piece<'_>| match piece {
-            Piece::Plain(plain) => plain.len(),
+            Piece::Literal(literal) => literal.len(),
             Piece::Hole(hole) => fill(*hole).len(),
         };
         bytes += pieces.iter().map(filled).sum::<usize>();
@@ -100,7 +100,7 @@ pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
         *text = pieces
             .iter()
             .map(|piece| match piece {
-                Piece::Plain(plain) => plain,
+                Piece::Literal(literal) => literal,
                 Piece::Hole(hole) => fill(*hole),
             })
             .collect();
@@ -161,12 +161,12 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Fault> {
         let at = from + found;
         if text[from..at].ends_with('$') {
             // The second `$` is the escape: both before it and after it belong to the text.
-            pieces.push(Piece::Plain(&text[from..at - 1]));
-            pieces.push(Piece::Plain("${"));
+            pieces.push(Piece::Literal(&text[from..at - 1]));
+            pieces.push(Piece::Literal("${"));
             from = at + 2;
             continue;
         }
-        pieces.push(Piece::Plain(&text[from..at]));
+        pieces.push(Piece::Literal(&text[from..at]));
         let inside = at + 2;
         let end = text[inside..].find('}').map(|end| inside + end);
         let end = end.ok_or_else(|| {
@@ -176,7 +176,7 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Fault> {
         pieces.push(Piece::Hole(hole(text, inside, end)?));
         from = end + 1;
     }
-    pieces.push(Piece::Plain(&text[from..]));
+    pieces.push(Piece::Literal(&text[from..]));
     Ok(pieces)
 }
 

@@ -84,13 +84,13 @@ impl Restored for Coordinate {
 
 /// Whether two records are equal except for their indexes and internal fields.
 pub(crate) fn is_same<T: Restored>(a: &T, b: &T) -> bool {
-    let plain = |record: &T| {
+    let comparable = |record: &T| {
         let mut record = record.clone();
         record.set_indexes(0, 0);
         record.forget_ours();
         record
     };
-    plain(a) == plain(b)
+    comparable(a) == comparable(b)
 }
 
 /// Whether only a failure of its node's `serfHealth` check ends a session.

@@ -19,15 +19,15 @@ pub fn address_filter(field: &str, ip: IpAddr) -> String {
     let all = mapped.segments();
     let (head, tail) = (groups(&all[..6]), groups(&all[6..]));
     let dotted = Ipv4Addr::from_bits(mapped.to_bits() as u32).to_string();
-    let [dotted, plain] = [dotted, ip.to_string()].map(|text| text.replace('.', "[.]"));
+    let [dotted, canonical] = [dotted, ip.to_string()].map(|text| text.replace('.', "[.]"));
     // The empty text, which most instances have, must not match `::`.
     let zeros = if head.is_empty() { "[0:]+" } else { "[0:]*" };
-    format!("{field} matches \"(?i)^(?:{zeros}{head}(?:{tail}|{dotted})|{plain})$\"")
+    format!("{field} matches \"(?i)^(?:{zeros}{head}(?:{tail}|{dotted})|{canonical})$\"")
 }
 
 /// The address, if `filter` is an [`address_filter`].
 pub(super) fn address_in(filter: &str, field: &str) -> Option<String> {
-    let (_, plain) = filter.strip_suffix(")$\"")?.rsplit_once('|')?;
-    let address = plain.replace("[.]", ".");
+    let (_, canonical) = filter.strip_suffix(")$\"")?.rsplit_once('|')?;
+    let address = canonical.replace("[.]", ".");
     (address_filter(field, address.parse().ok()?) == filter).then_some(address)
 }

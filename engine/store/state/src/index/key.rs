@@ -55,8 +55,8 @@ impl Key {
         if self.0[start..].iter().all(|byte| *byte > 1) {
             return self;
         }
-        let plain = self.0.split_off(start);
-        for byte in plain {
+        let unescaped = self.0.split_off(start);
+        for byte in unescaped {
             match byte {
                 0 | 1 => self.0.extend_from_slice(&[1, byte + 1]),
                 _ => self.0.push(byte),

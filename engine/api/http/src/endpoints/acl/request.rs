@@ -255,7 +255,7 @@ pub(crate) fn policy(body: &[u8]) -> Result<AclPolicy, HttpError> {
     }
     // A built-in policy's own name has a slash.
     let builtin = builtin_policy(&wanted.id).is_some_and(|builtin| builtin.name == wanted.name);
-    if !builtin && !plain_name(&wanted.name, POLICY_NAME_BYTES_MAX) {
+    if !builtin && !is_valid_name(&wanted.name, POLICY_NAME_BYTES_MAX) {
         return Err(HttpError::internal(
             "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
         ));
@@ -285,7 +285,7 @@ pub(crate) fn role(body: &[u8]) -> Result<AclRole, HttpError> {
     if wanted.name.is_empty() {
         return Err(HttpError::internal("Invalid Role: no Name is set"));
     }
-    if !plain_name(&wanted.name, ROLE_NAME_BYTES_MAX) {
+    if !is_valid_name(&wanted.name, ROLE_NAME_BYTES_MAX) {
         return Err(HttpError::internal(
             "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
         ));
@@ -354,9 +354,9 @@ pub(crate) fn template_variable(body: &[u8]) -> Result<String, HttpError> {
     }
 }
 
-fn plain_name(name: &str, bytes_max: usize) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
-    name.len() <= bytes_max && name.bytes().all(plain)
+fn is_valid_name(name: &str, bytes_max: usize) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
+    name.len() <= bytes_max && name.bytes().all(is_allowed)
 }
 
 fn check_links(kind: &str, links: &[Link]) -> Result<(), HttpError> {

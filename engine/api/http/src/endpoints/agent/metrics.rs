@@ -289,8 +289,8 @@ fn label_value(value: &str) -> String {
 }
 
 fn underscored(name: &str) -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    name.chars().map(plain).collect()
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    name.chars().map(sanitize).collect()
 }
 
 /// This process's data and total memory, bytes, from the kernel.

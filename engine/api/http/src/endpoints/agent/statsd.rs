@@ -72,7 +72,7 @@ impl<G: Gateway> HttpService<G> {
 }
 
 /// Replaces the protocol's delimiters in a name or a tag.
-fn plain(text: &str, also: &[char]) -> String {
+fn sanitize(text: &str, also: &[char]) -> String {
     text.replace(
         |it: char| it.is_control() || "|,#@ ".contains(it) || also.contains(&it),
         "_",
@@ -93,15 +93,15 @@ fn lines(
                 .iter()
                 .map(|(_, value)| format!(".{value}"))
                 .collect();
-            format!("{}:{value}", plain(&format!("{name}{labels}"), &[':']))
+            format!("{}:{value}", sanitize(&format!("{name}{labels}"), &[':']))
         }
         Some(tags) => {
             let labels = labels.iter().map(|(name, value)| format!("{name}:{value}"));
             let tags: Vec<_> = (tags.iter().cloned().chain(labels))
-                .map(|tag| plain(&tag, &[]))
+                .map(|tag| sanitize(&tag, &[]))
                 .collect();
             let mark = if tags.is_empty() { "" } else { "|#" };
-            format!("{}:{value}{mark}{}", plain(name, &[':']), tags.join(","))
+            format!("{}:{value}{mark}{}", sanitize(name, &[':']), tags.join(","))
         }
     };
     let mut lines = Vec::new();
@@ -218,13 +218,13 @@ mod tests {
                 &meters.totals(),
             )
         };
-        let (plain, tagged) = (of(None), of(Some(vec!["env:prod".to_owned()])));
-        assert_eq!(plain[..2], ["p.a.x_y:2|g", "p.rpc.request:1|c"]);
+        let (untagged, tagged) = (of(None), of(Some(vec!["env:prod".to_owned()])));
+        assert_eq!(untagged[..2], ["p.a.x_y:2|g", "p.rpc.request:1|c"]);
         assert_eq!(tagged[0], "p.a:2|g|#env:prod,kind:x_y");
-        assert_eq!(plain.len() as u64, 2 + SAMPLES_MAX);
+        assert_eq!(untagged.len() as u64, 2 + SAMPLES_MAX);
         assert!(
-            plain[2].starts_with("p.kvs.apply:") && plain[2].ends_with("|ms|@0.5"),
-            "{plain:?}"
+            untagged[2].starts_with("p.kvs.apply:") && untagged[2].ends_with("|ms|@0.5"),
+            "{untagged:?}"
         );
     }
 

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Longest result that is handed over as plain text, which costs less at this size; bytes.
-const PLAIN_BYTES_MAX: usize = if cfg!(test) { 2 } else { 4096 };
+const COPIED_BYTES_MAX: usize = if cfg!(test) { 2 } else { 4096 };
 
 /// The rows that the cache has for a read.
 pub(super) enum Found {
@@ -48,7 +48,7 @@ impl Reader {
             let reader = Self(Box::new(reading), Rc::new(tables.frozen()));
             return Document::new(Bytes::new(), Some(Source::Pending(reader)));
         };
-        match reading.plan.prepared.is_none() && listing.text_bytes() <= PLAIN_BYTES_MAX {
+        match reading.plan.prepared.is_none() && listing.text_bytes() <= COPIED_BYTES_MAX {
             true => Document::new(listing.into_text(), None),
             false => listing.into(),
         }
