@@ -56,7 +56,7 @@ fn golden_frames_cut_and_flipped_allocate_within_bounds() {
 
 /// A header that announces the longest frame allocates nothing for it until its bytes come.
 #[test]
-fn announced_lengths_are_not_believed() {
+fn announced_lengths_are_not_trusted() {
     let mut header = encoded(&Frame {
         kind: FrameKind::ImageChunk,
         shard: ShardId(0),

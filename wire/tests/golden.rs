@@ -16,7 +16,7 @@ fn path(name: &str) -> PathBuf {
 }
 
 #[test]
-fn frames_look_as_they_always_did() {
+fn frames_keep_their_encoding() {
     let mut kinds = BTreeSet::new();
     for (name, bytes) in samples() {
         if env::var_os("WIRE_GOLDEN").is_some_and(|how| how == "write") {

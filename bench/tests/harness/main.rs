@@ -221,7 +221,7 @@ fn a_product_that_forgets_what_it_acknowledged_is_caught() {
 }
 
 #[test]
-fn a_server_that_crashes_under_load_ends_the_run_with_its_last_words() {
+fn a_server_that_crashes_under_load_ends_the_run_with_its_last_log_lines() {
     let bench = Bench::new();
     let output = bench.run(
         "smoke",

@@ -802,7 +802,7 @@ impl Watch {
 }
 
 #[test]
-fn a_watch_tells_what_may_be_seen_at_that_moment() {
+fn a_watch_sends_what_the_token_may_read_at_that_moment() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
     let set = |key: &str| assert!(put(server, &format!("/v1/kv/{key}"), ROOT, "1").is_true());

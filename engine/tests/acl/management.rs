@@ -373,7 +373,7 @@ fn rights_of_the_anonymous_token_and_the_default_policy_count() {
 }
 
 #[test]
-fn every_server_enforces_and_hears_of_changes() {
+fn every_server_enforces_rules_and_follows_their_changes() {
     let group = guarded(3, json!({}));
     let leader = &group.servers[group.wait_for_leader()];
     let followers = group.followers();
@@ -655,7 +655,7 @@ fn the_servers_own_tokens_are_kept_where_the_configuration_says_so() {
 /// The catalog is told with tokens, as they are when it is told. One that comes later counts at
 /// once; one that was deleted registers nothing any more.
 #[test]
-fn the_catalog_is_told_what_the_tokens_of_that_time_allow() {
+fn the_catalog_is_synced_as_far_as_the_current_tokens_allow() {
     let acl = json!({"enabled": true, "default_policy": "deny",
         "tokens": {"initial_management": ROOT}});
     let group = configured(

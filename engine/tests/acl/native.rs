@@ -429,7 +429,7 @@ fn rights_end_in_the_middle_of_a_connection() {
 /// would let a token for one service move any node, and a service without an ID in a transaction
 /// would replace the one whose ID is its name.
 #[test]
-fn what_is_judged_is_what_is_done() {
+fn the_command_that_is_authorized_is_the_one_that_is_applied() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
     let victim = json!({"Node": "victim", "Address": "10.0.0.1",
@@ -550,7 +550,7 @@ fn pipelined_writes_keep_their_order_while_their_token_is_looked_up() {
 /// A single server has no peers, so it must not accept a client that presents the server's own Raft
 /// ID as one.
 #[test]
-fn nobody_passes_for_the_server_itself() {
+fn no_client_is_authorized_as_the_server_itself() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
     let mut raw = Raw::connect(server.server_address());

@@ -134,7 +134,7 @@ fn each_request_has_a_line_without_its_token() {
 
 /// What dashboards made for Consul draw, where it means something here.
 #[test]
-fn prometheus_is_told_consuls_names() {
+fn prometheus_gets_consuls_names() {
     let telemetry =
         "telemetry {\n prometheus_retention_time = \"60s\"\n disable_hostname = true\n}";
     let group = Group::formed(1, &[&format!("-hcl={telemetry}")]);
@@ -206,7 +206,7 @@ fn requests_for_the_log_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn who_may_not_read_the_agent_reads_no_log_and_no_longer_once_it_may_not() {
+fn the_log_stream_needs_agent_read_and_ends_when_that_is_revoked() {
     let group = guarded(1, serde_json::json!({}));
     let server = &group.servers[0];
     for path in ["/v1/agent/monitor", "/v1/agent/metrics/stream"] {
@@ -239,7 +239,7 @@ fn fire_as(server: &Server, name: &str) {
 }
 
 #[test]
-fn metrics_are_told_a_line_each_interval_with_what_was_done_in_it() {
+fn the_metrics_stream_has_one_line_for_each_interval() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
     let mut metrics = Following::of(server, "/v1/agent/metrics/stream");

@@ -314,7 +314,7 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
 }
 
 #[test]
-fn events_are_heard_by_all_servers_and_their_waiters() {
+fn user_events_reach_all_servers_and_their_blocking_queries() {
     let group = Group::formed(3, &["-set=performance.raft_multiplier=1", "-executors=2"]);
     let heard = |at: usize, path: &str| get(&group, at, path);
     let list = heard(2, "/v1/event/list").unwrap();
@@ -459,7 +459,7 @@ fn serve_tls(key: rcgen::KeyPair, certificate: rcgen::Certificate, body: &'stati
 }
 
 #[test]
-fn https_checks_believe_whom_the_machine_believes_or_whom_they_are_told_to() {
+fn https_checks_trust_the_system_roots_or_what_is_configured() {
     let (pem, key, certificate) = certified("web.example");
     let trusted = serve_tls(key, certificate, "well");
     let (_, key, certificate) = certified("web.example");

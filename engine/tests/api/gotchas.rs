@@ -588,7 +588,7 @@ fn an_empty_prefix_is_not_woken_by_its_neighbours() {
 }
 
 #[test]
-fn autopilots_health_is_429_while_somebody_is_not_well() {
+fn autopilots_health_is_429_while_a_server_is_unhealthy() {
     let mut group = Group::formed(3, &[]);
     let leader = group.wait_for_leader();
     let http = group[leader].http();

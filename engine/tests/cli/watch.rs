@@ -115,7 +115,7 @@ fn a_command_that_fails_ends_the_watch() {
 }
 
 #[test]
-fn a_handler_hears_signals_and_may_ignore_its_input() {
+fn a_handler_receives_signals_and_may_ignore_its_input() {
     let dev = Dev::start();
     // More than a pipe holds.
     let value = "v".repeat(300_000);

@@ -503,7 +503,7 @@ fn a_server_that_stops_ends_its_watches_and_one_without_a_history_has_none() {
 
 /// Whoever lets go of a lock, and why: its holder, or the end of its session.
 #[test]
-fn locks_are_told_as_they_come_and_go() {
+fn a_watch_reports_locks_and_releases() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
     let node = br#"{"Node": "s1", "Address": "127.0.0.1"}"#;

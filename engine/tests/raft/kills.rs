@@ -88,15 +88,15 @@ fn a_sole_server_loses_nothing_either() {
 
 #[test]
 fn five_servers_bear_two_and_not_three() {
-    bears_its_tolerance_and_no_more(5);
+    tolerates_a_minority_of_failures_and_no_more(5);
 }
 
 #[test]
 fn three_servers_bear_one_and_not_two() {
-    bears_its_tolerance_and_no_more(3);
+    tolerates_a_minority_of_failures_and_no_more(3);
 }
 
-fn bears_its_tolerance_and_no_more(size: usize) {
+fn tolerates_a_minority_of_failures_and_no_more(size: usize) {
     let tolerance = (size - 1) / 2;
     let mut group = Group::formed(size, &[]);
     for _ in 0..tolerance {

@@ -72,7 +72,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_comes_back() {
 /// The leader speaks and hears nobody: followers are content with it, and nothing can be
 /// committed. It must notice and give up.
 #[test]
-fn a_leader_that_hears_nobody_steps_down() {
+fn a_leader_that_receives_nothing_steps_down() {
     let Some(network) = Network::enter() else {
         return;
     };

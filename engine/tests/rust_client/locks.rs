@@ -101,7 +101,7 @@ fn a_cancelled_attempt_leaves_no_holder_session_or_lock_delay() {
 }
 
 #[test]
-fn a_holder_hears_of_a_deletion_a_destroyed_session_and_a_restore() {
+fn a_holder_is_notified_of_a_deletion_a_destroyed_session_and_a_restore() {
     let group = Group::formed(1, &["-shards=4"]);
     run(async {
         let options = SessionOptions {
@@ -144,7 +144,7 @@ fn a_holder_hears_of_a_deletion_a_destroyed_session_and_a_restore() {
 }
 
 #[test]
-fn a_cut_off_holder_is_told_before_its_successor_begins() {
+fn a_cut_off_holder_is_notified_before_its_successor_begins() {
     let Some(network) = Network::enter() else {
         return;
     };

@@ -501,7 +501,7 @@ fn two_of_five_with_damaged_tails_come_back_together() {
 /// Servers under repair serve each other. With one bad sector each, undetected until all restart,
 /// two good copies of every entry remain and all servers recover.
 #[test]
-fn servers_that_are_all_damaged_make_each_other_whole() {
+fn servers_that_are_all_damaged_repair_each_other() {
     let mut group = Group::formed(3, &[]);
     let value = |key: usize| format!("<value {key}>").repeat(100);
     for key in 0..30 {

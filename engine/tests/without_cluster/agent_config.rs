@@ -178,7 +178,7 @@ fn advertise_is_always_one_concrete_address() {
 /// Consul 1.8.7 accepts values that templates and variables leave empty, 0 for the default, and 3.0
 /// for 3.
 #[test]
-fn what_consul_starts_with_is_started_with() {
+fn a_configuration_that_consul_accepts_is_accepted() {
     let plain = server(&["-bootstrap"]).unwrap();
     let dir = TempDir::new().unwrap();
     for text in [
@@ -218,7 +218,7 @@ fn executors_max_is_reached() {
 }
 
 #[test]
-fn files_speak_consuls_keys_and_flags_win() {
+fn files_use_consuls_keys_and_flags_win() {
     let dir = TempDir::new().unwrap();
     let first = file(
         &dir,

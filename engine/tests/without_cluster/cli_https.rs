@@ -41,7 +41,7 @@ fn fails(outcome: &Outcome, part: &str) {
 /// A server behind a TLS proxy is reached at `https://` with `-ca-file`, `CONSUL_CACERT` and the
 /// like.
 #[test]
-fn a_server_is_reached_if_its_authority_is_believed() {
+fn a_server_is_reached_if_its_ca_is_trusted() {
     let (server, dir) = (Server::start(), TempDir::new().unwrap());
     let (pem, key, certificate) = certified("127.0.0.1");
     let address = proxy(&key, &certificate, None, server.address).to_string();
@@ -134,7 +134,7 @@ fn either_end_shows_the_certificate_that_the_other_wants() {
 /// Redirects are not followed. A redirect to a proxy's login page would leak the token and turn a
 /// DELETE into a GET, and the page's 200 would be reported as a successful deletion.
 #[test]
-fn nobody_goes_where_a_proxy_sends_to() {
+fn a_redirect_is_not_followed() {
     let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
     let (proxy, login) = (listen(), listen());
     let address = proxy.local_addr().unwrap().to_string();

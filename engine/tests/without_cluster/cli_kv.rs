@@ -327,7 +327,7 @@ fn a_servers_refusal_is_passed_on() {
 }
 
 #[test]
-fn no_server_is_said_with_the_address_and_what_to_do() {
+fn an_unreachable_server_is_reported_with_its_address_and_a_remedy() {
     let address = curia_harness::network::reserve_port().to_string();
     let outcome = curia_with(&[], "", &["kv", "get", "-http-addr", &address, "a"]);
     assert!(!outcome.ok);

@@ -690,7 +690,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_listening_is_an_error_that_names_the_address() {
+    fn a_refused_connection_is_an_error_that_names_the_address() {
         let free = curia_harness::network::reserve_port();
         let mut load = Mux::new(Http(Scripted), vec![free, server(|_| Some(OK))]).unwrap();
         // With one of two targets down every connection finds the other.

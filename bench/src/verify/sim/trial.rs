@@ -401,7 +401,7 @@ mod tests {
 
     /// The complete checker also runs on the simulator's histories.
     #[test]
-    fn the_complete_judge_reads_what_a_seed_has_left() {
+    fn the_complete_checker_reads_the_history_of_a_seed() {
         let outcome = run(&Wish::of(1, 50)).expect("nothing is wrong");
         assert!(outcome.counts.searched > 0, "{:?}", outcome.counts);
         let write = |value: &str, answer| Operation {

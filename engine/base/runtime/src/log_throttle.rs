@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_of_nothing() {
+    fn no_suppressed_lines_are_mentioned_if_there_are_none() {
         assert_eq!(left_out(0), "");
         assert!(left_out(25_999).contains("25999 more"));
     }

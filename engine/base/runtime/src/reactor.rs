@@ -402,7 +402,7 @@ mod tests {
 
     /// An executor that rests is woken by its sockets through the ring's event.
     #[test]
-    fn a_resting_executor_hears_its_sockets() {
+    fn an_idle_executor_wakes_for_its_sockets() {
         let (near, far) = UnixStream::pair().unwrap();
         let echoing = executor::spawn_thread(|| echo(Stream::new(far.into()).unwrap()));
         let mut near = near;
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bell_is_heard_once_and_ends_a_sleep() {
+    fn a_bell_is_noticed_once_and_ends_a_sleep() {
         let bell = Bell::new().unwrap();
         let mut seen = 0;
         assert!(!bell.has_rung_since(&mut seen));

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_file_says_of_its_encoding_is_believed() {
+    fn a_byte_order_mark_decides_the_encoding() {
         let text = "a = \"é€😀\"\n";
         let wide = |order: fn(u16) -> [u8; 2]| -> Vec<u8> {
             let units = std::iter::once(0xfeff).chain(text.encode_utf16());
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_told_by_line() {
+    fn invalid_text_is_reported_with_its_line() {
         for (bytes, why) in [
             (&b"a\nb\xe9"[..], "line 2 is not UTF-8"),
             (

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_of_the_finger_is_found_and_a_stranger_is_not() {
+    fn a_typo_gets_a_suggestion_and_an_unrelated_word_does_not() {
         let known = ["bootstrap_expect", "bind_addr", "server", "cas"];
         assert_eq!(nearest("csa", known.into_iter()), Some("cas"));
         assert_eq!(nearest("xyz", known.into_iter()), None);

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_of_no_use() {
+    fn unknown_servers_are_of_no_use() {
         let now = after_ms(0);
         let mut route = Route::new(&[address(1)], 1);
         let unusable = |route: &mut Route, hello: Hello, why: &str| {

@@ -513,7 +513,7 @@ mod tests {
     /// Servers that all join through the same one learn of each other from it, so they form a cluster even
     /// if that one does not have the lowest Raft id.
     #[test]
-    fn who_is_named_by_all_tells_them_of_each_other() {
+    fn a_seed_of_all_servers_reports_them_to_each_other() {
         let named = seen(&[hello(1, 3), hello(2, 3)]);
         let mut answer = hello(3, 3);
         answer.members = named.known(1);
@@ -557,7 +557,7 @@ mod tests {
     /// An empty server with -bootstrap does not form its own cluster before it has tried the servers that
     /// others have heard from: one of them may belong to a running cluster.
     #[test]
-    fn nobody_decides_before_it_has_asked_whom_others_have_heard_from() {
+    fn no_server_decides_before_it_has_asked_the_servers_that_others_report() {
         let mut answer = hello(2, 1);
         answer.members = vec![member(3)];
         let seen = seen(&[answer]);
@@ -602,7 +602,7 @@ mod tests {
     /// A server of another datacenter, reached through a wrong -retry-join entry, neither blocks the
     /// bootstrap nor causes a conflict.
     #[test]
-    fn who_is_of_another_datacenter_does_not_matter() {
+    fn a_server_of_another_datacenter_is_ignored() {
         let elsewhere = |hello: Hello| Hello {
             datacenter: "dc2".to_owned(),
             ..hello
@@ -622,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_one_cluster_is_named() {
+    fn servers_that_cannot_form_one_cluster_are_reported() {
         let mut other = hello(2, 5);
         assert!(
             matches!(seen(&[other.clone()]).decide(&own(1, 3), &[], 1), Step::Conflict(why) if why.contains("-bootstrap-expect=5"))
@@ -688,7 +688,7 @@ mod tests {
 
     /// The reason for waiting names the servers that were found but not counted.
     #[test]
-    fn who_waits_to_be_added_is_named() {
+    fn a_server_that_waits_to_be_added_is_reported() {
         let seen = seen(&[hello(2, 3), hello(3, 0)]);
         assert!(
             matches!(seen.decide(&own(1, 3), &[], 1), Step::Wait(why) if why.starts_with("found 2 of 3") && why.ends_with(": s3"))
@@ -728,7 +728,7 @@ mod tests {
     /// Server 1 forms a cluster with 2 and 3 and dies before it tells them. They must not promise to join 4
     /// without 1: if 2 later adopted one cluster and 3 the other, each cluster would have a majority.
     #[test]
-    fn who_missed_a_decision_joins_nothing_without_its_proposer() {
+    fn a_server_that_missed_a_decision_joins_nothing_without_its_proposer() {
         let mut promise = Promise::default();
         assert!(
             promise

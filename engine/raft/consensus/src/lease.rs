@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_is_shorter_than_any_followers_patience() {
+    fn the_lease_is_shorter_than_any_followers_election_timeout() {
         let (ticks, tick) = (10, 50_000_000);
         let lease = lease_ns(ticks, tick);
         let slowest_lease = lease as f64 * 1.1; // our clock runs 10 % slow

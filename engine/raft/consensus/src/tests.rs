@@ -233,7 +233,7 @@ fn a_committed_run_holds_at_most_run_bytes_max() {
 /// on a heartbeat whose commit index is beyond the log, and believes an answer about entries that
 /// the leader does not have.
 #[test]
-fn what_raft_rs_would_abort_on_or_believe_is_left_out() {
+fn messages_that_raft_rs_would_abort_on_or_trust_are_dropped() {
     let mut rig = Rig::new(2);
     rig.lead();
     let last = rig.replica.last_index();
@@ -257,7 +257,7 @@ fn what_raft_rs_would_abort_on_or_believe_is_left_out() {
 /// A separate message for every commit would cost each follower a wake-up and the leader another for the
 /// answer; without any, a follower would apply the last write only with the next heartbeat.
 #[test]
-fn followers_are_told_what_is_committed_once_and_when_the_leader_rests() {
+fn the_commit_index_is_broadcast_once_when_the_leader_is_idle() {
     let mut rig = Rig::new(2);
     rig.lead();
     rig.replica.broadcast_commit();
@@ -336,7 +336,7 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
 /// later term makes raft-rs forget that leader. Otherwise another leader could be elected while the first
 /// still answers reads.
 #[test]
-fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
+fn a_promise_not_to_vote_outlives_a_message_of_a_later_term() {
     let mut rig = Rig::new(3);
     rig.responses_to(2, of_kind(MessageType::MsgHeartbeat, 5, 0, 0));
     let mut refusal = of_kind(MessageType::MsgRequestPreVoteResponse, 6, 0, 0);
@@ -350,7 +350,7 @@ fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
     let granted = [MessageType::MsgRequestPreVoteResponse];
     assert_eq!(rig.responses_to(3, asked), granted);
 }
-curia_fault::pins!(a_promise_not_to_vote_outlives_the_word_of_a_later_term: PromiseForgotten);
+curia_fault::pins!(a_promise_not_to_vote_outlives_a_message_of_a_later_term: PromiseForgotten);
 
 /// The commit index is written after the entries that it covers. If they need several batches, a power
 /// failure between two would otherwise leave a log that takes older entries for committed and applies them.
@@ -410,7 +410,7 @@ fn an_append_in_the_turn_of_a_snapshot_waits() {
 /// With a `raft_multiplier` of 3 or more, heartbeats are further apart than autopilot allows a server to be
 /// silent. That interval does not count as silence, or an idle cluster would be reported as unhealthy.
 #[test]
-fn nobody_is_silent_for_want_of_heartbeats() {
+fn the_time_between_heartbeats_does_not_count_as_silence() {
     for multiplier in [1, 3, 5, 10] {
         let tick_ns = multiplier * LEASE_TICK_NS_MAX;
         let mut rig = Rig::with_ticks(2, tick_ns);
@@ -449,7 +449,7 @@ fn a_heartbeat_beyond_the_log_is_answered() {
 /// A follower does not campaign while the checkpoint of its new snapshot waits for the disk: raft-rs would
 /// look for entries that the snapshot has replaced, and stop the server.
 #[test]
-fn nobody_stands_for_election_before_a_snapshot_is_durable() {
+fn a_server_does_not_campaign_before_a_snapshot_is_durable() {
     let mut rig = Rig::new(3);
     let mut offer = of_kind(MessageType::MsgSnapshot, 2, 0, 0);
     let metadata = offer.mut_snapshot().mut_metadata();
@@ -518,7 +518,7 @@ fn entries_that_join_a_queued_empty_append_follow_its_index() {
 curia_fault::pins!(entries_that_join_a_queued_empty_append_follow_its_index: AppendToWrongPlace);
 
 #[test]
-fn appends_gather_during_a_write_until_it_ends_a_tick_passes_or_the_commit_is_told() {
+fn appends_gather_during_a_write_until_it_ends_a_tick_passes_or_the_commit_is_broadcast() {
     type End = fn(&mut Rig, curia_io::LogOp);
     let ends: [End; 3] = [
         |rig, write| drop(rig.log.done(rig.now, rig.disk.execute(write))),

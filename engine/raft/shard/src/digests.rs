@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_nobody_stops_and_it_is_said_once() {
+    fn without_a_majority_no_server_stops_and_the_difference_is_logged_once() {
         let (one, other) = (state(DIGEST_INTERVAL, b"a"), state(DIGEST_INTERVAL, b"b"));
         let mut digests = Digests::default();
         assert_eq!(agreed(&mut digests, &one, &[(VOTERS[1], &other)]), None);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_know_the_digest_says_nothing() {
+    fn a_server_without_the_digest_sends_none() {
         let (leader, behind) = (state(DIGEST_INTERVAL, b"a"), state(3, b"a"));
         let mut digests = Digests::default();
         assert_eq!(agreed(&mut digests, &leader, &[(VOTERS[1], &behind)]), None);

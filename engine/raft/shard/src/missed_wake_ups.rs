@@ -56,7 +56,7 @@ mod tests {
 
     /// A missed wake-up is detected for a query on a prefix as it is for a query on a key.
     #[test]
-    fn who_waits_for_a_prefix_is_missed_as_who_waits_for_a_key() {
+    fn a_missed_wake_up_is_detected_for_a_prefix_query() {
         let mut fsm = Fsm::new();
         for (index, verb) in [(1, KvVerb::Set), (2, KvVerb::Delete)] {
             let command = KvCommand {

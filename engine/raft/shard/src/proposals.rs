@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_goes_to_the_one_who_proposed_that_very_entry() {
+    fn a_write_succeeds_only_with_the_entry_that_it_proposed() {
         let mut proposals = Proposals::default();
         let mut effects = Effects::default();
         proposals.proposed(5, Term(2), Some(Ticket(1)));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deposed_leader_says_that_it_does_not_know() {
+    fn a_deposed_leader_fails_its_writes_with_an_unknown_outcome() {
         let mut proposals = Proposals::default();
         let mut effects = Effects::default();
         proposals.proposed(5, Term(2), Some(Ticket(1)));

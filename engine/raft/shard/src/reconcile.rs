@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_come_as_they_are_heard_and_a_cluster_that_is_well_writes_nothing() {
+    fn servers_are_registered_on_contact_and_a_healthy_cluster_writes_nothing() {
         let mut cluster = Cluster::new();
         assert_eq!(cluster.reconciler.next_ns(), Some(0));
         assert_eq!(cluster.reconcile(None), 1, "the leader itself");
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_server_turns_critical_once_and_passing_when_it_is_heard() {
+    fn a_silent_server_turns_critical_once_and_passing_on_contact() {
         let mut cluster = Cluster::new();
         cluster.reconcile(None);
         cluster.pass(SECOND, [true, true]);
@@ -438,7 +438,7 @@ mod tests {
     /// Counting by the clock, a leader that was stopped for a minute would find everybody silent
     /// for a minute, with their messages waiting in its sockets.
     #[test]
-    fn a_leader_that_stood_still_pronounces_nobody_dead() {
+    fn a_paused_leader_marks_no_server_critical() {
         let mut cluster = Cluster::new();
         cluster.reconcile(None);
         cluster.pass(SECOND, [true, true]);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_counts_the_silence_of_the_one_before_and_hears_the_others_first() {
+    fn a_new_leader_counts_its_predecessors_silence_and_gives_the_others_a_grace_period() {
         let mut cluster = Cluster::new();
         cluster.reconcile(None);
         cluster.pass(SECOND, [true, true]);
@@ -529,7 +529,7 @@ mod tests {
     /// A new leader registers servers early, so that a session created through a follower in the first
     /// second of a cluster is not refused.
     #[test]
-    fn a_new_leader_looks_often_until_it_has_heard_from_everybody() {
+    fn a_new_leader_checks_often_until_all_servers_have_responded() {
         let mut cluster = Cluster::new();
         cluster.reconcile(None);
         let (began_ns, reconciler) = (cluster.now_ns, &cluster.reconciler);
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_datacenter_nothing_is_looked_at() {
+    fn without_a_datacenter_nothing_is_reconciled() {
         let reconciler = Reconciler::default();
         assert!(!reconciler.is_due(u64::MAX) && reconciler.next_ns().is_none());
     }

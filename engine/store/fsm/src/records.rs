@@ -290,7 +290,7 @@ mod tests {
     /// The digest check of a client with a digest of its own would have stopped every server:
     /// the native port took it like any other command.
     #[test]
-    fn what_only_a_leader_says_is_not_taken_from_a_client() {
+    fn commands_of_leader_tasks_are_not_taken_from_a_client() {
         let digest = Command::DigestCheck {
             index: Index(1000),
             digest: 1,
@@ -305,7 +305,7 @@ mod tests {
     /// In a cluster of mixed versions, a client could send an old server a command that only the new
     /// ones understand, marked as safe to skip. No server would validate it, so it is rejected.
     #[test]
-    fn what_nobody_here_understands_is_taken_from_servers_only() {
+    fn unknown_commands_are_taken_from_servers_only() {
         let later = Command::Ignorable.encode();
         assert_eq!(check(&later), Ok(()));
         let Err(error) = check_sent(&later) else {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
+fn every_mistake_is_reported_with_its_cause_and_remedy() {
     let cases: &[(&[&str], &str)] = &[
         (
             &["-bnid=1.2.3.4"],

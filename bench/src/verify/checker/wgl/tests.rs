@@ -310,7 +310,7 @@ fn two_changes_at_one_index_are_found() {
 // ---------------------------------------------------------------- odd truths
 
 #[test]
-fn what_is_odd_but_true_is_believed() {
+fn unusual_but_linearizable_histories_pass() {
     // An unknown write that takes place late, or never.
     Script::default()
         .op(1, 0, 10, set("a", "1"), yes(5))
@@ -372,7 +372,7 @@ fn locks_are_held_released_and_taken_again() {
 /// Twenty writers of whom nobody hears again: a search that tried all their subsets at the lie
 /// would not end.
 #[test]
-fn many_unknown_outcomes_do_not_hide_a_lie() {
+fn many_unknown_outcomes_do_not_hide_a_violation() {
     let mut script = Script::default().op(1, 0, 1, set("a", "first"), yes(5));
     for client in 0..20 {
         script = script.lost(10 + client, 2, set("a", &format!("lost-{client}")));

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn so_does_one_of_disks() {
+    fn a_replay_command_of_crash_images_has_its_seed_and_mutant() {
         let mutant = Some(curia_fault::mutant::Mutant::SegmentFreedEarly);
         let Ok(Line::Images(again)) = Line::read(&images::command(17, mutant)) else {
             panic!("it is a command");

@@ -87,7 +87,7 @@ fn names(seen: &Seen) -> (Vec<&str>, Vec<(&str, &str)>) {
 }
 
 #[test]
-fn the_catalog_is_brought_in_step_and_left_alone_then() {
+fn a_synced_catalog_gets_no_further_updates() {
     let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
     register(
         &mut local,
@@ -134,7 +134,7 @@ fn a_node_shows_the_addresses_that_its_operator_gives() {
 }
 
 #[test]
-fn what_others_put_on_the_node_goes_but_for_the_leaders() {
+fn foreign_rows_of_the_node_are_removed_except_the_leaders() {
     let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
     full(&mut local, &mut store, &mut index, 0);
     for (service, check) in [("consul", "serfHealth"), ("stray", "stray")] {
@@ -203,7 +203,7 @@ fn an_older_output_in_a_restored_catalog_is_replaced_at_once() {
 
 /// `check_update_interval` decides when a changed output is synced.
 #[test]
-fn an_output_waits_for_as_long_as_it_was_told_to() {
+fn a_changed_output_is_synced_after_the_configured_delay() {
     let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
     register(&mut local, json!({"Name": "web", "Check": {"TTL": "1h"}}));
     full(&mut local, &mut store, &mut index, 0);
@@ -304,7 +304,7 @@ fn checks_of_a_service_with_long_tags_go_in_commands_that_are_taken() {
 /// service would be refused, and the catalog would show a critical service as healthy until the next
 /// full sync.
 #[test]
-fn a_service_is_told_with_its_checks_however_many_there_are() {
+fn a_service_is_synced_with_its_checks_however_many_there_are() {
     let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
     full(&mut local, &mut store, &mut index, 0);
     for n in 0..20 {
@@ -364,7 +364,7 @@ proptest! {
     /// Told only of what has changed, the catalog shows the same as told of everything, and
     /// what is remembered of it is what it holds.
     #[test]
-    fn telling_what_changed_is_as_good_as_telling_everything(
+    fn a_partial_sync_equals_a_full_sync(
         acts in prop::collection::vec((0..5u8, 0..3u8, 0..3u8), 1..40)
     ) {
         let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);

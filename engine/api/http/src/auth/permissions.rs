@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_has_entered_is_the_operators() {
+    fn an_unlisted_route_needs_the_operator_permission() {
         for path in [
             "/v1/acl/made-up",
             "/v1/agent/made-up",

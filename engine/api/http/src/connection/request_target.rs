@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_should_have_been_in_percent_is() {
+    fn unescaped_bytes_of_a_target_are_percent_encoded() {
         let rest = "\r\nX: \"<>\"\r\n\r\n{\"a\": 1}";
         for (given, meant) in [
             (

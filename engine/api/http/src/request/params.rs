@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn slips_of_what_decides_a_change_are_refused() {
+    fn misspelt_parameters_that_decide_a_change_are_refused() {
         for (slip, meant) in [
             ("recurce", "recurse"),
             ("recurs", "recurse"),

@@ -162,7 +162,7 @@ mod tests {
     /// A route that is missing from the permission table is restricted to the operator: safe, but useless to
     /// every other caller.
     #[test]
-    fn no_route_was_forgotten_when_needs_were_said() {
+    fn every_route_has_a_permission() {
         let forgotten = Permission::Of(Resource::Operator, "".into(), Access::Write);
         for served in ROUTES {
             let path = filled(served.pattern);

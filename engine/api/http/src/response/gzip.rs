@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gzip_is_taken_from_who_names_it_and_does_not_refuse_it() {
+    fn gzip_is_used_if_accept_encoding_names_and_allows_it() {
         for (asked, accepted) in [
             ("gzip", true),
             ("gzip, deflate, br", true),

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_is_not_taken_for_one() {
+    fn a_malformed_event_id_is_no_cursor() {
         for text in [
             "",
             "57",

@@ -66,7 +66,7 @@ fn the_raft_configuration_lists_the_servers() {
 }
 
 #[test]
-fn agent_self_tells_client_libraries_what_they_ask_for() {
+fn agent_self_has_the_fields_that_client_libraries_read() {
     let server = Server::start();
     let this = server.get("/v1/agent/self").json();
     assert_eq!(

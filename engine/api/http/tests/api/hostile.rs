@@ -465,7 +465,7 @@ fn a_client_that_does_not_take_its_answer_is_cut_off() {
 }
 
 #[test]
-fn idle_connections_are_closed_without_a_word() {
+fn idle_connections_are_closed_without_a_response() {
     let server = Server::with(hurried(), |_| {});
     let mut client = server.client();
     assert_eq!(client.put("/v1/kv/a", "b").status, 200);
@@ -629,7 +629,7 @@ fn a_stopping_server_finishes_what_it_has_and_closes() {
 }
 
 #[test]
-fn a_request_whose_body_a_stop_cuts_off_is_told_to_retry() {
+fn a_request_whose_body_a_stop_cuts_off_gets_a_retryable_error() {
     for uses_only_hyper in [false, true] {
         // Repeated if the server reads the head before it stops.
         eventually("the answer is 503", || {

@@ -194,7 +194,7 @@ fn refusals_are_consuls() {
 }
 
 #[test]
-fn ttl_checks_are_told_their_status() {
+fn ttl_checks_accept_status_updates() {
     let server = Server::start();
     web(&server);
     let id = "service:web/1";
@@ -233,7 +233,7 @@ fn health(server: &Server, path: &str) -> (Response, Response) {
 }
 
 #[test]
-fn health_is_told_by_status_document_and_word() {
+fn health_is_reported_as_status_code_json_and_text() {
     let server = Server::start();
     let (document, text) = health(&server, "id/web/1");
     assert_eq!(
@@ -386,7 +386,7 @@ fn a_service_is_waited_for_by_its_hash() {
 }
 
 #[test]
-fn what_is_full_or_not_on_disk_is_said() {
+fn a_full_agent_and_a_failed_write_are_reported() {
     let server = Server::start();
     server.state().not_kept = Some("No space left on device".into());
     let response = server.put("/v1/agent/service/register", r#"{"Name": "a"}"#);
@@ -414,7 +414,7 @@ fn what_is_full_or_not_on_disk_is_said() {
 }
 
 #[test]
-fn the_server_tells_of_itself() {
+fn the_server_describes_itself() {
     let server = Server::start();
     web(&server);
     let stats = server.get("/v1/agent/self").json()["Stats"]["agent"].clone();

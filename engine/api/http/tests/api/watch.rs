@@ -126,7 +126,7 @@ fn last_event_id_goes_on_behind_that_event_whatever_the_url_says() {
 }
 
 #[test]
-fn progress_is_told_while_nothing_changes_and_its_id_moves_on() {
+fn progress_is_sent_while_nothing_changes_and_its_id_advances() {
     let server = lively();
     server.put("/v1/kv/k", "1");
     let mut client = watching(&server, "/v1/kv/k?watch&index=11", &[]);
@@ -289,7 +289,7 @@ fn max_stale_asks_the_leader_when_this_server_is_too_far_behind() {
 }
 
 #[test]
-fn what_comes_in_several_answers_is_told_in_one_stream() {
+fn changes_of_several_answers_form_one_stream() {
     let server = lively();
     for n in 0..50 {
         server.put(&format!("/v1/kv/k/{n:02}"), "v");

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_not_plain_is_neither_sent_nor_accepted() {
+    fn only_a_single_key_request_is_sent_or_accepted() {
         let long = "s".repeat(SESSION_BYTES_MAX + 1);
         assert!(request_fits(&of(
             write(KvVerb::Lock, 0, 0, &long[1..]),

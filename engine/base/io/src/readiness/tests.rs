@@ -163,7 +163,7 @@ fn more_watches_than_submissions() {
 }
 
 #[test]
-fn the_event_announces_what_nobody_looks_for_and_is_silent_otherwise() {
+fn the_eventfd_signals_completions_unless_it_is_suppressed() {
     let Some(ring) = test_rings::io_uring() else {
         return;
     };

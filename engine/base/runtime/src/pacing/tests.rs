@@ -46,7 +46,7 @@ async fn assert_paced(done: &Done, count: usize) {
 }
 
 #[test]
-fn a_woken_crowd_keeps_to_its_share_and_its_order() {
+fn many_woken_tasks_keep_their_share_and_their_order() {
     run(async {
         let done = woken_crowd(Work::BlockingQuery, 1000).await;
         assert_paced(&done, 1000).await;

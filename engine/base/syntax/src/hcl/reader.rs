@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_none() {
+    fn malformed_numbers_are_not_numbers() {
         for word in [
             "-",
             "-inf",

@@ -564,7 +564,7 @@ fn answers_that_make_no_sense_end_the_connection() {
 
 /// Its caller was told that the time was up; the answer comes late.
 #[test]
-fn late_answers_are_nobodys() {
+fn late_replies_are_dropped() {
     let mut session = new();
     let mut far = Far::default();
     open(&mut session, Instant::now());

@@ -120,7 +120,7 @@ mod tests {
     /// `CONSUL_HTTP_SSL` takes all of Go's booleans, such as `TRUE`. Otherwise the token would be sent
     /// unencrypted.
     #[test]
-    fn whoever_asks_for_tls_never_gets_less() {
+    fn a_request_for_tls_is_never_downgraded() {
         let parsed = |address: &str, ssl: &str| Address::parse(address, ssl).ok();
         let tcp = |base: &str| Some(Address::Tcp(base.into()));
         for ssl in ["1", "TRUE", "T", "True"] {

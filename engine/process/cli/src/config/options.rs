@@ -336,7 +336,7 @@ mod tests {
 
     /// Consul 1.8.7 starts with all of these settings.
     #[test]
-    fn what_is_no_reason_for_consul_not_to_start_is_none_here() {
+    fn options_that_consul_tolerates_do_not_prevent_the_start() {
         let acls = json!({"acl": {"enabled": true, "default_policy": "", "down_policy": ""}});
         let (read, errors) = with(acls, acl);
         assert!(errors.is_empty(), "{errors:?}");

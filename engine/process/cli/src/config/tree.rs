@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_value_counts_and_the_earlier_is_told() {
+    fn the_later_value_counts_and_the_earlier_is_reported() {
         for text in [
             "a { b = 1 b = 2 } c = [1] c = 3",
             r#"{"a": {"b": 1, "b": 2}, "c": [1], "c": 3}"#,

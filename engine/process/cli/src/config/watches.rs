@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_as_consul_tells_them() {
+    fn mistakes_are_reported_as_in_consul() {
         let args = json!(["cat"]);
         for (entry, told) in [
             (

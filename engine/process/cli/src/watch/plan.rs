@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_are_news() {
+    fn only_changes_run_the_handler() {
         let mut plan = Plan::default();
         assert_eq!(plan.mark(), None);
         assert!(

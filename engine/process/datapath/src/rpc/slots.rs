@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_clients_are_said_once_until_a_quarter_has_gone() {
+    fn too_many_clients_are_logged_once_until_a_quarter_has_left() {
         let slots = Slots::new();
         let client = || {
             let (mut slot, _) = slots.arrive(());
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_trusted_is_no_stranger_that_could_be_sent_away() {
+    fn an_authenticated_connection_is_not_evicted_as_unidentified() {
         let slots = Slots::new();
         let (mut slot, _) = slots.arrive(0);
         slot.trusted();

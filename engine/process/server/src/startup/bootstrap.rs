@@ -676,7 +676,7 @@ mod tests {
     /// A server that was wiped and started again must not count as two servers at one address, with a
     /// promise from each.
     #[test]
-    fn nobody_promises_for_another_server() {
+    fn a_server_promises_only_for_itself() {
         let proposing = || async {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = listener.local_addr().unwrap();
@@ -712,7 +712,7 @@ mod tests {
     /// A server makes no promise while it still resolves its `-retry-join` names: one of those servers
     /// may have a cluster, and a second, empty one would form.
     #[test]
-    fn nobody_promises_before_it_has_asked_its_own_seeds() {
+    fn a_server_promises_only_after_asking_its_own_seeds() {
         let (bootstrap_state, proposal) = (new_state(), proposal());
         let answer = bootstrap_state.propose(&proposal);
         assert!(!answer.accepted && answer.reason.contains("s2 has not yet probed"));
@@ -737,7 +737,7 @@ mod tests {
     /// not promise themselves to a new server that does not, or the three would accept writes as a new,
     /// empty cluster.
     #[test]
-    fn who_knows_of_a_cluster_promises_itself_to_no_other() {
+    fn a_server_that_knows_a_cluster_promises_to_no_other() {
         let (bootstrap_state, proposal) = (bootstrap_state(), proposal());
         assert!(bootstrap_state.propose(&proposal).accepted);
         bootstrap_state.released(&proposal);

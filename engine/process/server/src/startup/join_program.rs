@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_as_people_write_them() {
+    fn lists_are_read_with_any_usual_separator() {
         for output in [
             "[::1]:1,a; 10.0.0.1",
             "[\n \"[::1]:1\", \"a\",\"10.0.0.1\"]",

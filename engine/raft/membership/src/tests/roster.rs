@@ -180,7 +180,7 @@ fn a_follower_that_lacks_entries_is_healthy_only_while_it_takes_some() {
 }
 
 #[test]
-fn without_a_leader_this_servers_own_contact_tells_who_is_alive() {
+fn without_a_leader_liveness_comes_from_this_servers_own_contact() {
     let set = peers("a; b; c");
     let mut a = roster("a", &set, 10);
     let contacts = |a: &Roster, has_leader, level| -> Vec<_> {

@@ -189,7 +189,7 @@ fn all_since(
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
     #[test]
-    fn each_change_is_told_once_and_in_order_from_any_cursor(
+    fn each_change_is_returned_once_and_in_order_from_any_cursor(
         runs in prop::collection::vec(prop::collection::vec(entry(), 1..6), 1..20),
         prefixes in prop::collection::vec(prop_oneof![Just(Vec::new()), key()], 3),
         cursors in prop::collection::vec((0..60u64, 0..5u32), 8),
@@ -230,7 +230,7 @@ proptest! {
 
     /// A map that is kept up to date by what is told is the state, from whatever moment on.
     #[test]
-    fn what_is_told_makes_the_state_of_the_rows_it_began_with(
+    fn the_changes_applied_to_the_initial_rows_give_the_state(
         entries in prop::collection::vec(entry(), 1..60),
         begin in any::<prop::sample::Index>(),
         prefix in prop_oneof![Just(Vec::new()), key()],
@@ -285,7 +285,7 @@ fn put(old: Option<KvRow>, new: KvRow) -> Change {
 
 /// Whoever took the lock, and however it was let go of: by its holder, or because its session died.
 #[test]
-fn locks_and_releases_are_told_as_such() {
+fn locks_and_releases_have_their_own_operations() {
     let mut history = History::new(CLUSTER, ShardId(0), Index(0), 1 << 20);
     let rows = [
         (&b""[..], 1),
@@ -323,7 +323,7 @@ fn the_history_stays_within_its_size() {
 curia_fault::pins!(the_history_stays_within_its_size: HistoryUnbounded);
 
 #[test]
-fn changes_looked_at_max_bounds_one_question() {
+fn changes_scanned_max_bounds_one_query() {
     let mut history = History::new(CLUSTER, ShardId(0), Index(0), 64 << 20);
     let others = 2 * CHANGES_SCANNED_MAX as u64 + 10;
     for index in 1..=others {
@@ -365,7 +365,7 @@ fn a_replaced_state_has_no_history_and_one_that_is_off_keeps_none() {
 }
 
 #[test]
-fn histories_of_other_shards_and_clusters_are_told_apart() {
+fn histories_of_other_shards_and_clusters_have_other_origins() {
     let origin =
         |cluster, shard| History::new(Uuid([cluster; 16]), ShardId(shard), Index(0), 1).origin;
     assert_eq!(origin(1, 0), origin(1, 0));

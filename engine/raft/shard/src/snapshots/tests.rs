@@ -148,7 +148,7 @@ fn a_late_answer_is_not_of_the_snapshot_that_comes_now() {
 }
 
 #[test]
-fn entries_count_at_each_look_and_bytes_at_once() {
+fn entries_count_at_each_interval_and_bytes_at_once() {
     let mut snapshots = snapshots(10, 0);
     assert!(!snapshots.is_due(1000, false, false), "nothing was applied");
     snapshots.count_applied(10, 10);
@@ -205,7 +205,7 @@ fn servers_write_a_large_state_at_different_lengths_of_about_twice_its_size() {
 /// A leader whose newest snapshot is damaged on its disk writes it again, or the follower that needs it
 /// would never catch up.
 #[test]
-fn a_snapshot_that_nobody_can_use_is_written_anew() {
+fn a_snapshot_that_followers_abandon_is_rewritten() {
     let mut snapshots = snapshots(u64::MAX, 0);
     let mut effects = Effects::default();
     let mut view = Fsm::new().view();
@@ -246,7 +246,7 @@ fn a_snapshot_that_nobody_can_use_is_written_anew() {
 /// A server under repair never falls silent, so its repeated requests also put a snapshot in doubt.
 /// Otherwise it would be offered the same damaged snapshot for as long as no client writes.
 #[test]
-fn a_snapshot_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
+fn a_snapshot_that_a_damaged_peer_cannot_use_is_rewritten() {
     let mut snapshots = snapshots(u64::MAX, 100);
     let fetch = SnapshotFetch {
         index: Index(5),
@@ -267,7 +267,7 @@ fn a_snapshot_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
 /// A peer that pulls a removed snapshot must get a valid frame. It would reject "byte 4096 of 0 bytes"
 /// and close the connection, with all raft messages in flight on it.
 #[test]
-fn the_word_that_a_snapshot_is_gone_can_be_read() {
+fn the_reply_for_a_missing_snapshot_can_be_decoded() {
     let fetch = SnapshotFetch {
         index: Index(4),
         term: Term(1),

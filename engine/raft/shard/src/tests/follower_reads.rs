@@ -194,7 +194,7 @@ fn the_leader_answers_under_the_rule_of_the_mode_and_only_its_members() {
 }
 
 #[test]
-fn the_leader_tells_its_commit_index_with_the_answer() {
+fn the_leader_broadcasts_its_commit_index_with_the_answer() {
     let (mut world, leader, follower, _) = cluster();
     while !world.member(leader).replica().has_commit_to_broadcast() {
         world.written(leader, "k", b"v");

@@ -631,7 +631,7 @@ fn with_small_snapshots_lagging_followers_are_brought_up_and_nothing_is_lost() {
 }
 
 #[test]
-fn one_two_and_five_servers_do_too() {
+fn one_two_and_five_servers_keep_what_they_acknowledged() {
     for servers in [1, 2, 5] {
         let mut acknowledged = 0;
         for seed in seeds(10) {

@@ -141,7 +141,7 @@ fn a_leader_that_lost_its_quorum_answers_stale_reads_with_their_age() {
 /// The first heartbeat after a long time without a leader does not make a server's old state current:
 /// `?cached` would give it age 0, whatever `max-age` is given.
 #[test]
-fn who_was_cut_off_is_behind_until_it_has_what_it_missed() {
+fn a_partitioned_follower_is_behind_until_it_has_caught_up() {
     let mut world = World::new(7, 3, 0, u64::MAX);
     for _ in 0..600 {
         world.step();

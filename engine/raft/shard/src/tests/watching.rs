@@ -246,7 +246,7 @@ fn wander(seed: u64, snapshot_threshold: u64, history_bytes: usize, diligence: u
 /// With a history that holds everything, and after restarts that rebuild it from the log, nobody
 /// begins anew.
 #[test]
-fn wandering_watchers_are_told_each_change_once_through_crashes() {
+fn watchers_that_change_servers_get_each_change_once_through_crashes() {
     for seed in seeds(15) {
         let resets = wander(seed, u64::MAX, 64 << 20, 70);
         assert_eq!(resets, 0, "SEED={seed}");
@@ -255,7 +255,7 @@ fn wandering_watchers_are_told_each_change_once_through_crashes() {
 
 /// With snapshots, from which a restart knows no history, and little memory, some do; and are right.
 #[test]
-fn watchers_whose_history_is_gone_begin_anew() {
+fn watchers_whose_history_is_gone_start_over() {
     let resets: usize = seeds(15)
         .into_iter()
         .map(|seed| wander(seed, 40 << 10, 30_000, 1))
@@ -356,7 +356,7 @@ fn a_parked_watch_needs_no_history_of_what_does_not_concern_it() {
 /// time. That query must not be parked until something changes, or the client gets no headers for
 /// minutes.
 #[test]
-fn where_the_history_stands_is_said_once_the_index_is_applied() {
+fn the_current_cursor_is_returned_once_the_index_is_applied() {
     let (mut world, leader) = World::led(23);
     let follower = (leader + 1) % 3;
     let index = world.put(leader, "k", b"1");

@@ -17,7 +17,7 @@ use crate::fault_tests::{
 };
 
 #[test]
-fn every_flipped_bit_of_a_log_is_detected_and_located_and_a_sample_mended() {
+fn every_flipped_bit_of_a_log_is_detected_and_located_and_a_sample_repaired() {
     let target = Target::new(64 * 1024);
     let (bits, parts) = (target.bits(), 4);
     assert_eq!(bits, 64 * 1024 * 8);
@@ -44,7 +44,7 @@ fn every_flipped_bit_of_a_log_is_detected_and_located_and_a_sample_mended() {
 }
 
 #[test]
-fn the_judge_of_flips_finds_a_log_that_is_not_what_was_written() {
+fn the_checker_of_flips_finds_a_log_that_is_not_what_was_written() {
     // A second flip that the checker does not know of.
     let target = Target::new(64 * 1024).with_hidden_flip(5 * 4096 * 8 + 77);
     let judged = target.flip_each(0..1, 1, &mut || {});
@@ -157,7 +157,7 @@ fn live_and_rot(seed: u64) -> (bool, bool) {
 }
 
 #[test]
-fn random_damage_is_never_believed() {
+fn random_damage_is_never_accepted_as_data() {
     let seeds = from_environment("LOG_SEEDS").unwrap_or(300);
     let first = from_environment("LOG_SEED");
     let (mut alone, mut with_peers) = (0, 0);

@@ -61,7 +61,7 @@ fn crash_images_recover_to_what_was_acknowledged() {
 }
 
 #[test]
-fn a_log_that_is_being_mended_survives_a_crash_at_every_boundary() {
+fn a_log_under_repair_survives_a_crash_at_every_boundary() {
     let mut replayed = false;
     let tally = seeds(
         |tally| tally.get("images") >= 5_000,
@@ -72,7 +72,7 @@ fn a_log_that_is_being_mended_survives_a_crash_at_every_boundary() {
 }
 
 #[test]
-fn the_judge_finds_an_acknowledgement_before_the_flush() {
+fn the_checker_finds_an_acknowledgement_before_the_flush() {
     let found = (0..20).any(|seed| {
         let mut workload = Workload::new(seed);
         workload.acknowledge_early = true;
@@ -135,7 +135,7 @@ fn crash(workload: Workload) -> Workload {
 }
 
 #[test]
-fn long_lives_lose_nothing_and_invent_nothing() {
+fn repeated_crashes_lose_nothing_and_add_nothing() {
     let seeds = from_environment("LOG_SEEDS").unwrap_or(100);
     let first = from_environment("LOG_SEED");
     let mut issued = 0;

@@ -80,7 +80,7 @@ fn replaced_entries_before_an_older_gap_are_not_believed() {
 /// restored. The shard must be in doubt: as an empty log of term 0 it would vote for any candidate in any
 /// term.
 #[test]
-fn of_a_shard_that_only_a_restored_entry_tells_of_nothing_is_believed() {
+fn a_shard_known_only_from_a_restored_entry_is_not_trusted() {
     let mut rig = Rig::new(small());
     let damage = |rig: &Rig, segment: u64, block: u64| {
         let name = curia_io::SegmentNo(segment).file_name();

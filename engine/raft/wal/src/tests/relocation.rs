@@ -114,7 +114,7 @@ fn elect_in_vain(restarts: bool) {
 /// Long entries may waste two segments wherever they are relocated. The heads of the segments that
 /// relocation begins add nothing to its allowance, or an idle log would rewrite itself for ever.
 #[test]
-fn a_log_that_carrying_makes_no_shorter_comes_to_rest() {
+fn relocation_stops_when_it_does_not_shorten_the_log() {
     for bytes in [4_000, 9_000, 13_000] {
         let mut rig = Rig::new(of_segments(16));
         let last = fill(&mut rig, bytes);

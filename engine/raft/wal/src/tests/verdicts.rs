@@ -832,7 +832,7 @@ fn a_batch_copied_into_a_value_is_not_believed() {
 /// Headers and file names with the greatest possible segment number are not accepted: computing the next
 /// number would panic where overflows are checked, and give segment 0 elsewhere.
 #[test]
-fn numbers_that_no_log_comes_to_are_none_of_a_logs() {
+fn impossibly_large_numbers_are_rejected() {
     let last = SegmentNo(u64::MAX);
     assert_eq!(SegmentNo::parse(&last.file_name()), None);
     assert_eq!(

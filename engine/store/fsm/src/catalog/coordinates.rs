@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_counts_and_unknown_nodes_are_passed_over() {
+    fn the_last_update_counts_and_unknown_nodes_are_skipped() {
         let mut store = Store::default();
         let mut txn = store.begin();
         let node = RegisterRequest {

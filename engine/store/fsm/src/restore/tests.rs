@@ -172,7 +172,7 @@ fn only_what_differs_is_written_and_gets_the_index_of_now() {
 
 /// What a watch is told is exactly what happened, and blocking queries look again once.
 #[test]
-fn a_restore_is_told_key_by_key() {
+fn a_restore_reports_its_changes_key_by_key() {
     let mut fsm = Fsm::new();
     set(&mut fsm, KvVerb::Set, b"a", b"1", "");
     let rows = key(b"b", b"2", b"");
@@ -275,7 +275,7 @@ pub(super) fn node(id: &str, name: &str, rows: &mut Vec<u8>) {
 /// archive also has a server's id under an earlier name, that node loses the id and the restore
 /// succeeds.
 #[test]
-fn servers_stay_who_they_are() {
+fn a_restore_keeps_the_nodes_of_the_servers() {
     let theirs = "bbbbbbbb-0000-4000-8000-000000000001";
     let mut fsm = Fsm::new();
     carry_out(&mut fsm, &register(SERVER, "10.0.0.1"));

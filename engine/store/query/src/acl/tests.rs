@@ -98,7 +98,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
     /// As for the catalog: a query for one policy or role by id does not wake for changes to others.
     #[test]
-    fn who_asks_by_id_wakes_when_the_answer_changes_and_only_then(
+    fn a_query_by_id_wakes_exactly_when_its_result_changes(
         commands in prop::collection::vec(command(), 1..20),
     ) {
         let mut fsm = Fsm::new();

@@ -439,7 +439,7 @@ proptest! {
 }
 
 #[test]
-fn the_last_word_on_a_name_is_written_to_the_index_table() {
+fn the_last_index_of_a_name_is_written_to_the_index_table() {
     let index = |store: &Store, name: &str| store.tables().max_index(&[name]).0;
     let mut store = Store::new();
     let mut txn = store.begin();

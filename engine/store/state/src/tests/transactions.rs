@@ -109,7 +109,7 @@ fn agrees(store: &Store, model: &Model) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
     #[test]
-    fn what_is_rolled_back_never_was(
+    fn a_rollback_leaves_no_trace(
         runs in prop::collection::vec((prop::collection::vec((prop::collection::vec(op(), 0..8), any::<bool>()), 0..6), 0..4u8), 1..8)
     ) {
         let mut store = Store::new();
@@ -171,7 +171,7 @@ fn the_index_table_is_written_once_per_run_and_undone_with_it() {
 }
 
 #[test]
-fn a_transaction_tells_what_changed() {
+fn a_transaction_reports_its_changes() {
     let mut store = Store::new();
     let mut txn = store.begin();
     txn.put::<Kvs>(row(b"a/1", 1, 0)).expect("fits");

@@ -285,7 +285,7 @@ fn the_list_of_a_hidden_nodes_services_is_still_an_object() {
 
 /// As in Consul 1.8.7, a token that may change ACLs sees both named and unnamed prepared queries.
 #[test]
-fn whoever_may_change_acls_sees_every_prepared_query() {
+fn acl_write_sees_every_prepared_query() {
     let query = |name: &str| json!({"ID": "1", "Name": name, "Template": {"Type": ""}});
     let all = json!([query("q"), query("")]);
     for (rules, seen) in [
@@ -406,7 +406,7 @@ fn a_long_list_says_in_advance_that_something_may_be_hidden() {
 /// A long list is not marked as filtered if the token may read all of it: the rows of one readable service
 /// while other services are hidden, or all prepared queries for a token that manages them.
 #[test]
-fn a_long_list_about_one_thing_hides_nothing_from_who_may_see_that() {
+fn a_long_list_about_one_object_is_not_filtered_for_a_token_that_may_read_it() {
     let sees_all = |rules: &str, question: RecordQuery| {
         let body = QueryBody::Record(question.encode());
         let asked =

@@ -172,7 +172,7 @@ fn a_checks_default_name_is_as_bounded_as_a_given_one() {
 }
 
 #[test]
-fn names_are_read_as_gos_decoder_forgives_them() {
+fn names_are_read_as_leniently_as_by_gos_decoder() {
     let check = json!({
         "name": "a", "HTTP": "http://127.0.0.1:1/x", "interval": 5_000_000_000u64, "timeout": "2s",
         "deregister_critical_service_after": "5s", "header": {"X-A": ["1", "2"], "X-B": "3"},

@@ -377,7 +377,7 @@ fn outputs_are_bounded() {
 
 /// `check_output_max_size` and `discard_check_output` apply to check output.
 #[test]
-fn outputs_are_kept_as_the_agent_was_told() {
+fn outputs_are_kept_as_configured() {
     let mut local = Local::new("n1");
     let narrow = json!({"Name": "narrow", "TTL": "1s", "OutputMaxSize": 2});
     let narrow = CheckDefinition::from_value(&narrow).unwrap();
@@ -457,7 +457,7 @@ fn maintenance_is_registered_with_the_token_of_its_request() {
 }
 
 #[test]
-fn only_ttl_checks_are_told_their_status() {
+fn only_ttl_checks_accept_a_status_update() {
     let mut local = Local::new("n1");
     let tcp = json!({"Name": "t", "TCP": "127.0.0.1:1", "Interval": "10ms"});
     let tcp = CheckDefinition::from_value(&tcp).unwrap();

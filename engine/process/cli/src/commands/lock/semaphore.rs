@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn other_peoples_keys_are_refused() {
+    fn foreign_keys_are_refused() {
         let mut theirs = row("p/.lock", "", "{}");
         theirs.flags = super::super::mutex::FLAGS;
         let CliError(why) = Document::find(&[theirs], "p/.lock", 3).unwrap_err();

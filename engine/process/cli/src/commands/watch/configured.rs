@@ -170,7 +170,7 @@ mod tests {
     /// A handler's redirect is not followed: that would send all headers elsewhere in a GET without the
     /// update, and its success would count as the handler's.
     #[test]
-    fn news_is_not_posted_elsewhere() {
+    fn a_result_is_not_posted_elsewhere() {
         let elsewhere = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/login", elsewhere.local_addr().unwrap());
         let (_, outcome) = posted(&format!("302 Found\r\nLocation: {url}"));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn news_is_posted_with_its_index() {
+    fn a_result_is_posted_with_its_index() {
         let (request, outcome) = posted("503 Busy");
         assert_eq!(outcome.unwrap_err(), "503 Service Unavailable: later");
         assert!(

@@ -219,7 +219,7 @@ proptest! {
 }
 
 #[test]
-fn nobody_is_told_the_time_who_does_not_ask() {
+fn the_lease_clock_stands_still_while_nothing_needs_it() {
     let mut cluster = Cluster::new(2);
     cluster.commit(Bytes::new(), 0);
     cluster.now_ns += 3600 * 1000 * MS;

@@ -348,7 +348,7 @@ fn slow_commits_and_short_ttls_do_not_keep_others_alive() {
 /// The worst that can be: the last renewal came right before a move that had long been on its way, all
 /// that comes after is committed at once, and clocks are fast.
 #[test]
-fn who_falls_silent_lives_for_a_ttl_though_commits_are_quick_again() {
+fn an_unrenewed_session_lasts_its_ttl_after_commits_speed_up() {
     for (level, took_ms) in at_each_level([60, 100, 140]) {
         for last in 60..100 {
             for changes in [false, true] {
@@ -379,7 +379,7 @@ fn who_falls_silent_lives_for_a_ttl_though_commits_are_quick_again() {
 /// renewal from before that move. If that server is elected right after the answer, the session must
 /// still last its TTL.
 #[test]
-fn who_was_answered_by_a_slow_leader_lives_for_a_ttl_under_the_next() {
+fn a_session_renewed_by_a_slow_leader_lasts_its_ttl_under_the_next() {
     for (level, behind_ms) in at_each_level([60, 100, 120]) {
         for last in 60..100 {
             let mut world = World::new(level, [PACES[3]; 3], 20);

@@ -5,7 +5,7 @@ use super::*;
 /// If the newest snapshot on offer is damaged at its peer, a sufficient older one of another peer is
 /// used.
 #[test]
-fn a_snapshot_that_is_damaged_at_its_peer_is_looked_for_elsewhere() {
+fn a_snapshot_that_is_damaged_at_its_peer_is_fetched_from_another() {
     let all = [1; 8];
     let mut rotten = Peer::leader(1, &all).compacted(7);
     rotten.rotten = true;

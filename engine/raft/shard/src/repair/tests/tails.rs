@@ -56,7 +56,7 @@ fn a_tail_comes_from_one_leader_alone() {
 
 /// A leader that was deposed and does not know it yet is not followed.
 #[test]
-fn a_deposed_leader_is_not_believed() {
+fn a_deposed_leader_repairs_no_tail() {
     let (server, mut log, mut shard_repair) = in_doubt();
     let mut take = |from, response| server.take(&mut shard_repair, &mut log, from, response);
     assert!(!take(A, chunk(5, 2, &[5], 3)), "B was not heard yet");

@@ -568,7 +568,7 @@ fn operations_of_transactions_answer_as_consuls() {
 /// Bodies of commands lie in logs: a later version must read them, and write the same for as long
 /// as nobody uses what it adds. `CURIA_WRITE_GOLDEN=1` writes them anew.
 #[test]
-fn commands_look_as_they_always_did() {
+fn commands_keep_their_encoding() {
     let pairs = |value: &str| BTreeMap::from([("k".to_owned(), value.to_owned())]);
     let request = RegisterRequest {
         datacenter: "dc1".into(),

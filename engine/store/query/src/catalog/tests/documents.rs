@@ -326,7 +326,7 @@ fn a_list_shows_the_moment_when_it_was_begun() {
 
 /// A slice of a list ends by it.
 #[test]
-fn a_filter_tells_how_much_it_looked_at() {
+fn a_filter_reports_the_bytes_that_it_scanned() {
     for (filter, looked_at, kept) in [
         ("", 0, r#"{"Node":"a"}"#),
         (r#"Node == "a""#, 7, r#"{"Node":"a"}"#),

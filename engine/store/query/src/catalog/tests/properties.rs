@@ -170,7 +170,7 @@ proptest! {
 
     /// Who shows a row with their own is looked up once for a whole run, by the state at its end.
     #[test]
-    fn nobody_sleeps_through_a_run_of_commands(
+    fn no_query_misses_a_wake_up_in_a_run_of_commands(
         runs in prop::collection::vec(prop::collection::vec(command(), 1..8), 1..6),
     ) {
         let mut fsm = Fsm::new();
@@ -192,7 +192,7 @@ proptest! {
 
 /// A blocked query does not wake for unrelated changes; Consul's does in some of these cases.
 #[test]
-fn questions_sleep_through_what_does_not_concern_them() {
+fn unrelated_changes_wake_no_query() {
     let mut fsm = Fsm::new();
     let web = with_service(node("a"), "web", "web", &["v1"]);
     apply(
@@ -249,7 +249,7 @@ fn questions_sleep_through_what_does_not_concern_them() {
 /// Queries for the proxies of a service, for a node by UUID, and for checks by node meta wake only for
 /// the rows that they show, not for every change to the catalog.
 #[test]
-fn who_shows_rows_of_others_wakes_for_those_only() {
+fn a_query_that_includes_other_rows_wakes_only_for_those() {
     let mut fsm = Fsm::new();
     let proxy_of = |name: &str| {
         let mut request = with_service(node("a"), "proxy", "proxy", &[]);
