@@ -91,7 +91,7 @@ impl Fleet {
                     & CAP_DAC_READ_SEARCH
                     != 0
         };
-        let threads = fs::read_dir(format!("/proc/{}/task", self.standby.pid().unwrap()));
+        let threads = fs::read_dir(format!("/proc/{}/task", self.standby.pid()));
         let statuses = threads.unwrap().map(|it| it.unwrap().path().join("status"));
         let statuses = statuses.filter_map(|path| fs::read_to_string(path).ok());
         statuses.filter(|it| it.lines().any(has_it)).count()

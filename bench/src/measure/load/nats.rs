@@ -79,7 +79,7 @@ fn message_sizes(line: &str) -> Option<(u32, usize, usize)> {
     (headers <= all).then_some((slot, headers, all))
 }
 
-/// Judges an answer, and leaves its payload or the value that it holds in `value`.
+/// Classifies an answer, and leaves its payload or the value that it holds in `value`.
 fn classify(op: Op, headers: &[u8], payload: &[u8], value: &mut Vec<u8>) -> Verdict {
     let failed = |text: &[u8]| {
         let text = String::from_utf8_lossy(&text[..text.len().min(80)]);

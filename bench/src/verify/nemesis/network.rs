@@ -161,7 +161,7 @@ impl Place {
         .context(what)
     }
 
-    /// Everybody hears everybody again, at once.
+    /// Restores all links at once.
     pub fn heal(&mut self) -> Result<()> {
         self.end_cuts()?;
         if std::mem::take(&mut self.lossy) {

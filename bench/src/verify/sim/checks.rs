@@ -117,7 +117,7 @@ impl Checks {
         }
     }
 
-    /// A client hears an answer, and may tell everybody.
+    /// A client receives an answer, so any later request may depend on it.
     pub fn take_answer(&mut self, shard: ShardId, reply: &Reply) {
         let index = match reply {
             Reply::Written { index, .. }

@@ -353,7 +353,7 @@ impl World {
             Happening::Rest(at, boot)
                 if self.is_up(at, boot) && self.servers[at].inbox.is_empty() =>
             {
-                // An earlier rest may have told it.
+                // It may have been broadcast when the executor was last idle.
                 let core = self.servers[at].core.as_ref();
                 if core.is_some_and(Core::has_commit_to_broadcast) {
                     self.post(at, Event::Idle);

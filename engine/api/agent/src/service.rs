@@ -46,7 +46,7 @@ use crate::{
 /// Longest wait of a registration for its sync to the catalog.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Between two looks for services that have been critical for too long (Consul: 30 s).
+/// Interval between checks for services that have been critical for too long (Consul: 30 s).
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The first run of a check comes within this, spread over it.

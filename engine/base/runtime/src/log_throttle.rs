@@ -38,7 +38,7 @@ impl LogThrottle {
     }
 }
 
-/// What to put behind a line before which `suppressed` others were left out.
+/// The suffix of a line before which `suppressed` others were left out.
 pub fn left_out(suppressed: u64) -> String {
     match suppressed {
         0 => String::new(),

@@ -400,7 +400,7 @@ mod tests {
         });
     }
 
-    /// An executor that rests is woken by its sockets through the ring's event.
+    /// An idle executor is woken by its sockets through the ring's event.
     #[test]
     fn an_idle_executor_wakes_for_its_sockets() {
         let (near, far) = UnixStream::pair().unwrap();

@@ -250,7 +250,7 @@ fn send_encrypted(
     Ok(())
 }
 
-/// Between two looks at a half-closed connection.
+/// Interval between checks of a half-closed connection.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// An empty buffer larger than this is given back, bytes.
 const BUFFER_KEPT_BYTES_MAX: usize = 4 << 20;

@@ -352,7 +352,7 @@ mod tests {
             }
         }
 
-        /// A look, and its commands carried out; how many they were.
+        /// Reconciles and applies the commands. Returns their number.
         fn reconcile(&mut self, last_heard: Option<(ServerId, u64)>) -> usize {
             let echoed = self.echoed;
             let contacts = self.members.iter().enumerate().map(|(at, member)| Contact {

@@ -75,7 +75,7 @@ pub(crate) fn run(flags: &MonitorFlags) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Tells each line, and `None` at the end, however it comes.
+/// Sends each line, and `None` at the end, however it comes.
 fn read(lines: impl Read, sender: &Sender<Event<Option<Vec<u8>>>>) {
     let mut lines = BufReader::new(lines);
     loop {

@@ -13,7 +13,7 @@ use super::{ABSENT_AFTER, PresenceReport, SERVER_LOST_AFTER, TICK_MAX};
 #[derive(Debug, Default)]
 pub struct Presence {
     silences: AHashMap<NodeId, Duration>,
-    /// The clients that the leader was told of. While there are none, a report is a full one.
+    /// The clients that were reported to the leader. While there are none, a report is a full one.
     reported: AHashSet<NodeId>,
     leader: Option<ServerId>,
     sequence: u64,

@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// What is to be told of `prefix` behind a cursor.
+    /// The expected changes of `prefix` after a cursor.
     fn since(&self, prefix: &[u8], after: Cursor) -> Vec<Recorded> {
         self.recorded
             .iter()

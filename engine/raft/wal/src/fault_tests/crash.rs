@@ -20,7 +20,7 @@ use crate::{LogConfig, Verdict};
 
 /// The workload continues on one in this many recovered logs.
 const CONTINUE_EVERY: u64 = 32;
-/// Steps of a life before it is recorded, at most: over several segments.
+/// Steps of a workload before it is recorded, at most: over several segments.
 const STEPS_BEFORE: u64 = 120;
 /// Steps that are recorded.
 const STEPS: u64 = 40;
@@ -38,7 +38,7 @@ enum End {
     Power(Survival),
 }
 
-/// All crashes of the life of a seed; stops early once `images_max` disks were recovered.
+/// All crashes of the workload of a seed; stops early once `images_max` disks were recovered.
 ///
 /// Counts: `images` (disks recovered and compared), of which `within recovery` and `after a
 /// recovery`; `boundaries`; `torn`, `ended` (verdicts at the end of the log); `segments recycled`.
@@ -57,7 +57,7 @@ pub fn every_crash_of(seed: u64, images_max: u64) -> Result<Tally, Violation> {
     every_crash(seed, workload, images_max)
 }
 
-/// All crashes of a life that was recorded.
+/// All crashes of a recorded workload.
 pub(crate) fn every_crash(
     seed: u64,
     mut workload: Workload,
@@ -107,7 +107,7 @@ struct Opened {
 }
 
 impl Explorer {
-    /// Crashes the recorded life at each of its moments, in every way.
+    /// Crashes the recorded workload at each of its moments, in every way.
     fn explore(&mut self, workload: &mut Workload, depth: u32) -> Result<(), String> {
         let moments = workload.rig.disk.take_moments();
         let facts = std::mem::take(&mut workload.facts);

@@ -165,7 +165,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// A life that begins with a new log.
+    /// A workload that begins with a new log.
     pub fn new(seed: u64) -> Self {
         Self::within(seed, 32)
     }

@@ -87,7 +87,7 @@ fn the_checker_finds_an_acknowledgement_before_the_flush() {
     assert!(found);
 }
 
-/// Lives through so many crashes in a row, some of them with a failing recovery before the one
+/// Runs so many crashes in a row, some of them with a failing recovery before the one
 /// that succeeds; returns how many batches were issued.
 fn crash_repeatedly(seed: u64, crashes: u64) -> u64 {
     let mut workload = Workload::new(seed);

@@ -101,7 +101,7 @@ impl Mutex {
         own.map(|row| row.modify_index).ok_or_else(lost)
     }
 
-    /// Whether we hold the lock, when `read_options` has seen news; and what to look with next.
+    /// Whether we hold the lock, once the read has returned; and the index for the next read.
     pub(super) fn held(
         &self,
         read_options: ReadOptions,

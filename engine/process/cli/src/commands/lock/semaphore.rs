@@ -169,7 +169,7 @@ impl Semaphore {
             .map_err(|failure| failure.saying("failed to update lock"))
     }
 
-    /// Whether we hold a slot, when `read_options` has seen news; and what to look with next.
+    /// Whether we hold a slot, once the read has returned; and the index for the next read.
     pub(super) fn held(&self, read_options: ReadOptions) -> Result<(bool, u64), Failure> {
         let (rows, index) = self.store.list(&self.prefix, read_options)?;
         let found =
