@@ -9,11 +9,14 @@ pub use curia_syntax::{filter, hcl};
 
 /// The command line.
 pub mod cli {
-    pub use curia_cli::{
-        error::CliError, fuzz as doors, logging::logger, parse_agent, process::signals, revision,
-        run, version,
-    };
-    pub use curia_config::{AgentConfig, changes::Source};
+    pub use curia_cli::{error::CliError, fuzz as doors, process::signals, revision, version};
+
+    pub use crate::released_config::{AgentConfig, Source, parse_agent, run};
+
+    /// The server's logger.
+    pub mod logger {
+        pub use crate::released_config::{open_file, start};
+    }
 }
 
 /// Data directory identity and cluster bootstrap.
@@ -167,7 +170,6 @@ pub mod log {
 
 #[doc(hidden)]
 pub mod server {
-    pub use curia_config as config;
     pub use curia_datapath::{
         reply::admission,
         rpc::slots::{CLIENTS_MAX, PEER_CONNECTIONS_MAX, STRANGERS_MAX},
@@ -176,8 +178,58 @@ pub mod server {
     pub use curia_gateway as gateway;
     pub use curia_gateway::metrics as meters;
     pub use curia_runtime::{accept::Acceptor, affinity as processors, stream::Stream};
-    pub use curia_server::{Signals, StopSignal, run_agent};
+    pub use curia_server::{Signals, StopSignal};
     pub use curia_syntax::suggest as nearest;
+
+    pub use crate::released_config::run_agent;
+
+    /// The types of the fields of [`crate::cli::AgentConfig`].
+    pub mod config {
+        pub use curia_config::{
+            AutopilotOptions, BootstrapMode, CROSSING_BATCH_DEFAULT, CROSSING_BATCH_MAX, Changes,
+            DataDir, EXECUTORS_MAX, GOSSIP_PORT, HttpAddress, LogCompletion, SEGMENT_MB_MAX,
+            SEGMENT_MB_MIN, SERVER_PORT, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST, UnixSocketOptions,
+            WATCH_HISTORY_BYTES_MIN, definitions, dns, http_limits, join_program, log_file,
+            standby, wan, watched,
+        };
+
+        pub use crate::released_config::{AgentConfig, LogOptions, MembershipOptions, RaftOptions};
+
+        pub mod acl {
+            pub use curia_config::acl::{AclTokens, DefaultPolicy, DownPolicy, Secret};
+
+            pub use crate::released_config::AclOptions;
+        }
+        pub mod audit {
+            pub use crate::released_config::AuditOptions;
+        }
+        pub mod changes {
+            pub use curia_config::changes::{Changes, InForce};
+
+            pub use crate::released_config::Source;
+        }
+        pub mod http_rules {
+            pub use curia_config::http_rules::Network;
+
+            pub use crate::released_config::HttpRules;
+        }
+        pub mod options {
+            pub use curia_config::options::{
+                AutopilotOptions, IoBackend, LogFileOptions, ScriptChecks, StatsdSink,
+                SyslogOptions, TelemetryOptions, WatchDefinition,
+            };
+
+            pub use crate::released_config::{
+                MaintenanceOptions, MembershipOptions, OutputOptions,
+            };
+        }
+        pub mod security {
+            pub use curia_config::security::Settings;
+
+            pub use crate::released_config::SecurityOptions;
+        }
+    }
+
     pub mod monitor {
         pub use curia_runtime::monitor::{publish as tell, *};
     }
@@ -227,8 +279,10 @@ pub mod server {
     }
 
     pub mod reload {
-        pub use curia_config::changes::{InForce, Source};
+        pub use curia_config::changes::InForce;
         pub use curia_server::reload::Reload;
+
+        pub use crate::released_config::Source;
     }
 
     pub mod repair {

@@ -9,6 +9,8 @@
 
 #[cfg(feature = "server")]
 mod facade;
+#[cfg(feature = "server")]
+mod released_config;
 
 #[cfg(feature = "server")]
 pub use facade::*;

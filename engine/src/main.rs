@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     refuse_planted_faults()?;
     allocator::limit_libc_arenas();
-    if !config.is_client() {
+    if !config.is_client {
         restore_huge_pages();
     }
     confine_read_capability(&config)?;
@@ -75,7 +75,7 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
         log::warn!(target: "agent", "{warning}");
     }
     abort_on_panic();
-    if !config.is_client() {
+    if !config.is_client {
         allocator::start_purging().map_err(|error| format!("cannot start a thread: {error}"))?;
     }
     let done = run_agent(config, signals, source);

@@ -100,10 +100,10 @@ fn new_keys_override_old_ones_and_a_port_overrides_the_defaults() {
         "verify_incoming_rpc": true, "verify_server_hostname": true, "tls_min_version": "tls13",
     });
     let config = parse(&old).unwrap();
-    let settings = &config.security().settings;
+    let settings = &config.security.settings;
     assert_eq!(config.warnings, [""; 0]);
     assert_eq!(
-        config.security().https_addresses,
+        config.security.https_addresses,
         ["127.0.0.1:8501".parse().unwrap()]
     );
     assert!(settings.rpc.verify_incoming && !settings.https.verify_incoming);
@@ -116,7 +116,7 @@ fn new_keys_override_old_ones_and_a_port_overrides_the_defaults() {
         "internal_rpc": {"verify_incoming": false},
     }});
     let config = parse(&merged(&old, new)).unwrap();
-    let settings = &config.security().settings;
+    let settings = &config.security.settings;
     assert!(!settings.rpc.verify_incoming && settings.https.verify_incoming);
     assert!(!settings.rpc.tls13_only && !settings.https.tls13_only);
     assert_eq!(settings.rpc.identity.as_ref().unwrap().file, rpc.cert);
@@ -149,7 +149,7 @@ fn verified_https_alone_leaves_the_server_port_open_and_has_the_dashboard() {
         "verify_incoming_https": true, "ports": {"http": -1, "https": 8501},
     }));
     let config = config.unwrap();
-    let exposure = config.security().settings.exposure(false);
+    let exposure = config.security.settings.exposure(false);
     assert!(exposure.unwrap().contains("open to anyone"));
     assert_eq!(config.ui_url().unwrap(), "https://127.0.0.1:8501/ui/");
 }

@@ -106,7 +106,7 @@ pub fn keygen() -> String {
 /// What `curia agent -dev` makes of a configuration.
 pub fn parse(config: &Value) -> Result<AgentConfig, String> {
     let args = ["curia", "agent", "-dev", &format!("-hcl={config}")].map(Into::into);
-    engine::cli::parse_agent(args).map_err(|error| error.to_string())
+    curia_cli::parse_agent(args).map_err(|error| error.to_string())
 }
 
 impl Group {

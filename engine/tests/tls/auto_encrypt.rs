@@ -151,7 +151,7 @@ fn an_issued_certificate_passes_for_no_server_and_no_native_client() {
     let issued = client_ca.issue(&request.pem, "dc1", "consul", now, LIFETIME_DEFAULT);
     let (identity, _) = request.identity(&issued.unwrap()).unwrap();
     curia_runtime::executor::block_on(async {
-        let security = Security::new(&parse(&trusting).unwrap().security().settings);
+        let security = Security::new(&parse(&trusting).unwrap().security.settings);
         security.set_auto_encrypt(client_ca.certificate, Some(identity));
         for role in [wire::Role::Peer, wire::Role::Probe, wire::Role::Client] {
             let mut greeting = curia_membership::Greeting::anonymous();

@@ -92,7 +92,7 @@ fn probe_refusal(server: &Server, config: &Value, is_server: bool, datacenter: &
         let greeter = Greeter {
             directory: SharedDirectory::new(Directory::default()),
             bind: Ipv4Addr::UNSPECIFIED.into(),
-            security: Security::new(&parse(config).unwrap().security().settings),
+            security: Security::new(&parse(config).unwrap().security.settings),
             hello: Rc::new(Hello::default),
         };
         let own = LinkDetails {

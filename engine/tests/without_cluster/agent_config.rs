@@ -460,8 +460,8 @@ fn consuls_flags_are_taken_as_their_keys() {
     assert_eq!(meta, [("rack", "r1"), ("zone", "z:1")]);
     let expected = ["-grpc-port: has no effect on a curia agent"];
     assert_eq!(config.warnings, expected);
-    assert!(config.raft.membership.rejoin_after_leave);
-    assert!(config.dns().addresses.is_empty());
+    assert!(config.membership.rejoin_after_leave);
+    assert!(config.dns.addresses.is_empty());
     let joined = server(&["-join=10.0.0.9"]).unwrap();
     assert_eq!(joined.retry_join, ["10.0.0.9:8300"]);
 }
@@ -469,7 +469,7 @@ fn consuls_flags_are_taken_as_their_keys() {
 #[test]
 fn membership_and_autopilot_keys_are_read() {
     assert_eq!(
-        server(&[]).unwrap().raft.membership,
+        server(&[]).unwrap().membership,
         MembershipOptions::default()
     );
     let config = server(&[
@@ -483,16 +483,13 @@ fn membership_and_autopilot_keys_are_read() {
     assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     let expected = MembershipOptions {
         client_failure_timeout: None,
-        is_client: false,
         read_replica: true,
         leave_on_terminate: true,
         leave_on_interrupt: true,
         rejoin_after_leave: false,
         reconnect_timeout: Duration::from_secs(10),
-        wan: Default::default(),
-        standby: None,
     };
-    assert_eq!(config.raft.membership, expected);
+    assert_eq!(config.membership, expected);
     let autopilot = config.autopilot;
     assert_eq!(autopilot.redundancy_zone_tag, "zone");
     assert_eq!(autopilot.upgrade_version_tag, "build");
@@ -500,7 +497,6 @@ fn membership_and_autopilot_keys_are_read() {
     assert!(
         server(&["-non-voting-server"])
             .unwrap()
-            .raft
             .membership
             .read_replica
     );
@@ -523,7 +519,7 @@ fn a_read_replica_does_not_bootstrap() {
     ] {
         let config = server(&["-read-replica", flags[0], flags[1]]).unwrap();
         assert_eq!(config.bootstrap, bootstrap);
-        assert_eq!(config.raft.membership.read_replica, read_replica);
+        assert_eq!(config.membership.read_replica, read_replica);
         assert!(config.warnings[0].starts_with("-read-replica: a read replica cannot bootstrap"));
     }
 }

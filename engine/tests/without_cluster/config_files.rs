@@ -341,8 +341,8 @@ log_level = "INFO"
         ignored(&config),
         ["all.hcl: log_level is given twice: the later value is used",]
     );
-    assert_eq!(config.dns().addresses[0].port(), 53);
-    assert_eq!(config.dns().service_ttl_s("web"), 30);
+    assert_eq!(config.dns.addresses[0].port(), 53);
+    assert_eq!(config.dns.service_ttl_s("web"), 30);
     let watches: Vec<&str> = config.watches.iter().map(|watch| &*watch.name).collect();
     assert_eq!(watches, ["key foo/bar/baz", "checks"]);
     assert_eq!(config.config_entries.len(), 1);

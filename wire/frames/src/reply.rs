@@ -36,7 +36,7 @@ pub enum FailureKind {
     Invalid = 4,
     /// Over a size limit. Nothing happened.
     TooLarge = 5,
-    /// The log has no room to grow. Nothing happened; reads still work.
+    /// The disk or the memory has no room for the write ([`Self::NO_ROOM`]). Nothing happened; reads still work.
     DiskFull = 6,
     /// This server is not in the peer set.
     NotMember = 7,
@@ -53,6 +53,9 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
+    /// The disk or the memory has no room. [`Self::DiskFull`] is the same kind, whose name covers only the first.
+    pub const NO_ROOM: Self = Self::DiskFull;
+
     /// Every kind, in the order of their numbers.
     pub const ALL: [Self; 13] = [
         Self::NoLeader,

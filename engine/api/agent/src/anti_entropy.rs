@@ -141,11 +141,13 @@ impl<G: Gateway> AntiEntropy<G> {
 
     /// When everything is due again that has just been compared.
     fn next_full_ms(&self) -> u64 {
-        let told_after = self.agent.with_local(|local| local.outputs().told_after);
-        let interval = match told_after.is_zero() {
+        let update_interval = self
+            .agent
+            .with_local(|local| local.outputs().update_interval);
+        let interval = match update_interval.is_zero() {
             // They are told at once.
             true => FULL_INTERVAL,
-            false => told_after.clamp(FULL_INTERVAL_LEAST, FULL_INTERVAL),
+            false => update_interval.clamp(FULL_INTERVAL_LEAST, FULL_INTERVAL),
         };
         // Servers that started together are not to go together.
         let interval_ms = interval.as_millis() as u64;
@@ -234,7 +236,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 self.refused = true;
                 return Ok(());
             }
-            Err(failure) if failure.kind == FailureKind::DiskFull => {
+            Err(failure) if failure.kind == FailureKind::NO_ROOM => {
                 return self.send_singly(update, &failure).await;
             }
             Err(failure) => return Err(failure),

@@ -5,8 +5,6 @@
 
 use std::{fmt, time::Duration};
 
-use crate::security::SecurityOptions;
-
 /// A token that must not appear in logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
@@ -70,8 +68,6 @@ pub struct AclOptions {
     pub enable_token_persistence: bool,
     /// `acl.tokens`.
     pub tokens: AclTokens,
-    /// Who may connect at all: TLS and the cluster key.
-    pub security: SecurityOptions,
 }
 
 impl Default for AclOptions {
@@ -84,7 +80,6 @@ impl Default for AclOptions {
             enable_key_list_policy: false,
             enable_token_persistence: false,
             tokens: AclTokens::default(),
-            security: SecurityOptions::default(),
         }
     }
 }

@@ -40,6 +40,11 @@ impl AgentConfig {
         // No `..`, so that a new field needs a reload rule here.
         let Self {
             dev,
+            is_client,
+            // Only a standby uses it, which reads it by itself.
+            standby: _,
+            membership,
+            wan,
             bootstrap,
             retry_join,
             join_programs,
@@ -61,18 +66,23 @@ impl AgentConfig {
             executors_chosen: _,
             crossing_batch_max,
             shards,
+            io_backend,
+            memory_bytes,
             log,
             raft,
             rpc_hold_timeout,
             watch_history_bytes,
             http,
-            mut http_rules,
+            http_rules,
+            mut dns,
             services,
             checks,
             outputs,
             watches,
             config_entries,
-            mut acl,
+            acl,
+            security,
+            audit,
             autopilot,
             telemetry,
             pid_file,
@@ -117,12 +127,8 @@ impl AgentConfig {
             self.crossing_batch_max != crossing_batch_max,
         );
         changes.restart("shards", self.shards != shards);
-        let (mut log, memory_bytes) = (log, self.log.maintenance.memory_bytes);
-        let wanted = std::mem::replace(&mut log.maintenance.memory_bytes, memory_bytes);
-        changes.restart("limits.memory_mb", wanted != memory_bytes);
-        let io_backend = self.log.maintenance.io_backend;
-        let wanted = std::mem::replace(&mut log.maintenance.io_backend, io_backend);
-        changes.restart("io_backend", wanted != io_backend);
+        changes.restart("limits.memory_mb", self.memory_bytes != memory_bytes);
+        changes.restart("io_backend", self.io_backend != io_backend);
         changes.restart("log", self.log != log);
         changes.restart(
             "performance.raft_multiplier",
@@ -147,22 +153,17 @@ impl AgentConfig {
         changes.restart("log_json", self.log_json != log_json);
         changes.restart("log_file, log_rotate_*", self.log_file != log_file);
 
-        let wan = &self.raft.membership.wan;
         changes.restart(
             "retry_join_wan, retry_interval_wan, reconnect_timeout_wan, ports.serf_wan",
-            *wan != raft.membership.wan,
+            self.wan != wan,
         );
-        let mut membership = raft.membership.clone();
-        membership.wan.clone_from(wan);
-        // Only a standby uses it, which reads it by itself.
-        (membership.standby).clone_from(&self.raft.membership.standby);
         changes.restart(
             "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout, client_failure_timeout",
-            self.raft.membership != membership,
+            self.membership != membership,
         );
+        changes.restart("server", self.is_client != is_client);
         let compaction = RaftOptions {
             multiplier: self.raft.multiplier,
-            membership: self.raft.membership.clone(),
             ..raft
         };
         changes.applied(
@@ -191,11 +192,13 @@ impl AgentConfig {
         changes.applied("max_query_time", old.wait_ms_max != http.wait_ms_max);
         changes.applied("ui_config", self.http_rules.ui != http_rules.ui);
         self.http_rules.ui = http_rules.ui;
-        let (old, new) = (&mut self.http_rules.dns, &mut http_rules.dns);
-        changes.restart("addresses.dns, ports.dns", old.addresses != new.addresses);
-        new.addresses.clone_from(&old.addresses);
-        changes.applied("dns_config, domain, alt_domain, recursors", old != new);
-        old.clone_from(new);
+        changes.restart(
+            "addresses.dns, ports.dns",
+            self.dns.addresses != dns.addresses,
+        );
+        dns.addresses.clone_from(&self.dns.addresses);
+        changes.applied("dns_config, domain, alt_domain, recursors", self.dns != dns);
+        self.dns = dns;
         changes.applied("http_config", self.http_rules != http_rules);
         (self.log_level, self.http, self.http_rules) = (log_level, http, http_rules);
 
@@ -225,16 +228,14 @@ impl AgentConfig {
         };
         changes.applied("acl.tokens", self.acl.tokens != tokens);
         self.acl.tokens = tokens;
-        changes.restart("audit", self.acl.security.audit != acl.security.audit);
-        acl.security.audit.clone_from(&self.acl.security.audit);
-        let before = self.acl.security.clone();
-        self.acl.security.settings.reload(&acl.security.settings);
-        changes.applied("certificates or keys", self.acl.security != before);
+        changes.restart("audit", self.audit != audit);
+        let before = self.security.clone();
+        self.security.settings.reload(&security.settings);
+        changes.applied("certificates or keys", self.security != before);
         changes.restart(
             "ports.https, verify_*, encrypt_verify_*, auto_encrypt, or whether tls and encrypt are set",
-            self.acl.security != acl.security,
+            self.security != security,
         );
-        acl.security = self.acl.security.clone();
         changes.restart("acl", self.acl != acl);
 
         let filters = TelemetryOptions {

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
-use crate::AgentConfig;
-
 /// The DNS port unless `ports.dns` gives another.
 pub const DNS_PORT: u16 = 8600;
 
@@ -102,17 +100,5 @@ impl DnsOptions {
         let exact = self.service_ttls_s.get(&service);
         let ttl = exact.or_else(|| prefixes.max().map(|(_, ttl)| ttl));
         ttl.copied().unwrap_or(0)
-    }
-}
-
-impl AgentConfig {
-    /// The settings of the DNS interface.
-    pub fn dns(&self) -> &DnsOptions {
-        &self.http_rules.dns
-    }
-
-    /// The same, to change them.
-    pub fn dns_mut(&mut self) -> &mut DnsOptions {
-        &mut self.http_rules.dns
     }
 }

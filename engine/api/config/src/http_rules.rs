@@ -4,8 +4,6 @@ use std::net::IpAddr;
 
 use http::{HeaderName, HeaderValue, Method};
 
-use crate::dns::DnsOptions;
-
 /// `http_config` and `ui_config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpRules {
@@ -17,9 +15,6 @@ pub struct HttpRules {
     pub allow_write_http_from: Vec<Network>,
     /// `ui_config.enabled`: whether `/ui/` serves the dashboard.
     pub ui: bool,
-    /// See [`AgentConfig::dns`](crate::AgentConfig::dns). It is here because the fields of `AgentConfig` are a
-    /// released API.
-    pub dns: DnsOptions,
 }
 
 /// Checks a request against `rules` before anything is parsed. The error is the text of a 403.

@@ -4,6 +4,9 @@
 //! [`AgentConfig`] need not validate anything again. This crate is below `curia-cli` because the server
 //! runs on it; only `curia-cli` builds a configuration.
 //!
+//! A new setting goes where a reader would look for it. The released types, whose shapes are fixed, are converted
+//! from these in `engine/src/released_config.rs`.
+//!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod acl;
@@ -97,8 +100,6 @@ pub struct RaftOptions {
     /// `raft_trailing_logs`: entries kept behind a snapshot for followers that are a little behind,
     /// in memory and within the entry cache's bound; 0 for none.
     pub trailing_logs: u64,
-    /// How this server takes part in the peer set.
-    pub membership: MembershipOptions,
 }
 
 /// Where HTTP is served.
@@ -136,6 +137,19 @@ pub struct UnixSocketOptions {
 pub struct AgentConfig {
     /// `-dev`: one server for trying things out; also indents HTTP answers.
     pub dev: bool,
+    /// `server = false`: this is a client agent.
+    ///
+    /// A client agent starts as a server does: `run_agent` opens its ports, and `Executor::run_first` starts
+    /// its listeners, agent and `HttpService` on a single executor. It has no server port, and keeps a link to a
+    /// server instead of opening shards. Its `Gateway` serves only the agent's own needs. Other requests go over
+    /// the link with their token (`Upstream`, `curia_link::exchange`).
+    pub is_client: bool,
+    /// `standby`: the client agent passes requests to Consul until the fleet has moved.
+    pub standby: Option<standby::StandbyOptions>,
+    /// How the agent joins and leaves its cluster.
+    pub membership: MembershipOptions,
+    /// How a server finds the servers of other datacenters.
+    pub wan: wan::WanOptions,
     /// `-bootstrap`, `-bootstrap-expect`.
     pub bootstrap: BootstrapMode,
     /// `-retry-join`: `host:port` of servers to find the cluster by, in the order given, each once.
@@ -187,6 +201,10 @@ pub struct AgentConfig {
     /// `-shards`: 1 to `limits::SHARDS_MAX`, counts only when a cluster is formed. `None`: not
     /// given, so 1 for a new cluster, and whatever an existing one has.
     pub shards: Option<u16>,
+    /// `io_backend`, or else `CURIA_IO_BACKEND`.
+    pub io_backend: options::IoBackend,
+    /// `limits.memory_mb`, in bytes; 0 for no limit, and `None` to detect it.
+    pub memory_bytes: Option<u64>,
     /// `log.*`.
     pub log: LogOptions,
     /// `raft_*`, `performance.raft_multiplier`.
@@ -200,6 +218,8 @@ pub struct AgentConfig {
     pub http: HttpLimits,
     /// `http_config`: what HTTP requests are let in, and what each answer carries.
     pub http_rules: HttpRules,
+    /// The DNS interface.
+    pub dns: dns::DnsOptions,
     /// `services`, `service`: to be registered at the start; ids differ.
     pub services: Vec<ServiceDefinition>,
     /// `checks`, `check`: to be registered at the start; ids differ.
@@ -212,6 +232,10 @@ pub struct AgentConfig {
     pub config_entries: Vec<ConfigEntry>,
     /// `acl`.
     pub acl: AclOptions,
+    /// TLS and the cluster key.
+    pub security: security::SecurityOptions,
+    /// `audit`; `None` unless it is enabled.
+    pub audit: Option<audit::AuditOptions>,
     /// `autopilot`.
     pub autopilot: AutopilotOptions,
     /// `telemetry`.
@@ -243,20 +267,10 @@ impl AgentConfig {
             })
     }
 
-    /// Whether this is a client agent, and not a server.
-    ///
-    /// A client agent starts as a server does: `run_agent` opens its ports, and `Executor::run_first` starts
-    /// its listeners, agent and `HttpService` on a single executor. It has no server port, and keeps a link to a
-    /// server instead of opening shards. Its `Gateway` serves only the agent's own needs. Other requests go over
-    /// the link with their token (`Upstream`, `curia_link::exchange`).
-    pub fn is_client(&self) -> bool {
-        self.raft.membership.is_client
-    }
-
     /// The URL of the dashboard, if it is enabled and HTTP or HTTPS has a TCP address.
     pub fn ui_url(&self) -> Option<String> {
         let http = self.http_address().map(|address| ("http", address));
-        let https = || Some(("https", *self.security().https_addresses.first()?));
+        let https = || Some(("https", *self.security.https_addresses.first()?));
         let (scheme, mut address) = http.or_else(https).filter(|_| self.http_rules.ui)?;
         // Browsers refuse to connect to a wildcard address.
         if address.ip().is_unspecified() {
@@ -267,7 +281,7 @@ impl AgentConfig {
 
     /// Whether there is a port for servers and native clients.
     pub fn listens_for_servers(&self) -> bool {
-        self.server_bind.port() != 0 && !self.is_client()
+        self.server_bind.port() != 0 && !self.is_client
     }
 }
 

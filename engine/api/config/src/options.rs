@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use curia_state::records::AutopilotConfig;
 
-use crate::{acl::Secret, wan::WanOptions};
+use crate::acl::Secret;
 
 /// `autopilot`: what a new cluster begins with; later the operator's API decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,11 +60,9 @@ impl Default for AutopilotOptions {
     }
 }
 
-/// How this server takes part in the peer set.
+/// How an agent joins and leaves its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipOptions {
-    /// `server = false`: it is a client agent, which has no part in the peer set.
-    pub is_client: bool,
     /// `read_replica`, `non_voting_server`: it never becomes a voter.
     pub read_replica: bool,
     /// `leave_on_terminate`: SIGTERM removes it from the peer set before it stops.
@@ -77,24 +75,17 @@ pub struct MembershipOptions {
     pub reconnect_timeout: Duration,
     /// `client_failure_timeout`: as the leader, it marks a client agent as failed after this silence; `None` for the default.
     pub client_failure_timeout: Option<Duration>,
-    /// How it finds the servers of other datacenters.
-    pub wan: WanOptions,
-    /// `standby`: the client agent passes requests to Consul until the fleet has moved.
-    pub standby: Option<crate::standby::StandbyOptions>,
 }
 
 impl Default for MembershipOptions {
     fn default() -> Self {
         Self {
-            is_client: false,
             read_replica: false,
             leave_on_terminate: false,
             leave_on_interrupt: false,
             rejoin_after_leave: false,
             reconnect_timeout: Duration::from_secs(72 * 3600),
             client_failure_timeout: None,
-            wan: WanOptions::default(),
-            standby: None,
         }
     }
 }
@@ -111,7 +102,7 @@ pub enum IoBackend {
     Epoll,
 }
 
-/// The use of the host: the pace of background work on the log and the Raft snapshots, memory, and the I/O backend.
+/// The pace of background work on the log and the Raft snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaintenanceOptions {
     /// `log.scrub_interval`: the pause before each pass of the scrub; 0 for no scrub.
@@ -120,10 +111,6 @@ pub struct MaintenanceOptions {
     pub scrub_bytes_per_second: u64,
     /// `log.transfer_mb_per_second`, in bytes: the rate at which the server sends snapshots; 0 for no limit.
     pub transfer_bytes_per_second: u64,
-    /// `limits.memory_mb`, in bytes; 0 for no limit, and `None` to detect it.
-    pub memory_bytes: Option<u64>,
-    /// `io_backend`, or else `CURIA_IO_BACKEND`.
-    pub io_backend: IoBackend,
 }
 
 impl Default for MaintenanceOptions {
@@ -132,8 +119,6 @@ impl Default for MaintenanceOptions {
             scrub_interval: Duration::from_secs(5 * 60),
             scrub_bytes_per_second: 4 << 20,
             transfer_bytes_per_second: 256 << 20,
-            memory_bytes: None,
-            io_backend: IoBackend::Auto,
         }
     }
 }
@@ -153,9 +138,9 @@ pub enum ScriptChecks {
 /// The settings that apply to all checks of this agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputOptions {
-    /// `check_update_interval`: an output that changed alone is told the catalog after so long; 0 for at
+    /// `check_update_interval`: an output that changed alone reaches the catalog after this time; 0 for at
     /// once.
-    pub told_after: Duration,
+    pub update_interval: Duration,
     /// `check_output_max_size`: what is kept of each, bytes, from 1; `None` where it was not given.
     pub bytes_max: Option<usize>,
     /// `discard_check_output`: nothing is kept.
@@ -167,7 +152,7 @@ pub struct OutputOptions {
 impl Default for OutputOptions {
     fn default() -> Self {
         Self {
-            told_after: Duration::from_secs(5 * 60),
+            update_interval: Duration::from_secs(5 * 60),
             bytes_max: None,
             discard: false,
             scripts: ScriptChecks::default(),

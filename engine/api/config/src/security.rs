@@ -4,8 +4,6 @@ use std::net::SocketAddr;
 
 pub use curia_tls::Settings;
 
-use crate::AgentConfig;
-
 /// How an agent protects its ports and the connections that it makes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityOptions {
@@ -15,13 +13,4 @@ pub struct SecurityOptions {
     pub settings: Settings,
     /// `encrypt = ""`: the agent is meant to have no cluster key, even if it has had one.
     pub declines_key: bool,
-    /// `audit`; `None` unless it is enabled.
-    pub audit: Option<crate::audit::AuditOptions>,
-}
-
-impl AgentConfig {
-    /// The settings for TLS and the cluster key.
-    pub fn security(&self) -> &SecurityOptions {
-        &self.acl.security
-    }
 }

@@ -138,6 +138,8 @@ pub struct ServerInfo {
     pub node_meta: BTreeMap<String, String>,
     /// HTTP address `ip:port`.
     pub http_address: String,
+    /// Where HTTPS is served.
+    pub https_addresses: Vec<std::net::SocketAddr>,
     /// Where DNS is served.
     pub dns_addresses: Vec<std::net::SocketAddr>,
     /// `-bootstrap` or `-bootstrap-expect`.

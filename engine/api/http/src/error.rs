@@ -109,7 +109,7 @@ impl From<Failure> for HttpError {
             FailureKind::TooLarge => {
                 Self::new(StatusCode::PAYLOAD_TOO_LARGE, said("Request too large"))
             }
-            FailureKind::DiskFull => Self::new(
+            FailureKind::NO_ROOM => Self::new(
                 StatusCode::INSUFFICIENT_STORAGE,
                 said(
                     "no space left for the log: writes are refused until space is freed; reads continue",

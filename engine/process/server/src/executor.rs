@@ -169,7 +169,7 @@ impl Executor {
         let greeter = greeter(&config, &place, core_channels.index(), status_cache.clone());
         let peers = PeerPool::new(greeter.clone(), core_channels.index() < place.logs());
         // A server that rejoins after it has left must not become a founder of another cluster.
-        let may_inherit = !config.raft.membership.read_replica && !Departure::exists(&place.path);
+        let may_inherit = !config.membership.read_replica && !Departure::exists(&place.path);
         let bootstrap_state = BootstrapState::new(own(&config, &place), may_inherit);
         bootstrap_state.publish_to(status_cache.clone());
         let event_loop = EventLoop::new(
@@ -186,7 +186,7 @@ impl Executor {
         let process = Process::new(Rc::clone(&event_loop), Rc::clone(&calls), info);
         let wan = Wan::new(Arc::clone(&place.wan), prober.clone());
         let router = Router::new(Rc::clone(&process), wan);
-        let gateway = if config.is_client() {
+        let gateway = if config.is_client {
             let upstream = Upstream::new(Arc::clone(&place.tokens), config.rpc_hold_timeout);
             AnyRouter::Client(ClientRouter::new(Rc::clone(&process), upstream))
         } else {
@@ -262,7 +262,7 @@ impl Executor {
         self.greet();
         curia_runtime::spawn_local(Arc::clone(self.event_loop.status_cache.meter().meters()).run())
             .detach();
-        if !self.config.is_client() {
+        if !self.config.is_client {
             self.event_loop.status_cache.record_activity();
         }
         self.start_agent();
@@ -500,7 +500,7 @@ impl Executor {
 
     /// Tracks the liveness of client agents, and has agents sync after a restore.
     fn keep_clients(&self) {
-        let (router, options) = (self.router.clone(), &self.config.raft.membership);
+        let (router, options) = (self.router.clone(), &self.config.membership);
         let timeouts = Timeouts {
             failed_after: options.client_failure_timeout.unwrap_or(FAILED_AFTER),
             reaped_after: options.reconnect_timeout,
@@ -517,7 +517,7 @@ impl Executor {
 
     /// Answers client agents that ask for a certificate, with `auto_encrypt.allow_tls`.
     fn issue_certificates(&self) {
-        let settings = &self.config.security().settings;
+        let settings = &self.config.security.settings;
         let AutoEncrypt::Issues(lifetime) = settings.auto_encrypt else {
             return;
         };
@@ -620,7 +620,7 @@ impl Executor {
         let http = in_force.config.http;
         self.configure_http(&in_force.config);
         self.configure_dns(&in_force.config);
-        (self.greeter.security).configure(&in_force.config.security().settings);
+        (self.greeter.security).configure(&in_force.config.security.settings);
         (self.watched_paths).replace(in_force.config.watched_paths.clone());
         self.reconfigured.ring();
         self.clients.set_max(http.client_connections_max);
@@ -633,7 +633,7 @@ impl Executor {
             let all = Configured::of(&in_force.config);
             curia_runtime::spawn_local(async move { agent.configure(&meta, all).await }).detach();
         }
-        if self.core_channels.index() >= self.place.logs() || self.config.is_client() {
+        if self.core_channels.index() >= self.place.logs() || self.config.is_client {
             return;
         }
         self.event_loop.post(Event::Profile(Box::new(Profile {
@@ -668,7 +668,7 @@ impl Executor {
         };
         let ui = self.config.ui_url();
         let ui = ui.map_or(String::new(), |url| format!(" ui={url}"));
-        let server = match self.config.is_client() {
+        let server = match self.config.is_client {
             true => "false".to_owned(),
             false => self.config.server_bind.to_string(),
         };
@@ -725,7 +725,7 @@ fn greeter(
     Greeter {
         directory: place.directory.clone(),
         bind: config.server_bind.ip(),
-        security: Security::new(&config.security().settings),
+        security: Security::new(&config.security.settings),
         hello: Rc::new(move || Hello {
             leader: status_cache.status(ShardId(0)).leader,
             ..hello.clone()
@@ -750,7 +750,8 @@ fn server_info(
             .http_address()
             .map(|address| address.to_string())
             .unwrap_or_default(),
-        dns_addresses: config.dns().addresses.clone(),
+        https_addresses: config.security.https_addresses.clone(),
+        dns_addresses: config.dns.addresses.clone(),
         bootstrap: config.bootstrap,
         autopilot: config.autopilot.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -759,8 +760,8 @@ fn server_info(
         executors: config.executors,
         hold: config.rpc_hold_timeout,
         acl: config.acl.clone(),
-        is_client: config.is_client(),
-        read_replica: config.raft.membership.read_replica,
+        is_client: config.is_client,
+        read_replica: config.membership.read_replica,
         tokens: Some(Arc::clone(&place.tokens)),
         token_lookups: Arc::clone(&place.token_lookups),
         data_dir: place.path.clone(),

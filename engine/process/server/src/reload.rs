@@ -51,8 +51,8 @@ impl Reload {
             .in_force
             .lock()
             .map_err(|_| "an earlier reload has failed: restart the server".to_owned())?;
-        let (tls, is_server) = (&in_force.config.security().settings, !new.is_client());
-        if let Some(why) = tls.objection_to(&new.security().settings, is_server) {
+        let (tls, is_server) = (&in_force.config.security.settings, !new.is_client);
+        if let Some(why) = tls.objection_to(&new.security.settings, is_server) {
             return Err(why);
         }
         for warning in &new.warnings {

@@ -69,7 +69,7 @@ const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 /// sentence for the operator.
 pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
     let descriptors = getrlimit(Resource::Nofile);
-    let choice = host::prepare(config.executors, config.log.maintenance.io_backend)?;
+    let choice = host::prepare(config.executors, config.io_backend)?;
     let backend = choice.backend;
     let mut as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
@@ -99,14 +99,14 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let mut data = open_data_dir(&path, &config, wanted_logs)?;
     data.hold_until_exit()
         .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
-    if config.is_client() && data.identity().cluster_id.is_some() {
+    if config.is_client && data.identity().cluster_id.is_some() {
         return Err(format!(
             "-data-dir: {} holds the data of a server; add -server, or give this client agent another -data-dir",
             path.display()
         ));
     }
     prepare_rejoin(&mut data, &mut config).map_err(|why| format!("-data-dir: {why}"))?;
-    if temporary.is_none() && !config.is_client() {
+    if temporary.is_none() && !config.is_client {
         host::check_file_system(&path);
     }
     let logs = data.identity().logs.len();
@@ -125,10 +125,10 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         .map_err(|error| format!("watches: cannot start a thread: {error}"))?;
     let reload = Reload::new(as_read, Box::new(move || source()), watches.clone());
     let status_cache = StatusCache::new(config.acl.enabled, config.executors);
-    let event_file = (!config.is_client()).then(|| status_cache.events().persist(data.path()));
+    let event_file = (!config.is_client).then(|| status_cache.events().persist(data.path()));
     let event_file =
         (event_file.transpose()).map_err(|error| format!("cannot start a thread: {error}"))?;
-    let audit = config.security().audit.as_ref();
+    let audit = config.audit.as_ref();
     let audit = audit.map(|options| AuditLog::start(options, data.path(), config.executors));
     let audit =
         (audit.transpose()).map_err(|error| format!("audit: cannot start a thread: {error}"))?;
@@ -166,7 +166,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )),
         directory: SharedDirectory::new(Directory::new(data.identity().server_id(), random_u64())),
     };
-    if !config.is_client() {
+    if !config.is_client {
         apply_peers_file(&config, &place)?;
     }
     choice.log();
@@ -261,8 +261,6 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
         }
     }
     let wan_port = config
-        .raft
-        .membership
         .wan
         .port
         .filter(|port| Some(*port) != config.gossip_port);
@@ -287,10 +285,7 @@ fn listen_for_gossip(
     port: Option<u16>,
     flag: &'static str,
 ) -> Option<TcpListener> {
-    let address = SocketAddr::new(
-        config.server_bind.ip(),
-        port.filter(|_| !config.is_client())?,
-    );
+    let address = SocketAddr::new(config.server_bind.ip(), port.filter(|_| !config.is_client)?);
     match bind_after_others(address, flag) {
         Ok(listener) => Some(listener),
         Err(error) => {
@@ -307,7 +302,7 @@ fn listen_for_gossip(
 /// Prepares a server that has left its cluster to join it again as a new member, if it is meant to.
 fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), String> {
     let departure = Departure::read(data.path(), data.identity())?;
-    let rejoins = |it: &Departure| it.rejoin || config.raft.membership.rejoin_after_leave;
+    let rejoins = |it: &Departure| it.rejoin || config.membership.rejoin_after_leave;
     let Some(departure) = departure.filter(rejoins) else {
         return Ok(());
     };
@@ -369,7 +364,7 @@ fn make_executor(
     backend: Backend,
 ) -> Result<executor::Executor, String> {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
-    let unpinned = config.executors_chosen || config.is_client() || place.logs() < config.executors;
+    let unpinned = config.executors_chosen || config.is_client || place.logs() < config.executors;
     let options = executor_options(index, unpinned, backend);
     executor::Executor::new(options).map_err(|error| match error {
         ExecutorError::IoUring(error) => {

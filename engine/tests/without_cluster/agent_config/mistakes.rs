@@ -352,7 +352,7 @@ fn unusable_membership_values_are_warnings() {
         ("autopilot.redundancy_zone_tag=1", "the value is ignored"),
     ] {
         let config = server(&["-set", given]).unwrap();
-        assert_eq!(config.raft.membership, MembershipOptions::default());
+        assert_eq!(config.membership, MembershipOptions::default());
         assert!(
             matches!(&config.warnings[..], [only] if only.ends_with(warning)),
             "{given}: {:?}",

@@ -88,7 +88,7 @@ fn outputs_of_checks_are_configured_and_reloaded() {
     let keys = "check_update_interval, check_output_max_size, discard_check_output";
     assert_eq!(config.reload(new.unwrap()).applied, [keys]);
     let wanted = OutputOptions {
-        told_after: Duration::from_secs(10),
+        update_interval: Duration::from_secs(10),
         bytes_max: Some(9),
         discard: true,
         ..OutputOptions::default()

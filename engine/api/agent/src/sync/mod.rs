@@ -261,7 +261,7 @@ impl Seen {
         now_ms: u64,
         items: &BTreeSet<Item>,
     ) -> Vec<CatalogUpdate> {
-        let sync_after_ms = local.outputs().told_after.as_millis() as u64;
+        let sync_after_ms = local.outputs().update_interval.as_millis() as u64;
         let mut gone = Vec::new();
         // By service; checks of the node under the empty name.
         let mut changed: BTreeMap<&str, (Option<Service>, Vec<Check>)> = BTreeMap::new();

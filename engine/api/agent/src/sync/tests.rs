@@ -215,16 +215,16 @@ fn a_changed_output_is_synced_after_the_configured_delay() {
         let is_news = local.version() != version;
         (is_news, full(local, &mut store, &mut index, now_ms))
     };
-    let told_after = |local: &mut Local, seconds| {
+    let update_interval = |local: &mut Local, seconds| {
         local.set_outputs(OutputOptions {
-            told_after: Duration::from_secs(seconds),
+            update_interval: Duration::from_secs(seconds),
             ..OutputOptions::default()
         });
     };
-    told_after(&mut local, 10);
+    update_interval(&mut local, 10);
     assert_eq!(set_output(&mut local, "a", 10_999), (false, 0));
     assert_eq!(set_output(&mut local, "a", 11_000), (false, 1));
-    told_after(&mut local, 0);
+    update_interval(&mut local, 0);
     assert_eq!(set_output(&mut local, "b", 1000), (true, 1));
 }
 

@@ -72,7 +72,10 @@ async fn of_leader<G: Gateway>(gateway: &G, after_s: u64) -> Option<Value> {
     if gateway.status().leader.is_empty() {
         return None;
     }
-    let answered = gateway.server().ok()?.operate(Operation::Activity { after_s });
+    let answered = gateway
+        .server()
+        .ok()?
+        .operate(Operation::Activity { after_s });
     let json = timer::timeout(LEADER_TIMEOUT, answered).await?.ok()?;
     serde_json::from_slice(&json).ok().filter(Value::is_object)
 }

@@ -446,7 +446,7 @@ impl Local {
         if check.status == status {
             check.output = output;
             check.output_changed_ms.get_or_insert(now_ms);
-            if self.outputs.told_after.is_zero() {
+            if self.outputs.update_interval.is_zero() {
                 self.moved(Item::Check(id.to_owned()));
             }
             return;

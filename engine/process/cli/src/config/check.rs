@@ -11,9 +11,9 @@ use std::{
 };
 
 use curia_config::{
-    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, LogOptions,
-    MembershipOptions, RaftOptions, SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN,
-    SESSION_TTL_MIN_LEAST, WATCH_HISTORY_BYTES_MIN,
+    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, LogOptions, RaftOptions,
+    SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST,
+    WATCH_HISTORY_BYTES_MIN,
     http_limits::{
         ARCHIVE_BYTES_MAX, HttpLimits, RateMode, RequestLimits, TXN_BODY_BYTES_MAX, TXN_OPS_DEFAULT,
     },
@@ -87,7 +87,7 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
         warnings: std::mem::take(&mut layer.warnings),
     };
     let mut config = complete(&layer, purpose, &mut out);
-    config.raft.membership.standby = out.or(super::standby::standby(&layer, &config), None);
+    config.standby = out.or(super::standby::standby(&layer, &config), None);
     check_scripts(&config, &mut out);
     super::tokens::examine(&layer, config.acl.enabled, &mut out);
     out.warnings.extend(missing_agent_token(&config));
@@ -129,6 +129,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let datacenter = out.or(datacenter(layer), "dc1".into());
     let server_of = (!is_client(layer)).then_some(&*datacenter);
     let security = security(layer, server_of, &http_addresses, out);
+    let audit = super::audit::audit(layer, &mut out.warnings);
     let https = &security.https_addresses;
     out.or(check_https_port(server_bind, &http_addresses, https), ());
     let (executors, executors_chosen) = out.or(executors(layer), (1, false));
@@ -162,9 +163,9 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         super::join_programs::join_programs(layer, "retry_join", join_port, true, out);
     let can_join = !(joined.is_empty() && join_programs.is_empty()) && server_port != 0;
     let mut membership = membership(layer, &mut bootstrap, can_join, &mut out.warnings);
-    membership.wan = wan(layer, server_port, &mut out.warnings);
-    if membership.wan.enabled {
-        membership.wan.join_programs =
+    let mut wan = wan(layer, server_port, &mut out.warnings);
+    if wan.enabled {
+        wan.join_programs =
             super::join_programs::join_programs(layer, "retry_join_wan", server_port, false, out);
     }
     membership.client_failure_timeout =
@@ -173,6 +174,10 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let node_name = node_name(layer, &mut out.warnings);
     AgentConfig {
         dev,
+        is_client: is_client(layer),
+        standby: None,
+        membership,
+        wan,
         bootstrap,
         retry_join: without_gossip(joined, gossip_port, server_port, &mut out.warnings),
         join_programs,
@@ -208,7 +213,9 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
             .or(range(layer.number("shards"), 1, SHARDS_MAX as i64), None)
             .map(|shards| shards as u16),
         log: log_options(layer, out),
-        raft: raft_options(layer, membership, out),
+        io_backend: out.or(super::host::io_backend(layer), Default::default()),
+        memory_bytes: out.or(super::host::memory_bytes(layer), None),
+        raft: raft_options(layer, out),
         rpc_hold_timeout: out.or(
             duration(
                 layer.number("performance.rpc_hold_timeout"),
@@ -220,12 +227,15 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         watch_history_bytes: watch_history_bytes(layer, out),
         http: limits(layer, out),
         http_rules: http_rules(layer, out),
+        dns: super::dns::dns(layer, &mut out.warnings),
         services: definitions.services,
         checks: definitions.checks,
         outputs: outputs(layer, out),
         watches: watches(layer, out),
         config_entries: entries(layer, out),
-        acl: acl(layer, security, out),
+        acl: acl(layer, out),
+        security,
+        audit,
         autopilot: autopilot(layer, out),
         telemetry: telemetry(layer, out),
         pid_file: layer.said("pid_file").map(|path| PathBuf::from(path.value)),
@@ -393,7 +403,7 @@ pub(super) fn duration(
     }
 }
 
-fn raft_options(layer: &Layer, membership: MembershipOptions, out: &mut Findings) -> RaftOptions {
+fn raft_options(layer: &Layer, out: &mut Findings) -> RaftOptions {
     let whole = |key, out: &mut Findings| out.or(range(layer.number(key), 0, i64::MAX), None);
     // As in Consul, 0 is the default where it could mean nothing else.
     let interval = layer.number("raft_snapshot_interval");
@@ -411,7 +421,6 @@ fn raft_options(layer: &Layer, membership: MembershipOptions, out: &mut Findings
             Duration::ZERO,
         ),
         trailing_logs: whole("raft_trailing_logs", out).unwrap_or(10_240) as u64,
-        membership,
     }
 }
 
@@ -449,7 +458,7 @@ fn log_options(layer: &Layer, out: &mut Findings) -> LogOptions {
         completion: out.or(completion(layer), LogCompletion::default()),
         require_direct: layer.is_on("log.require_direct"),
         segment_bytes: segment_mb.unwrap_or(unless_given) as u64 * 1024 * 1024,
-        maintenance: super::maintenance::maintenance(layer, out),
+        maintenance: super::host::maintenance(layer, out),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Validates the keys of the background scrub, of the rate of snapshot transfers, of the memory limit and of the I/O backend.
+//! Validates the use of the host: the pace of the scrub and of snapshot transfers, the memory limit and the I/O backend.
 
 use std::time::Duration;
 
@@ -31,20 +31,19 @@ pub(super) fn maintenance(layer: &Layer, out: &mut Findings) -> MaintenanceOptio
     );
     let interval = layer.number("log.scrub_interval");
     let interval = duration(interval, default.scrub_interval, Duration::ZERO);
-    let memory_mb = out.or(
-        range(layer.number("limits.memory_mb"), 0, MEMORY_MB_MAX),
-        None,
-    );
     MaintenanceOptions {
-        memory_bytes: memory_mb.map(|mb| (mb as u64) << 20),
-        io_backend: out.or(io_backend(layer), default.io_backend),
         scrub_interval: out.or(interval, default.scrub_interval),
         scrub_bytes_per_second: scrub,
         transfer_bytes_per_second: transfer,
     }
 }
 
-fn io_backend(layer: &Layer) -> Result<IoBackend, ConfigError> {
+pub(super) fn memory_bytes(layer: &Layer) -> Result<Option<u64>, ConfigError> {
+    let mb = range(layer.number("limits.memory_mb"), 0, MEMORY_MB_MAX)?;
+    Ok(mb.map(|mb| (mb as u64) << 20))
+}
+
+pub(super) fn io_backend(layer: &Layer) -> Result<IoBackend, ConfigError> {
     let forced = match layer.text("io_backend") {
         Some(it) => Backend::from_setting(it.value).map_err(|why| format!("{}: {why}", it.origin)),
         None => Backend::from_environment(),

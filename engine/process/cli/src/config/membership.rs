@@ -53,7 +53,7 @@ pub(super) fn missing_agent_token(config: &AgentConfig) -> Option<String> {
         acl.enable_token_persistence
             && matches!(&config.data_dir, DataDir::At(path) if path.join(curia_registry::tokens::FILE).exists())
     };
-    (config.is_client() && denies && !has_token && !may_have_stored_one()).then(|| {
+    (config.is_client && denies && !has_token && !may_have_stored_one()).then(|| {
         "acl.tokens.agent: not set, and the default policy is deny: this client agent's node, services and checks \
          do not reach the catalog until it has an agent token with node:write on its node; set the key, or run \
          `curia acl set-agent-token agent`"
@@ -92,7 +92,6 @@ pub(super) fn membership(
         ));
     }
     MembershipOptions {
-        is_client,
         read_replica,
         leave_on_terminate: layer
             .flag("leave_on_terminate")
@@ -103,8 +102,6 @@ pub(super) fn membership(
         rejoin_after_leave: layer.is_on("rejoin_after_leave"),
         reconnect_timeout: reconnect_timeout(layer, warnings),
         client_failure_timeout: None,
-        standby: None,
-        wan: Default::default(),
     }
 }
 

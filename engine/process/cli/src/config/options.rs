@@ -6,7 +6,6 @@ use curia_config::{
     acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy, Secret},
     http_rules::{HttpRules, Network},
     options::{AutopilotOptions, LogFileOptions, OutputOptions, TelemetryOptions},
-    security::SecurityOptions,
 };
 use curia_registry::local::OUTPUT_BYTES_MAX;
 use http::{HeaderName, HeaderValue};
@@ -15,7 +14,6 @@ use super::{
     ConfigError,
     check::{duration, err, range},
     definitions::Findings,
-    dns::dns,
     layer::{Layer, Sourced},
     scripts::script_checks,
 };
@@ -29,7 +27,7 @@ const HEADERS_RESERVED: [&str; 5] = [
     "upgrade",
 ];
 
-pub(super) fn acl(layer: &Layer, security: SecurityOptions, out: &mut Findings) -> AclOptions {
+pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
     let default = AclOptions::default();
     let ttl = |key, default, out: &mut Findings| {
         out.or(
@@ -43,7 +41,6 @@ pub(super) fn acl(layer: &Layer, security: SecurityOptions, out: &mut Findings) 
         None => layer.text("acl_datacenter").is_some(),
     };
     AclOptions {
-        security,
         enabled,
         default_policy: out.or(default_policy(layer), default.default_policy),
         down_policy: out.or(down_policy(layer), default.down_policy),
@@ -136,9 +133,9 @@ pub(super) fn autopilot(layer: &Layer, out: &mut Findings) -> AutopilotOptions {
 
 pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
     let default = OutputOptions::default();
-    let told_after = duration(
+    let update_interval = duration(
         layer.number("check_update_interval"),
-        default.told_after,
+        default.update_interval,
         Duration::ZERO,
     );
     let given = layer.number("check_output_max_size");
@@ -151,7 +148,7 @@ pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
     }
     let bytes_max = out.or(range(given, 1, i64::MAX), None);
     OutputOptions {
-        told_after: out.or(told_after, default.told_after),
+        update_interval: out.or(update_interval, default.update_interval),
         bytes_max: bytes_max.map(|bytes| OUTPUT_BYTES_MAX.min(bytes as usize)),
         discard: layer.is_on("discard_check_output"),
         scripts: script_checks(layer),
@@ -243,7 +240,6 @@ fn ui_enabled(layer: &Layer, out: &mut Findings) -> bool {
 pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
     let mut rules = HttpRules {
         ui: ui_enabled(layer, out),
-        dns: dns(layer, &mut out.warnings),
         ..HttpRules::default()
     };
     for (name, Sourced { value, origin }) in layer.map("http_config.response_headers") {
@@ -281,10 +277,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-
-    fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
-        super::acl(layer, SecurityOptions::default(), out)
-    }
 
     fn with<T>(file: Value, read: impl Fn(&Layer, &mut Findings) -> T) -> (T, Vec<String>) {
         let mut layer = Layer::default();

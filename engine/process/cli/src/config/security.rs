@@ -213,7 +213,6 @@ pub(super) fn security(
     SecurityOptions {
         https_addresses,
         settings,
-        audit: super::audit::audit(layer, &mut out.warnings),
         declines_key: layer.text("encrypt").is_some_and(|it| it.value.is_empty()),
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn standby(
         DataDir::At(own) if own.starts_with(data_dir.value) => {
             return refuse("data_dir lies in consul_data_dir; choose another data_dir");
         }
-        DataDir::At(_) if config.is_client() => {}
+        DataDir::At(_) if config.is_client => {}
         _ => return refuse("only a client agent stands by; remove the block, or -server and -dev"),
     }
     let own_http = (config.http_addresses.iter()).filter_map(|it| match it {
@@ -48,10 +48,10 @@ pub(super) fn standby(
             "consul_http_addr is this agent's own socket; move Consul's client to another",
         );
     }
-    let own_dns = config.dns().addresses.iter().copied();
+    let own_dns = config.dns.addresses.iter().copied();
     let dns = match layer.said(DNS) {
         Some(dns) => Some(address(dns.value, &dns.origin, own_dns)?),
-        None if config.dns().addresses.is_empty() => None,
+        None if config.dns.addresses.is_empty() => None,
         None => return refuse("needs consul_dns_addr, or ports.dns = -1"),
     };
     Ok(Some(StandbyOptions {

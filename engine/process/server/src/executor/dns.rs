@@ -26,7 +26,7 @@ const UDP_PAUSE: Duration = Duration::from_millis(5);
 /// Opens the DNS ports, and leaves in `config` the addresses that are served. Call it after the other ports are open.
 pub fn listen_for_dns(config: &mut AgentConfig) -> Vec<Listener> {
     let mut listeners = Vec::new();
-    config.dns_mut().addresses.retain(|address| {
+    config.dns.addresses.retain(|address| {
         let opened = open(*address).map(|listener| listeners.push(listener));
         if let Err(why) = &opened {
             let level = match address.port() {
@@ -81,7 +81,7 @@ impl Executor {
             datacenter: config.datacenter.clone(),
             meter: self.event_loop.status_cache.meter().clone(),
         };
-        let options = config.dns();
+        let options = &config.dns;
         let service = DnsService::start(listeners, sources, options.clone());
         self.dns
             .replace(Some(service.map_err(|error| format!("DNS: {error}"))?));
@@ -94,7 +94,7 @@ impl Executor {
     /// Applies reloaded settings, if this executor serves DNS.
     pub(super) fn configure_dns(&self, config: &AgentConfig) {
         if let Some(service) = &*self.dns.borrow() {
-            service.configure(config.dns());
+            service.configure(&config.dns);
         }
     }
 }

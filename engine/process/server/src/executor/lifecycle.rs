@@ -256,7 +256,7 @@ impl Executor {
             peers: others.map(|member| member.address).collect(),
         };
         let next_start = match departure.write(&self.place.path) {
-            Ok(()) if rejoin || self.config.raft.membership.rejoin_after_leave => {
+            Ok(()) if rejoin || self.config.membership.rejoin_after_leave => {
                 "its next start joins again as a new member"
             }
             Ok(()) => "to let it join again, start it with -rejoin",
@@ -297,7 +297,7 @@ impl Executor {
         if self.router.client_agents().send_on() {
             sleep(DRAIN).await;
         }
-        let options = &self.config.raft.membership;
+        let options = &self.config.membership;
         let leaves = match was_interrupted() {
             true => options.leave_on_interrupt,
             false => options.leave_on_terminate,

@@ -103,7 +103,7 @@ impl Control {
     /// Takes the tokens, checks and directory of a reloaded configuration.
     pub(super) fn configure(&self, new: &AgentConfig) {
         let mut config = AgentConfig::clone(&self.config());
-        if let Some((old, new)) = config.raft.membership.standby.as_mut().zip(options_of(new)) {
+        if let Some((old, new)) = config.standby.as_mut().zip(options_of(new)) {
             (old.token, old.data_dir) = (new.token.clone(), new.data_dir.clone());
         }
         config.reload(new.clone());

@@ -85,10 +85,7 @@ fn cannot_give_up(error: io::Error) -> String {
 
 /// The standby's record, if the agent with this data directory is to stand by.
 pub(crate) fn record(config: &AgentConfig, data_dir: &Path) -> Result<Option<Record>, String> {
-    let (file, is_wanted) = (
-        data_dir.join(RECORD_FILE),
-        config.raft.membership.standby.is_some(),
-    );
+    let (file, is_wanted) = (data_dir.join(RECORD_FILE), config.standby.is_some());
     let failed = |why: &dyn std::fmt::Display| format!("-data-dir: {}: {why}", file.display());
     let stored = match fs::read(&file) {
         Ok(json) => Some(Record::decode(&json).map_err(|why| failed(&why))?),
@@ -195,7 +192,7 @@ impl Setup {
             gate: Rc::clone(&gate),
             consul: options.http.clone(),
             to_agent,
-            security: Security::new(&config.security().settings),
+            security: Security::new(&config.security.settings),
             rules: RefCell::new(config.http_rules.clone()),
             grace: config.rpc_hold_timeout,
             _counted: Rc::clone(connections),
@@ -231,7 +228,7 @@ impl Setup {
                 (&self.hangups).read_exact(&mut [0; 8])?;
                 match (self.source)() {
                     Ok(new) => {
-                        proxy.security.configure(&new.security().settings);
+                        proxy.security.configure(&new.security.settings);
                         proxy.rules.replace(new.http_rules.clone());
                         control.configure(&new);
                         monitor::set_level(new.log_level);
@@ -257,7 +254,7 @@ impl Setup {
 }
 
 fn options_of(config: &AgentConfig) -> Option<&StandbyOptions> {
-    config.raft.membership.standby.as_ref()
+    config.standby.as_ref()
 }
 
 fn cannot(error: impl std::fmt::Display) -> String {

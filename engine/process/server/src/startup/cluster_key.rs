@@ -12,7 +12,7 @@ const MARKER_FILE: &str = "had-cluster-key";
 
 /// Records whether the agent has a key, and warns if the key is gone without `encrypt = ""`.
 pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
-    let (security, marker) = (config.security(), data_dir.join(MARKER_FILE));
+    let (security, marker) = (&config.security, data_dir.join(MARKER_FILE));
     let recorded = match (
         security.settings.key.is_some(),
         marker.try_exists().unwrap_or(true),
@@ -22,7 +22,7 @@ pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
             Dir::open(data_dir).and_then(|dir| dir.remove(MARKER_FILE))
         }
         (false, true) => {
-            let consequence = match config.is_client() {
+            let consequence = match config.is_client {
                 true => "it attaches to servers without the key, and those with the key refuse it",
                 false => "agents without the key can join it, and servers with the key refuse it",
             };

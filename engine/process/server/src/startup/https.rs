@@ -13,7 +13,7 @@ const WATCH_SOCKET: &str = "watches.sock";
 /// Binds the addresses of HTTPS.
 pub fn listen(config: &AgentConfig) -> Result<Vec<Socket>, String> {
     let mut listeners = Vec::new();
-    let addresses = &config.security().https_addresses;
+    let addresses = &config.security.https_addresses;
     // A wildcard's socket has the port at every address of both families.
     let wildcard = addresses.iter().find(|it| it.ip().is_unspecified());
     for address in wildcard.map_or(&addresses[..], std::slice::from_ref) {
@@ -39,7 +39,7 @@ pub fn serve_watches(config: &mut AgentConfig, data_dir: &Path) {
 
 /// Warns if the security settings let others impersonate a server on the server port.
 pub fn warn_of_exposure(config: &AgentConfig) {
-    let exposure = config.security().settings.exposure(config.acl.enabled);
+    let exposure = config.security.settings.exposure(config.acl.enabled);
     if let Some(exposure) = exposure.filter(|_| config.listens_for_servers()) {
         log::warn!(target: "agent.server", "{exposure}");
     }

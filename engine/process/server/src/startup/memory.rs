@@ -35,10 +35,7 @@ pub struct MemoryLimit {
 impl MemoryLimit {
     /// The configured limit, or else the detected one.
     pub fn find(config: &AgentConfig, data_dir: &Path) -> Result<Self, String> {
-        let (configured, marker) = (
-            config.log.maintenance.memory_bytes,
-            data_dir.join(ONLY_WARNS_FILE),
-        );
+        let (configured, marker) = (config.memory_bytes, data_dir.join(ONLY_WARNS_FILE));
         let is_marked = marker
             .try_exists()
             .map_err(|error| format!("{}: {error}", marker.display()))?;

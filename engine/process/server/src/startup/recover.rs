@@ -90,7 +90,7 @@ pub(crate) fn profile(config: &AgentConfig) -> Profile {
         address: config.server_advertise.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: curia_fsm::FEATURE_LEVEL,
-        read_replica: config.raft.membership.read_replica,
+        read_replica: config.membership.read_replica,
         meta: locality::without(&config.node_meta).into_owned(),
     }
 }
@@ -199,7 +199,7 @@ impl Opened {
         let images_path = place.images_path();
         let snapshots = Dir::open(&images_path).map_err(in_dir(&images_path))?;
         let tick_ns = tick(config).as_nanos() as u64;
-        let reconnect_timeout = config.raft.membership.reconnect_timeout;
+        let reconnect_timeout = config.membership.reconnect_timeout;
         let settings = ShardSettings {
             id,
             cluster_id: system.cluster_id,

@@ -122,7 +122,7 @@ impl ServerSearch {
         };
         let mut search = Self::new(greeter.clone(), own, seeds(config));
         if let AutoEncrypt::Requests { names, addresses } =
-            config.security().settings.auto_encrypt.clone()
+            config.security.settings.auto_encrypt.clone()
         {
             search.enrolment = Some(Enrolment {
                 greeter: greeter.clone(),

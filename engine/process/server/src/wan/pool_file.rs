@@ -26,7 +26,7 @@ pub(crate) fn open(config: &AgentConfig, node_id: &str, data_dir: &Path) -> WanS
         version: env!("CARGO_PKG_VERSION").to_owned(),
         acls: config.acl.enabled,
     };
-    let options = config.raft.membership.wan.clone();
+    let options = config.wan.clone();
     let path = data_dir.join(FILE);
     let remembered = match fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?)) {
         Ok(members) if options.enabled => members,

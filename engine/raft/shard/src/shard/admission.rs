@@ -188,7 +188,7 @@ impl Shard {
                 "no space left for writes: {}. Reads go on",
                 admission.cause(room)
             );
-            effects.fail(ticket, Failure::new(FailureKind::DiskFull, why));
+            effects.fail(ticket, Failure::new(FailureKind::NO_ROOM, why));
         }
     }
 

@@ -153,7 +153,7 @@ impl LeastRoom {
         // A restore repeats a piece that lacks space, which helps only if views are the cause.
         let kind = match need == Need::Restore && self.bytes.unsigned_abs() >= used.held {
             true => FailureKind::Refused,
-            false => FailureKind::DiskFull,
+            false => FailureKind::NO_ROOM,
         };
         let figures = describe(used, memory.capacity, memory.limit);
         let why = format!(

@@ -152,7 +152,7 @@ fn debug_config(info: &ServerInfo) -> Value {
         .flat_map(|address| [format!("tcp://{address}"), format!("udp://{address}")])
         .collect();
     let dns_port = (info.dns_addresses.first()).map_or(-1, |address| i32::from(address.port()));
-    let https = &info.acl.security.https_addresses;
+    let https = &info.https_addresses;
     let expected = match info.bootstrap {
         BootstrapMode::Expect(servers) => servers,
         BootstrapMode::None | BootstrapMode::Alone => 0,

@@ -248,7 +248,7 @@ impl<G: Gateway> Steps<G> {
     }
 
     async fn propose(&self, shard: usize, command: Bytes) -> Result<Written, Failure> {
-        use FailureKind::{Busy, DiskFull, NoLeader, NotLeader, OutcomeUnknown};
+        use FailureKind::{Busy, NoLeader, NotLeader, OutcomeUnknown};
         let (shard, until) = (ShardId(shard as u16), Instant::now() + TIMEOUT);
         let mut unknown = None;
         loop {
@@ -258,7 +258,7 @@ impl<G: Gateway> Steps<G> {
             };
             let is_transient = matches!(
                 failure.kind,
-                Busy | DiskFull | NoLeader | NotLeader | OutcomeUnknown
+                Busy | FailureKind::NO_ROOM | NoLeader | NotLeader | OutcomeUnknown
             );
             if !is_transient {
                 return Err(failure);
