@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Outcome,
+    Feature, Outcome,
     command::{RAISE_INDEX, encode_system},
     prefix_part,
+    restore::piecewise,
     system::WatermarkStart,
 };
 
@@ -21,7 +22,7 @@ use crate::{
 const RAISED_INDEX_MAX: u64 = 1 << 62;
 
 /// A command that only servers send. Its entry gets at least the client index that it holds. The result is `false`,
-/// and nothing changes, while the shard [is restoring](is_restoring).
+/// and nothing changes, if the shard [is restoring](is_restoring) and does not [allow it](raise_max_in_restore).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum IndexRaise {
     /// Raises the client index.
@@ -49,7 +50,9 @@ impl IndexRaise {
                 "index {to} is over the limit of {RAISED_INDEX_MAX} (2^62)"
             ));
         }
-        if is_restoring(txn.tables()) {
+        let is_allowed = |max| matches!(self, Self::To(to) if to <= max);
+        let max = raise_max_in_restore(txn.tables(), txn.has(Feature::RaisesInRestore));
+        if is_restoring(txn.tables()) && !max.is_some_and(is_allowed) {
             return Outcome::Done { ok: false };
         }
         if index < to {
@@ -73,13 +76,19 @@ pub fn is_restoring(tables: &Tables) -> bool {
     !tables.restore_pieces.is_empty()
 }
 
+/// The greatest [`IndexRaise::To`] that a restoring shard takes; `None` if it takes none. `has_level` says whether it
+/// has [`Feature::RaisesInRestore`].
+pub fn raise_max_in_restore(tables: &Tables, has_level: bool) -> Option<u64> {
+    piecewise::raise_max(tables).filter(|_| has_level)
+}
+
 #[cfg(test)]
 mod tests {
     use curia_state::is_switch;
     use wire::Term;
 
     use super::{IndexRaise::*, *};
-    use crate::{Feature, Fsm, level, restore::piecewise::StagedStep};
+    use crate::{Fsm, level, restore::piecewise::StagedStep};
 
     fn at_level() -> Fsm {
         let mut fsm = Fsm::new();
@@ -141,5 +150,30 @@ mod tests {
         let mut fsm = at_level();
         assert_eq!(run(&mut fsm, &commands), (vec![10, 11, 12, 111, 500], true));
         assert_eq!(fsm.store().switch_index(), Index(111));
+    }
+
+    #[test]
+    fn a_restoring_shard_is_raised_only_from_level_7_and_well_below_its_reserved_index() {
+        const KEPT: u64 = piecewise::INDEXES_KEPT_FROM_RAISES;
+        let id = || "r".to_owned();
+        let open = StagedStep::Open {
+            id: id(),
+            last_index: 1,
+            cluster_index: 0,
+            reserve: KEPT + 98,
+        };
+        let switch = StagedStep::Switch {
+            id: id(),
+            pieces: 0,
+            servers: Vec::new(),
+        };
+        let [over, most] = [To(101).encode(), To(100).encode()];
+        let commands = [open.encode(), over, most, switch.encode(), To(1).encode()];
+        for (feature, raised) in [(Feature::Watermark, 4), (Feature::RaisesInRestore, 100)] {
+            let mut fsm = Fsm::new();
+            run(&mut fsm, &[level::raise(feature.level())]);
+            let indexes = vec![2, 3, raised, KEPT + 100, KEPT + 101];
+            assert_eq!(run(&mut fsm, &commands), (indexes, true));
+        }
     }
 }

@@ -77,6 +77,7 @@ features! {
     MethodChanges = 6, "Logins that only changes of their own method repeat";
     GraceForServers = 6, "Sessions of an archive's servers in a grace period";
     Migration = 6, "`curia migrate`";
+    RaisesInRestore = 7, "An index of listings across shards that rises during a restore";
 }
 
 impl Feature {

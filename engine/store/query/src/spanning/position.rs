@@ -29,8 +29,11 @@ pub struct Position {
     pub has_level: bool,
     /// [`watermark::start`].
     pub start: Option<u64>,
-    /// Whether it stages a restore, and so ignores raises.
+    /// Whether it stages a restore.
     pub is_restoring: bool,
+    /// [`watermark::raise_max_in_restore`]. Earlier releases omit it.
+    #[serde(default)]
+    pub raise_max_in_restore: Option<u64>,
 }
 
 impl PositionQuery {
@@ -63,7 +66,16 @@ impl Position {
             has_level: store.has(Feature::Watermark),
             start: watermark::start(store.tables()).map(|it| it.0),
             is_restoring: watermark::is_restoring(store.tables()),
+            raise_max_in_restore: watermark::raise_max_in_restore(
+                store.tables(),
+                store.has(Feature::RaisesInRestore),
+            ),
         }
+    }
+
+    /// Whether the shard takes a raise to `to`.
+    pub(super) fn takes_raise(&self, to: Index) -> bool {
+        !self.is_restoring || self.raise_max_in_restore.is_some_and(|max| to.0 <= max)
     }
 
     /// Decodes the result of a [`PositionQuery`].

@@ -31,6 +31,8 @@ pub struct Rounds {
     prefix: Bytes,
     /// Below the feature level of the watermark, the index is the sum of the parts.
     is_sum: bool,
+    /// A restore keeps the index from rising, so the result is due without that.
+    is_held_by_restore: bool,
     round: Round,
     shards: Vec<Known>,
 }
@@ -106,6 +108,7 @@ impl Rounds {
         Self {
             prefix: prefix.clone(),
             is_sum: !has_level,
+            is_held_by_restore: false,
             round: match has_level || query.waits() {
                 true => Round::Probe,
                 false => Round::Read,
@@ -127,7 +130,7 @@ impl Rounds {
         let raises = matches!(self.round, Round::CatchUp | Round::Raise);
         let call = |(shard, it): (ShardId, &Known)| Call {
             shard,
-            raise: (raises && it.covered < to && !it.position.is_restoring)
+            raise: (raises && it.covered < to && it.position.takes_raise(to))
                 .then_some(IndexRaise::To(to.0)),
             query: self.query_for(it, to, elapsed_ms),
         };
@@ -181,7 +184,7 @@ impl Rounds {
             Round::CatchUp => (shard.covered <= seen).then(|| position_at(Index(seen.0 + 1))),
             Round::Read => Some(rows()),
             Round::Raise => {
-                let can_rise = shard.known_leader && !shard.position.is_restoring;
+                let can_rise = shard.known_leader && shard.position.takes_raise(greatest_part);
                 (can_rise && shard.covered < greatest_part).then(|| position_at(greatest_part))
             }
             Round::Reread => (shard.covered < applied).then(rows),
@@ -229,7 +232,12 @@ impl Rounds {
             return start;
         }
         let (index, seen) = (self.index(), self.query.wait.index);
-        let is_due = index > seen || self.left_ms(elapsed_ms) == 0;
+        if self.round == Round::CatchUp {
+            let to = self.greatest_part();
+            let holds = |it: &Known| it.covered <= seen && !it.position.takes_raise(to);
+            self.is_held_by_restore = self.shards.iter().any(holds);
+        }
+        let is_due = index > seen || self.is_held_by_restore || self.left_ms(elapsed_ms) == 0;
         let lags = index < self.greatest_part();
         self.round = match self.round {
             Round::Probe | Round::CatchUp if is_due => Round::Read,

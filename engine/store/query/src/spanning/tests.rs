@@ -221,31 +221,41 @@ fn without_the_raise_a_listing_has_the_lagging_index_after_a_limited_wait() {
     }
 }
 
-#[test]
-fn a_blocking_query_waits_for_a_restoring_shard_without_reading_or_raising_it() {
-    let mut cluster = Cluster::started();
-    let id = || "r".to_owned();
+fn open_restore(reserve: u64) -> Bytes {
     let open = StagedStep::Open {
-        id: id(),
+        id: "r".to_owned(),
         last_index: 1,
         cluster_index: 0,
-        reserve: 5,
+        reserve,
     };
-    let seen = cluster.apply(1, open.encode());
+    open.encode()
+}
+
+#[test]
+fn a_shard_that_a_restore_keeps_from_rising_delays_a_blocking_query_by_one_wait() {
+    let mut cluster = Cluster::started();
+    let seen = cluster.apply(1, open_restore(5));
     let newest = cluster.put(0, "a", 10);
     assert_eq!((cluster.list(), cluster.elapsed_ms), (seen, 0));
 
-    let mut rounds = listing(ReadMode::Default, seen, 60_000);
-    for _ in 0..6 {
-        assert_eq!(cluster.round(&mut rounds), Next::Round);
-    }
-    assert_eq!((cluster.raises, cluster.reads), (1, 3));
-    assert_eq!(cluster.elapsed_ms, 3 * u64::from(RAISE_WAIT_MS_MAX));
-    cluster.apply(
-        1,
-        RecordOp::Restore(RestoreStep::Abort { id: id() }).encode(),
-    );
-    assert_eq!(cluster.finish(rounds), newest);
+    let blocking = || listing(ReadMode::Default, seen, 60_000);
+    assert_eq!(cluster.finish(blocking()), seen);
+    assert_eq!((cluster.raises, cluster.reads), (1, 6));
+    assert_eq!(cluster.elapsed_ms, u64::from(RAISE_WAIT_MS_MAX));
+    let abort = RestoreStep::Abort { id: "r".to_owned() };
+    cluster.apply(1, RecordOp::Restore(abort).encode());
+    assert_eq!(cluster.finish(blocking()), newest);
+}
+
+#[test]
+fn from_level_7_a_staged_restore_delays_no_blocking_query() {
+    let mut cluster = Cluster::at(Feature::RaisesInRestore.level());
+    cluster.list();
+    cluster.apply(1, open_restore(1_000_000));
+    let seen = cluster.list();
+    let newest = cluster.put(0, "a", 10);
+    let index = cluster.finish(listing(ReadMode::Default, seen, 60_000));
+    assert_eq!((index, cluster.elapsed_ms), (newest, 0));
 }
 
 #[test]

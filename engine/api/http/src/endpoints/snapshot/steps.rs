@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long a restore waits for a new cluster to raise its feature level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Writes that a shard may apply during a restore that reserves its index: this many, and more for each piece.
-const RESERVED_INDEXES_MIN: u64 = 1_000_000;
+const RESERVED_INDEXES_MIN: u64 = 2 * curia_fsm::restore::piecewise::INDEXES_KEPT_FROM_RAISES;
 const RESERVED_INDEXES_PER_PIECE: u64 = 10_000;
 
 /// The cluster's feature level, once it has a leader.
@@ -112,27 +112,30 @@ impl<G: Gateway> Steps<G> {
         // A shard keeps the holders of the archive's keys only if it follows the sessions of shard 0.
         sessions_delivered(&self.gateway, self.feature_level).await?;
         let sizes = staged.bytes_left();
-        let mut cluster_index = 0;
+        let mut indexes = vec![0; sizes.len()];
         if sizes.len() > 1 {
             self.await_watermark().await?;
-            for shard in 0..sizes.len() {
-                let index = index_of(&self.gateway, ShardId(shard as u16)).await?;
-                cluster_index = cluster_index.max(index.0);
+            for (shard, index) in (0..).map(ShardId).zip(&mut indexes) {
+                *index = index_of(&self.gateway, shard).await?.0;
             }
         }
+        let cluster_index = indexes.iter().copied().max().unwrap_or(0);
         let pieces: u64 = sizes.iter().map(|it| it.div_ceil(LOAD_BYTES as u64)).sum();
-        let open = StagedStep::Open {
+        let reserve = RESERVED_INDEXES_MIN + RESERVED_INDEXES_PER_PIECE * pieces;
+        let last_index = staged.last_index;
+        let open = |shard: usize| StagedStep::Open {
             id: self.id.clone(),
-            last_index: staged.last_index,
+            last_index,
             cluster_index,
-            reserve: RESERVED_INDEXES_MIN + RESERVED_INDEXES_PER_PIECE * pieces,
+            // A listing may raise a shard to the cluster's index meanwhile.
+            reserve: reserve + (cluster_index - indexes[shard]),
         };
         // A leader aborts an idle restore. So a shard is opened only before its first piece, and the one with the most
         // bytes left goes next, so that all finish together.
         let mut loaded = vec![0; sizes.len()];
         while let Some(shard) = largest(&staged.bytes_left()) {
             if loaded[shard] == 0 {
-                self.propose(shard, open.encode()).await?;
+                self.propose(shard, open(shard).encode()).await?;
             }
             let bytes;
             (staged, bytes) = self.next_piece(staged, shard, LOAD_BYTES).await?;
@@ -143,7 +146,7 @@ impl<G: Gateway> Steps<G> {
         }
         self.worker.run(|| drop(staged)).await.map_err(not_read)?;
         for shard in (0..loaded.len()).filter(|shard| loaded[*shard] == 0) {
-            self.propose(shard, open.encode()).await?;
+            self.propose(shard, open(shard).encode()).await?;
         }
         match self.purpose {
             Purpose::Rehearsal => Ok(None),

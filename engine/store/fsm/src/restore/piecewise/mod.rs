@@ -115,6 +115,19 @@ impl Progress {
     }
 }
 
+/// Indexes that raises leave to other writes below a restore's reserved index. A restore reserves at least twice as
+/// many, so a shard that has switched cannot raise the others past theirs.
+pub const INDEXES_KEPT_FROM_RAISES: u64 = 500_000;
+
+/// The greatest index to which a raise may take a shard without harm to the restore that it stages; `None` if it
+/// stages none in pieces.
+pub(crate) fn raise_max(live: &Tables) -> Option<u64> {
+    Progress::of(live).map(|progress| match progress.keeps_indexes {
+        true => u64::MAX,
+        false => progress.index.saturating_sub(INDEXES_KEPT_FROM_RAISES),
+    })
+}
+
 /// Longest id of a restore, bytes.
 const ID_BYTES_MAX: usize = 256;
 
