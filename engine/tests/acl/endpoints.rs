@@ -759,16 +759,20 @@ fn services_of_the_agent_are_guarded_by_their_names() {
     );
 }
 
-/// A watch's events, as name and data, and how many words of progress there were.
-struct Watch(BufReader<TcpStream>, u64);
+/// A watch's events, the number of its progress events, and the last ID that was read.
+struct Watch(BufReader<TcpStream>, u64, String);
 
 impl Watch {
     fn open(server: &Server, path: &str) -> Self {
+        Self::open_with(server, path, "")
+    }
+
+    fn open_with(server: &Server, path: &str, headers: &str) -> Self {
         let mut stream = TcpStream::connect(server.http_address()).expect("a connection");
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let head = format!("GET {path} HTTP/1.1\r\nHost: curia\r\n\r\n");
+        let head = format!("GET {path} HTTP/1.1\r\nHost: curia\r\n{headers}\r\n");
         stream.write_all(head.as_bytes()).unwrap();
-        Self(BufReader::new(stream), 0)
+        Self(BufReader::new(stream), 0, String::new())
     }
 
     /// The next event that is no word of progress.
@@ -782,6 +786,9 @@ impl Watch {
             );
             if let Some(event) = line.strip_prefix("event: ") {
                 name = event.trim().to_owned();
+            }
+            if let Some(id) = line.strip_prefix("id: ") {
+                self.2 = id.trim().to_owned();
             }
             match line.strip_prefix("data: ") {
                 Some(data) if name != "progress" => {
@@ -802,8 +809,8 @@ impl Watch {
 }
 
 #[test]
-fn a_watch_sends_what_the_token_may_read_at_that_moment() {
-    let group = guarded(1, json!({}));
+fn a_watch_sends_what_its_token_may_read_and_ends_when_that_changes() {
+    let group = crate::cluster::acl::guarded_with(1, json!({}), &["-executors=4"]);
     let server = &group.servers[0];
     let set = |key: &str| assert!(put(server, &format!("/v1/kv/{key}"), ROOT, "1").is_true());
     for key in ["a/1", "b/1", "a/hidden/1"] {
@@ -829,21 +836,36 @@ fn a_watch_sends_what_the_token_may_read_at_that_moment() {
         assert!(delete(server, &format!("/v1/kv/{prefix}?recurse"), ROOT).is_true());
     }
     assert_eq!(watch.key("change"), "a/");
-    // Other rights count from then on.
-    let id = get(server, "/v1/acl/policy/name/p", ROOT).json()["ID"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let body = json!({"Name": "p", "Rules": "key_prefix \"b/\" { policy = \"read\" }"}).to_string();
+    let policy = get(server, "/v1/acl/policy/name/p", ROOT).json();
+    let set_rules = |rules: &str| {
+        let path = format!("/v1/acl/policy/{}", policy["ID"].as_str().unwrap());
+        let body = json!({"Name": "p", "Rules": rules}).to_string();
+        assert_eq!(put(server, &path, ROOT, body).status, 200);
+    };
+    // Rules that hide the same keys leave it alone.
+    set_rules(&(rules.replace("read", "write") + r#" node_prefix "" { policy = "read" }"#));
+    set("a/3");
+    assert_eq!(watch.key("change"), "a/3");
+    let target = format!("/v1/kv/?watch&token={secret}");
+    set("a/4");
+    assert_eq!(watch.key("change"), "a/4");
+    let resume = format!("Last-Event-ID: {}\r\n", watch.2);
     assert_eq!(
-        put(server, &format!("/v1/acl/policy/{id}"), ROOT, body).status,
-        200
+        Watch::open_with(server, &target, &resume).key("change"),
+        "a/4"
     );
-    for key in ["a/3", "b/3"] {
-        set(key);
+    // Other rules end it although no key changes, and it cannot be resumed.
+    set("b/3");
+    set_rules("key_prefix \"b/\" { policy = \"read\" }");
+    for mut ended in [watch, Watch::open_with(server, &target, &resume)] {
+        let (event, data) = ended.next();
+        assert_eq!(event, "reset", "{data}");
+        assert!(data["Reason"].as_str().unwrap().contains("permissions"));
     }
-    assert_eq!(watch.key("change"), "b/3");
-    // And none any longer once the token is gone.
+    let mut watch = Watch::open(server, &target);
+    assert_eq!(watch.key("row"), "b/3");
+    assert_eq!(watch.next().0, "synced");
+    // So does the deletion of the token.
     let own = get(server, "/v1/acl/token/self?expanded=true", &secret).json();
     assert_eq!(own["ExpandedPolicies"][0]["Name"], "p");
     assert_eq!(own["AgentACLDefaultPolicy"], "deny");

@@ -206,6 +206,41 @@ fn tokens_limit_keys_locks_and_watches() {
 }
 
 #[test]
+fn a_watch_has_a_new_state_whenever_its_token_may_read_other_keys() {
+    let group = acl::guarded_with(1, json!({}), &["-executors=4"]);
+    let rules = |level| format!(r#"key_prefix "app/" {{ policy = "{level}" }}"#);
+    let token = acl::bearer(&group[0], "app", &rules("read"));
+    let policy = acl::get(&group[0], "/v1/acl/policy/name/app", acl::ROOT).json();
+    let write = |path: &str, body: String| {
+        assert_eq!(acl::put(&group[0], path, acl::ROOT, body).status, 200);
+    };
+    let allow = |level| {
+        let path = format!("/v1/acl/policy/{}", policy["ID"].as_str().unwrap());
+        write(
+            &path,
+            json!({"Name": "app", "Rules": rules(level)}).to_string(),
+        );
+    };
+    write("/v1/kv/app/a", "old".into());
+    run(async {
+        let mut config = config(&group[0]);
+        config.token = (*token).into();
+        let client = Client::connect(config).await.unwrap();
+        let mut watch = client.watch_prefix("app/");
+        assert_eq!(shown(next(&mut watch).await), "[app/a=old]");
+        // Between two queries of the watch.
+        allow("deny");
+        write("/v1/kv/app/a", "new".into());
+        assert_eq!(shown(next(&mut watch).await), "[]");
+        // During one.
+        let waited = tokio::time::timeout(Duration::from_millis(200), watch.next());
+        assert!(waited.await.is_err());
+        allow("read");
+        assert_eq!(shown(next(&mut watch).await), "[app/a=new]");
+    });
+}
+
+#[test]
 fn tls_carries_long_values_and_sessions() {
     let mut group = Group::new(1, &[]);
     let ca = Authority::new(group.home(), "ca");

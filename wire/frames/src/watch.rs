@@ -147,7 +147,8 @@ pub struct KvChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvChanges {
     /// Identifies the history: the same for one shard on every server of a cluster, and different in another
-    /// cluster. Never 0.
+    /// cluster, or for a token that may read other keys under the prefix. When it changes, the watch must start
+    /// over. Never 0.
     pub origin: u64,
     /// The cursor to resume from.
     pub next: Cursor,

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use curia_client_core::requests;
 use curia_wire::{
-    ChangeOp, Cursor, Index, KvChange, KvRow, QueryBody, ReadMode, Reply, ReplyBody, WatchFrom,
-    spans_shards,
+    ChangeOp, Cursor, Index, KvChange, KvChanges, KvRow, QueryBody, ReadMode, Reply, ReplyBody,
+    WatchFrom, spans_shards,
 };
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// All watched rows, which replace what the consumer knows. It comes first, and again when the changes since the
-    /// last event are no longer known, such as after a restore.
+    /// last event are no longer known, such as after a restore, or when the token may read other keys than before.
     State(Vec<KvRow>),
     /// A row was written, locked or released.
     Put(KvRow),
@@ -73,6 +73,7 @@ impl Client {
             prefix: Bytes::copy_from_slice(prefix),
             is_key,
             cursor: None,
+            origin: 0,
             has_key: false,
         })
     }
@@ -84,6 +85,8 @@ struct Watch {
     is_key: bool,
     /// `None` while a state is due.
     cursor: Option<Cursor>,
+    /// The origin of the last state. Changes of another origin do not continue it.
+    origin: u64,
     /// Whether the watched key exists at the cursor.
     has_key: bool,
 }
@@ -92,6 +95,11 @@ impl Watch {
     fn query(&self, from: WatchFrom) -> QueryBody {
         let prefix = self.prefix.clone();
         QueryBody::KvWatch { prefix, from }
+    }
+
+    async fn origin(&self) -> Result<u64> {
+        let reply = self.client.query(self.query(WatchFrom::Now)).await?;
+        Ok(changes(reply.body)?.origin)
     }
 
     /// The rows, and the applied index of the state that they are of.
@@ -123,23 +131,33 @@ impl Watch {
     }
 }
 
+fn changes(body: ReplyBody) -> Result<KvChanges> {
+    match body {
+        ReplyBody::Changes(changes) => Ok(changes),
+        _ => Err(misfit()),
+    }
+}
+
 impl Source for Watch {
     type Item = Event;
 
     async fn read(&mut self, events: &mut VecDeque<Event>) -> Result<bool> {
         let Some(cursor) = self.cursor else {
+            // Rows do not name their origin, so it is read before and after them.
+            self.origin = self.origin().await?;
             let (rows, index) = self.state().await?;
+            if self.origin().await? != self.origin {
+                return Ok(true);
+            }
             (self.cursor, self.has_key) = (Some(Cursor::behind(index)), !rows.is_empty());
             events.push_back(Event::State(rows));
             return Ok(true);
         };
         let query = self.query(WatchFrom::Cursor(cursor));
         let reply = self.client.wait(query, Index(1), WAIT).await?;
-        let ReplyBody::Changes(changes) = reply.body else {
-            return Err(misfit());
-        };
+        let changes = changes(reply.body)?;
         // A leader is behind the cursor only if an outage recovery has cut the log.
-        if changes.gone || reply.index < cursor.index {
+        if changes.gone || changes.origin != self.origin || reply.index < cursor.index {
             self.cursor = None;
             return Ok(true);
         }

@@ -13,6 +13,8 @@
 
 use std::{borrow::Cow, cmp::Ordering, sync::Arc};
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::{Access, Resource, Rule, Rules, Scope};
 
 /// The decision where no rule matches.
@@ -167,6 +169,30 @@ impl Authorizer {
             None => self.otherwise(Resource::Key),
         };
         own || keys.within(prefix).any(|granted| granted >= Access::Read)
+    }
+
+    /// A digest of which keys under `prefix` may be read, the same on every server; 0 if all may.
+    #[doc(hidden)]
+    pub fn key_visibility(&self, prefix: &[u8]) -> u64 {
+        if self.may_read_prefix(prefix) {
+            return 0;
+        }
+        let keys = self.of(Resource::Key);
+        let is_readable = |granted: Option<Access>| {
+            granted.map_or(self.otherwise(Resource::Key), |it| it >= Access::Read)
+        };
+        let rules = keys.layers().flat_map(|layer| layer.within(prefix));
+        let digests = rules.map(|(name, is_exact, _)| {
+            let granted = match is_exact {
+                true => keys.by_name(name),
+                false => keys.by_prefix(name),
+            };
+            let seed = u64::from(is_exact) << 1 | u64::from(is_readable(granted));
+            xxh3_64_with_seed(name, seed)
+        });
+        // A sum, because the order of the layers differs between compilations.
+        let rest = 1 + u64::from(is_readable(keys.by_prefix(prefix)));
+        digests.fold(rest, u64::wrapping_add).max(1)
     }
 
     /// Whether all of `resource` may be seen: granted for every name, and refused for none.

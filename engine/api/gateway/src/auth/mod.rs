@@ -6,6 +6,7 @@
 //!                                   ├── reads ─────────────► native reads, and what their results show
 //!                                   ├── prepared_queries ──► visibility of prepared queries
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
+//! watches          what a watch may see, and when that has changed
 //! config_entries   the permission that a config entry requires
 //! agent_sync       the agent's anti-entropy writes to the catalog
 //! state            the states of a datacenter and of a client agent
@@ -33,6 +34,7 @@ mod stamps;
 mod state;
 #[cfg(test)]
 mod tests;
+mod watches;
 
 pub use agent_sync::{Bearer, SyncAuthorizer};
 pub use bootstrap::check_bootstrap;
@@ -52,6 +54,7 @@ pub use ready::initial_management;
 pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
 pub use stamps::TokenStamps;
 pub use state::{AccessState, PrimaryContact};
+pub use watches::{WatchScope, scope_changed};
 pub use wire::texts::ACL_NOT_FOUND;
 use wire::{Failure, FailureKind};
 

@@ -172,6 +172,11 @@ impl Principal {
         }
     }
 
+    /// A digest of which keys under a prefix it may read; 0 if all.
+    pub(super) fn key_visibility(&self, prefix: &[u8]) -> u64 {
+        (self.0.as_ref()).map_or(0, |bearer| bearer.authorizer.key_visibility(prefix))
+    }
+
     /// Whether responses say that results were filtered. As in Consul, those to the anonymous token do not.
     pub fn reports_filtering(&self) -> bool {
         let named = |bearer: &Rc<Bearer>| bearer.accessor != ANONYMOUS_ACCESSOR;

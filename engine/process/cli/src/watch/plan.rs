@@ -1,8 +1,8 @@
 //! Decides when a watch runs its handler and when it queries again.
 //!
 //! This is the client side of blocking queries, without I/O or a clock: responses and failures go in,
-//! decisions come out. A response is a change only if both its mark (index or hash) and its JSON have
-//! changed. An index that goes backwards resets the watch. Failures are retried with increasing backoff.
+//! decisions come out. A response is a change if its JSON has changed, even at the same index: the token may
+//! read more or less than before. An index that goes backwards resets the watch. Failures are retried with increasing backoff.
 
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ impl Plan {
     /// Takes an answer; whether it is news for the handler.
     pub(super) fn answered(&mut self, answer: &Answer) -> bool {
         self.failures = 0;
-        if self.mark.as_ref() == Some(&answer.mark) {
+        let is_indexed = matches!(answer.mark, Mark::Index(_));
+        if !is_indexed && self.mark.as_ref() == Some(&answer.mark) {
             return false;
         }
         self.mark = answer.mark.next(self.mark.as_ref());
@@ -111,6 +112,7 @@ mod tests {
         assert_eq!(plan.mark(), Some(&Mark::Index(6)));
         assert!(plan.answered(&answer(7, "[1]")));
         assert!(!plan.answered(&answer(8, "[1]")));
+        assert!(plan.answered(&answer(8, "[1,2]")), "the token reads more");
     }
 
     #[test]

@@ -21,12 +21,15 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Answer, AnswerBody, ClusterRequests, auth,
-    auth::{AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility},
+    auth::{
+        AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility, WatchScope,
+    },
     key_stream::KeyStream,
 };
 use curia_query::{RecordQuery, txn};
 use curia_shard::Request;
 use futures_channel::oneshot;
+use futures_lite::FutureExt;
 use wire::{
     Command, Failure, FailureKind, Index, Query, QueryBody, Reply as WireReply, ReplyBody, ShardId,
     TxnError, TxnResult, Wait,
@@ -182,7 +185,18 @@ impl NativeAuthorizer {
             };
             self.router.read_for_client(shard, query)
         };
-        let mut answer = ask(query.wait, asked.body.clone()).await?;
+        let first = principal.clone();
+        let waited = ask(query.wait, asked.body.clone());
+        let mut answer = match &query.body {
+            QueryBody::KvWatch { prefix, .. } if query.waits() => {
+                let changed = async {
+                    auth::scope_changed(&first, prefix, || self.principal()).await;
+                    ask(Wait::default(), asked.body.clone()).await
+                };
+                Box::pin(waited.or(changed)).await?
+            }
+            _ => waited.await?,
+        };
         if query.waits() {
             // Permissions may have changed during the wait.
             principal = self.principal().await?;
@@ -191,6 +205,16 @@ impl NativeAuthorizer {
                 answer = ask(Wait::default(), now.body.clone()).await?;
             }
             asked = now;
+        }
+        if let (QueryBody::KvWatch { prefix, .. }, AnswerBody::Changes(changes)) =
+            (&query.body, &mut answer.body)
+        {
+            let scope = WatchScope::of(&principal, prefix);
+            changes.origin = scope.origin(changes.origin);
+            // Clients of release 0.4 do not compare origins.
+            if !principal.is(&first) && scope != WatchScope::of(&first, prefix) {
+                (changes.gone, changes.changes) = (true, Vec::new());
+            }
         }
         if let QueryBody::Record(question) = &asked.body
             && auth::sees_none(&principal, &RecordQuery::decode(question).map_err(invalid)?)

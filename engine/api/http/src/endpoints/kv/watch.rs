@@ -20,7 +20,10 @@ use std::{rc::Rc, time::Instant};
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
-use curia_gateway::{Answer, AnswerBody, ClusterRequests, Gateway, RowBatch, RowStream};
+use curia_gateway::{
+    Answer, AnswerBody, ClusterRequests, Gateway, RowBatch, RowStream,
+    auth::{WatchScope, scope_changed},
+};
 use curia_runtime::reactor::let_others_run;
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::{FutureExt, stream};
@@ -109,14 +112,17 @@ pub(crate) async fn watch<G: Gateway>(
     let now = reads::fresh(&context.gateway, freshness, now).await?;
     let mut meta = Meta::of(&now);
     let now = changes(now)?;
+    let principal = rights.now().await?;
+    let scope = WatchScope::of(&principal, &prefix);
     let mut feed = Feed {
         gateway: context.gateway.clone(),
         connection: Rc::clone(connection),
-        principal: rights.now().await?,
+        principal,
+        scope,
         rights,
         acl_resolver: context.acl_resolver.clone(),
         prefix,
-        origin: now.origin,
+        origin: scope.origin(now.origin),
         next: now.next,
         patience_ms: context.limits().watch_progress.as_millis() as u32,
         batch: None,
@@ -130,7 +136,7 @@ pub(crate) async fn watch<G: Gateway>(
     let behind = match begin {
         Begin::Rows => None,
         Begin::Index(index) => Some(Cursor::behind(index)),
-        Begin::Place(place) if place.origin != now.origin => {
+        Begin::Place(place) if place.origin != feed.origin => {
             feed.reset(OTHER_HISTORY);
             None
         }
@@ -160,7 +166,8 @@ pub(crate) async fn watch<G: Gateway>(
         .meta(meta))
 }
 
-const OTHER_HISTORY: &str = "this id is of another cluster or of another shard: start over";
+const OTHER_HISTORY: &str = "this id is of another cluster or of another shard, or the token's permissions have changed: start over";
+const OTHER_SCOPE: &str = "the token's permissions under this prefix have changed: start over";
 const AHEAD: &str =
     "this index is ahead of the cluster's, which was restored or is another one: start over";
 const GONE: &str = "the history of this server begins later: start over";
@@ -173,6 +180,8 @@ struct Feed<G: Gateway> {
     connection: Rc<Connection>,
     /// The caller, as last resolved.
     principal: Principal,
+    /// What the caller could read at the start. The watch ends when that changes.
+    scope: WatchScope,
     rights: Rights<G>,
     /// `None` with ACLs disabled.
     acl_resolver: Option<Rc<AclResolver>>,
@@ -284,7 +293,7 @@ impl<G: Gateway> Feed<G> {
         }
     }
 
-    /// Resolves the token again. If it has lost access, writes an error event and ends the watch.
+    /// Resolves the token again. If it is refused, or may read other keys than before, writes a reset and ends the watch.
     async fn is_still_allowed(&mut self, out: &mut Vec<u8>) -> bool {
         let principal = self.rights.now().await;
         let principal = principal.and_then(|principal| match &self.acl_resolver {
@@ -293,14 +302,19 @@ impl<G: Gateway> Feed<G> {
                 auth::must_read(acl_resolver, &principal, &self.prefix, true).map(|()| principal)
             }
         });
-        match principal {
-            Ok(principal) => self.principal = principal,
-            Err(refusal) => {
-                sse::reset(out, &refusal.message);
-                self.over = true;
+        let reason = match principal {
+            Ok(now)
+                if now.is(&self.principal) || WatchScope::of(&now, &self.prefix) == self.scope =>
+            {
+                self.principal = now;
+                return true;
             }
-        }
-        !self.over
+            Ok(_) => OTHER_SCOPE.into(),
+            Err(refusal) => refusal.message,
+        };
+        sse::reset(out, &reason);
+        self.over = true;
+        false
     }
 
     fn place(&self) -> Place {
@@ -359,13 +373,20 @@ impl<G: Gateway> Feed<G> {
         while out.is_empty() {
             let passed_ms = begun.elapsed().as_millis() as u32;
             let left_ms = self.patience_ms.saturating_sub(passed_ms);
-            let update = match self.ask(left_ms.max(1)).await {
+            let asked = async { self.ask(left_ms.max(1)).await.map(Some) };
+            let changed = async {
+                scope_changed(&self.principal, &self.prefix, || self.rights.now()).await;
+                Ok(None)
+            };
+            let update = match asked.or(changed).await {
                 Ok(update) => update,
                 // The client resumes on another server with its last event id.
                 Err(failure) if failure.kind == FailureKind::ShuttingDown => return Ok(None),
                 Err(failure) => return Err(failure),
             };
-            if self.is_still_allowed(&mut out).await {
+            if self.is_still_allowed(&mut out).await
+                && let Some(update) = update
+            {
                 let idle = begun.elapsed().as_millis() >= u128::from(self.patience_ms);
                 self.write_changes(&mut out, &update, idle);
             }

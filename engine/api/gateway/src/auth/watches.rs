@@ -1,0 +1,54 @@
+//! What a watch of keys may see, and when that has changed.
+//!
+//! A watch skips the changes that its token may not read, so its cursor is valid only for the permissions under which
+//! it was made. They are therefore part of the watch's origin, and a watch whose origin differs starts over.
+//!
+//! Invariant: a watch that goes on has shown everything that its token may read now.
+
+use std::time::Duration;
+
+use curia_runtime::timer::sleep;
+use wire::{Failure, FailureKind};
+
+use super::resolver::Principal;
+
+/// How often the permissions of an idle watch are checked.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Which keys under a watch's prefix its token may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatchScope(u64);
+
+impl WatchScope {
+    /// The scope of `principal` under `prefix`.
+    pub fn of(principal: &Principal, prefix: &[u8]) -> Self {
+        Self(principal.key_visibility(prefix))
+    }
+
+    /// The origin of a shard's history as this scope shows it: the shard's own if no key is hidden. Never 0.
+    pub fn origin(self, of_shard: u64) -> u64 {
+        (of_shard ^ self.0).max(1)
+    }
+}
+
+/// Returns once a token that was resolved as `principal` has another scope under `prefix`, or is refused. `resolve`
+/// resolves it again. Without ACLs this never returns.
+pub async fn scope_changed<F>(principal: &Principal, prefix: &[u8], resolve: impl Fn() -> F)
+where
+    F: Future<Output = Result<Principal, Failure>>,
+{
+    if principal.is_anyone() {
+        return std::future::pending().await;
+    }
+    let is_same = |now: &Principal| {
+        now.is(principal) || WatchScope::of(now, prefix) == WatchScope::of(principal, prefix)
+    };
+    loop {
+        sleep(RECHECK_INTERVAL).await;
+        match resolve().await {
+            Ok(now) if !is_same(&now) => return,
+            Err(failure) if failure.kind == FailureKind::Forbidden => return,
+            _ => {}
+        }
+    }
+}
