@@ -1,4 +1,4 @@
-//! Tests of autopilot's redundancy zones and upgrade migration.
+//! Tests of autopilot's redundancy zones, upgrade migration and suspension of absent voters.
 
 use serde_json::json;
 
@@ -98,6 +98,35 @@ fn servers_of_a_newer_version_take_the_votes_once_there_are_enough() {
     }
     group.wait_for_peers(&[3, 4, 5], &[]);
     wait_for_status(&group, "idle");
+    written.add(&group[5], 2);
+    written.check(&group);
+}
+
+#[test]
+fn absent_voters_lose_their_votes_until_they_return_or_are_replaced() {
+    const FLAGS: [&str; 3] = [
+        "-set=autopilot.upgrade_version_tag=release",
+        "-shards=2",
+        "-executors=2",
+    ];
+    let mut group = Group::healthy(5, &[&FLAGS[..], &["-node-meta=release:1"]].concat());
+    let mut written = Written::default();
+    group[4].stop();
+    group[3].stop();
+    group[0].wait_for_event("failed", &group[3]);
+    group.wait_for_peers(&[0, 1, 2], &[3, 4]);
+    group[2].stop();
+    written.add(&group[0], 5);
+    group[2].start();
+
+    // A new server of this version would wait for an upgrade migration.
+    group[3].set_flag("node-meta", "release:2");
+    group[3].start();
+    group.wait_for_peers(&[0, 1, 2, 3], &[4]);
+    group
+        .add_joining(0, &[FLAGS[0], FLAGS[2], "-node-meta=release:2"])
+        .start();
+    group.wait_for_peers(&[0, 1, 2, 3, 5], &[]);
     written.add(&group[5], 2);
     written.check(&group);
 }

@@ -31,7 +31,8 @@ pub struct PeerSet {
     pub index: Index,
     /// In shards other than the system shard: `index` of the system shard's set that was last followed.
     pub follows: Index,
-    /// Voters whose replacement has been promoted, and that autopilot removes or demotes next.
+    /// Members whose vote autopilot is about to change. A voter's replacement has been promoted, and it is removed or
+    /// demoted next. From feature level 7, a non-voter is *suspended*: it is promoted as soon as it is stable.
     pub superseded: Vec<ServerId>,
     /// The servers removed last, oldest first.
     pub departed: Vec<Departed>,

@@ -3,8 +3,11 @@
 //! A replacement is promoted first, and the voter that it replaces is recorded as *superseded* in the same
 //! change. A later step removes or demotes that voter, so a leader change in between loses nothing.
 //!
-//! Invariant: a dead voter without a replacement stays until `reconnect_timeout`. Consul's clean-up shrinks
-//! five voters to three during an outage.
+//! A voter that is absent without a replacement is *suspended*: it no longer counts towards the quorum, but stays a
+//! member and votes again when it returns. Consul removes it, so that it must join again after an outage.
+//!
+//! Invariant: absence never reduces the voters below three or `min_quorum`, and removes no server before
+//! `reconnect_timeout`.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +17,8 @@ use wire::{PeerSet, limits::VOTERS_MAX};
 use crate::operator::{ClusterState, ServerState, Upgrade};
 use crate::{Change, MembershipStep, Server, View};
 
-/// Fewest voters that one voter per redundancy zone may reduce a cluster to.
-const ZONE_VOTERS_MIN: usize = 3;
+/// Fewest voters that redundancy zones or suspensions may reduce a cluster to.
+const VOTERS_MIN: usize = 3;
 
 /// The next step of the system shard's leader, if any.
 pub fn next_step(view: &View) -> Option<MembershipStep> {
@@ -99,8 +102,17 @@ fn update(view: &View, server: &Server) -> Option<Change> {
 fn retire(view: &View, server: &Server) -> Option<Change> {
     let id = server.id();
     let is_replaced = |successor: &Server| successor.member.voter || !server.member.voter;
-    if server.silent && view.successor_of(server).is_some_and(is_replaced) {
-        return Some(Change::Remove(id));
+    if let Some(successor) = view.successor_of(server)
+        && server.silent
+        && is_replaced(successor)
+    {
+        let inherits =
+            view.is_suspended(server) && !successor.member.voter && !view.is_suspended(successor);
+        let by = successor.id();
+        return Some(match inherits {
+            true => Change::Replace { id, by },
+            false => Change::Remove(id),
+        });
     }
     if !view.is_superseded(server) {
         return None;
@@ -141,12 +153,23 @@ fn promote(view: &View, server: &Server) -> Option<Change> {
     if !is_promotable(view, server) {
         return None;
     }
+    if view.is_suspended(server) {
+        return reinstate(view, server);
+    }
     let is_predecessor = |it: &&Server| view.successor_of(it).map(Server::id) == Some(server.id());
     let predecessor = view.voters().filter(|it| it.silent).find(is_predecessor);
     let supersedes = match predecessor {
-        Some(_) => None,
-        None => superseded_by(view, server)?,
+        Some(_) => Some(None),
+        None => superseded_by(view, server),
     };
+    let replaces_voter = predecessor
+        .or(supersedes.flatten())
+        .is_some_and(|it| it.silent);
+    if !replaces_voter && let Some(gone) = replaceable(view) {
+        let (id, by) = (gone.id(), server.id());
+        return Some(Change::Replace { id, by });
+    }
+    let supersedes = supersedes?;
     if view.voters().count() < VOTERS_MAX {
         return Some(Change::Promote {
             id: server.id(),
@@ -161,6 +184,24 @@ fn promote(view: &View, server: &Server) -> Option<Change> {
     let mut after = view.clone();
     after.servers.retain(|it| it.id() != old.id());
     superseded_by(&after, server).and(vacate(view, old))
+}
+
+/// Gives a suspended server its vote back, whatever its version, unless another one votes for its zone by now.
+fn reinstate(view: &View, server: &Server) -> Option<Change> {
+    let (id, zone) = (server.id(), view.zone(server));
+    let votes_for_zone = |it: &Server| zone.is_some() && view.zone(it) == zone && !it.failed;
+    if view.voters().any(votes_for_zone) {
+        return Some(Change::Keep(id));
+    }
+    let supersedes = None;
+    (view.voters().count() < VOTERS_MAX).then_some(Change::Promote { id, supersedes })
+}
+
+/// A suspended server that a new one replaces. With zones none is removed, as in [`vacate`].
+fn replaceable(view: &View) -> Option<&Server> {
+    let removes = view.config.cleanup_dead_servers && view.config.redundancy_zone_tag.is_empty();
+    let is_gone = |it: &&Server| it.failed && view.is_suspended(it);
+    view.servers.iter().rfind(is_gone).filter(|_| removes)
 }
 
 /// `None` if `server` must stay a non-voter; otherwise the voter that its promotion supersedes, if any.
@@ -207,6 +248,7 @@ fn superseded_by<'v>(view: &'v View, server: &Server) -> Option<Option<&'v Serve
 fn can_migrate(view: &View) -> bool {
     let servers = view.servers.iter();
     let new = servers.filter(|it| is_promotable(view, it) && !view.is_outdated(it));
+    let new = new.filter(|it| !view.is_suspended(it));
     let old = view.voters();
     let mut old = old.filter(|it| view.is_outdated(it) && !view.is_superseded(it));
     let is_covered = |old: &Server| {
@@ -215,7 +257,7 @@ fn can_migrate(view: &View) -> bool {
     new.clone().count() >= old.clone().count() && old.all(is_covered)
 }
 
-/// The changes that lower the number of voters: by configuration, or after `reconnect_timeout`.
+/// The changes that lower the number of voters: by configuration, by absence, or after `reconnect_timeout`.
 fn shrink(view: &View, server: &Server) -> Option<Change> {
     let id = server.id();
     if server.expired && (!server.member.voter || may_lose_voter(view, 1)) {
@@ -234,7 +276,14 @@ fn shrink(view: &View, server: &Server) -> Option<Change> {
         });
     let demote = server.is_read_replica() && may_lose_voter(view, 1)
         || is_surplus && may_lose_voter(view, zone_voters(view));
-    demote.then_some(Change::Demote(id))
+    if demote {
+        return Some(Change::Demote(id));
+    }
+    let suspend = server.absent
+        && view.config.cleanup_dead_servers
+        && Feature::SuspendedVoters.is_on(view.level)
+        && may_lose_voter(view, VOTERS_MIN);
+    suspend.then_some(Change::Suspend(id))
 }
 
 /// The voters to keep with redundancy zones. A failed zone counts, so a standby that took over its vote keeps it.
@@ -243,7 +292,7 @@ fn zone_voters(view: &View) -> usize {
     let eligible = view.servers.iter().filter(|it| !it.is_read_replica());
     let zones: BTreeSet<&str> = eligible.filter_map(|it| view.zone(it)).collect();
     let without_zone = view.voters().filter(|it| view.zone(it).is_none());
-    (zones.len() + without_zone.count()).clamp(ZONE_VOTERS_MIN, VOTERS_MAX - 1)
+    (zones.len() + without_zone.count()).clamp(VOTERS_MIN, VOTERS_MAX - 1)
 }
 
 /// Whether all servers are healthy, and how many more voters may fail.

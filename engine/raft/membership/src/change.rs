@@ -1,6 +1,9 @@
 //! The single steps by which a peer set changes.
 
-use wire::{Departed, Member, PeerSet, ServerId, limits::DEPARTED_MAX};
+use wire::{
+    Departed, Member, PeerSet, ServerId,
+    limits::{DEPARTED_MAX, VOTERS_MAX},
+};
 
 /// One change of a peer set. It adds or removes at most one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +19,15 @@ pub enum Change {
     },
     /// Makes a voter a non-voter.
     Demote(ServerId),
+    /// Makes an absent voter a non-voter that votes again when it returns.
+    Suspend(ServerId),
+    /// Removes a suspended member, whose claim to a vote passes to another non-voter.
+    Replace {
+        /// The suspended member.
+        id: ServerId,
+        /// Its replacement.
+        by: ServerId,
+    },
     /// Removes a member.
     Remove(ServerId),
     /// Sets a member's name and address.
@@ -27,7 +39,7 @@ pub enum Change {
         /// Its server address.
         address: String,
     },
-    /// Keeps a superseded voter after all.
+    /// Keeps a superseded voter after all, or a suspended member as a plain non-voter.
     Keep(ServerId),
     /// Hides a removed server from the list of members.
     Prune(ServerId),
@@ -50,7 +62,11 @@ impl Change {
     /// The member whose vote this change may give or take.
     pub(crate) fn subject(&self) -> Option<ServerId> {
         match self {
-            Self::Promote { id, .. } | Self::Demote(id) | Self::Remove(id) => Some(*id),
+            Self::Promote { id, .. }
+            | Self::Demote(id)
+            | Self::Suspend(id)
+            | Self::Replace { id, .. }
+            | Self::Remove(id) => Some(*id),
             Self::Add(_) | Self::Update { .. } | Self::Keep(_) | Self::Prune(_) | Self::Confirm => {
                 None
             }
@@ -60,6 +76,7 @@ impl Change {
     /// The peer set after this change, still with the index of `peers`.
     pub fn apply(&self, peers: &PeerSet) -> PeerSet {
         let mut next = peers.clone();
+        next.superseded.retain(|id| Some(*id) != self.subject());
         let mut edit = |id: &ServerId, edit: &dyn Fn(&mut Member)| {
             let members = next.members.iter_mut();
             members.filter(|it| it.raft_id == *id).for_each(edit);
@@ -82,7 +99,14 @@ impl Change {
                 next.superseded.extend(supersedes);
             }
             Self::Demote(id) => edit(id, &|member| member.voter = false),
-            Self::Remove(id) => {
+            Self::Suspend(id) => {
+                edit(id, &|member| member.voter = false);
+                next.superseded.push(*id);
+            }
+            Self::Remove(id) | Self::Replace { id, .. } => {
+                if let Self::Replace { by, .. } = self {
+                    next.superseded.push(*by);
+                }
                 next.members.retain(|member| member.raft_id != *id);
                 peers
                     .member(*id)
@@ -101,8 +125,11 @@ impl Change {
             }
             Self::Confirm => {}
         }
-        let superseded = std::mem::take(&mut next.superseded).into_iter();
-        next.superseded = superseded.filter(|id| next.is_voter(*id)).collect();
+        // Peers decode no longer a list. It then has non-voters, and the oldest of them loses its claim.
+        if next.superseded.len() > VOTERS_MAX {
+            let oldest = next.superseded.iter().position(|id| !next.is_voter(*id));
+            next.superseded.remove(oldest.unwrap_or(0));
+        }
         let ids = peers
             .members
             .iter()

@@ -354,7 +354,8 @@ impl Roster {
         };
         let stable_ns = since_ns.map_or(0, |since_ns| now_ns - since_ns);
         // Silence from before this server led may have been caused by its own isolation.
-        let failed = silent && peer.silent_ns.min(unanswered_ns) >= self.settings.failed_after_ns;
+        let silent_ns = peer.silent_ns.min(unanswered_ns);
+        let failed = silent && silent_ns >= self.settings.failed_after_ns;
         let reporting = peer.report.is_some() && peer.report_age_ns < 2 * self.silence_ns_max;
         let report = peer.report.as_ref().filter(|_| reporting);
         Server {
@@ -365,6 +366,7 @@ impl Roster {
             starting,
             silent,
             failed,
+            absent: failed && silent_ns / 2 >= self.settings.failed_after_ns,
             expired: failed && peer.silent_ns >= self.settings.reconnect_timeout_ns,
             stalled,
             healthy,

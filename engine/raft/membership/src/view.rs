@@ -25,6 +25,8 @@ pub struct Server {
     pub silent: bool,
     /// Whether it has been silent for so long that it counts as failed.
     pub failed: bool,
+    /// Whether it has been silent for twice as long.
+    pub absent: bool,
     /// Whether it has been silent for `reconnect_timeout`.
     pub expired: bool,
     /// Whether it lacks entries, and has taken none for two election timeouts.
@@ -125,7 +127,12 @@ impl View {
     }
 
     pub(crate) fn is_superseded(&self, server: &Server) -> bool {
-        self.peers.superseded.contains(&server.id())
+        server.member.voter && self.peers.superseded.contains(&server.id())
+    }
+
+    /// Whether `server` is a non-voter with a claim to a vote.
+    pub(crate) fn is_suspended(&self, server: &Server) -> bool {
+        !server.member.voter && self.peers.superseded.contains(&server.id())
     }
 
     /// A server's redundancy zone.

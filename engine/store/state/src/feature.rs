@@ -78,6 +78,7 @@ features! {
     GraceForServers = 6, "Sessions of an archive's servers in a grace period";
     Migration = 6, "`curia migrate`";
     RaisesInRestore = 7, "An index of listings across shards that rises during a restore";
+    SuspendedVoters = 7, "Autopilot that demotes absent voters";
 }
 
 impl Feature {

@@ -41,7 +41,7 @@ fn stable_servers_are_promoted() {
 
 #[test]
 #[rustfmt::skip]
-fn a_dead_voter_goes_only_for_a_replacement_or_after_reconnect_timeout() {
+fn a_dead_voter_is_removed_only_for_a_replacement_or_after_reconnect_timeout() {
     table(&[
         ("a leader; b; c; d failed; e failed", ""),
         ("a leader; b; c failed; d nonvoter", "promote d for c, remove c"),
@@ -55,6 +55,44 @@ fn a_dead_voter_goes_only_for_a_replacement_or_after_reconnect_timeout() {
         ("a leader; b; c; d expired; e expired; set min_quorum=4", "remove e"),
         ("a leader; b nonvoter expired; c nonvoter failed; set min_quorum=3", "remove b"),
     ], steps);
+}
+
+#[test]
+#[rustfmt::skip]
+fn an_absent_voter_is_suspended_until_it_returns_or_is_replaced() {
+    table(&[
+        ("d failed; e failed", ""),
+        ("d absent; e absent", "suspend e, suspend d"),
+        ("d absent; e absent; set min_quorum=4", "suspend e"),
+        ("d absent; e absent; set no_cleanup", ""),
+        ("d absent; e absent; set level=6", ""),
+        ("d absent; e nonvoter", "promote e for d, remove d"),
+        ("d nonvoter; set superseded=d", "promote d"),
+        ("d nonvoter unstable; set superseded=d", ""),
+        ("d nonvoter v=2; set superseded=d", "promote d"),
+        ("d nonvoter v=0.9; set superseded=d", "promote d"),
+        ("d nonvoter absent; e nonvoter; set superseded=d", "replace d by e, promote e"),
+        ("d nonvoter absent; e nonvoter v=2; set superseded=d", "replace d by e, promote e"),
+        ("d nonvoter absent; e nonvoter replica; set superseded=d", ""),
+        ("d nonvoter absent; d' nonvoter v=2; set superseded=d", "replace d by d', promote d'"),
+        ("d nonvoter expired; set superseded=d", "remove d"),
+        ("d nonvoter absent zone=4; e nonvoter zone=4; set zones superseded=d", "promote e"),
+        ("d nonvoter zone=4; e zone=4; set zones superseded=d", "keep d"),
+    ], |text| steps(&format!("set level=7; a leader; b; c; {text}")));
+    assert_eq!(steps("set level=7; a leader; b; c absent"), "");
+}
+
+#[test]
+fn the_oldest_claim_to_a_vote_gives_way_at_the_limit() {
+    let absent = many("s", VOTERS_MAX + 1, "nonvoter absent");
+    let mut peers = peers(&format!("a leader; b; {absent}"));
+    let ids = Vec::from_iter(peers.members.iter().map(|it| it.raft_id));
+    peers.superseded = ids[2..2 + VOTERS_MAX].to_vec();
+    let next = Change::Suspend(ids[1]).apply(&peers);
+    assert_eq!(
+        next.superseded,
+        [&ids[3..2 + VOTERS_MAX], &ids[1..2]].concat()
+    );
 }
 
 #[test]

@@ -62,7 +62,8 @@ fn server(text: &str) -> Server {
             ("nonvoter", _) => it.member.voter = false,
             ("unstable", _) => it.stable = false,
             ("behind", _) => (it.healthy, it.stable) = (false, false),
-            ("silent" | "failed" | "expired", _) => {
+            ("silent" | "failed" | "absent" | "expired", _) => {
+                it.absent = matches!(word, "absent" | "expired");
                 (it.reporting, it.alive, it.healthy, it.stable) = (false, false, false, false);
                 (it.silent, it.failed, it.expired) = (true, word != "silent", word == "expired");
             }
@@ -176,6 +177,8 @@ fn take(view: &mut View, step: &MembershipStep) -> String {
             None => format!("promote {}", label(*id)),
         },
         Change::Demote(id) => format!("demote {}", label(*id)),
+        Change::Suspend(id) => format!("suspend {}", label(*id)),
+        Change::Replace { id, by } => format!("replace {} by {}", label(*id), label(*by)),
         Change::Remove(id) => format!("remove {}", label(*id)),
         Change::Update { id, name, address } => format!("update {} {name} {address}", label(*id)),
         Change::Keep(id) => format!("keep {}", label(*id)),
