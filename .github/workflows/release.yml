@@ -1,4 +1,4 @@
-# Builds the packages of a tag, and attaches them to a draft release.
+# Builds the packages of a tag for x86-64, the only architecture that is tested, and attaches them to a draft release.
 name: release
 
 on:
@@ -10,11 +10,9 @@ permissions:
 
 jobs:
   packages:
-    strategy:
-      matrix:
-        # The oldest images, because a package needs the C library that it was built with.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
-    runs-on: ${{ matrix.runner }}
+    runs-on: ubuntu-24.04
+    # A package needs a C library as new as the one that it was built with. This is also the Dockerfile's base.
+    container: rust:1-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -23,14 +21,16 @@ jobs:
       - name: Install the compiler of rust-toolchain.toml
         run: rustup toolchain install --profile minimal
       - name: Build
-        run: scripts/package packages
+        run: |
+          git config --global --add safe.directory "$PWD"
+          scripts/package packages
       - name: Compare the version with the tag
         run: test "$(target/dist/curia version | head -n 1)" = "curia $GITHUB_REF_NAME"
       - name: Run a server from each package
         run: scripts/test-package target/dist/curia
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: packages
           path: packages
 
   draft:

@@ -227,6 +227,7 @@ impl From<AgentConfig> for own::AgentConfig {
         let security = released.acl.security;
         convert_agent!(released => Self {
             is_client: membership.is_client,
+            dev_data_dir: None,
             standby: membership.standby,
             wan: membership.wan,
             membership: convert!(membership => own::MembershipOptions {

@@ -40,11 +40,10 @@ impl Agent {
         let log = dir.join("output");
         let output = fs::File::create(&log).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_curia"));
-        prepare(&mut command);
+        prepare(command.env("TMPDIR", dir));
         let child = command
             .args(args)
             .current_dir(dir)
-            .env("TMPDIR", dir)
             // Meant for clients of other servers: this one's watches ask it by HTTP.
             .env("CONSUL_HTTP_SSL", "true")
             .stdin(Stdio::null())
@@ -425,6 +424,34 @@ fn access_control_by_its_old_names_is_enforced() {
     let allowed = http.get(&format!("/v1/kv/a?token={master}"));
     assert_eq!(allowed.expect("an answer").status, 404);
     agent.end(libc::SIGINT);
+}
+
+#[test]
+fn dev_runs_where_only_its_data_directory_is_writable() {
+    let dir = dir();
+    let [http_port] = reserved_ports();
+    let (data, port) = (dir.path().join("data"), format!("-http-port={http_port}"));
+    let flag = format!("-data-dir={}", data.display());
+    let agent = Agent::start_with(
+        dir.path(),
+        &["agent", "-dev", &flag, &port, "-server-port=-1"],
+        |command| {
+            command.env("TMPDIR", "/proc");
+        },
+    );
+    wait_for_leader(&http(http_port));
+    agent.wait_for_output("agent: Consul agent running!\n");
+    let mut stream = TcpStream::connect(("127.0.0.1", http_port)).unwrap();
+    let request = "HEAD /ui/ HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes()).unwrap();
+    let head = std::io::read_to_string(stream).unwrap();
+    assert!(
+        head.starts_with("HTTP/1.1 200") && head.ends_with("\r\n\r\n"),
+        "{head}"
+    );
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+    agent.end(libc::SIGINT);
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
 }
 
 #[test]

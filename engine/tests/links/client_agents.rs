@@ -384,3 +384,12 @@ fn a_client_that_becomes_a_server_is_no_longer_listed_as_a_client() {
         it[1]["Tags"]["role"] == "consul" && it[2].is_null()
     });
 }
+
+#[test]
+fn a_client_agent_counts_its_servers() {
+    let group = Group::formed(1, &[]);
+    let client = client(&group, 1, "c", 0, &[]);
+    wait_until(&client, "/v1/agent/self", |it| {
+        it["Stats"]["consul"]["known_servers"] == "1"
+    });
+}

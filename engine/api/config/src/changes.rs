@@ -62,6 +62,7 @@ impl AgentConfig {
             http_addresses,
             unix_sockets,
             data_dir,
+            dev_data_dir: _,
             executors,
             executors_chosen: _,
             crossing_batch_max,

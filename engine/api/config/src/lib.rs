@@ -192,6 +192,8 @@ pub struct AgentConfig {
     pub unix_sockets: UnixSocketOptions,
     /// `-data-dir`.
     pub data_dir: DataDir,
+    /// `-data-dir` with `-dev`: where the temporary directory is made if the system's is not writable.
+    pub dev_data_dir: Option<PathBuf>,
     /// `-executors`: 1 to [`EXECUTORS_MAX`]; without the flag one per processor.
     pub executors: u16,
     /// Whether `-executors` was given: then executors are never pinned, and take connections in turn.

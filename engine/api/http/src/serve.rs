@@ -318,7 +318,7 @@ async fn answer<G: Gateway>(
     let allowed: &[Method] = match &route {
         Route::Kv(_) => &[Method::GET, Method::PUT, Method::DELETE],
         Route::Txn => &[Method::PUT],
-        Route::Ui(_) => &[Method::GET],
+        Route::Ui(_) => &[Method::GET, Method::HEAD],
         Route::Fixed(endpoint) => {
             only = [endpoint.method()];
             &only

@@ -19,7 +19,7 @@ pub(crate) fn normalise(
     let mut out: Vec<OsString> = args.next().into_iter().collect();
     let mut command = curia;
     let mut path = String::from("curia");
-    let mut helping = false;
+    let mut help_flag = None;
     while let Some(arg) = args.next() {
         let Some(text) = arg.to_str() else {
             return Err(not_text(&arg.to_string_lossy(), &path));
@@ -33,7 +33,7 @@ pub(crate) fn normalise(
                 continue;
             }
             if command.has_subcommands() && text == "help" {
-                helping = true;
+                help_flag = Some("--help");
                 continue;
             }
             if command.has_subcommands() {
@@ -50,7 +50,11 @@ pub(crate) fn normalise(
             None => (name_value, None),
         };
         if matches!(name, "h" | "help") {
-            out.push(if name == "h" { "-h" } else { "--help" }.into());
+            let flag = if name == "h" { "-h" } else { "--help" };
+            match command.has_subcommands() {
+                true => help_flag = Some(flag),
+                false => out.push(flag.into()),
+            }
             continue;
         }
         if command.get_name() == "curia" && matches!(name, "v" | "V" | "version") {
@@ -75,10 +79,10 @@ pub(crate) fn normalise(
             }
         });
     }
-    match helping {
-        // `curia help kv get` is `curia kv get -help`.
-        true => Ok(path.split(' ').chain(["--help"]).map(Into::into).collect()),
-        false => Ok(out),
+    match help_flag {
+        // `curia help kv get` and `curia -help kv get` are `curia kv get -help`.
+        Some(flag) => Ok(path.split(' ').chain([flag]).map(Into::into).collect()),
+        None => Ok(out),
     }
 }
 

@@ -17,6 +17,7 @@ mod format;
 pub mod fuzz;
 mod help;
 pub mod logging;
+mod name;
 pub mod process;
 mod watch;
 
@@ -29,9 +30,11 @@ use commands::{
     services, session, snapshot, validate,
 };
 use curia_config::{AgentConfig, changes::Source};
+use curia_state::records::catalog::CONSUL_VERSION;
 use error::CliError;
 use flags::{Command, Curia, VersionFlags};
 use format::output;
+use name::Name;
 
 /// Version and, where the build knows it, revision: `curia v0.5.0`.
 pub fn version() -> String {
@@ -42,15 +45,21 @@ pub fn version() -> String {
 }
 
 /// Prints the version, as JSON with Consul's names of the fields.
-fn show_version(flags: &VersionFlags) -> Result<(), CliError> {
+fn show_version(flags: &VersionFlags, name: Name) -> Result<(), CliError> {
     if !flags.format.json()? {
-        return output::say(version());
+        return output::say(match name {
+            Name::Curia => version(),
+            Name::Consul => format!("Consul v{CONSUL_VERSION}\n{}", version()),
+        });
     }
-    let document = serde_json::json!({
+    let mut document = serde_json::json!({
         "Version": env!("CARGO_PKG_VERSION"),
         "Revision": revision(),
         "Prerelease": env!("CARGO_PKG_VERSION_PRE"),
     });
+    if name == Name::Consul {
+        document["Curia"] = std::mem::replace(&mut document["Version"], CONSUL_VERSION.into());
+    }
     output::say(output::indented(&document.to_string(), "   "))
 }
 
@@ -65,6 +74,8 @@ pub fn run<E: Display>(
     args: impl IntoIterator<Item = OsString>,
     start_agent: impl FnOnce(AgentConfig, Source) -> Result<(), E>,
 ) -> ExitCode {
+    let args = Vec::from_iter(args);
+    let name = Name::of(&args);
     let parsed = match parse(args) {
         Ok(parsed) => parsed,
         Err(Stop::Shown(text)) => {
@@ -116,7 +127,7 @@ pub fn run<E: Display>(
         Command::Tls(command) => commands::tls::run(&command),
         Command::Keygen(_) => commands::tls::keygen(),
         Command::Generate(command) => commands::generate::run(&command, definition()),
-        Command::Version(flags) => show_version(&flags),
+        Command::Version(flags) => show_version(&flags, name),
     };
     ended(done.map(|()| ExitCode::SUCCESS))
 }
@@ -167,14 +178,16 @@ fn definition() -> clap::Command {
 }
 
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Curia, Stop> {
-    let curia = definition();
+    let args = Vec::from_iter(args);
+    let name = Name::of(&args);
+    let mut curia = definition().bin_name(name.as_str());
     let wrong = |text: String| Stop::Wrong(wire::secret::hide(text.trim_end()));
     let args = args::normalise(args, &curia).map_err(wrong)?;
-    let matches = curia.try_get_matches_from(args);
+    let matches = curia.try_get_matches_from_mut(args);
     matches
         .and_then(|matches| Curia::from_arg_matches(&matches))
         .map_err(|error| match error.exit_code() {
-            0 => Stop::Shown(error.to_string()),
+            0 => Stop::Shown(name.in_examples(error.to_string(), &curia)),
             _ => wrong(error.to_string()),
         })
 }

@@ -674,10 +674,12 @@ impl Executor {
         };
         log::info!(
             target: "agent",
-            "curia {}: Consul agent running! node={} node_id={} datacenter={} server={server} http={http}{ui} executors={} data_dir={}",
+            "curia {} has started: node={} node_id={} datacenter={} server={server} http={http}{ui} executors={} data_dir={}",
             env!("CARGO_PKG_VERSION"), self.config.node_name, self.place.identity.node_id, self.config.datacenter,
             self.core_channels.count(), self.place.path.display(),
         );
+        // Containers and their tests wait for exactly this line.
+        log::info!(target: "agent", "Consul agent running!");
     }
 }
 

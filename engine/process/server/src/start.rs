@@ -396,13 +396,26 @@ impl TemporaryDir {
         if config.data_dir != WhereData::Temporary {
             return Ok(None);
         }
-        let path = std::env::temp_dir().join(format!("curia-dev-{:016x}", random_u64()));
+        let made = Self::create_in(&std::env::temp_dir());
+        let made = match &config.dev_data_dir {
+            Some(data_dir) => made.or_else(|_| {
+                std::fs::create_dir_all(data_dir).map_err(in_dir(data_dir))?;
+                Self::create_in(data_dir)
+            }),
+            None => made,
+        };
+        let remedy = "-dev needs a writable directory: name one with -data-dir or TMPDIR";
+        made.map(Some).map_err(|why| format!("{why}; {remedy}"))
+    }
+
+    fn create_in(parent: &Path) -> Result<Self, String> {
+        let path = parent.join(format!("curia-dev-{:016x}", random_u64()));
         // Not recursive, so that a directory that another user has put there is refused.
         DirBuilder::new()
             .mode(private::DIR_MODE)
             .create(&path)
             .map_err(in_dir(&path))?;
-        Ok(Some(Self(path)))
+        Ok(Self(path))
     }
 }
 

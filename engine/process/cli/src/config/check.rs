@@ -205,6 +205,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         http_addresses,
         unix_sockets: out.or(unix_sockets(layer), Default::default()),
         data_dir: out.or(data_dir, DataDir::Temporary),
+        dev_data_dir: (layer.said("data_dir").filter(|_| dev)).map(|it| PathBuf::from(it.value)),
         executors,
         executors_chosen,
         crossing_batch_max: crossing_batch

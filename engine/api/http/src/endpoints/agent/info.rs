@@ -295,6 +295,7 @@ pub(crate) fn this(
         && let Some(stats) = this["Stats"].as_object_mut()
     {
         stats.remove("raft");
+        stats["consul"]["known_servers"] = status.members.len().to_string().into();
     }
     document(&this, style)
 }
