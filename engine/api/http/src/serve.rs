@@ -236,7 +236,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     let begun = Instant::now();
     // An unread body would hide from a blocking query that its client has gone.
     let mut keeps_alive = parts.method != Method::GET || drain(body, connection).await;
-    let route = path::parse(&parts.method, parts.uri.path());
+    let route = path::parse_target(&parts.method, &parts.uri);
     let class = Class::of(&parts.method, &route, parts.uri.query());
     pacing::enter(class.work).await;
     let rules = context.rules.borrow().clone();

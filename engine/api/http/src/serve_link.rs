@@ -72,7 +72,7 @@ fn start<G: Gateway>(
             internal_response(routes.answer(call).await)
         });
     }
-    if path::parse(&parts.method, parts.uri.path()).is_local() {
+    if path::parse_target(&parts.method, &parts.uri).is_local() {
         let why = wire::texts::LOCAL_ROUTE;
         let mut refusal = Response::new(bytes::Bytes::from(why).into());
         *refusal.status_mut() = StatusCode::FORBIDDEN;

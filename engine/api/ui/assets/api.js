@@ -86,8 +86,10 @@ export async function request(path, options = {}) {
   const { method = "GET", query, body, signal, timeoutMs = TIMEOUT_MS, secret = token() } = options;
   // Relative, so that a proxy may add a path prefix.
   const url = new URL(`../v1/${path}`, location.href);
+  // As Consul does, the server refuses a path with an unprintable character, unless it is asked not to.
+  const unprintable = /%(?!2F|20)/.test(url.pathname);
   /** @type {[string, string | boolean][]} */
-  const pairs = Object.entries({ dc: datacenter(), ...query }).filter(([, value]) => value);
+  const pairs = Object.entries({ dc: datacenter(), ...query, unprintable }).filter(([, value]) => value);
   const added = pairs.map(([name, value]) => (value === true ? name : `${name}=${encodeURIComponent(value)}`));
   url.search = [url.search, ...added].filter(Boolean).join("&");
 

@@ -3,8 +3,19 @@
 /** @typedef {Node | string | false | null | undefined} Child */
 /** @typedef {Record<string, string | number | boolean | undefined | (() => void)>} Attributes */
 
+/**
+ * Spells out the characters that would reorder the text around them, so that a name cannot look like another.
+ * @param {string} text
+ */
+const withVisibleControls = (text) =>
+  text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (control) => `\\u${control.charCodeAt(0).toString(16)}`);
+
 /** @param {(Child | Child[])[]} children */
-const present = (children) => children.flat().filter((child) => typeof child === "string" || child instanceof Node);
+const present = (children) =>
+  children.flat().flatMap((child) => {
+    if (typeof child === "string") return [new Text(withVisibleControls(child))];
+    return child instanceof Node ? [child] : [];
+  });
 
 /**
  * @template {HTMLElement | SVGElement} E
@@ -49,7 +60,7 @@ export function svg(tag, attributes = {}, ...children) {
  * @param {(Child | Child[])[]} children
  */
 export function patch(parent, ...children) {
-  const wanted = present(children).map((child) => (typeof child === "string" ? new Text(child) : child));
+  const wanted = present(children);
   const unused = new Map([...parent.childNodes].map((node, position) => [identity(node, position), node]));
   const nodes = wanted.map((node, position) => {
     const old = unused.get(identity(node, position));

@@ -31,13 +31,29 @@ export function age(seconds) {
 }
 
 /**
- * The local date and time, as `2025-01-31 23:59:59`.
+ * The browser's time zone at a date, as `UTC+01:00`.
+ * @param {Date} date
+ */
+function zone(date) {
+  const minutes = -date.getTimezoneOffset();
+  const digits = new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
+  return minutes === 0 ? "UTC" : `UTC${minutes < 0 ? "-" : "+"}${digits}`;
+}
+
+/**
+ * The local date and time, as `2025-01-31 23:59:59 UTC+01:00`.
  * @param {string} rfc3339
  */
-export const dateTime = (rfc3339) => new Date(rfc3339).toLocaleString("sv");
+export const dateTime = (rfc3339) => `${new Date(rfc3339).toLocaleString("sv")} ${zone(new Date(rfc3339))}`;
+
+/**
+ * The local time without its zone, for where another time shows that.
+ * @param {number} unixSeconds
+ */
+export const timeOfDay = (unixSeconds) => new Date(unixSeconds * 1000).toTimeString().slice(0, 8);
 
 /** @param {number} unixSeconds */
-export const clock = (unixSeconds) => new Date(unixSeconds * 1000).toTimeString().slice(0, 8);
+export const clock = (unixSeconds) => `${timeOfDay(unixSeconds)} ${zone(new Date(unixSeconds * 1000))}`;
 
 /**
  * @param {number} count

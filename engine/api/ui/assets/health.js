@@ -60,7 +60,11 @@ export function summary(rows = []) {
 
 /** @param {Totals} totals */
 export function healthyInstances({ InstancesPassing, InstanceCount }) {
-  return InstanceCount === 0 ? muted("none") : `${integer(InstancesPassing)} of ${integer(InstanceCount)} healthy`;
+  if (InstanceCount === 0) return muted("none");
+  const text = `${integer(InstancesPassing)} of ${integer(InstanceCount)} healthy`;
+  if (InstancesPassing === InstanceCount) return text;
+  const tone = InstancesPassing === 0 ? "bad" : "warn";
+  return h("span", { class: `count ${tone}` }, icon(tone), text);
 }
 
 /** @param {Totals} totals */

@@ -1,7 +1,7 @@
 // A live line plot of points that are a second apart.
 
 import { h, patch, svg } from "./dom.js";
-import { clock } from "./format.js";
+import { clock, timeOfDay } from "./format.js";
 
 /** @import { Point } from "./types.js" */
 /** @typedef {{label: string, field: Exclude<keyof Point, "Time">}} Series */
@@ -118,7 +118,8 @@ export class Plot {
     this.#canvas.setAttribute("viewBox", `0 0 ${span} ${HEIGHT}`);
     patch(this.#canvas, grid, lines.reverse(), this.#cursor !== null && cursor);
     patch(this.#yAxis, [top, top / 2, 0].map((value) => h("span", {}, format(value))));
-    patch(this.#xAxis, [this.#start, this.#start + span / 2, this.#end].map((time) => h("span", {}, clock(time))));
+    const times = [timeOfDay(this.#start), timeOfDay(this.#start + span / 2), clock(this.#end)];
+    patch(this.#xAxis, times.map((time) => h("span", {}, time)));
   }
 
   #drawLegend() {

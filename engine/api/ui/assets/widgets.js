@@ -59,8 +59,8 @@ export const mono = (...text) => h("span", { class: "mono" }, text);
  */
 export const link = (url, ...text) => h("a", { href: url }, text);
 
-/** @param {string[] | null} texts */
-export const tags = (texts) => h("span", { class: "tags" }, texts?.map((text) => h("span", { class: "tag" }, text)));
+/** @param {string[] | null} names */
+export const tags = (names) => h("span", { class: "tags" }, names?.map((text) => h("span", { class: "tag" }, text)));
 
 /** @param {Record<string, string> | null} meta */
 export function metaPairs(meta) {
@@ -218,7 +218,8 @@ export function table(columns, rows, keyOf) {
 }
 
 /**
- * A search field, which the key `/` focuses. Its text is the parameter `q` of the URL.
+ * A search field, which the key `/` focuses. Its text is the parameter `q` of the URL, unless it may be a secret: URLs
+ * are kept in the history, and shared.
  * @param {string} label
  * @param {() => void} onChange
  */
@@ -226,7 +227,10 @@ export function searchField(label, onChange) {
   const field = h("input", { type: "search", placeholder: label, "aria-label": label, spellcheck: "false" });
   field.value = currentRoute().params.get("q") ?? "";
   field.oninput = () => {
-    setParams({ q: field.value });
+    const { value } = field;
+    const hasOwnSecret = token() !== "" && value.includes(token());
+    const mayBeSecret = currentRoute().page === "tokens" || hasOwnSecret || /[\da-f]{8}-[\da-f]{4}/i.test(value);
+    setParams({ q: mayBeSecret ? "" : value });
     onChange();
   };
   return field;

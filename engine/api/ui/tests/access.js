@@ -88,9 +88,11 @@ export function accessTests(world) {
     assert.ok(!(await page.content()).includes(made.SecretID));
     await click(page, "Show secret");
     await shows(page, ".facts", made.SecretID);
+    await shows(page, ".facts", /\d\d:\d\d:\d\d UTC/);
 
     await click(page, "Remove till");
     await save(page);
+    assert.equal(await page.locator(":focus").innerText(), "Save");
     const changed = await stored();
     assert.deepEqual(changed.ServiceIdentities, [{ ServiceName: "cart" }]);
     for (const kept of ["SecretID", "Description", "Roles", "TemplatedPolicies", "ExpirationTime"]) {
@@ -106,7 +108,25 @@ export function accessTests(world) {
     };
     await explains("key", "shop/a+b", "May read", "May not write", 'key_prefix "shop/"', "through the role staff");
     await explains("service", "cart", "May write", "service identity cart");
+    await server.put("acl/policy", { Name: "carts", Rules: 'service "cart" { policy = "read" }' });
+    const blind = await server.put("acl/token", { Policies: [{ Name: "carts" }] });
+    await server.put("catalog/register", { Node: "n8", Address: "192.0.2.9", Service: { Service: "cart" } });
+    await explains("service", "cart", "May read", "The token has that");
+    await go(page, `tokens/${blind.AccessorID}`);
+    await shows(page, ".facts", blind.AccessorID);
+    await explains("service", "cart", "Sees no instance", "lacks that for n8");
+    await server.put("catalog/deregister", { Node: "n8" });
+    await go(page, `tokens/${made.AccessorID}`);
+    await shows(page, ".facts", made.AccessorID);
     await explains("key", MARKUP, "May not read", "the default policy is deny");
+
+    await follow(page, "staff");
+    await follow(page, "shop");
+    await follow(page, "Tokens that link shop, directly or through a role");
+    await shows(page, "tbody tr:only-child", made.AccessorID);
+    await page.getByRole("searchbox").fill(made.SecretID);
+    await shows(page, "main", "No tokens match");
+    assert.ok(page.url().endsWith("#/tokens"), page.url());
 
     await go(page, "tokens?q=staff");
     await shows(page, "tbody tr:only-child", MARKUP, made.AccessorID, "service: cart");

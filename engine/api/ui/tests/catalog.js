@@ -25,6 +25,7 @@ export function catalogTests(world) {
     await page.getByRole("link", { name: "db/.." }).focus();
     await register("n1", "web", "critical", `refused ${MARKUP}`);
     await showsText("tbody tr:first-child", "web", "Critical", "0 of 1 healthy", `Probe: refused ${MARKUP}`);
+    await shows(page, ".count.bad", "0 of 1 healthy");
     assert.equal(await page.locator(":focus").innerText(), "db/..", "an update keeps the focus");
 
     await page.keyboard.type("/slow");
@@ -56,10 +57,33 @@ export function catalogTests(world) {
     await shows(page, "tbody tr", "bare-later", "Critical");
     await world.server.put("catalog/register", { Node: "n4", Address: "192.0.2.5", Service: { Service: "bare" } });
     await shows(page, "tbody tr", "bare", "1 of 2 healthy");
+    await shows(page, ".count.warn", "1 of 2 healthy");
     await world.server.put("catalog/deregister", { Node: "n4" });
     await setStatus("passing");
     await shows(page, "tbody tr", "bare-later", "Passing");
     await world.server.put("catalog/deregister", { Node: "n3" });
+  });
+
+  it("opens names with an unprintable character, and spells out one that reverses text", async (test) => {
+    const [name, shown] = ["a\u202eb", "a\\u202eb"];
+    await register(name, name, "passing", "fine");
+    await world.server.put("txn", [{ KV: { Verb: "set", Key: `${name}/${name}`, Value: btoa("v") } }]);
+    const page = await world.open(test, "services");
+    const follow = () => page.locator("main :is(tbody, section)").getByRole("link", { name: shown }).first().click();
+    await follow();
+    await shows(page, "section", "192.0.2.1:80");
+    await follow();
+    await shows(page, "h1", "Nodes", shown);
+    await shows(page, "section", "fine");
+    await go(page, "keys");
+    await follow();
+    await shows(page, "tbody tr", shown, "1 B");
+    await follow();
+    await shows(page, ".facts", "no session");
+    await click(page, "Delete");
+    await click(page, "Delete key");
+    await shows(page, "main", "No keys");
+    await world.server.put("catalog/deregister", { Node: name });
   });
 
   it("renders a long list in steps, and searches all of it", async (test) => {
@@ -94,7 +118,7 @@ export function catalogTests(world) {
     await page.getByRole("link", { name: "job" }).click();
     await shows(page, ".facts", `${MARKUP} on worker`);
     await page.getByRole("link", { name: MARKUP }).click();
-    await shows(page, "tbody tr", ID, MARKUP, "release");
+    await shows(page, "tbody tr", ID, MARKUP, "release", "locks/job");
     await click(page, "Destroy");
     await click(page, "Destroy session");
     await shows(page, "main", "No sessions");

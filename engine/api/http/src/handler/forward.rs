@@ -215,7 +215,7 @@ impl Relay<'_> {
     ) -> Result<Answer, HttpError> {
         let context = received.context;
         let params = Params::parse(parts.uri.query())?.within(&context.limits());
-        let route = path::parse(&parts.method, parts.uri.path());
+        let route = path::parse_target(&parts.method, &parts.uri);
         let mut request = self.request(parts, &params, &route);
 
         let kind = Kind::of(&route, request.is_read, &params, &context.limits());

@@ -5,7 +5,8 @@
 //! case, a clean path without escapes, takes one scan and no allocation.
 //!
 //! Unlike in Consul, a request that removes something may have an unprintable path: a request body or a restore can
-//! store such a name, and whatever is stored must be removable.
+//! store such a name, and whatever is stored must be removable. So may any request with `?unprintable`, by which the
+//! dashboard opens such names.
 //!
 //! A path is decoded only here. Authorization ([`crate::auth`]) uses the same [`Route`] as the handler, so no
 //! spelling of a path can reach one endpoint and be authorized as another.
@@ -13,7 +14,7 @@
 use std::borrow::Cow;
 
 use curia_syntax::go_compat::is_print;
-use http::Method;
+use http::{Method, Uri};
 
 /// A parsed path.
 #[derive(Debug, PartialEq, Eq)]
@@ -128,8 +129,22 @@ const REMOVALS: [&str; 4] = [
     "/v1/session/destroy/",
 ];
 
-/// Parses the path of a request line.
+/// Parses the target of a request line.
+pub(crate) fn parse_target<'p>(method: &Method, target: &'p Uri) -> Route<'p> {
+    let asks = |query: &str| query.split('&').any(|name| name == "unprintable");
+    parse_with(method, target.path(), || target.query().is_some_and(asks))
+}
+
+/// Parses a path without a query.
 pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
+    parse_with(method, path, || false)
+}
+
+fn parse_with<'p>(
+    method: &Method,
+    path: &'p str,
+    allows_unprintable: impl Fn() -> bool,
+) -> Route<'p> {
     if is_ordinary(path.as_bytes()) {
         return route(Cow::Borrowed(path.as_bytes()));
     }
@@ -140,7 +155,7 @@ pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
             return Route::BadEscape(String::from_utf8_lossy(&path.as_bytes()[at..end]).into());
         }
     };
-    if !printable(&decoded) && !removes(method, &decoded) {
+    if !printable(&decoded) && !removes(method, &decoded) && !allows_unprintable() {
         return Route::Unprintable;
     }
     if let Some(clean) = clean(path) {
@@ -440,7 +455,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_removal_may_have_an_unprintable_path() {
+    fn only_a_removal_or_a_request_that_asks_may_have_an_unprintable_path() {
+        let [asks, other] =
+            ["/v1/kv/a%0A?raw&unprintable", "/v1/kv/a%0A?raw"].map(Uri::from_static);
+        assert_eq!(parse_target(&Method::GET, &asks), kv("a\n"));
+        assert_eq!(parse_target(&Method::GET, &other), Route::Unprintable);
         assert_eq!(parse(&Method::DELETE, "/v1/kv/a%0A"), kv("a\n"));
         assert_eq!(parse(&Method::PUT, "/v1/kv/a%0A"), Route::Unprintable);
         for prefix in REMOVALS {

@@ -2,7 +2,7 @@
 
 import { request } from "../api.js";
 import { h, patch } from "../dom.js";
-import { icon, muted } from "../widgets.js";
+import { icon, link, muted } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 
@@ -85,10 +85,11 @@ export function suggest(input, names) {
  * @param {Promise<string[]>} [options.names] suggestions for the first input
  * @param {(first: string, second: string) => T} options.make
  * @param {(item: T) => string} options.textOf
+ * @param {(item: T) => string | undefined} [options.hrefOf] the page of an item
  * @param {(items: T[]) => object} options.read
  * @returns {Field}
  */
-export function itemsField({ label, items: given, inputs: placeholders, names, make, textOf, read }) {
+export function itemsField({ label, items: given, inputs: placeholders, names, make, textOf, hrefOf, read }) {
   let items = given ?? [];
   const list = h("div", { class: "tags" });
   const inputs = placeholders.map((placeholder) => h("input", { placeholder, "aria-label": placeholder }));
@@ -102,7 +103,8 @@ export function itemsField({ label, items: given, inputs: placeholders, names, m
     const shown = items.map((item, at) => {
       const onclick = () => set(items.toSpliced(at, 1));
       const remove = h("button", { type: "button", "aria-label": `Remove ${textOf(item)}`, onclick }, icon("bad"));
-      return h("span", { class: "tag" }, textOf(item), remove);
+      const url = hrefOf?.(item);
+      return h("span", { class: "tag" }, url ? link(url, textOf(item)) : textOf(item), remove);
     });
     patch(list, shown);
     list.dispatchEvent(new Event("input", { bubbles: true }));

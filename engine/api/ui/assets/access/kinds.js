@@ -1,6 +1,7 @@
 // Tokens, policies, roles, auth methods and binding rules: the columns of their lists and the fields of their forms.
 
 import { ApiError } from "../api.js";
+import { h } from "../dom.js";
 import { href } from "../routes.js";
 import { link, mono, muted, tags } from "../widgets.js";
 import { choiceField, codeField, itemsField, namesAt, suggest, textField, words } from "./fields.js";
@@ -61,6 +62,7 @@ const linksField = (label, placeholder, object) =>
     names: namesAt(`acl/${label.toLowerCase()}`),
     make: (Name) => /** @type {Link} */ ({ Name }),
     textOf: ({ Name }) => Name,
+    hrefOf: ({ ID }) => ID && href(label.toLowerCase(), ID),
     read: (items) => ({ [label]: items }),
   });
 
@@ -129,6 +131,12 @@ function methodField(rule) {
   return field;
 }
 
+/** @param {Node[]} links to the objects that use a policy or role */
+const uses = (...links) => h("div", { class: "stack" }, links);
+
+/** @param {string} name of a policy or role */
+const bindingRules = (name) => link(href("binding-rules", "", { q: name }), `Binding rules that name ${name}`);
+
 /** @type {Kind[]} */
 export const KINDS = [
   {
@@ -178,7 +186,12 @@ export const KINDS = [
       codeField("Rules", policy.Rules ?? "", (Rules) => ({ Rules }), ruleLine, RULES_HINT),
     ],
     loss: "Its tokens and roles lose its rules.",
-    below: ({ ID = "", Name }) => link(href("tokens", "", { q: ID }), `Tokens that link ${Name}`),
+    below: ({ ID = "", Name = "" }) =>
+      uses(
+        link(href("tokens", "", { q: ID }), `Tokens that link ${Name}, directly or through a role`),
+        link(href("roles", "", { q: ID }), `Roles that link ${Name}`),
+        bindingRules(Name),
+      ),
   },
   {
     page: "roles",
@@ -194,7 +207,8 @@ export const KINDS = [
       ...identityFields(role),
     ],
     loss: "Its tokens lose its permissions.",
-    below: ({ ID = "", Name }) => link(href("tokens", "", { q: ID }), `Tokens that link ${Name}`),
+    below: ({ ID = "", Name = "" }) =>
+      uses(link(href("tokens", "", { q: ID }), `Tokens that link ${Name}`), bindingRules(Name)),
   },
   {
     page: "auth-methods",

@@ -1,8 +1,8 @@
 // What only a token's page has: its secret on request, and what the token may do.
 
-import { request } from "../api.js";
+import { pathOf, request } from "../api.js";
 import { h, patch } from "../dom.js";
-import { dateTime } from "../format.js";
+import { dateTime, integer } from "../format.js";
 import { href } from "../routes.js";
 import { badge, errorNotice, facts, link, mono, muted } from "../widgets.js";
 
@@ -11,6 +11,8 @@ import { badge, errorNotice, facts, link, mono, muted } from "../widgets.js";
 
 const NAMED = ["key", "service", "node", "session", "agent", "event", "query"];
 const UNNAMED = ["acl", "operator", "mesh"];
+/** Most nodes of a service for which the token's access is checked, each by a request. */
+const NODES_CHECKED_MAX = 20;
 
 /** @param {AclObject} token */
 export const expiry = ({ ExpirationTime }) => (ExpirationTime ? dateTime(ExpirationTime) : muted("never"));
@@ -62,10 +64,16 @@ export function explainCard({ AccessorID }) {
     asking.abort();
     const { signal } = (asking = new AbortController());
     try {
-      const query = { resource: resource.value, name: name.value };
-      /** @type {Reply<Explanation>} */
-      const { data } = await request(`acl/token/${AccessorID}/explain`, { query, signal });
-      patch(answer, data ? explanation(data) : []);
+      /** @type {Explain} */
+      const explain = async (query) => {
+        /** @type {Reply<Explanation>} */
+        const { data } = await request(`acl/token/${AccessorID}/explain`, { query, signal });
+        return data;
+      };
+      const decision = await explain({ resource: resource.value, name: name.value });
+      const isReadableService = decision?.Resource === "service" && decision.Allowed.read;
+      const nodes = isReadableService ? await nodesOf(name.value, explain, signal) : undefined;
+      patch(answer, decision ? explanation(decision, nodes) : []);
     } catch (error) {
       if (!signal.aborted) patch(answer, errorNotice(error));
     }
@@ -73,10 +81,46 @@ export function explainCard({ AccessorID }) {
   return h("section", { class: "card padded stack" }, h("h2", {}, "What may this token do?"), form, answer);
 }
 
-/** @param {Explanation} told */
-function explanation({ Resource, Allowed, Rule, Sources, DefaultPolicy }) {
+/** @typedef {(query: {resource: string, name: string}) => Promise<Explanation | null>} Explain */
+/** @typedef {{total: number, checked: number, hidden: string[]}} Nodes */
+
+/**
+ * The nodes of a service that the user sees, and those of the first ones that the token may not read.
+ * @param {string} service
+ * @param {Explain} explain
+ * @param {AbortSignal} signal
+ * @returns {Promise<Nodes>}
+ */
+async function nodesOf(service, explain, signal) {
+  /** @type {Reply<{Node: string}[]> | null} */
+  const reply = await request(pathOf("catalog/service", service), { signal }).catch(() => null);
+  signal.throwIfAborted();
+  const all = [...new Set(reply?.data?.map(({ Node }) => Node))];
+  const checked = all.slice(0, NODES_CHECKED_MAX);
+  const decisions = await Promise.all(checked.map((name) => explain({ resource: "node", name })));
+  const hidden = checked.filter((_, at) => !decisions[at]?.Allowed.read);
+  return { total: all.length, checked: checked.length, hidden };
+}
+
+/** @param {Nodes} nodes */
+function nodesNote({ total, checked, hidden }) {
+  const rule = "An instance is listed only with node:read on its node.";
+  if (total === 0) return h("p", {}, `${rule} You see no instance, so no node was checked.`);
+  const found = hidden.length > 0 ? `The token lacks that for ${hidden.join(", ")}` : "The token has that";
+  const scope = checked < total ? `, among the first ${integer(checked)} of ${integer(total)} nodes` : "";
+  return h("p", {}, `${rule} ${found}${scope}.`);
+}
+
+/**
+ * @param {Explanation} decision
+ * @param {Nodes} [nodes] of a service that the token may read
+ */
+function explanation({ Resource, Allowed, Rule, Sources, DefaultPolicy }, nodes) {
   const verdicts = ["read", "list", "write"].map((access) => {
     if (Allowed[access] === undefined) return null;
+    if (access === "read" && nodes?.hidden.length) {
+      return badge("warn", nodes.hidden.length === nodes.total ? "Sees no instance" : "Sees only some instances");
+    }
     return Allowed[access] ? badge("good", `May ${access}`) : badge("bad", `May not ${access}`);
   });
   const fallback = Resource === "acl" ? "acl is never granted by default" : `the default policy is ${DefaultPolicy}`;
@@ -90,5 +134,5 @@ function explanation({ Resource, Allowed, Rule, Sources, DefaultPolicy }) {
     ),
   );
   const why = Rule === null ? [h("p", {}, `No rule matches, and ${fallback}.`)] : [h("pre", {}, Rule), ...sources];
-  return [h("div", { class: "line" }, verdicts), ...why];
+  return [h("div", { class: "line" }, verdicts), nodes && nodesNote(nodes), ...why];
 }

@@ -30,12 +30,18 @@ export function accessPage(end, { page, name, params }) {
   return { title: kind.title, content: view.content, isDirty: () => view.isDirty() };
 }
 
-/** @param {AclObject} object */
-function textsOf(object) {
+/**
+ * What a search finds an object by. A token is also found by the permissions of its roles.
+ * @param {AclObject} object
+ * @param {Map<string | undefined, AclObject>} roles by ID
+ * @returns {string[]}
+ */
+function textsOf(object, roles) {
   const { AccessorID, ID, Name, Description, AuthMethod, Selector, BindName, Policies, Roles } = object;
   const linked = [...(Policies ?? []), ...(Roles ?? [])].map((other) => other.ID);
   const texts = [AccessorID, ID, Name, Description, AuthMethod, Selector, BindName, ...linked];
-  return [...texts.map((text) => text ?? ""), ...grants(object)];
+  const ofRoles = (Roles ?? []).flatMap((role) => roles.get(role.ID) ?? []).flatMap((role) => textsOf(role, roles));
+  return [...texts.map((text) => text ?? ""), ...grants(object), ...ofRoles];
 }
 
 /**
@@ -51,17 +57,43 @@ function listPage(end, { page, title, idOf, nameOf, noun, columns }) {
   const sources = new Sources(end);
   /** @type {Column<AclObject>} */
   const first = { title: "Name", class: "name", cell: (object) => link(href(page, idOf(object)), nameOf(object)) };
+  /** @type {AclObject[] | undefined} */
+  let objects;
+  /** @type {Map<string | undefined, AclObject> | undefined} */
+  let roles = page === "tokens" ? undefined : new Map();
   /** @type {List<AclObject>} */
   const list = new List({
     noun: title.toLowerCase(),
-    textsOf,
+    textsOf: (object) => textsOf(object, roles ?? new Map()),
     render: (rows) => table([first, ...columns], rows, idOf),
   });
+  // Without the roles, a search of tokens would miss some.
+  const show = () => list.show(roles && objects);
   sources.follow(`acl/${page}`, (/** @type {Reply<AclObject[]> | undefined} */ reply) => {
-    list.show(reply?.data?.toSorted((a, b) => byName(nameOf(a), nameOf(b))));
+    objects = reply?.data?.toSorted((a, b) => byName(nameOf(a), nameOf(b)));
+    show();
   });
+  if (!roles) {
+    sources.follow("acl/roles", (/** @type {Reply<AclObject[]> | undefined} */ reply) => {
+      roles = reply && new Map(reply.data?.map((role) => [role.ID, role]));
+      show();
+    });
+  }
   const create = h("a", { class: "button primary", href: href(page, "", { new: "1" }) }, `New ${noun}`);
   return { title, content: [heading([title], list.search, create), sections, sources.notices, list.element] };
+}
+
+/**
+ * Focuses the control of a new form that stands for `old`, or else its button Save.
+ * @param {HTMLElement} form
+ * @param {Element} old
+ */
+function refocus(form, old) {
+  /** @param {Element} control */
+  const labelOf = (control) => control.getAttribute("aria-label") ?? control.closest("label")?.firstChild?.textContent;
+  const controls = [...form.querySelectorAll("input:enabled, select:enabled, textarea")];
+  const next = controls.find((control) => labelOf(control) === labelOf(old)) ?? form.querySelector("button.primary");
+  if (next instanceof HTMLElement) next.focus({ preventScroll: true });
 }
 
 class ObjectView {
@@ -149,7 +181,9 @@ class ObjectView {
     patch(this.#outcome);
     this.#showActions();
     const parts = [object && above?.(object), form, object && below?.(object)];
+    const focused = this.#body.contains(document.activeElement) ? document.activeElement : null;
     this.#body.replaceChildren(...parts.filter((part) => part instanceof Node));
+    if (focused) refocus(form, focused);
   }
 
   #showActions() {

@@ -42,7 +42,7 @@ async function checkAndSet(key, { value, flags }, index) {
 }
 
 /**
- * The server refuses a path with an unprintable character, and gives no reason.
+ * An agent before release 0.5 refuses a path with an unprintable character, and gives no reason.
  * @param {unknown} error
  */
 function unprintableNotice(error) {
