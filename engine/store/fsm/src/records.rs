@@ -160,6 +160,7 @@ pub fn packed(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(value).expect("plain structures can be written to memory")
 }
 
+#[inline(never)]
 pub(crate) fn body<T: DeserializeOwned>(command: &RecordCommand<'_>) -> Result<T, WireError> {
     rmp_serde::from_slice(command.body)
         .map_err(|error| malformed(format!("{:?}: {error}", command.kind)))

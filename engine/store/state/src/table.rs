@@ -12,6 +12,9 @@
 //!
 //! Invariant ([`Table::check`]): every index holds exactly the keys of the table's rows, except for the
 //! point index's rows under a prefix that is still being swept.
+//!
+//! The large generic methods are never inlined. Other crates then call this crate's instance for each table, and do not
+//! compile their own.
 
 use std::collections::VecDeque;
 
@@ -140,6 +143,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// The estimated memory of the rows and indexes.
+    #[inline(never)]
     pub(crate) fn memory(&self) -> StateMemory {
         let mut rows = self.rows.memory();
         rows.live += u64::from(D::POINT_INDEX) * POINT_BYTES_PER_ROW * self.len() as u64;
@@ -180,6 +184,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// [`Self::put`] without the lookup: `old` must be what [`Self::get`] returns for the row's key.
+    #[inline(never)]
     pub fn put_over(&mut self, old: Option<&D::Row>, row: D::Row) -> Result<(), IndexError> {
         debug_assert!(match (old, self.get(row.key())) {
             (Some(old), Some(held)) => old.is(held),
@@ -210,6 +215,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Removes the row with this primary key.
+    #[inline(never)]
     pub fn remove(&mut self, key: &[u8]) -> Option<D::Row> {
         self.sweep(SWEPT_PER_WRITE);
         let old = self.rows.remove(key)?;
@@ -234,6 +240,7 @@ impl<D: TableDef> Table<D> {
     ///
     /// Takes as long for a million rows as for ten, except that entries in secondary indexes are removed
     /// immediately.
+    #[inline(never)]
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Option<(usize, View<D::Row>)> {
         let (count, before) = self.rows.remove_prefix(prefix)?;
         for at in 0..self.secondaries.len() {
@@ -257,6 +264,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Undoes [`Self::remove_prefix`]. The table must be in the state that call left it in.
+    #[inline(never)]
     pub(crate) fn undo_remove_prefix(&mut self, prefix: &[u8], before: &View<D::Row>) {
         work::visited(before.count_prefix(prefix) / RESTORED_PER_UNIT);
         self.rows.restore(before);
@@ -276,6 +284,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Takes about `rows` rows of the oldest cuts out of the point index; true while there are more.
+    #[inline(never)]
     fn sweep(&mut self, rows: usize) -> bool {
         let mut left = rows;
         while left > 0
@@ -436,6 +445,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Takes the table apart, so that its memory can be freed incrementally.
+    #[inline(never)]
     pub(crate) fn discard(mut self) -> Discarded<D::Row> {
         let memory = self.memory();
         Discarded {
@@ -594,6 +604,7 @@ pub enum BuildError {
 
 impl<D: TableDef> TableBuilder<D> {
     /// Adds the next row.
+    #[inline(never)]
     pub(crate) fn push(&mut self, row: D::Row) -> Result<(), BuildError> {
         D::primary().keys_of(&row, &mut self.keys)?;
         self.rows.push(row.clone()).map_err(|_| BuildError::Order)?;
@@ -613,6 +624,7 @@ impl<D: TableDef> TableBuilder<D> {
     }
 
     /// The table.
+    #[inline(never)]
     pub(crate) fn finish(self) -> Table<D> {
         Table {
             rows: self.rows.finish(),

@@ -137,6 +137,7 @@ impl<T> Deref for RecordRow<T> {
 
 impl<T: Record> RecordRow<T> {
     /// A row of this record.
+    #[inline(never)]
     pub fn new(record: T) -> Result<Self, RecordError> {
         let mut key = Key::default();
         record.primary_key(&mut key);
@@ -190,6 +191,7 @@ impl<T: Record> Row for RecordRow<T> {
         out.extend_from_slice(&self.0.bytes);
     }
 
+    #[inline(never)]
     fn decode(bytes: &[u8]) -> Result<Self, RowError> {
         let record: T = rmp_serde::from_slice(bytes)
             .map_err(|_| RowError("not MessagePack of this table's fields"))?;

@@ -237,6 +237,8 @@ macro_rules! tables {
             }
 
             /// Asserts that every index agrees with its table; O(rows).
+            // Only tests call it, so a server's build does not compile it.
+            #[inline]
             pub fn check(&self) {
                 $(self.$field.check();)*
             }
