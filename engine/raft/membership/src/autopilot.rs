@@ -114,6 +114,9 @@ fn retire(view: &View, server: &Server) -> Option<Change> {
             false => Change::Remove(id),
         });
     }
+    if view.is_suspended(server) && server.is_read_replica() {
+        return Some(Change::Keep(id));
+    }
     if !view.is_superseded(server) {
         return None;
     }

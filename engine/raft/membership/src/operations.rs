@@ -126,7 +126,8 @@ fn join(view: &View, candidate: &Candidate) -> Decision {
         ));
     }
     let is_full = view.servers.len() == limits::MEMBERS_MAX;
-    match earlier.find(|it| is_full || !it.member.voter) {
+    // Autopilot passes the vote of a voter or of a suspended member to its successor.
+    match earlier.find(|it| is_full || !it.member.voter && !view.is_suspended(it)) {
         Some(old) => attempt(view, Change::Remove(old.id()), &what, false),
         None if is_full => refuse(format!(
             "the cluster has {} members, which is the limit; remove one first",

@@ -75,6 +75,7 @@ fn an_absent_voter_is_suspended_until_it_returns_or_is_replaced() {
         ("d nonvoter absent; e nonvoter v=2; set superseded=d", "replace d by e, promote e"),
         ("d nonvoter absent; e nonvoter replica; set superseded=d", ""),
         ("d nonvoter absent; d' nonvoter v=2; set superseded=d", "replace d by d', promote d'"),
+        ("d nonvoter replica; set superseded=d", "keep d"),
         ("d nonvoter expired; set superseded=d", "remove d"),
         ("d nonvoter absent zone=4; e nonvoter zone=4; set zones superseded=d", "promote e"),
         ("d nonvoter zone=4; e zone=4; set zones superseded=d", "keep d"),

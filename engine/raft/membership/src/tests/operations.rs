@@ -68,6 +68,7 @@ fn join() {
         ("b: a leader; b", "done"),
         ("c': a leader; b; c silent", "add c'"),
         ("c': a leader; c nonvoter silent", "remove c, add c'"),
+        ("c': a leader; c nonvoter silent; set superseded=c", "add c'"),
         ("C: a leader; b; c", "cannot add server C: the running member c at c:8300 has the same name or node id"),
         ("c: a leader; b unreported; set level=1",
          "cannot add server c: the peer set cannot change below feature level 2, which these servers have not reported: b"),
