@@ -60,17 +60,17 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
         (403, "ACL not found".into())
     );
     // Listings leave out what is hidden, and say so to whom brought a token.
-    let told = "x-consul-results-filtered-by-acls";
+    let reported = "x-consul-results-filtered-by-acls";
     let keys =
         |answer: &Answer| -> Vec<String> { answer.rows().into_iter().map(|row| row.key).collect() };
     let list = get(server, "/v1/kv/?recurse", t);
     assert_eq!(keys(&list), ["app/a", "app/b", "other"]);
-    assert_eq!(list.header(told), "true");
+    assert_eq!(list.header(reported), "true");
     let list = get(server, "/v1/kv/app/a?recurse", t);
-    assert_eq!((keys(&list).len(), list.header(told)), (1, ""));
+    assert_eq!((keys(&list).len(), list.header(reported)), (1, ""));
     let names = get(server, "/v1/kv/?keys", t);
     assert_eq!(
-        (names.json(), names.header(told)),
+        (names.json(), names.header(reported)),
         (json!(["app/a", "app/b", "other"]), "true")
     );
     // As in Consul 1.8.7, a folder is listed if the token may read a key in it. Permission for the key
@@ -89,13 +89,13 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
         assert_eq!(answer.json(), names, "{path}");
     }
     let hidden = get(server, "/v1/kv/app/secret/?recurse", t);
-    assert_eq!((hidden.status, hidden.header(told)), (404, "true"));
+    assert_eq!((hidden.status, hidden.header(reported)), (404, "true"));
     assert_eq!(
         get(server, "/v1/kv/app/secret/x?raw&recurse", t).status,
         404
     );
     let nobody = get(server, "/v1/kv/?recurse", "");
-    assert_eq!((nobody.status, nobody.header(told)), (404, ""));
+    assert_eq!((nobody.status, nobody.header(reported)), (404, ""));
     // A prefix may be deleted if nothing under it is refused.
     assert_eq!(
         said(&delete(server, "/v1/kv/app/?recurse", t)),
@@ -138,7 +138,7 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
     let read = put(server, "/v1/txn", t, reads.to_string());
     let rows = read.json()["Results"].as_array().unwrap().len();
     assert_eq!(
-        (read.status, rows, read.header(told)),
+        (read.status, rows, read.header(reported)),
         (200, 2, "true"),
         "{}",
         read.text()
@@ -353,7 +353,7 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
         r#"node "n1" { policy = "read" } service "web" { policy = "read" }"#,
     );
     let t = secret.as_str();
-    let told = |answer: &Answer| answer.header("x-consul-results-filtered-by-acls") == "true";
+    let reported = |answer: &Answer| answer.header("x-consul-results-filtered-by-acls") == "true";
     let see = |path: &str| {
         let answer = get(server, path, t);
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
@@ -373,13 +373,13 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
     ] {
         let answer = see(path);
         assert_eq!(all(&answer, field), expected, "{path}");
-        assert!(told(&answer), "{path}");
+        assert!(reported(&answer), "{path}");
         let whole = get(server, path, ROOT);
-        assert!(!told(&whole), "{path}");
+        assert!(!reported(&whole), "{path}");
         assert!(all(&whole, field).len() > expected.len(), "{path}");
         let nobody = get(server, path, "");
         assert_eq!(
-            (nobody.text(), told(&nobody)),
+            (nobody.text(), reported(&nobody)),
             ("[]".into(), false),
             "{path}"
         );
@@ -393,11 +393,11 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
             "/v1/health/checks/web",
         ] {
             let answer = see(&format!("{path}?filter={filter}"));
-            let found = (answer.text(), told(&answer));
+            let found = (answer.text(), reported(&answer));
             assert_eq!(found, ("[]".into(), true), "{path} {filter}");
         }
         let services = see(&format!("/v1/catalog/services?filter={filter}"));
-        assert!(told(&services), "{filter}");
+        assert!(reported(&services), "{filter}");
     }
     for path in [
         "/v1/catalog/service/db",
@@ -406,14 +406,14 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
     ] {
         let answer = see(path);
         assert_eq!(
-            (answer.text(), told(&answer)),
+            (answer.text(), reported(&answer)),
             ("[]".into(), true),
             "{path}"
         );
     }
     let services = see("/v1/catalog/services");
     assert_eq!(
-        (services.json(), told(&services)),
+        (services.json(), reported(&services)),
         (json!({"web": []}), true)
     );
     let node = see("/v1/catalog/node/n1");
@@ -423,9 +423,9 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
         .keys()
         .cloned()
         .collect();
-    assert_eq!((names, told(&node)), (vec!["web-1".to_owned()], true));
+    assert_eq!((names, reported(&node)), (vec!["web-1".to_owned()], true));
     let hidden = see("/v1/catalog/node/n2");
-    assert_eq!((hidden.text(), told(&hidden)), ("null".into(), true));
+    assert_eq!((hidden.text(), reported(&hidden)), ("null".into(), true));
     let list = see("/v1/catalog/node-services/n1").json();
     assert_eq!(list["Services"].as_array().unwrap().len(), 1);
     assert_eq!(
@@ -829,8 +829,11 @@ fn a_watch_sends_what_its_token_may_read_and_ends_when_that_changes() {
     assert_eq!(watch.key("change"), "a/2");
     // A hidden change must not cause a progress event, which would reveal its timing. There is one per
     // 10 s without a change, and no more however slow this machine is.
-    let (told, passed) = (watch.1, begun.elapsed());
-    assert!(told <= passed.as_secs() / 10, "{told} in {passed:?}");
+    let (reported, passed) = (watch.1, begun.elapsed());
+    assert!(
+        reported <= passed.as_secs() / 10,
+        "{reported} in {passed:?}"
+    );
     // Recursive deletes are told if they concern anything that may be seen.
     for prefix in ["b/", "a/hidden/", "a/"] {
         assert!(delete(server, &format!("/v1/kv/{prefix}?recurse"), ROOT).is_true());
@@ -876,6 +879,26 @@ fn a_watch_sends_what_its_token_may_read_and_ends_when_that_changes() {
         watch.next(),
         ("reset".to_owned(), json!({"Reason": "ACL not found"}))
     );
+}
+
+#[test]
+fn a_watch_without_a_token_ends_when_the_default_token_reads_other_keys() {
+    let group = guarded(1, json!({}));
+    let server = &group.servers[0];
+    let set_default = |name, prefix| {
+        let rules = format!(r#"key_prefix "{prefix}" {{ policy = "read" }}"#);
+        let body = json!({"Token": bearer(server, name, &rules)}).to_string();
+        assert_eq!(
+            put(server, "/v1/agent/token/default", ROOT, body).status,
+            200
+        );
+    };
+    set_default("wide", "app/");
+    let mut watch = Watch::open(server, "/v1/kv/app/?watch");
+    assert_eq!(watch.next().0, "synced");
+    set_default("narrow", "app/a/");
+    assert!(put(server, "/v1/kv/app/b", ROOT, "1").is_true());
+    assert_eq!(watch.next().0, "reset");
 }
 
 #[test]

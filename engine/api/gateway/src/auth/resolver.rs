@@ -681,24 +681,23 @@ impl AclResolver {
     }
 }
 
-/// The permissions of a long-running request, resolved again at each use.
-pub struct Rights<G>(Option<(Rc<AclResolver>, G, String)>);
+/// The permissions of a long-running request, resolved again at each use. Without a token they are those of the
+/// agent's default token at that time.
+pub struct Rights<G>(Option<(Rc<AclResolver>, G, Option<String>)>);
 
 impl<G: Cluster> Rights<G> {
     /// The permissions of a request with this token.
     pub fn new(acl_resolver: Option<&Rc<AclResolver>>, gateway: &G, brought: Option<&str>) -> Self {
-        Self(acl_resolver.map(|acl_resolver| {
-            let secret = acl_resolver.token_of(brought).into_owned();
-            (Rc::clone(acl_resolver), gateway.clone(), secret)
-        }))
+        Self(acl_resolver.map(|it| (Rc::clone(it), gateway.clone(), brought.map(str::to_owned))))
     }
 
     /// The current principal.
     pub async fn now(&self) -> Result<Principal, Failure> {
-        match &self.0 {
-            None => Ok(Principal::ANYONE),
-            Some((acl_resolver, gateway, secret)) => acl_resolver.bearer_of(gateway, secret).await,
-        }
+        let Some((acl_resolver, gateway, brought)) = &self.0 else {
+            return Ok(Principal::ANYONE);
+        };
+        let secret = acl_resolver.token_of(brought.as_deref());
+        acl_resolver.bearer_of(gateway, &secret).await
     }
 }
 

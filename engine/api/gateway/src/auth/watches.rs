@@ -40,15 +40,15 @@ where
     if principal.is_anyone() {
         return std::future::pending().await;
     }
-    let is_same = |now: &Principal| {
-        now.is(principal) || WatchScope::of(now, prefix) == WatchScope::of(principal, prefix)
-    };
+    let mut last = principal.clone();
     loop {
         sleep(RECHECK_INTERVAL).await;
         match resolve().await {
-            Ok(now) if !is_same(&now) => return,
+            Ok(now) if now.is(&last) => {}
+            Ok(now) if WatchScope::of(&now, prefix) == WatchScope::of(&last, prefix) => last = now,
+            Ok(_) => return,
             Err(failure) if failure.kind == FailureKind::Forbidden => return,
-            _ => {}
+            Err(_) => {}
         }
     }
 }
