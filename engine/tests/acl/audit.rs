@@ -122,6 +122,8 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
     let mistaken = format!("/v1/acl/token/{app}");
     get(server, &mistaken, ROOT);
     get(server, &format!("/v1/acl/info/{app}"), ROOT);
+    get(server, &format!("/ui/tokens/{app}"), ROOT);
+    assert_eq!(recorded(server, "GET", "/ui/tokens/<hidden>").1, "404");
     put(server, &mistaken, ROOT, "{}");
     delete(server, &mistaken, ROOT);
     send(server, &format!("OPTIONS {mistaken}"), ROOT);
@@ -131,8 +133,12 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
     );
     send(server, &format!("{app} /v1/kv/method"), &app);
     assert_eq!(recorded(server, "<hidden>", "/v1/kv/method"), by_app("405"));
-    send(server, &format!("GET /v1/kv/{app}?dc=%zz&token={app}"), "");
-    assert_eq!(recorded(server, "GET", "/v1/kv/<hidden>"), by_app("400"));
+    send(
+        server,
+        &format!("GET /v1/kv/{app}?dc=nowhere&token={app}"),
+        "",
+    );
+    assert_eq!(recorded(server, "GET", "/v1/kv/<hidden>"), by_app("500"));
     // A text that is no token blanks nothing.
     for (method, path, token) in [
         ("PUT", "/v1/acl/bootstrap", "/v1/acl/bootstrap"),

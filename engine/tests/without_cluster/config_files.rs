@@ -108,7 +108,7 @@ acl {
   enabled                  = true
   default_policy           = "allow"
   enable_token_persistence = true
-  tokens { initial_management = "e95b599e-166e-4d80-88ad-aee76e7ddf19" agent = "a" }
+  tokens { initial_management = "e95b599e-166e-4d80-88ad-aee76e7ddf19" agent = "0e5a1f42-7c3b-4d19-9a60-2b8c4e6d1f73" }
 }
 performance { raft_multiplier = 1 }
 bootstrap_expect = 3
@@ -123,7 +123,10 @@ limits { http_max_conns_per_client = 400 }
     assert_eq!(config.retry_join, ["172.16.0.11:8300", "172.16.0.12:8300"]);
     assert!(config.acl.enabled && config.acl.enable_token_persistence);
     assert_eq!(config.acl.default_policy, DefaultPolicy::Allow);
-    assert_eq!(config.acl.tokens.agent.as_ref().unwrap().expose(), "a");
+    assert_eq!(
+        config.acl.tokens.agent.as_ref().unwrap().expose(),
+        "0e5a1f42-7c3b-4d19-9a60-2b8c4e6d1f73"
+    );
     assert_eq!(
         config.http_address(),
         Some("127.0.0.1:9500".parse().unwrap())

@@ -11,7 +11,7 @@ use crate::Uuid;
 const HIDDEN: &str = "<hidden>";
 
 /// What languages and tools print for a missing value, in any case.
-const MISSING: &str = "null nil none undefined nan true false n/a ~ - (null) (nil) (none) map[]";
+const MISSING: &str = "null nil none undefined nan true false n/a ~ - map[]";
 /// The marks around a variable that was not expanded, anywhere in a text.
 const VARIABLES: [(&str, &str); 8] = [
     ("${", "}"),
@@ -33,7 +33,13 @@ const NAMES: [(&str, &str); 5] = [
     ("__", "__"),
 ];
 /// The marks around a whole text that is a placeholder, such as `<no value>`, or a list or an object.
-const BRACKETS: [(&str, &str); 4] = [("<", ">"), ("&lt;", "&gt;"), ("[", "]"), ("{", "}")];
+const BRACKETS: [(&str, &str); 5] = [
+    ("<", ">"),
+    ("&lt;", "&gt;"),
+    ("[", "]"),
+    ("{", "}"),
+    ("(", ")"),
+];
 const QUOTES: [char; 7] = [
     '"', '\'', '`', '\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}',
 ];
@@ -91,6 +97,7 @@ pub fn read(text: &str) -> Result<&str, Defect> {
     } else if VARIABLES.iter().any(has) || NAMES.iter().filter_map(inside).any(is_name) {
         Err(Defect::Variable)
     } else if BRACKETS.iter().any(|marks| inside(marks).is_some())
+        || !text.is_empty() && text.chars().all(|c| c == '*')
         || MISSING.split(' ').any(|it| it.eq_ignore_ascii_case(text))
     {
         Err(Defect::Placeholder)
@@ -145,7 +152,7 @@ mod tests {
         for (defect, texts) in [
             (
                 Placeholder,
-                "null|NULL|nil|None|undefined|NaN|false|~|(null)",
+                "null|NULL|nil|None|undefined|NaN|false|~|(null)|(sensitive value)|***",
             ),
             (Placeholder, "<no value>|<nil>|<sensitive>|&lt;no value&gt;"),
             (

@@ -5,15 +5,17 @@
 
 use std::time::Instant;
 
-use curia_gateway::audit::STATUS_ABANDONED;
+use curia_gateway::audit::{HIDDEN, STATUS_ABANDONED};
 use curia_syntax::durations::print_duration;
 use http::{Method, StatusCode, Uri, request::Parts};
 use percent_encoding::percent_decode_str;
 
-use super::socket::Connection;
+use super::{
+    redact::{without_token, without_uuids},
+    socket::Connection,
+};
 
 const TARGET: &str = "agent.http";
-const HIDDEN: &str = "<hidden>";
 
 /// Legacy ACL endpoints, whose paths end in a secret.
 const BEFORE_SECRETS: [&str; 5] = [
@@ -23,6 +25,9 @@ const BEFORE_SECRETS: [&str; 5] = [
     "/v1/acl/info/",
     "/v1/acl/clone/",
 ];
+
+/// The paths in which a UUID may be a secret by mistake.
+const BEFORE_UUIDS: [&str; 3] = ["/v1/acl/token/", "/v1/agent/token/", "/ui/"];
 
 /// The line of a request, written when it is dropped.
 pub(crate) struct AccessLogLine {
@@ -88,12 +93,15 @@ fn shown(uri: &Uri) -> String {
         .find(|before| path.starts_with(**before));
     let mut shown = match before {
         Some(before) => format!("{before}{HIDDEN}"),
+        None if BEFORE_UUIDS.iter().any(|it| path.starts_with(it)) => without_uuids(uri.path()),
         None => uri.path().to_owned(),
     };
-    let Some(query) = uri.query() else {
-        return shown;
-    };
-    for (at, pair) in query.split('&').enumerate() {
+    for (at, pair) in uri
+        .query()
+        .into_iter()
+        .flat_map(|it| it.split('&'))
+        .enumerate()
+    {
         shown.push(if at == 0 { '?' } else { '&' });
         let name = pair.split('=').next().unwrap_or_default();
         match &*percent_decode_str(name).decode_utf8_lossy() {
@@ -101,7 +109,7 @@ fn shown(uri: &Uri) -> String {
             _ => shown.push_str(pair),
         }
     }
-    shown
+    without_token(&shown).into_owned()
 }
 
 #[cfg(test)]
@@ -119,7 +127,24 @@ mod tests {
             ("/v1/kv/a?%74oken=s3cret", "/v1/kv/a?%74oken=<hidden>"),
             ("/v1/acl/info/s3cret?dc=a", "/v1/acl/info/<hidden>?dc=a"),
             ("/v1/acl/%69nfo/s3cret", "/v1/acl/info/<hidden>"),
-            ("/v1/acl/token/accessor", "/v1/acl/token/accessor"),
+            ("/v1/acl/token/self", "/v1/acl/token/self"),
+            (
+                "/v1/agent/token/6f1c2a34-0000-4000-8000-1234567890ab",
+                "/v1/agent/token/<hidden>",
+            ),
+            (
+                "/ui/x/6f1c2a34-0000-4000-8000-1234567890ab",
+                "/ui/x/<hidden>",
+            ),
+            (
+                "/v1/kv/a?recurse?token=s3cret",
+                "/v1/kv/a?recurse?token=<hidden>",
+            ),
+            ("/v1/kv/a&token=s3cret", "/v1/kv/a&token=<hidden>"),
+            (
+                "/v1/kv/a?x=1;Token=s3cret&raw",
+                "/v1/kv/a?x=1;Token=<hidden>&raw",
+            ),
         ] {
             assert_eq!(shown(&url.parse().unwrap()), expected);
         }

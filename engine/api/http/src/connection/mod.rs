@@ -3,6 +3,7 @@
 pub(crate) mod access_log;
 pub(crate) mod admission;
 pub(crate) mod listen;
+pub(crate) mod redact;
 pub(crate) mod request_target;
 pub(crate) mod socket;
 pub(crate) mod timeouts;

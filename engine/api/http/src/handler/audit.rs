@@ -18,7 +18,10 @@ use wire::Uuid;
 use super::{admit::BeginAudit, call::RECORD_BODY_BYTES_MAX};
 use crate::{
     auth,
-    connection::socket::{Connection, address_text},
+    connection::{
+        redact::{without_token, without_uuids},
+        socket::{Connection, address_text},
+    },
     request::{params::Params, path, routes},
 };
 
@@ -207,7 +210,7 @@ fn endpoint<'p>(path: &'p str, pattern: Option<&str>) -> Cow<'p, str> {
             };
             without_uuids(&without_token(&start)).into()
         }
-        Some("/v1/agent/token/{kind}") => without_uuids(&without_token(path)).into(),
+        Some("/v1/agent/token/{kind}" | "/ui/{file}") => without_uuids(&without_token(path)).into(),
         Some(pattern) if pattern.starts_with("/v1/acl/token/{id}") => {
             pattern.replace("{id}", HIDDEN).into()
         }
@@ -222,31 +225,6 @@ fn endpoint<'p>(path: &'p str, pattern: Option<&str>) -> Cow<'p, str> {
             }
         }
     }
-}
-
-/// Hides the segments that are UUIDs, in a path that has no place for one.
-fn without_uuids(path: &str) -> String {
-    let segments = path.split('/');
-    Vec::from_iter(segments.map(|it| Uuid::parse(it).map_or(it, |_| HIDDEN))).join("/")
-}
-
-/// Hides a token that has become part of another text, by a wrong separator or by escaping. What follows the token
-/// stays, or a caller could blank the rest of a key.
-fn without_token(text: &str) -> Cow<'_, str> {
-    const SEPARATORS: [char; 3] = ['?', '&', ';'];
-    if !text.contains("token=") {
-        return text.into();
-    }
-    let mut shown = String::with_capacity(text.len());
-    for piece in text.split_inclusive(|it| it == '/' || SEPARATORS.contains(&it)) {
-        if piece.starts_with("token=") && shown.ends_with(SEPARATORS) {
-            let end = piece.trim_end_matches(|it| it == '/' || SEPARATORS.contains(&it));
-            shown.extend(["token=", HIDDEN, &piece[end.len()..]]);
-        } else {
-            shown.push_str(piece);
-        }
-    }
-    shown.into()
 }
 
 fn params(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {

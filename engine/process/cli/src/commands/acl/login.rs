@@ -82,9 +82,9 @@ pub(crate) fn login(flags: &LoginFlags) -> Result<(), CliError> {
     let jwt = fs::read(file).map_err(|error| error.to_string());
     // The JSON header of a JWT begins so in Base64.
     let shown = if file.starts_with("eyJ") {
-        "<hidden>"
+        "<hidden>".to_owned()
     } else {
-        file
+        wire::secret::hide(file)
     };
     let unusable = |why| {
         CliError(format!(
