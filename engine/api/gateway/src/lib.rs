@@ -187,7 +187,7 @@ pub enum JoinError {
     Refused(String),
 }
 
-/// What a server knows of other agents at first hand, for the list of members.
+/// What an agent knows of other agents at first hand.
 #[derive(Clone, Debug, Default)]
 pub struct Contacts {
     /// The members of its peer set for which its own contact overrides the catalog's health.
@@ -196,6 +196,8 @@ pub struct Contacts {
     pub discovered: Vec<wire::Member>,
     /// Whether [`ClusterView::client_nodes`] is about to follow a change of the catalog's nodes.
     pub is_scan_pending: bool,
+    /// On a client agent: the servers that its server has named; 0 while it has none.
+    pub known_servers: usize,
 }
 
 /// What a server and a client agent both have of the cluster. Authorization, DNS and links need no more.

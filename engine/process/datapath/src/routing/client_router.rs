@@ -105,7 +105,14 @@ impl ClusterView for ClientRouter {
     }
 
     fn contacts(&self) -> Contacts {
-        Contacts::default()
+        let known_servers = match self.upstream.state() {
+            AccessState::ClientAttached => self.upstream.cluster(|it| it.servers.len()),
+            _ => 0,
+        };
+        Contacts {
+            known_servers,
+            ..Contacts::default()
+        }
     }
 
     fn feature_level(&self) -> u32 {

@@ -30,7 +30,7 @@ pub(crate) fn document(value: &impl Serialize, style: Style) -> Bytes {
     out.into()
 }
 
-/// Numbers of the agent's services and checks.
+/// Numbers of the agent's services and checks, and of a client agent's servers.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Counts {
@@ -38,6 +38,8 @@ pub(crate) struct Counts {
     checks: usize,
     ttls: usize,
     monitors: usize,
+    #[serde(skip)]
+    pub(crate) known_servers: usize,
 }
 
 /// The peer set as `consul info` shows it.
@@ -295,7 +297,7 @@ pub(crate) fn this(
         && let Some(stats) = this["Stats"].as_object_mut()
     {
         stats.remove("raft");
-        stats["consul"]["known_servers"] = status.members.len().to_string().into();
+        stats["consul"]["known_servers"] = counts.known_servers.to_string().into();
     }
     document(&this, style)
 }

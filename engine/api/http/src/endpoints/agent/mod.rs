@@ -516,7 +516,8 @@ async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
                 AgentReply::Document { json, .. } => serde_json::from_slice(json).ok(),
                 _ => None,
             };
-            let counts = counts.unwrap_or_default();
+            let mut counts: info::Counts = counts.unwrap_or_default();
+            counts.known_servers = context.gateway.contacts().known_servers;
             let metrics = context.gateway.metrics();
             let last_contact_ms = metrics.get("curia.raft.last_contact_ms");
             let last_contact_ms = last_contact_ms.copied().unwrap_or_default();
