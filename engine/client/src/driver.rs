@@ -25,6 +25,7 @@ use crate::{
     requests::Encoded,
     route::{Route, RouteStep, Verdict},
     session::{Event, Outcome},
+    timer,
     tls::Encryption,
 };
 
@@ -83,11 +84,11 @@ async fn connect(
     };
     shared.state.borrow_mut().session.connected();
     let greeting = async { pump(shared, &mut stream, &Cell::default()).await };
-    let late = async {
-        sleep(attempt_timeout(shared.options.connect_timeout)).await;
-        Err(Lost::Silent)
-    };
-    let hello = match greeting.or(late).await? {
+    let limit = attempt_timeout(shared.options.connect_timeout);
+    let hello = match timer::timeout(limit, greeting)
+        .await
+        .ok_or(Lost::Silent)??
+    {
         Turn::Greeted(hello) => *hello,
         Turn::Drained(_) => return Err(Lost::Elsewhere),
     };

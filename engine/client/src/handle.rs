@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use futures_lite::{FutureExt, future::poll_fn};
+use futures_lite::future::poll_fn;
 use glommio::{sync::Semaphore, timer::sleep};
 use wire::{ClusterStatus, Hello, Index, KvRow, KvVerb, Query, ReadMode, Reply, ShardId, Token};
 
@@ -26,6 +26,7 @@ use crate::{
     requests::{Encoded, Request, Write},
     route::Route,
     session::{Outcome, Session},
+    timer,
 };
 
 /// A client of the native protocol, bound to the executor that connected it. Clones share the connections;
@@ -215,11 +216,8 @@ impl Client {
             admission,
         };
         let options = &shared.options;
-        let late = async {
-            sleep(options.connect_timeout).await;
-            Err(oneshot::Canceled)
-        };
-        match connected.or(late).await {
+        let connected = timer::timeout(options.connect_timeout, connected).await;
+        match connected.unwrap_or(Err(oneshot::Canceled)) {
             Ok(()) => {
                 let state = shared.state.borrow();
                 let lanes = 0..state.lanes.min(state.shards);
@@ -359,15 +357,11 @@ impl Client {
                     let permit = admission.acquire_permit(units).await;
                     permit.map_err(|_| ClientError::Closed)
                 };
-                let late = async {
-                    sleep(timeout).await;
-                    let last = "too many requests were in flight".into();
-                    Err(ClientError::Timeout {
-                        after: timeout,
-                        last,
-                    })
+                let late = || ClientError::Timeout {
+                    after: timeout,
+                    last: "too many requests were in flight".into(),
                 };
-                let permit = admitted.or(late).await?;
+                let permit = timer::timeout(timeout, admitted).await.ok_or_else(late)??;
                 now = Instant::now();
                 permit
             }

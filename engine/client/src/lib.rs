@@ -27,6 +27,7 @@ mod driver;
 #[doc(hidden)]
 pub mod fuzz;
 mod handle;
+mod timer;
 
 pub mod blocking;
 
