@@ -170,6 +170,7 @@ class ObjectView {
   /** @param {AclObject | undefined} object */
   #show(object) {
     const { fields, noun, nameOf, above, below } = this.#kind;
+    const focused = this.#body.contains(document.activeElement) ? document.activeElement : null;
     this.#stored = object;
     this.#fields = fields(object ?? {}, !object);
     this.#unedited = JSON.stringify(this.#values());
@@ -181,7 +182,6 @@ class ObjectView {
     patch(this.#outcome);
     this.#showActions();
     const parts = [object && above?.(object), form, object && below?.(object)];
-    const focused = this.#body.contains(document.activeElement) ? document.activeElement : null;
     this.#body.replaceChildren(...parts.filter((part) => part instanceof Node));
     if (focused) refocus(form, focused);
   }
