@@ -2,7 +2,7 @@
 //!
 //! A released struct gains no field, so these never change, and the server does not use them. A setting that they lack
 //! has its default after a conversion. Where the server's type still has the released shape, both use it; before it
-//! changes, it is copied here. `engine/tests/released_paths/config.rs` pins every shape.
+//! changes, it is copied here. `engine/tests/without_cluster/released_config.rs` pins every shape.
 //!
 //! Fields are named after the keys of the configuration, which `docs/reference/configuration.md` describes.
 #![allow(missing_docs)]

@@ -2,9 +2,6 @@
 //!
 //! This list only grows: a program may have been written against any of these names.
 
-#[path = "released_paths/config.rs"]
-mod config;
-
 /// Imports each group in a block of its own, so that equal names do not collide.
 macro_rules! resolve {
     ($($($module:ident)::+ {$($name:ident),*})*) => {

@@ -7,3 +7,4 @@ mod cli_membership;
 mod config_files;
 mod config_formats;
 mod native_client;
+mod released_config;
