@@ -21,7 +21,7 @@ const MODULE_ORDER: [(&str, &str); 4] = [
     ),
     (
         "cli",
-        "error format process logging client watch config commands flags args help fuzz",
+        "error format process logging client watch config commands flags args help name fuzz",
     ),
 ];
 
@@ -388,8 +388,15 @@ fn every_test_file_belongs_to_a_program() {
 
 /// The packages that a build with these arguments compiles, each in this format of `cargo tree`.
 fn compiled(arguments: &str, format: &str) -> BTreeSet<String> {
+    packages("normal,build", arguments, format)
+}
+
+/// The same along these kinds of edges.
+fn packages(edges: &str, arguments: &str, format: &str) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args("tree --locked --edges normal,build --prefix none --format".split(' '));
+    cargo.args([
+        "tree", "--locked", "--edges", edges, "--prefix", "none", "--format",
+    ]);
     cargo.arg(format).args(arguments.split(' '));
     let output = cargo.current_dir(root()).output().expect("cargo starts");
     assert!(
@@ -414,6 +421,18 @@ fn the_benchmarks_share_the_build_of_the_server() {
     assert!(
         rebuilt.is_empty(),
         "bench gives these other features; add them in engine/Cargo.toml: {rebuilt:#?}"
+    );
+}
+
+#[test]
+fn the_tests_of_one_crate_share_the_build_of_the_workspace() {
+    let tested = |arguments| packages("normal,dev,no-proc-macro", arguments, "{p} {f}");
+    let (workspace, anchor) = (tested("--workspace"), tested("-p curia-features"));
+    let rebuilt = Vec::from_iter(anchor.difference(&workspace));
+    assert!(anchor.len() > 100);
+    assert!(
+        rebuilt.is_empty(),
+        "the workspace gives these more features; add them in engine/testing/features: {rebuilt:#?}"
     );
 }
 

@@ -1,9 +1,10 @@
 //! Verification: the simulator, fault injection on real servers, storage fault tests and history checkers.
 
-pub mod checker;
 pub mod commands;
 pub mod nemesis;
-#[cfg(feature = "simulation")]
-pub mod sim;
 pub mod soak;
 pub mod storage;
+
+pub use curia_checker as checker;
+#[cfg(feature = "simulation")]
+pub use curia_sim as sim;

@@ -25,7 +25,7 @@ use super::{
     server::{Server, Stage, place_of},
     world::World,
 };
-use crate::harness::quorum::quorum;
+use crate::quorum;
 
 /// Writes that are remembered, so that they can be lost.
 const REMEMBERED_WRITES: usize = 16;
@@ -48,7 +48,7 @@ pub struct Past {
 pub struct Pasts {
     order: u64,
     /// The server knows that all which was issued up to this place has ended.
-    heard: u64,
+    contact: u64,
     issued: VecDeque<(u64, Past)>,
     done: VecDeque<Past>,
 }
@@ -57,7 +57,7 @@ impl Pasts {
     /// The server takes a turn, and hears of the writes that have ended.
     pub fn turn(&mut self) {
         let under_way = self.issued.front();
-        self.heard = under_way.map_or(self.order, |(_, past)| past.issued - 1);
+        self.contact = under_way.map_or(self.order, |(_, past)| past.issued - 1);
     }
 
     /// A write with this token is issued over `before`.
@@ -68,7 +68,7 @@ impl Pasts {
             before,
             issued: self.order,
             completed: 0,
-            names: self.heard,
+            names: self.contact,
         };
         self.issued.push_back((token, past));
     }

@@ -1,6 +1,6 @@
 //! Checks session TTLs and lock-delays against the servers' state.
 //!
-//! [`checker::locks`](crate::verify::checker::locks) checks the responses that lockers received; this
+//! [`checker::locks`](curia_checker::locks) checks the responses that lockers received; this
 //! file checks the state. Whenever a server has applied more of the lockers' log than any server
 //! before, the live sessions and lock holders are recorded with the true time. At the end these records
 //! are compared with the log:
@@ -23,7 +23,7 @@ use super::{
     plan::MS,
     recorder::Broken,
 };
-use crate::verify::checker::locks::{LockCall, LockHistory};
+use curia_checker::locks::{LockCall, LockHistory};
 
 /// What turns and commits add to a session's life in a world without delays, ns.
 const TURNS_NS: u64 = 50 * MS;

@@ -24,7 +24,7 @@ use super::{
     recorder::Broken,
     world::World,
 };
-use crate::verify::checker::locks::{self, LockCall, LockHistory};
+use curia_checker::locks::{self, LockCall, LockHistory};
 
 /// Locks in each of the other shards. Their numbers follow those of the lockers' shard.
 const LOCKS_PER_SHARD: usize = 2;

@@ -25,7 +25,7 @@ use super::{
     workload::{Client, Mix, Wanted, registration},
     world::{Happening, Unanswered, World},
 };
-use crate::verify::checker::{Answer, Call, History, Operation, Row};
+use curia_checker::{Answer, Call, History, Operation, Row};
 
 /// Shortest and longest patience of a client, ns.
 const PATIENCE_NS: (u64, u64) = (300 * MS, 1500 * MS);
@@ -594,7 +594,7 @@ fn remember(client: &mut Client, call: &Call, answer: &Answer) {
             client.seen.remove(key);
         }
         (Call::Step(step), Answer::Done { ok: true, index }) => {
-            use crate::verify::checker::Step;
+            use curia_checker::Step;
             if let Step::Set { key, .. }
             | Step::Cas { key, .. }
             | Step::Acquire { key, .. }

@@ -21,7 +21,7 @@ use wire::{
 };
 
 use super::{plan::Plan, random::Draw};
-use crate::verify::checker::{Answer, Call, Row, Step};
+use curia_checker::{Answer, Call, Row, Step};
 
 /// The node that sessions belong to.
 pub const NODE: &str = "n";

@@ -34,7 +34,7 @@ use super::{
     workload::NODE,
     world::{Happening, World},
 };
-use crate::verify::checker::Answer;
+use curia_checker::Answer;
 
 /// Keys of each shard.
 const KEYS: u64 = 8;

@@ -14,7 +14,7 @@ use raft::eraftpb::{EntryType, Message, MessageType};
 use wire::{Index, PeerSet, PeerSetChange, ServerId, ShardId, Term};
 
 use super::{plan::SHARDS_MAX, recorder::Broken, replica_state::Seats, server::place_of};
-use crate::harness::quorum::quorum;
+use crate::quorum;
 
 /// A set of servers, one bit for each place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use super::{
     server::{Server, Stage, place_of},
     world::{Happening, World},
 };
-use crate::verify::checker::{Answer, History, indexed, indexed::Place, wgl};
+use curia_checker::{Answer, History, indexed, indexed::Place, wgl};
 
 /// Longest time with faults, ns of virtual time: what is left to be asked for is asked in peace.
 pub const FAULTS_NS_MAX: u64 = 12_000 * MS;
@@ -301,7 +301,7 @@ impl World {
             return Ok(());
         };
         let lockers = &self.lockers;
-        let told = self
+        let reported = self
             .check_lockers()
             .map_err(|why| format!("locks: {why}"))?;
         let recorded = self.recorder.shard(shard);
@@ -310,7 +310,7 @@ impl World {
         let held = self
             .tenure
             .verify(&lockers.history, &lockers.tickets, decided, calm_ns)?;
-        self.counts.locks += told as u64 + held;
+        self.counts.locks += reported as u64 + held;
         Ok(())
     }
 
@@ -378,7 +378,7 @@ fn search(history: &History, places: &[Place]) -> wgl::Verdict {
 #[cfg(test)]
 mod tests {
     use super::{super::world::Unanswered, *};
-    use crate::verify::checker::{Call, Operation, Step};
+    use curia_checker::{Call, Operation, Step};
 
     /// A request that is never answered fails the run, even if its client gives up.
     #[test]

@@ -68,7 +68,7 @@ pub struct Envelope {
     to: (usize, u32),
     message: PresenceMessage,
     /// For the checker: the agents whose heartbeats the sender was getting.
-    heard: Vec<usize>,
+    in_contact: Vec<usize>,
 }
 
 /// What one process keeps for its agents.
@@ -184,8 +184,8 @@ impl Leading {
     fn note_connected(&mut self, now_ns: u64) {
         let recent_ns = virtual_ns(SERVER_LOST_AFTER - TICK_MAX);
         let reports = self.accepted.values();
-        for (_, heard) in reports.filter(|(at_ns, _)| now_ns < at_ns + recent_ns) {
-            (heard.iter()).for_each(|agent| self.connected_ns[*agent] = Some(now_ns));
+        for (_, in_contact) in reports.filter(|(at_ns, _)| now_ns < at_ns + recent_ns) {
+            (in_contact.iter()).for_each(|agent| self.connected_ns[*agent] = Some(now_ns));
         }
     }
 
@@ -355,12 +355,12 @@ impl World {
     fn send_presence(&mut self, from: usize, to: usize, message: PresenceMessage) {
         let (now_ns, heard_ns) = (self.now_ns, self.agents().processes[from].heard_ns);
         let is_recent = |at_ns| now_ns <= at_ns + virtual_ns(HEARTBEAT_INTERVAL);
-        let heard = (0..AGENTS).filter(|agent| heard_ns[*agent].is_some_and(is_recent));
+        let in_contact = (0..AGENTS).filter(|agent| heard_ns[*agent].is_some_and(is_recent));
         let envelope = Box::new(Envelope {
             from: (from, self.servers[from].boot),
             to: (to, self.servers[to].boot),
             message: PresenceMessage::decode(&message.encode()).expect("it was just encoded"),
-            heard: heard.collect(),
+            in_contact: in_contact.collect(),
         });
         if from == to {
             return self.receive_presence(envelope);
@@ -391,7 +391,7 @@ impl World {
                 let answer = leading.liveness.report(ServerId(from as u64), &report);
                 leading.accepted.remove(&from);
                 if answer == PresenceMessage::Accepted {
-                    leading.accepted.insert(from, (now_ns, envelope.heard));
+                    leading.accepted.insert(from, (now_ns, envelope.in_contact));
                 }
                 self.send_presence(to, from, answer);
             }

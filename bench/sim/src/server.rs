@@ -28,7 +28,7 @@ use super::{
     random::{Digest, Draw},
     repair::Starting,
 };
-use crate::verify::checker::Row;
+use curia_checker::Row;
 
 /// Name of the simulated cluster.
 pub const CLUSTER: ClusterId = Uuid([9; 16]);

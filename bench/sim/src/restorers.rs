@@ -26,7 +26,7 @@ use super::{
     restore_model::{Entry, KEYS, Keys, Model, PIECES, Request, SESSIONS, Step, key_name},
     world::{Happening, World},
 };
-use crate::verify::checker::{Answer, Row};
+use curia_checker::{Answer, Row};
 
 /// How many there are.
 pub const RESTORERS: usize = 2;
@@ -108,11 +108,11 @@ impl Restorers {
     /// Holds answers and states against the log. Returns how many archives were restored.
     pub fn verify(&self, log: &Shard) -> Result<u64, Broken> {
         let mut decided = BTreeMap::new();
-        for (ticket, (request, told)) in &self.asked {
+        for (ticket, (request, reported)) in &self.asked {
             match log.decided(ticket.0) {
-                Some(index) => drop(decided.insert(index, (*request, *told))),
+                Some(index) => drop(decided.insert(index, (*request, *reported))),
                 // A leader that has not applied the feature level refuses a step without proposing it.
-                None if told.flatten().is_none() => {}
+                None if reported.flatten().is_none() => {}
                 None => {
                     return Err(format!(
                         "restores: {request:?} is answered, and not in the log"
@@ -123,15 +123,15 @@ impl Restorers {
         // One model for each way in which lock-delays may have ended since the last observed state.
         let (mut models, mut clock_ms) = (vec![Model::default()], 0);
         for index in (2..=log.last().0).map(Index) {
-            if let Some((request, told)) = decided.remove(&index) {
+            if let Some((request, reported)) = decided.remove(&index) {
                 let mut due = None;
                 models.retain_mut(|model| {
                     due = model.apply(index.0, clock_ms, request);
-                    told.is_none_or(|told| told == due)
+                    reported.is_none_or(|reported| reported == due)
                 });
                 if models.is_empty() {
                     return Err(format!(
-                        "restores: {request:?} at log index {index} is answered with {told:?}, not {due:?}"
+                        "restores: {request:?} at log index {index} is answered with {reported:?}, not {due:?}"
                     ));
                 }
             } else {
@@ -200,8 +200,8 @@ impl World {
         let (request, ticket) = *asked;
         let mut pause_ns_max = 4 * MS;
         if let Some(Answer::Done { ok, index }) = answer {
-            let told = Some(ok.then_some(index));
-            restorers.asked.insert(ticket, (request, told));
+            let reported = Some(ok.then_some(index));
+            restorers.asked.insert(ticket, (request, reported));
             match request {
                 Request::Step(_) if ok && next.number <= PIECES => next.number += 1,
                 Request::Step(_) => {

@@ -365,12 +365,14 @@ impl Model {
         index: u64,
     ) -> Option<bool> {
         let modify = self.index_of((key, value, session), index, last)?;
-        let told = self.known.create.get(&(key, value, session)).copied();
-        let create = match (state.rows[key].as_ref(), told) {
-            (None, Some(told)) if modify != 0 && modify != told => return None,
+        let reported = self.known.create.get(&(key, value, session)).copied();
+        let create = match (state.rows[key].as_ref(), reported) {
+            (None, Some(reported)) if modify != 0 && modify != reported => return None,
             (None, _) => modify,
-            (Some(row), Some(told)) if row.create != 0 && row.create != told => return None,
-            (Some(row), told) => told.unwrap_or(row.create),
+            (Some(row), Some(reported)) if row.create != 0 && row.create != reported => {
+                return None;
+            }
+            (Some(row), reported) => reported.unwrap_or(row.create),
         };
         state.rows[key] = Some(Held {
             value,
@@ -408,8 +410,8 @@ impl Model {
     /// what it tells cannot be behind `last`.
     fn index_of(&self, version: Version, index: u64, last: u64) -> Option<u64> {
         let modify = match (index, self.known.modify.get(&version).copied()) {
-            (0, told) => told.unwrap_or(0),
-            (index, Some(told)) if told != index => return None,
+            (0, reported) => reported.unwrap_or(0),
+            (index, Some(reported)) if reported != index => return None,
             (index, _) => index,
         };
         (modify == 0 || modify > last).then_some(modify)

@@ -40,7 +40,7 @@ pub struct Leases {
     answers: AHashMap<(usize, ShardId, u64), Answers>,
     /// When a follower last heard its leader, on its clock, in which term and since which start; by server
     /// and shard.
-    heard: Seats<Option<(u32, Term, u64)>>,
+    contacts: Seats<Option<(u32, Term, u64)>>,
     /// How often each server has ticked without standing still.
     ticks: [u64; PLACES_MAX],
     /// By leader and shard: its term and voters, and at which of its ticks it heard each server last.
@@ -59,7 +59,7 @@ impl Leases {
         Self {
             hold: plan.lease_holds,
             answers: AHashMap::default(),
-            heard: Seats::default(),
+            contacts: Seats::default(),
             ticks: [0; PLACES_MAX],
             words: Seats::default(),
         }
@@ -107,7 +107,7 @@ impl Leases {
                         up_ns / 1000
                     ));
                 }
-                match &self.heard[(at, shard)] {
+                match &self.contacts[(at, shard)] {
                     Some((boot, term, heard_ns))
                         if *boot == server.boot
                             && term.0 < message.term
@@ -129,14 +129,14 @@ impl Leases {
     /// A server follows somebody.
     pub fn follows(&mut self, shard: ShardId, at: usize, boot: u32, replica: &Replica) {
         if replica.leader().is_some() {
-            let heard = (boot, replica.term(), replica.last_contact_ns());
-            self.heard[(at, shard)] = Some(heard);
+            let contacts = (boot, replica.term(), replica.last_contact_ns());
+            self.contacts[(at, shard)] = Some(contacts);
         }
     }
 
     /// Messages reach a server.
     pub fn arrived(&mut self, shard: ShardId, from: usize, to: usize, messages: &[RaftEnvelope]) {
-        let Some((term, _, heard)) = &mut self.words[(to, shard)] else {
+        let Some((term, _, contacts)) = &mut self.words[(to, shard)] else {
             return;
         };
         let answers = messages.iter().filter(|envelope| {
@@ -147,7 +147,7 @@ impl Leases {
             )
         });
         if answers.into_iter().any(|it| it.message.term == term.0) {
-            heard[from] = self.ticks[to];
+            contacts[from] = self.ticks[to];
         }
     }
 
@@ -163,8 +163,9 @@ impl Leases {
             let (term, voters) = (replica.term(), chains.voters(*shard, at));
             let words = &mut self.words[(at, *shard)];
             words.take_if(|(then, among, _)| (*then, *among) != (term, voters));
-            let (_, _, heard) = words.get_or_insert((term, voters, [now; PLACES_MAX]));
-            if !voters.has_quorum(|other| other == at || now - heard[other] <= UNHEARD_TICKS_MAX) {
+            let (_, _, contacts) = words.get_or_insert((term, voters, [now; PLACES_MAX]));
+            if !voters.has_quorum(|other| other == at || now - contacts[other] <= UNHEARD_TICKS_MAX)
+            {
                 return Err(format!(
                     "shard {shard}: leader {at} of term {term} leads on, and has not heard a quorum for over {UNHEARD_TICKS_MAX} ticks"
                 ));

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::verify::checker::{Row, Step};
+use crate::{Row, Step};
 
 /// The state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

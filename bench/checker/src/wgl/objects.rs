@@ -383,8 +383,8 @@ impl Builder {
                 "{key} was shown changed before it was made: {row:?}"
             ));
         }
-        let told = self.known.create.insert(version, row.create_index);
-        if let Some(other) = told.filter(|other| *other != row.create_index) {
+        let reported = self.known.create.insert(version, row.create_index);
+        if let Some(other) = reported.filter(|other| *other != row.create_index) {
             return Err(format!(
                 "{key} was shown with the value {:?}, made at the indexes {other} and {}",
                 row.value, row.create_index

@@ -38,7 +38,7 @@ struct Observed {
     /// The index of the newest peer set that was committed then.
     peers_index: Index,
     /// The servers that have answered.
-    heard: BTreeSet<ServerId>,
+    responders: BTreeSet<ServerId>,
 }
 
 impl Starting {
@@ -142,7 +142,7 @@ impl World {
         starting.repair = Some(Observed {
             newest: self.recorder.shard(shard).newest_term(),
             peers_index: self.chains.newest(shard).index,
-            heard: BTreeSet::new(),
+            responders: BTreeSet::new(),
         });
         if !std::mem::replace(&mut starting.has_rounds, true) {
             let round = Happening::Round(at, boot);
@@ -194,7 +194,7 @@ impl World {
             && starting.startup.repair().is_some_and(|it| it.0 == *shard)
             && let Some(observed) = &mut starting.repair
         {
-            observed.heard.insert(*from);
+            observed.responders.insert(*from);
         }
         let is_answer = matches!(
             event,
@@ -235,7 +235,7 @@ impl World {
         let followed = repair.leader().map(|(_, term)| term);
         let mut voters = repair.peers().voters().map(|voter| voter.raft_id);
         // The first rule of `curia_shard::repair::votes`: one who is silent may know of a later leader.
-        if followed.is_some() && !voters.all(|id| id == own || observed.heard.contains(&id)) {
+        if followed.is_some() && !voters.all(|id| id == own || observed.responders.contains(&id)) {
             return Err(format!(
                 "shard {shard}: server {at} takes the log of a leader before all voters have answered"
             ));

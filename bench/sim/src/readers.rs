@@ -31,7 +31,7 @@ use super::{
     workload::row,
     world::{Happening, World},
 };
-use crate::verify::checker::{History, Row, indexed::Version};
+use curia_checker::{History, Row, indexed::Version};
 
 /// Prefixes that are read: of all keys, of some, of one and its like.
 const PREFIXES: [&str; 4] = ["", "p0/", "p1/", "p2/k2"];
@@ -207,15 +207,15 @@ impl Readers {
             if reader.shard != shard {
                 continue;
             }
-            let told =
+            let reported =
                 |why: String| format!("shard {shard}: reader {at} of {:?}: {why}", reader.prefix);
             // Where clocks jump deletions are forgotten early, and with them the index of a listing.
             for listing in reader.listings.iter().filter(|_| self.even) {
-                same_listing(listing, reader.prefix).map_err(told)?;
+                same_listing(listing, reader.prefix).map_err(reported)?;
             }
             for round in &reader.rounds {
-                same_rows(&round.rows, versions, reader.prefix, round.began).map_err(told)?;
-                same_changes(round, versions, reader.prefix).map_err(told)?;
+                same_rows(&round.rows, versions, reader.prefix, round.began).map_err(reported)?;
+                same_changes(round, versions, reader.prefix).map_err(reported)?;
                 judged += round.changes.len() as u64;
             }
             judged += (reader.listings.len() + reader.rounds.len()) as u64;
@@ -226,7 +226,7 @@ impl Readers {
 
 /// The greatest index that any client knew of, from when on.
 fn known(history: &History) -> Vec<(u64, u64)> {
-    use crate::verify::checker::{Answer, Call};
+    use curia_checker::{Answer, Call};
     let answers = history.operations.iter().filter_map(|operation| {
         let (at_ns, answer) = operation.answer.as_ref()?;
         let index = match (answer, &operation.call) {
@@ -273,16 +273,16 @@ fn words(row: Option<&Row>) -> String {
 }
 
 fn same_rows(rows: &[KvRow], versions: &Versions, prefix: &str, index: u64) -> Result<(), String> {
-    let told = rows
+    let reported = rows
         .iter()
-        .map(|told| (text(told.key()), row(told.as_ref(), true)));
-    let told: BTreeMap<String, Row> = told.collect();
+        .map(|reported| (text(reported.key()), row(reported.as_ref(), true)));
+    let reported: BTreeMap<String, Row> = reported.collect();
     let under = versions.iter().filter(|(key, _)| key.starts_with(prefix));
     let should = under.filter_map(|(key, versions)| Some((key, held(versions, index)?)));
     let should: BTreeMap<&String, &Row> = should.collect();
-    let keys = told.keys().chain(should.keys().copied());
+    let keys = reported.keys().chain(should.keys().copied());
     for key in keys {
-        let (is, should) = (told.get(key), should.get(key).copied());
+        let (is, should) = (reported.get(key), should.get(key).copied());
         if is != should {
             let versions = versions.get(key).map_or(&[][..], |versions| versions);
             let behind = versions.partition_point(|version| version.index <= index);
@@ -330,26 +330,26 @@ fn same_changes(round: &Round, versions: &Versions, prefix: &str) -> Result<(), 
             .map(move |version| ((version.index, key.as_str()), version.row.as_ref()))
     });
     let should: BTreeMap<(u64, &str), Option<&Row>> = should.collect();
-    let mut told: BTreeMap<(u64, String), Option<Row>> = BTreeMap::new();
+    let mut reported: BTreeMap<(u64, String), Option<Row>> = BTreeMap::new();
     for change in &round.changes {
         let (index, key) = (change.at.index.0, text(&change.row.key));
         match change.op {
             _ if index > last => break,
-            ChangeOp::Delete => drop(told.insert((index, key), None)),
+            ChangeOp::Delete => drop(reported.insert((index, key), None)),
             ChangeOp::DeleteTree => {
                 let at_index = should.range((index, "")..(index + 1, ""));
                 let gone = at_index.filter(|((_, gone), _)| gone.starts_with(&key));
-                told.extend(gone.map(|((_, gone), _)| ((index, (*gone).to_owned()), None)));
+                reported.extend(gone.map(|((_, gone), _)| ((index, (*gone).to_owned()), None)));
             }
             _ => {
-                let told_row = row(change.row.borrow(), true);
-                told.insert((index, key), Some(told_row));
+                let reported_row = row(change.row.borrow(), true);
+                reported.insert((index, key), Some(reported_row));
             }
         }
     }
     for ((index, key), should) in &should {
         let should = *should;
-        match told.remove(&(*index, (*key).to_owned())) {
+        match reported.remove(&(*index, (*key).to_owned())) {
             Some(is) if is.as_ref() == should => {}
             Some(is) => {
                 return Err(format!(
@@ -366,11 +366,11 @@ fn same_changes(round: &Round, versions: &Versions, prefix: &str) -> Result<(), 
             }
         }
     }
-    match told.pop_first() {
+    match reported.pop_first() {
         None => Ok(()),
-        Some(((index, key), told)) => Err(format!(
+        Some(((index, key), reported)) => Err(format!(
             "{key} was told to have become {} at index {index}, which is not in the log",
-            words(told.as_ref())
+            words(reported.as_ref())
         )),
     }
 }
@@ -471,13 +471,13 @@ impl Reader {
         Ok(())
     }
 
-    fn take_changes(&mut self, told: KvChanges) -> Result<(), Broken> {
-        if told.gone {
+    fn take_changes(&mut self, reported: KvChanges) -> Result<(), Broken> {
+        if reported.gone {
             self.goes_on = false;
             return Ok(());
         }
         let round = self.rounds.last_mut().expect("it asked from a cursor");
-        for change in told.changes {
+        for change in reported.changes {
             if change.at <= round.next {
                 return Err(format!(
                     "a follower of {:?} is told {:?} after {:?}",
@@ -487,13 +487,13 @@ impl Reader {
             round.next = change.at;
             round.changes.push(change);
         }
-        if told.next < round.next {
+        if reported.next < round.next {
             return Err(format!(
                 "a follower of {:?} is to go on from {:?}, and was told up to {:?}",
-                self.prefix, told.next, round.next
+                self.prefix, reported.next, round.next
             ));
         }
-        round.next = told.next;
+        round.next = reported.next;
         Ok(())
     }
 }

@@ -100,9 +100,9 @@ pub fn verify(history: &History, rules: &Rules) -> Verdict {
         match end {
             End::Explained => {}
             End::Impossible => {
-                let told = search.describe(history);
+                let reported = search.describe(history);
                 verdict.violations.push(format!(
-                    "{keys}: no order explains what was answered\n{told}"
+                    "{keys}: no order explains what was answered\n{reported}"
                 ));
             }
             End::OutOfMemory => verdict.undecided.push(format!(

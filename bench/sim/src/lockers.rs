@@ -5,7 +5,7 @@
 //! acquires and releases contended locks, renews in time or too late, and occasionally goes silent and
 //! starts over. Lockers stop with the other clients; the sessions they leave behind must expire.
 //!
-//! [`checker::locks`](crate::verify::checker::locks) checks the responses they received, and
+//! [`checker::locks`](curia_checker::locks) checks the responses they received, and
 //! [`session_checks`](super::session_checks) checks the servers' state.
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use super::{
     workload::NODE,
     world::{Happening, World},
 };
-use crate::verify::checker::{
+use curia_checker::{
     Answer,
     locks::{LockAnswer, LockCall, LockHistory, LockOperation, Terms},
 };

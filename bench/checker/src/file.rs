@@ -20,7 +20,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{History, Operation};
-use crate::{Context, Error, Result};
+use curia_harness::{Context, Error, Result};
 
 const FORMAT: &str = "curia-history";
 const VERSION: u32 = 1;
