@@ -337,7 +337,7 @@ fn a_client_without_servers_revives_no_token() {
     client.wait_for_log("a cached token no longer exists");
     assert!(delete(&dc1[0], &revoked.path, ROOT).is_true());
     until(403, "ACL not found", || local(client, &revoked));
-    rows.check("client, attached", client, &revoked, &valid);
+    rows.check("client agent, attached", client, &revoked, &valid);
 
     // The outage begins before the server announces these two.
     assert!(delete(&dc1[0], &forwarded.path, ROOT).is_true());
@@ -347,7 +347,7 @@ fn a_client_without_servers_revives_no_token() {
     until(500, "No known Consul servers", || {
         get(client, "/v1/kv/k", ROOT)
     });
-    rows.check("client, cut off", client, &revoked, &valid);
+    rows.check("client agent, cut off", client, &revoked, &valid);
     for token in [&of_dns, &forwarded, &deleted_here] {
         assert_eq!(said(&local(client, token)), (403, "ACL not found".into()));
     }
@@ -360,6 +360,6 @@ fn a_client_without_servers_revives_no_token() {
         check(answer.is_ok(), || format!("{answer:?}"))
     });
     until(500, "No known Consul servers", || local(client, &valid));
-    rows.check("client, restarted", client, &revoked, &valid);
+    rows.check("client agent, restarted", client, &revoked, &valid);
     rows.are_all(is_of_client);
 }

@@ -57,14 +57,17 @@ fn an_explanation_has_the_deciding_rule_and_agrees_with_the_tokens_requests() {
         ("mesh", "", Some(r#"operator = "read""#), &of_app),
     ];
     for (resource, name, rule, sources) in cases {
-        let told = explain(resource, name);
-        assert_eq!((told["Rule"].as_str(), &told["Sources"]), (rule, sources));
-        assert_eq!(told["DefaultPolicy"], "deny");
+        let reported = explain(resource, name);
+        assert_eq!(
+            (reported["Rule"].as_str(), &reported["Sources"]),
+            (rule, sources)
+        );
+        assert_eq!(reported["DefaultPolicy"], "deny");
         if resource == "key" {
             let path = format!("/v1/kv/{name}");
             let read = get(server, &path, secret).status != 403;
             let write = put(server, &path, secret, "").status != 403;
-            assert_eq!(told["Allowed"], json!({"read": read, "write": write}));
+            assert_eq!(reported["Allowed"], json!({"read": read, "write": write}));
         }
     }
 }

@@ -391,7 +391,7 @@ fn a_second_process_on_the_same_directory_or_port_is_refused_by_name() {
 }
 
 #[test]
-fn a_server_that_waits_for_others_stops_when_told() {
+fn a_server_that_waits_for_others_stops_on_a_signal() {
     let mut group = Group::new(3, &[]);
     group[0].start();
     group[0].wait_for_log("no cluster yet");

@@ -105,13 +105,13 @@ fn the_log_is_read_along_more_finely_than_the_server_keeps_it() {
     server.wait_for_log("configuration reloaded");
     assert!(!server.log_text().contains("event_name="));
     server.signal(libc::SIGTERM);
-    let mut told = String::new();
+    let mut reported = String::new();
     while let Some(chunk) = coarse.chunk() {
-        told += &chunk;
+        reported += &chunk;
     }
     assert!(
-        !told.contains("[DEBUG]") && !told.contains("[INFO]"),
-        "{told}"
+        !reported.contains("[DEBUG]") && !reported.contains("[INFO]"),
+        "{reported}"
     );
 }
 

@@ -316,11 +316,11 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
 #[test]
 fn user_events_reach_all_servers_and_their_blocking_queries() {
     let group = Group::formed(3, &["-set=performance.raft_multiplier=1", "-executors=2"]);
-    let heard = |at: usize, path: &str| get(&group, at, path);
-    let list = heard(2, "/v1/event/list").unwrap();
+    let received = |at: usize, path: &str| get(&group, at, path);
+    let list = received(2, "/v1/event/list").unwrap();
     assert_eq!(list, json!([]));
     let fired = std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| heard(2, "/v1/event/list?index=1&wait=1m"));
+        let waiting = scope.spawn(|| received(2, "/v1/event/list?index=1&wait=1m"));
         wait_for("it waits", || {
             let waits = group[2].metric("curia.http.requests_waiting");
             check(waits == 1.0, || waits.to_string())
@@ -330,18 +330,18 @@ fn user_events_reach_all_servers_and_their_blocking_queries() {
             .put("/v1/event/fire/deploy", b"v2")
             .unwrap()
             .json();
-        let heard = waiting.join().unwrap().unwrap();
-        assert_eq!(heard[0]["ID"], fired["ID"]);
+        let received = waiting.join().unwrap().unwrap();
+        assert_eq!(received[0]["ID"], fired["ID"]);
         fired
     });
     for at in 0..3 {
         wait_for("every server hears it once", || {
-            let list = heard(at, "/v1/event/list?name=deploy")?;
+            let list = received(at, "/v1/event/list?name=deploy")?;
             check(list.as_array().is_some_and(|list| list.len() == 1), || {
                 list.to_string()
             })
         });
-        let list = heard(at, "/v1/event/list").unwrap();
+        let list = received(at, "/v1/event/list").unwrap();
         assert_eq!(
             (&list[0]["ID"], &list[0]["Payload"]),
             (&fired["ID"], &json!("djI="))

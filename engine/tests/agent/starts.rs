@@ -244,15 +244,15 @@ fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
         assert_eq!(http.get(&path).unwrap().status, 200);
     }
 
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for line in output.lines().map_while(Result::ok) {
             if line.contains("lines were dropped here") {
-                let _ = tell.send(line);
+                let _ = sender.send(line);
             }
         }
     });
-    let gap = told
+    let gap = receiver
         .recv_timeout(PATIENCE)
         .expect("it says what is missing");
     assert!(gap.contains(": dropped_count="), "{gap}");

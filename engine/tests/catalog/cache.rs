@@ -49,9 +49,9 @@ fn tokens_with_different_rights_never_see_each_others_results() {
         assert_eq!(nodes(server, WEB, second), ["b"]);
         assert!(nodes(server, WEB, "").is_empty());
     }
-    for (token, told) in [(first, "true"), (ROOT, "")] {
+    for (token, reported) in [(first, "true"), (ROOT, "")] {
         let answer = get(server, WEB, token);
-        assert_eq!(answer.header("x-consul-results-filtered-by-acls"), told);
+        assert_eq!(answer.header("x-consul-results-filtered-by-acls"), reported);
     }
 
     let changed = json!({"Name": "first", "Rules": may_read("c")}).to_string();

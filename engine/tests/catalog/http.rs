@@ -80,8 +80,8 @@ fn wait_for_own_node(server: &Server) {
     wait_for("the server is in its catalog", || {
         let found = get(server, "/v1/health/service/consul").json();
         let alive = found[0]["Checks"][0]["Status"] == "passing";
-        let told = found[0]["Node"]["TaggedAddresses"]["lan_ipv4"].is_string();
-        check(alive && told, || found.to_string())
+        let reported = found[0]["Node"]["TaggedAddresses"]["lan_ipv4"].is_string();
+        check(alive && reported, || found.to_string())
     });
 }
 

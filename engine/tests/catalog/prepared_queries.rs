@@ -521,9 +521,9 @@ fn queries_are_waited_for_and_die_with_their_session() {
         NONE,
         named("new", "web").to_string(),
     );
-    let heard = of_other.join().expect("an answer");
-    assert_eq!(heard.json()[0]["Name"], "new");
-    assert_eq!(index(&heard), index(&changed));
+    let received = of_other.join().expect("an answer");
+    assert_eq!(received.json()[0]["Name"], "new");
+    assert_eq!(index(&received), index(&changed));
     assert_eq!(index(&of_list.join().expect("an answer")), index(&changed));
     waiters(1);
     assert_eq!(server.metric("curia.waiters_woken"), before + 2.0);

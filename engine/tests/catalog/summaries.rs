@@ -55,7 +55,7 @@ fn summaries_count_only_what_the_token_may_read() {
     register(server, "host-b", json!({"Service": {"Service": "web"}}));
     register(server, "host-c", json!({}));
 
-    let (web, told) = rows(server, "services", ROOT, "Name", "web");
+    let (web, reported) = rows(server, "services", ROOT, "Name", "web");
     let expected = json!({
         "Name": "web", "Datacenter": "dc1", "Tags": ["v1", "w1", "w2"], "ExternalSources": ["nomad"],
         "Nodes": ["host-a", "host-a", "host-b"], "InstanceCount": 3,
@@ -63,7 +63,7 @@ fn summaries_count_only_what_the_token_may_read() {
         "InstancesPassing": 1, "InstancesWarning": 1, "InstancesCritical": 1,
         "FailingCheck": {"Node": "host-b", "Name": "alive", "Output": ""},
     });
-    assert_eq!((web, &*told), (vec![expected], ""));
+    assert_eq!((web, &*reported), (vec![expected], ""));
     let (hosts, _) = rows(server, "nodes?brief", ROOT, "Node", "host");
     let checks = Vec::from_iter(hosts.iter().map(|it| counts(it, "Checks")));
     assert_eq!(checks, [[2, 1, 1], [0, 0, 1], [0, 0, 0]]);
@@ -77,13 +77,13 @@ fn summaries_count_only_what_the_token_may_read() {
 
     let rules = r#"node "host-a" { policy = "read" } service "web" { policy = "read" }"#;
     let token = bearer(server, "some", rules);
-    let (services, told) = rows(server, "services?brief", &token, "Name", "");
-    assert_eq!((services.len(), &*told), (1, "true"));
+    let (services, reported) = rows(server, "services?brief", &token, "Name", "");
+    assert_eq!((services.len(), &*reported), (1, "true"));
     assert_eq!(counts(&services[0], "Instances"), [1, 1, 0]);
     assert_eq!(services[0]["FailingCheck"]["Output"], "w2");
     assert_eq!(services[0].get("Nodes"), None);
-    let (hosts, told) = rows(server, "nodes?brief", &token, "Node", "");
-    assert_eq!((hosts.len(), &*told), (1, "true"));
+    let (hosts, reported) = rows(server, "nodes?brief", &token, "Node", "");
+    assert_eq!((hosts.len(), &*reported), (1, "true"));
     assert_eq!(counts(&hosts[0], "Checks"), [2, 1, 0]);
     for path in ["services", "nodes", "nodes?brief"] {
         let text = get(server, &format!("/v1/internal/ui/{path}"), &token).text();
@@ -117,12 +117,12 @@ fn lists_of_many_slices_are_complete() {
     for (token, hidden) in [(ROOT, ""), (&token, "true")] {
         let (services, _) = rows(server, "services", token, "Name", "svc");
         assert_eq!(services.len(), NODES * EACH);
-        let (hosts, told) = rows(server, "nodes", token, "Node", "host");
+        let (hosts, reported) = rows(server, "nodes", token, "Node", "host");
         let lengths = hosts
             .iter()
             .map(|it| it["Services"].as_array().unwrap().len());
         assert_eq!(
-            (Vec::from_iter(lengths), &*told),
+            (Vec::from_iter(lengths), &*reported),
             (vec![EACH; NODES], hidden)
         );
         let (hosts, _) = rows(server, "nodes?brief", token, "Node", "host");

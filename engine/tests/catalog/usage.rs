@@ -179,9 +179,12 @@ fn counts_are_waited_for() {
     });
     assert_eq!(server.metric("curia.waiters_woken"), woken);
     register(server, json!({"ID": "w2", "Service": "web"}));
-    let heard = waiter.join().expect("the client ends with an answer");
-    assert!(index(&heard) > before);
-    assert_eq!(heard.json()["Usage"]["dc1"]["BillableServiceInstances"], 2);
+    let received = waiter.join().expect("the client ends with an answer");
+    assert!(index(&received) > before);
+    assert_eq!(
+        received.json()["Usage"]["dc1"]["BillableServiceInstances"],
+        2
+    );
     // Alerts written for Consul depend on these gauges.
     let session = put(server, "/v1/session/create", "", r#"{"TTL": "60s"}"#);
     assert_eq!(session.status, 200, "{}", session.text());

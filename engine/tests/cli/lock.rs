@@ -210,11 +210,11 @@ fn a_semaphore_has_as_many_slots_as_it_says() {
 #[test]
 fn a_lost_lock_ends_the_child_and_all_it_started() {
     let dev = Dev::start();
-    let told = dev.dir().join("told");
+    let reported = dev.dir().join("told");
     // A grandchild that takes its time to tidy up after the shell that started it is gone.
     let script = format!(
-        "sh -c 'trap \"echo tidied > {told}; exit\" TERM; {curia} kv put runs/it yes; while :; do sleep 0.05; done' & wait",
-        told = told.display(),
+        "sh -c 'trap \"echo tidied > {reported}; exit\" TERM; {curia} kv put runs/it yes; while :; do sleep 0.05; done' & wait",
+        reported = reported.display(),
         curia = env!("CARGO_BIN_EXE_curia"),
     );
     let mut lock = dev.start_command("lock", &["lock", "-verbose", "p", &script]);
@@ -230,7 +230,7 @@ fn a_lost_lock_ends_the_child_and_all_it_started() {
         said.ends_with("Lock lost: it is no longer held by this session (lock p/.lock)\n"),
         "{said}"
     );
-    assert_eq!(read(&told), "tidied\n");
+    assert_eq!(read(&reported), "tidied\n");
 }
 
 #[test]
@@ -289,10 +289,10 @@ fn one_that_waits_can_be_stopped() {
 #[test]
 fn a_holder_that_is_killed_loses_the_lock_after_ttl_and_lock_delay() {
     let dev = Dev::start();
-    let told = dev.dir().join("told");
+    let reported = dev.dir().join("told");
     let script = format!(
-        "trap 'echo orphaned > {told}; exit' TERM; {curia} kv put runs/first yes; while :; do sleep 0.05; done",
-        told = told.display(),
+        "trap 'echo orphaned > {reported}; exit' TERM; {curia} kv put runs/first yes; while :; do sleep 0.05; done",
+        reported = reported.display(),
         curia = env!("CARGO_BIN_EXE_curia"),
     );
     let mut first = dev.start_command("first", &["lock", "p", &script]);
@@ -302,7 +302,7 @@ fn a_holder_that_is_killed_loses_the_lock_after_ttl_and_lock_delay() {
     first.signal(libc::SIGKILL);
     assert_eq!(first.wait().0.signal(), Some(libc::SIGKILL));
     wait_for("the orphan's end", || {
-        let text = read(&told);
+        let text = read(&reported);
         check(text == "orphaned\n", || text)
     });
     assert_eq!(

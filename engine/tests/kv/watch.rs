@@ -198,7 +198,7 @@ fn wander(
     target: &str,
     until: &AtomicU64,
 ) -> (Vec<Event>, usize) {
-    let (mut told, mut id, mut streams) = (Vec::new(), String::new(), 0);
+    let (mut reported, mut id, mut streams) = (Vec::new(), String::new(), 0);
     for at in first.. {
         let Ok(mut watch) = Watch::try_open(servers[at % servers.len()], target, &id) else {
             sleep(Duration::from_millis(20));
@@ -210,14 +210,14 @@ fn wander(
                 .as_u64()
                 .or(event.data["ModifyIndex"].as_u64());
             match event.name.as_str() {
-                "change" => told.push(event.clone()),
+                "change" => reported.push(event.clone()),
                 "progress" => {}
                 other => panic!("{other} from an unbroken history: {event:?}"),
             }
             id = event.id.expect("each event here has an id");
             let until = until.load(Ordering::Relaxed);
             if until > 0 && index >= Some(until) {
-                return (told, streams);
+                return (reported, streams);
             }
         }
     }
@@ -274,10 +274,10 @@ fn watches_miss_nothing_and_repeat_nothing_whoever_is_killed() {
     assert!(expected.len() > 500, "the test tests little");
     let mut streams = 0;
     for wanderer in wanderers {
-        let (told, moved) = wanderer.finish(end);
-        let told: Vec<_> = told.iter().map(Event::what).collect();
-        assert_eq!(told.len(), expected.len());
-        assert!(told == expected, "the same changes in the same order");
+        let (reported, moved) = wanderer.finish(end);
+        let reported: Vec<_> = reported.iter().map(Event::what).collect();
+        assert_eq!(reported.len(), expected.len());
+        assert!(reported == expected, "the same changes in the same order");
         streams += moved;
     }
     assert!(streams > 3, "{streams} streams: nobody was cut off");
@@ -377,17 +377,17 @@ fn a_slow_watcher_costs_nobody_anything_and_is_reset() {
         put(server, &format!("big/{}", n % 4), value);
         assert!(metric(server, "curia.history.bytes") <= 1_048_576.0);
     }
-    let mut told = 0;
+    let mut reported = 0;
     let last = loop {
         let event = slow.news();
         if event.name == "reset" {
             break event;
         }
-        told += 1;
+        reported += 1;
     };
     assert!(
-        told < 60,
-        "it was told all {told} of them: the test tests nothing"
+        reported < 60,
+        "it was told all {reported} of them: the test tests nothing"
     );
     assert!(
         last.data["Reason"]
@@ -529,7 +529,7 @@ fn a_watch_reports_locks_and_releases() {
     put(server, &format!("lock/c?acquire={deletes}"), "1");
     destroy(&releases);
     destroy(&deletes);
-    let told: Vec<String> = (0..6)
+    let reported: Vec<String> = (0..6)
         .map(|_| {
             let event = watch.news();
             let (op, key, _) = event.what();
@@ -542,7 +542,7 @@ fn a_watch_reports_locks_and_releases() {
         })
         .collect();
     assert_eq!(
-        told,
+        reported,
         [
             "lock lock/a by the one",
             "unlock lock/a",

@@ -96,11 +96,11 @@ fn a_server_is_reached_if_its_ca_is_trusted() {
     );
 
     let plain = format!("https://{}", server.address);
-    let told = ask(
+    let reported = ask(
         &[("CONSUL_HTTP_SSL_VERIFY", "false")],
         &["-http-addr", &plain],
     );
-    fails(&told, "use http://HOST:PORT");
+    fails(&reported, "use http://HOST:PORT");
 }
 
 /// `-client-cert` and `-tls-server-name` take effect.

@@ -373,7 +373,7 @@ fn the_environment_is_consuls() {
         });
     }
 
-    let heard = std::thread::spawn(move || {
+    let received = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         let mut request = [0; 1024];
         let read = stream.read(&mut request).unwrap();
@@ -395,7 +395,7 @@ fn the_environment_is_consuls() {
         &curia_with(&env, "", &["kv", "get", "-http-addr=", "a"]),
         "Error! No key exists at: a",
     );
-    let request = heard.join().unwrap();
+    let request = received.join().unwrap();
     for part in [
         "get /v1/kv/a?ns=team%201 ",
         "x-consul-token: secret",

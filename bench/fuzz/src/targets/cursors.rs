@@ -53,7 +53,7 @@ pub fn run(data: &[u8]) {
     );
     rows_follow(&fsm, &whole);
     for history in [&all, &short] {
-        let Some(told) = changes_since(history, prefix, asked, applied) else {
+        let Some(reported) = changes_since(history, prefix, asked, applied) else {
             assert!(std::ptr::eq(history, &short), "the whole history forgot");
             continue;
         };
@@ -62,7 +62,7 @@ pub fn run(data: &[u8]) {
             .filter(|change| change.at > asked)
             .filter_map(|change| as_watched(change, prefix))
             .collect();
-        assert_eq!(told, expected, "behind {asked:?} of {prefix:?}");
+        assert_eq!(reported, expected, "behind {asked:?} of {prefix:?}");
     }
     for change in &whole {
         let before = whole.iter().filter(|other| other.at <= change.at).count();
@@ -78,7 +78,7 @@ fn changes_since(
     mut after: Cursor,
     applied: Index,
 ) -> Option<Vec<KvChange>> {
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     loop {
         let answer = history.since(prefix, after, applied).to_wire();
         if answer.gone {
@@ -89,10 +89,10 @@ fn changes_since(
             answer.caught_up || answer.next > after,
             "an answer that leads nowhere"
         );
-        told.extend(answer.changes);
+        reported.extend(answer.changes);
         after = answer.next;
         if answer.caught_up {
-            return Some(told);
+            return Some(reported);
         }
     }
 }

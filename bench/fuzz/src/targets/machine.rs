@@ -41,7 +41,7 @@ pub(super) fn check(
 ) {
     let (mut one_by_one, mut in_runs, mut replaced) = (Fsm::new(), Fsm::new(), Fsm::new());
     let mut outcomes = [const { Vec::<Outcome>::new() }; 3];
-    let mut told = vec![(Index(0), None); questions.len()];
+    let mut reported = vec![(Index(0), None); questions.len()];
     for entry in script {
         apply(
             &mut one_by_one,
@@ -53,7 +53,7 @@ pub(super) fn check(
             let loaded = load(&snapshot(&replaced), 7);
             replaced.replace(loaded);
         }
-        for (question, (before, answer)) in questions.iter().zip(&mut told) {
+        for (question, (before, answer)) in questions.iter().zip(&mut reported) {
             let tables = one_by_one.store().tables();
             let now = question.index(tables);
             assert!(now >= *before, "{question:?}: {before:?}, then {now:?}");

@@ -52,10 +52,18 @@ pub fn run(data: &[u8]) {
                 .iter()
                 .any(|name| reference.allows(*resource, name, wanted))
         };
-        let told = authorizer.may_read_all(*resource);
-        assert_eq!(told, all(Access::Read), "all {resource:?}: {policies:?}");
-        let told = authorizer.may_write_any(*resource);
-        assert_eq!(told, any(Access::Write), "any {resource:?}: {policies:?}");
+        let reported = authorizer.may_read_all(*resource);
+        assert_eq!(
+            reported,
+            all(Access::Read),
+            "all {resource:?}: {policies:?}"
+        );
+        let reported = authorizer.may_write_any(*resource);
+        assert_eq!(
+            reported,
+            any(Access::Write),
+            "any {resource:?}: {policies:?}"
+        );
     }
     for prefix in names
         .iter()
@@ -63,15 +71,15 @@ pub fn run(data: &[u8]) {
     {
         let under = || names.iter().filter(|name| name.starts_with(prefix));
         let may = |name: &&String, wanted| reference.allows(Resource::Key, name, wanted);
-        let told = authorizer.may_write_prefix(prefix.as_bytes());
+        let reported = authorizer.may_write_prefix(prefix.as_bytes());
         let right = under().all(|name| may(&name, Access::Write));
-        assert_eq!(told, right, "write under {prefix:?}: {policies:?}");
-        let told = authorizer.may_read_prefix(prefix.as_bytes());
+        assert_eq!(reported, right, "write under {prefix:?}: {policies:?}");
+        let reported = authorizer.may_read_prefix(prefix.as_bytes());
         let right = under().all(|name| may(&name, Access::Read));
-        assert_eq!(told, right, "read under {prefix:?}: {policies:?}");
-        let told = authorizer.may_read_some(prefix.as_bytes());
+        assert_eq!(reported, right, "read under {prefix:?}: {policies:?}");
+        let reported = authorizer.may_read_some(prefix.as_bytes());
         let right = under().any(|name| may(&name, Access::Read));
-        assert_eq!(told, right, "some under {prefix:?}: {policies:?}");
+        assert_eq!(reported, right, "some under {prefix:?}: {policies:?}");
     }
 }
 

@@ -85,8 +85,8 @@ mod tests {
                 "the file has a UTF-16 byte-order mark but",
             ),
         ] {
-            let told = decode(bytes).unwrap_err();
-            assert!(told.starts_with(why), "{told}");
+            let reported = decode(bytes).unwrap_err();
+            assert!(reported.starts_with(why), "{reported}");
         }
     }
 }

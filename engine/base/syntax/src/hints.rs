@@ -53,8 +53,8 @@ mod tests {
             ("{\"a\": 1,}", "trailing comma at line 1 column 9"),
         ] {
             let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
-            let told = json_error(text, &error);
-            assert!(told.ends_with(end), "{text}: {told}");
+            let reported = json_error(text, &error);
+            assert!(reported.ends_with(end), "{text}: {reported}");
         }
     }
 }

@@ -124,12 +124,12 @@ impl Confirmation {
     fn refusal(&self) -> Error {
         let NamedAgent { host, port, .. } = &self.agent;
         let port = port.as_deref().unwrap_or("80");
-        let told = match self.peers.is_empty() {
+        let reported = match self.peers.is_empty() {
             true => "does not tell its servers over plain HTTP".to_owned(),
             false => format!("has the servers {}", self.peers.join(",")),
         };
         Error::Invalid(format!(
-            "CONSUL_HTTP_ADDR names the agent at port {port} of {host}, which {told}, so port {SERVER_PORT} of that \
+            "CONSUL_HTTP_ADDR names the agent at port {port} of {host}, which {reported}, so port {SERVER_PORT} of that \
              host may be another cluster's: set CURIA_SERVERS to the servers' addresses"
         ))
     }

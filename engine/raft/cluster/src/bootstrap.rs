@@ -587,14 +587,14 @@ mod tests {
         let mut answer = hello(2, 3);
         answer.members = knows.known(late);
         assert_eq!(answer.members[0].raft_id, ServerId(4));
-        let told = seen(&[answer, hello(3, 3)]);
-        let asked = told.heard_of(1);
+        let reported = seen(&[answer, hello(3, 3)]);
+        let asked = reported.heard_of(1);
         assert!(
-            matches!(told.decide(&own(1, 3), &asked, 1), Step::Wait(why) if why.contains("s4 at"))
+            matches!(reported.decide(&own(1, 3), &asked, 1), Step::Wait(why) if why.contains("s4 at"))
         );
-        assert!(told.forbids(&own(1, 3), 1).is_some());
+        assert!(reported.forbids(&own(1, 3), 1).is_some());
         assert!(
-            told.known(1).iter().all(|member| !member.leader),
+            reported.known(1).iter().all(|member| !member.leader),
             "hearsay is not passed on"
         );
     }

@@ -107,7 +107,7 @@ pub struct WanMember {
     #[serde(skip)]
     pub round_trip: Duration,
     #[serde(skip)]
-    heard_at: Duration,
+    last_contact: Duration,
 }
 
 /// Why a datacenter cannot be asked, in Consul's words.
@@ -283,7 +283,7 @@ impl WanPool {
             reached_at: before.map_or(address, |it| it.reached_at),
             status: WanStatus::Alive,
             round_trip: before.map_or(round_trip, |it| (it.round_trip * 3 + round_trip) / 4),
-            heard_at: now,
+            last_contact: now,
         };
         assert!(
             (self.present(&name.datacenter)).all(|it| it.server.cluster == member.server.cluster),
@@ -354,6 +354,6 @@ impl WanPool {
 
     /// Forgets the members that have been silent for `timeout`.
     pub fn reap(&mut self, now: Duration, timeout: Duration) {
-        (self.members).retain(|_, it| now.saturating_sub(it.heard_at) < timeout);
+        (self.members).retain(|_, it| now.saturating_sub(it.last_contact) < timeout);
     }
 }

@@ -30,7 +30,7 @@ pub struct Digests {
     /// The index whose digest is requested, and the number of requests so far.
     asked: Option<(Index, u32)>,
     /// The other servers' digests at that index.
-    heard: BTreeMap<ServerId, u64>,
+    received: BTreeMap<ServerId, u64>,
     /// The newest index for which a digest was agreed.
     settled: Index,
     /// The last index that [`Self::undecided`] returned.
@@ -48,7 +48,7 @@ impl Digests {
             self.asked = newest
                 .filter(|index| *index > self.settled)
                 .map(|index| (index, 0));
-            self.heard.clear();
+            self.received.clear();
         }
         if let Some((index, times)) = &mut self.asked {
             *times += 1;
@@ -75,7 +75,7 @@ impl Digests {
             && answer[..8] == asked.0.to_le_bytes()
         {
             let digest = answer[8..].try_into().expect("eight of sixteen");
-            self.heard.insert(from, u64::from_le_bytes(digest));
+            self.received.insert(from, u64::from_le_bytes(digest));
         }
     }
 
@@ -98,7 +98,7 @@ impl Digests {
         let digests = || {
             voters.iter().filter_map(|voter| match *voter == own {
                 true => Some(ours),
-                false => self.heard.get(voter).copied(),
+                false => self.received.get(voter).copied(),
             })
         };
         let digest = digests()
@@ -112,7 +112,7 @@ impl Digests {
     pub fn undecided(&mut self, fsm: &Fsm) -> Option<Index> {
         let (index, _) = self.asked?;
         let ours = fsm.digest_at(index)?;
-        let differs = self.heard.values().any(|theirs| *theirs != ours);
+        let differs = self.received.values().any(|theirs| *theirs != ours);
         (differs && std::mem::replace(&mut self.reported, index) != index).then_some(index)
     }
 }

@@ -73,7 +73,7 @@ pub struct Reconciler {
     checked_ns: Option<u64>,
     /// Time of this leader's first check.
     began_ns: u64,
-    heard: BTreeMap<ServerId, Silence>,
+    silences: BTreeMap<ServerId, Silence>,
 }
 
 impl Reconciler {
@@ -88,7 +88,7 @@ impl Reconciler {
     /// Discards the contact history, which is invalid after a change of leader.
     pub fn role_changed(&mut self) {
         self.checked_ns = None;
-        self.heard.clear();
+        self.silences.clear();
     }
 
     /// Whether a check is due.
@@ -131,21 +131,21 @@ impl Reconciler {
         let (mut ops, mut former) = (Vec::new(), restored_servers(tables));
         for contact in contacts {
             former.retain(|node| Uuid::parse(&node.id) != Some(contact.member.node_id));
-            let heard = self.heard.entry(contact.member.raft_id).or_default();
-            if contact.own || heard.echoed_ns != contact.echoed_ns {
-                *heard = Silence {
+            let silences = self.silences.entry(contact.member.raft_id).or_default();
+            if contact.own || silences.echoed_ns != contact.echoed_ns {
+                *silences = Silence {
                     echoed_ns: contact.echoed_ns,
                     silent_ns: 0,
                 };
             } else {
-                heard.silent_ns = heard
+                silences.silent_ns = silences
                     .silent_ns
                     .saturating_add(passed_ns(contact.member.raft_id));
             }
-            let alive = match heard.silent_ns {
+            let alive = match silences.silent_ns {
                 SILENCE_NS_MAX.. => Some(false),
                 // No echo yet: the server may be down or just not heard from, so leave its status.
-                _ if heard.echoed_ns.is_none() && !contact.own => None,
+                _ if silences.echoed_ns.is_none() && !contact.own => None,
                 _ => Some(true),
             };
             if let Some(alive) = alive {

@@ -98,14 +98,14 @@ impl World {
         let (elsewhere, _) = self.bearer(ELSEWHERE);
         let (denied, _) = self.bearer(&rules.replace("$A", "deny"));
         // Only whoever brought a token is told that there was more.
-        for (token, told) in [("", ""), (&elsewhere, "true"), (&denied, "true")] {
+        for (token, reported) in [("", ""), (&elsewhere, "true"), (&denied, "true")] {
             let request = self.fill(row);
             let answer = self.ask(&request, token);
             let text = answer.text();
             // An empty document ends here; of a longer one more may follow.
             let is_left = text == left.1 || (left.1.len() > 4 && text.starts_with(left.1));
-            if answer.status != left.0 || !is_left || answer.header(FILTERED) != told {
-                let expected = format!("{left:?}, told {told:?}");
+            if answer.status != left.0 || !is_left || answer.header(FILTERED) != reported {
+                let expected = format!("{left:?}, told {reported:?}");
                 self.wrong(&request, token, &expected, &answer);
             }
         }

@@ -125,7 +125,7 @@ type Word = (u64, Result<Answer<Outcome>>);
 fn run_all(options: &Options) -> Result<()> {
     let next = AtomicU64::new(options.first);
     let end = options.first.saturating_add(options.seeds);
-    let (tell, told) = mpsc::channel::<Word>();
+    let (tell, receiver) = mpsc::channel::<Word>();
     let recorder = std::thread::scope(|scope| {
         for _ in 0..options.jobs.max(1) {
             let (tell, next) = (tell.clone(), &next);
@@ -146,17 +146,17 @@ fn run_all(options: &Options) -> Result<()> {
         }
         drop(tell);
         let mut recorder = Recorder::new(options);
-        for (seed, answer) in told {
+        for (seed, answer) in receiver {
             recorder.add(seed, answer?)?;
         }
         recorder.close()?;
         Ok::<_, Error>(recorder)
     })?;
-    let told = recorder.totals().tell(options);
+    let summary = recorder.totals().tell(options);
     let Some(seed) = recorder.first_failure() else {
-        return told;
+        return summary;
     };
-    if let Err(error) = told {
+    if let Err(error) = summary {
         eprintln!("no report: {error}");
     }
     // Also when it passes the second time: a failure that comes and goes is the worst kind.

@@ -77,17 +77,17 @@ pub(crate) async fn clients<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.acquire(false)?;
     let (context, principal) = (call.context, call.principal().await?);
     let reports = survey::<G, ClientVersions>(&context.gateway, Topic::Clients).await?;
-    let mut heard = AHashMap::<&str, (&str, &str)>::new();
+    let mut reported = AHashMap::<&str, (&str, &str)>::new();
     for (server, versions) in &reports.answered {
         for (version, ids) in versions {
-            heard.extend(ids.iter().map(|id| (&**id, (&**server, &**version))));
+            reported.extend(ids.iter().map(|id| (&**id, (&**server, &**version))));
         }
     }
     let nodes = context.gateway.client_nodes();
     let visible = (nodes.iter())
         .filter(|(_, node)| principal.may(Resource::Node, node.name.as_bytes(), Access::Read));
     let clients = Vec::from_iter(visible.map(|(id, node)| {
-        let (server, version) = heard.get(&*id.to_string()).copied().unwrap_or_default();
+        let (server, version) = reported.get(&*id.to_string()).copied().unwrap_or_default();
         Client {
             name: &node.name,
             address: &node.address,

@@ -456,10 +456,14 @@ fn metrics_are_given_to_prometheus_when_it_is_on() {
         "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5",
         "text/html, text/plain; version=0.4.0",
     ] {
-        let told = server
-            .client()
-            .request("GET", "/v1/agent/metrics", &[("Accept", accept)], b"");
-        assert_eq!(told.header("Content-Type"), metrics.header("Content-Type"));
+        let reported =
+            server
+                .client()
+                .request("GET", "/v1/agent/metrics", &[("Accept", accept)], b"");
+        assert_eq!(
+            reported.header("Content-Type"),
+            metrics.header("Content-Type")
+        );
     }
     let text = metrics.text();
     assert!(

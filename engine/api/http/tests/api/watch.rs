@@ -68,8 +68,8 @@ fn a_watch_begins_with_the_rows_and_goes_on_with_each_change() {
     assert_eq!(set.what(), "change set w/c");
     assert_eq!(set.data["ModifyIndex"], 14);
     assert_eq!(set.id.as_deref(), Some("0000000000c0ffee-14.1"));
-    let told = whats(&mut client, 2);
-    assert_eq!(told, ["change delete w/a", "change delete-tree w/"]);
+    let reported = whats(&mut client, 2);
+    assert_eq!(reported, ["change delete w/a", "change delete-tree w/"]);
 }
 
 #[test]
@@ -79,10 +79,10 @@ fn a_watch_from_an_index_begins_behind_it() {
         server.put("/v1/kv/k", n.to_string());
     }
     let mut client = watching(&server, "/v1/kv/k?watch&index=12", &[]);
-    let told: Vec<u64> = (0..2)
+    let reported: Vec<u64> = (0..2)
         .map(|_| next(&mut client).data["ModifyIndex"].as_u64().unwrap())
         .collect();
-    assert_eq!(told, [13, 14]);
+    assert_eq!(reported, [13, 14]);
     // With nothing to tell it says at once where it is.
     let mut client = watching(&server, "/v1/kv/none?watch&index=12&stale", &[]);
     let progress = client.event().unwrap();

@@ -88,7 +88,7 @@ pub struct Session<T> {
     /// How many of `flights` have been sent, at least in part.
     left: usize,
     decoder: FrameDecoder,
-    heard_at: Option<Instant>,
+    last_reply_at: Option<Instant>,
     last_request: u64,
     answer_bytes_max: usize,
     /// While draining: the leader's address, empty if unknown.
@@ -126,7 +126,7 @@ impl<T> Session<T> {
             flights: AHashMap::new(),
             left: 0,
             decoder: FrameDecoder::default(),
-            heard_at: None,
+            last_reply_at: None,
             last_request: 0,
             answer_bytes_max,
             elsewhere: String::new(),
@@ -213,7 +213,7 @@ impl<T> Session<T> {
         self.phase = Phase::Greeting;
         self.greeting = self.hello.clone();
         self.decoder = FrameDecoder::default();
-        self.heard_at = None;
+        self.last_reply_at = None;
     }
 
     /// Allows requests to be sent, after the server's Hello was accepted.
@@ -282,7 +282,7 @@ impl<T> Session<T> {
     /// The first `n` bytes of [`Self::space`] were received.
     pub fn received(&mut self, n: usize, now: Instant) {
         self.decoder.received(n);
-        self.heard_at = Some(now);
+        self.last_reply_at = Some(now);
     }
 
     /// The next event; `None` when more bytes are needed. After an error the connection is unusable.
@@ -436,7 +436,9 @@ impl<T> Session<T> {
             && self.flights.values().any(|flight| {
                 flight.begins_at < self.sent
                     && now.saturating_duration_since(flight.made_at) >= patience
-                    && self.heard_at.is_none_or(|heard| heard <= flight.made_at)
+                    && self
+                        .last_reply_at
+                        .is_none_or(|answered| answered <= flight.made_at)
             })
     }
 }

@@ -173,22 +173,22 @@ fn not_leader() -> Reply {
     reply(ReplyBody::Failed(failure), false)
 }
 
-type Told = Vec<(u32, Outcome)>;
+type Reported = Vec<(u32, Outcome)>;
 
-fn give(session: &mut Session<u32>, bytes: &[u8], now: Instant) -> Result<Told, Lost> {
+fn give(session: &mut Session<u32>, bytes: &[u8], now: Instant) -> Result<Reported, Lost> {
     let space = session.space();
     space[..bytes.len()].copy_from_slice(bytes);
     session.received(bytes.len(), now);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Some(event) = session.next_event()? {
         if let Event::Ended(ticket, outcome) = event {
-            told.push((ticket, outcome));
+            reported.push((ticket, outcome));
         }
     }
-    Ok(told)
+    Ok(reported)
 }
 
-fn answer(session: &mut Session<u32>, number: RequestId, reply: &Reply) -> Result<Told, Lost> {
+fn answer(session: &mut Session<u32>, number: RequestId, reply: &Reply) -> Result<Reported, Lost> {
     let mut bytes = BytesMut::new();
     reply.encode_frame(ShardId(0), number, &mut bytes);
     give(session, &bytes, Instant::now())
@@ -287,7 +287,7 @@ proptest! {
         let mut refused = BTreeSet::new();
         for (step, what) in steps.iter().enumerate() {
             let now = at(step);
-            let mut told: Told = Vec::new();
+            let mut reported: Reported = Vec::new();
             match what {
                 Step::Make { write, padding } => {
                     let ticket = step as u32;
@@ -323,22 +323,22 @@ proptest! {
                     if matches!(what, Step::NotLeader(_)) {
                         refused.insert(ticket);
                     }
-                    told = answer(&mut session, number, &reply).unwrap();
+                    reported = answer(&mut session, number, &reply).unwrap();
                 },
                 Step::Connect => if far.is_none() {
                     open(&mut session, now);
                     far = Some(Far::default());
                 },
                 Step::Disconnect => if far.take().is_some() {
-                    told = session.disconnected(&Lost::Closed);
+                    reported = session.disconnected(&Lost::Closed);
                 },
                 Step::Expire(age) => {
                     let limit = now + LONG - Duration::from_secs(*age);
                     let ended = session.expire(limit, LONG, "test");
-                    told = ended.into_iter().map(|(ticket, error)| (ticket, Outcome::Failed(error))).collect();
+                    reported = ended.into_iter().map(|(ticket, error)| (ticket, Outcome::Failed(error))).collect();
                 }
             }
-            for (ticket, outcome) in told {
+            for (ticket, outcome) in reported {
                 let known = known.get_mut(&ticket).unwrap();
                 prop_assert!(known.ended.is_none(), "{ticket} ended twice");
                 match &outcome {
@@ -378,13 +378,13 @@ fn a_write_that_began_to_leave_is_unknown_and_the_next_one_is_not() {
     make::<true>(&mut session, 2);
     open(&mut session, now);
     session.sent(1);
-    let told = session.disconnected(&Lost::Closed);
+    let reported = session.disconnected(&Lost::Closed);
     assert!(
         matches!(
-            &told[..],
+            &reported[..],
             [(1, Outcome::Failed(ClientError::OutcomeUnknown(_)))]
         ),
-        "{told:?}"
+        "{reported:?}"
     );
     open(&mut session, now);
     assert_eq!(send_all(&mut session, &mut Far::default()), [2]);
@@ -457,8 +457,8 @@ fn pieces_become_one_answer() {
         (keys, ReplyBody::Keys(vec![key(1)]), true),
         (rows, ReplyBody::Rows(vec![]), true),
     ] {
-        let told = answer(&mut session, number, &reply(piece, more)).unwrap();
-        assert_eq!(told, []);
+        let reported = answer(&mut session, number, &reply(piece, more)).unwrap();
+        assert_eq!(reported, []);
     }
     let last = reply(ReplyBody::Rows(vec![row(3)]), false);
     let whole = reply(ReplyBody::Rows(vec![row(1), row(2), row(3)]), false);
@@ -512,11 +512,11 @@ fn an_answer_over_its_bound_is_given_up() {
         ..row(1)
     };
     let piece = reply(ReplyBody::Rows(vec![long]), true);
-    let told: Vec<_> = (0..4)
+    let reported: Vec<_> = (0..4)
         .flat_map(|_| answer(&mut session, number, &piece).unwrap())
         .collect();
     let too_long = ClientError::AnswerTooLong { max: 3 * 1024 };
-    assert_eq!(told, [(1, Outcome::Failed(too_long))]);
+    assert_eq!(reported, [(1, Outcome::Failed(too_long))]);
 }
 
 #[test]
@@ -543,18 +543,21 @@ fn answers_that_make_no_sense_end_the_connection() {
         }
         send_all(&mut session, &mut far);
         let (number, _) = far.open[0];
-        let told: Result<Vec<_>, _> = replies
+        let reported: Result<Vec<_>, _> = replies
             .iter()
             .map(|reply| answer(&mut session, number, reply))
             .collect();
-        assert!(matches!(told, Err(Lost::Wire(_))), "{replies:?}: {told:?}");
+        assert!(
+            matches!(reported, Err(Lost::Wire(_))),
+            "{replies:?}: {reported:?}"
+        );
     }
     // An answer to what has not left yet.
     let mut session = new();
     open(&mut session, Instant::now());
     make::<true>(&mut session, 1);
-    let told = answer(&mut session, RequestId(1), &written(1));
-    assert!(matches!(told, Err(Lost::Wire(_))), "{told:?}");
+    let reported = answer(&mut session, RequestId(1), &written(1));
+    assert!(matches!(reported, Err(Lost::Wire(_))), "{reported:?}");
     // A second Hello.
     let mut session = new();
     open(&mut session, Instant::now());
@@ -570,10 +573,10 @@ fn late_replies_are_dropped() {
     open(&mut session, Instant::now());
     make::<true>(&mut session, 1);
     send_all(&mut session, &mut far);
-    let told = session.expire(Instant::now() + 2 * LONG, LONG, "nothing");
+    let reported = session.expire(Instant::now() + 2 * LONG, LONG, "nothing");
     assert!(
-        matches!(&told[..], [(1, ClientError::OutcomeUnknown(_))]),
-        "{told:?}"
+        matches!(&reported[..], [(1, ClientError::OutcomeUnknown(_))]),
+        "{reported:?}"
     );
     let (number, _) = far.open[0];
     assert_eq!(answer(&mut session, number, &written(1)).unwrap(), []);
@@ -616,9 +619,12 @@ fn the_pieces_of_a_document_are_joined() {
     make::<false>(&mut session, 7);
     send_all(&mut session, &mut Far::default());
     let piece = |text: &'static str, more| reply(ReplyBody::Document(text.into()), more);
-    let told = [("[1", true), (",2", true), ("]", false)]
+    let reported = [("[1", true), (",2", true), ("]", false)]
         .map(|(text, more)| answer(&mut session, RequestId(1), &piece(text, more)).unwrap());
-    assert_eq!(told.concat(), [(7, Outcome::Reply(piece("[1,2]", false)))]);
+    assert_eq!(
+        reported.concat(),
+        [(7, Outcome::Reply(piece("[1,2]", false)))]
+    );
 }
 
 #[test]

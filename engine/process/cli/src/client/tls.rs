@@ -165,8 +165,11 @@ mod tests {
             made.map_or_else(|CliError(why)| why, |_| "none".into())
         };
         let refused = |variables: &[(&str, &str)], name: &str, file: &str, why: &str| {
-            let (refusal, told) = (refusal(variables), format!("{name} {file}: {why}"));
-            assert!(refusal.starts_with(&told), "{refusal}\nand not {told}");
+            let (refusal, reported) = (refusal(variables), format!("{name} {file}: {why}"));
+            assert!(
+                refusal.starts_with(&reported),
+                "{refusal}\nand not {reported}"
+            );
         };
         let nothing = "the file contains no certificate";
         let by_file = |file: &str, why: &str| {

@@ -318,8 +318,8 @@ mod tests {
     #[test]
     fn files_are_read_as_the_agent_reads_its_own() {
         let mistakes = config::services("service { name = \"web\" prot = 80 }").unwrap_err();
-        let told: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-        assert_eq!(told, ["service.prot: unknown key (did you mean port?)"]);
+        let reported: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+        assert_eq!(reported, ["service.prot: unknown key (did you mean port?)"]);
         let text = "service { name = \"web\" port = 80 checks { ttl = \"10s\" } }";
         let (services, _) = config::services(text).unwrap();
         let sent = service_json(&services[0]);

@@ -335,8 +335,9 @@ mod tests {
         assert_eq!(read.default_policy, DefaultPolicy::Deny);
         assert_eq!(read.down_policy, DownPolicy::default());
         let filters = json!({"telemetry": {"prefix_filter": ["", "consul", "-a", "+"]}});
-        let told = |layer: &Layer, out: &mut Findings| (telemetry(layer, out), out.warnings.len());
-        let ((read, warnings), errors) = with(filters, told);
+        let reported =
+            |layer: &Layer, out: &mut Findings| (telemetry(layer, out), out.warnings.len());
+        let ((read, warnings), errors) = with(filters, reported);
         assert!(errors.is_empty(), "{errors:?}");
         assert_eq!(
             (read.prefix_filter, warnings),

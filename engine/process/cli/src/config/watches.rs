@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn mistakes_are_reported_as_in_consul() {
         let args = json!(["cat"]);
-        for (entry, told) in [
+        for (entry, reported) in [
             (
                 json!({"args": args}),
                 "w: Watch type must be specified; see curia watch -help",
@@ -298,7 +298,7 @@ mod tests {
             let (read_here, out) = read(&entry);
             assert!(read_here.is_none(), "{entry}");
             let errors: Vec<&str> = out.errors.iter().map(|error| &*error.0).collect();
-            assert_eq!(errors, [told]);
+            assert_eq!(errors, [reported]);
         }
     }
 }

@@ -191,16 +191,16 @@ mod tests {
 
         let mut lines = BufReader::new(reader).lines();
         let mut next = || lines.next().unwrap().unwrap();
-        let (mut told, mut missing) = (0, 0);
-        while told < pushed {
+        let (mut reported, mut missing) = (0, 0);
+        while reported < pushed {
             let line = next();
             if let Some((_, dropped)) = line.split_once(": dropped_count=") {
                 let dropped: usize = dropped.parse().unwrap();
-                told += dropped;
+                reported += dropped;
                 missing += dropped;
             } else {
-                assert_eq!(line.trim(), told.to_string());
-                told += 1;
+                assert_eq!(line.trim(), reported.to_string());
+                reported += 1;
             }
         }
         assert!(missing > 0);

@@ -327,7 +327,7 @@ mod tests {
                 )
             );
         }
-        for (kind, told) in [
+        for (kind, reported) in [
             ("", "Watch type must be specified"),
             ("key", "Must specify a single key to watch"),
             ("keyprefix", "Must specify a single prefix to watch"),
@@ -335,7 +335,7 @@ mod tests {
             ("leader", "Unsupported watch type: leader"),
         ] {
             let CliError(why) = source(|flags| flags.kind = kind.into()).unwrap_err();
-            assert!(why.starts_with(told), "{why}");
+            assert!(why.starts_with(reported), "{why}");
         }
         // As in Consul 1.8.7, a flag that belongs to another watch type is an error.
         let mixed = source(|flags| {

@@ -111,11 +111,11 @@ fn datacenters_are_ordered_by_round_trip_and_unreachable_ones_come_last() {
 #[test]
 fn removed_and_forced_out_servers_are_no_longer_probed() {
     let mut pool = pool_with(&[("dc2", 20), ("dc2", 21), ("dc3", 30), ("dc4", 40)]);
-    let mut told = report("dc2", 20, &[]);
-    told.peers = vec!["s20".to_owned()];
-    told.left = vec![(name("dc3", 30), true), (name("dc4", 40), true)];
+    let mut reported = report("dc2", 20, &[]);
+    reported.peers = vec!["s20".to_owned()];
+    reported.left = vec![(name("dc3", 30), true), (name("dc4", 40), true)];
     pool.silent(at(30));
-    answer(&mut pool, told).unwrap();
+    answer(&mut pool, reported).unwrap();
     assert_eq!(ports(&mut pool), [2, 20, 40]);
     assert_eq!(pool.datacenters(), ["dc1", "dc2", "dc4"]);
     assert_eq!(answer(&mut pool, report("dc3", 30, &[])), Ok(true));

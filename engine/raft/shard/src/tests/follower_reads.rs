@@ -207,8 +207,8 @@ fn the_leader_broadcasts_its_commit_index_with_the_answer() {
     core.turn(0, &mut events, &mut effects);
     let commit = world.member(leader).replica().commit();
     assert_eq!(sent(&effects), [ReadIndex::Answer(id, Some(commit))]);
-    let mut told = effects.raft.iter();
-    assert!(told.any(|(to, _, it)| (*to, it.message.commit) == (id_of(follower), commit.0)));
+    let mut reported = effects.raft.iter();
+    assert!(reported.any(|(to, _, it)| (*to, it.message.commit) == (id_of(follower), commit.0)));
 }
 
 #[test]

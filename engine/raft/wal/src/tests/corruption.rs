@@ -139,7 +139,7 @@ fn live_and_rot(seed: u64) -> (bool, bool) {
     for _ in 0..=workload.rng.below(3) {
         done.push(damage(&mut workload));
     }
-    let told = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+    let reported = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         let alone = Rig::reopen(workload.rig.disk.clone(), workload.config.clone(), true);
         if let Ok((rig, recovered)) = &alone {
             equals(&workload.recorder.now, rig, recovered, Commit::MayLag).unwrap();
@@ -150,7 +150,7 @@ fn live_and_rot(seed: u64) -> (bool, bool) {
         }
         (alone.is_ok(), with_peers.is_ok())
     }));
-    told.unwrap_or_else(|panic| {
+    reported.unwrap_or_else(|panic| {
         eprintln!("seed {seed}: {done:#?}");
         std::panic::resume_unwind(panic)
     })

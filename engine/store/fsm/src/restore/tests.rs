@@ -180,13 +180,15 @@ fn a_restore_reports_its_changes_key_by_key() {
     step(&mut fsm, staged("r", 1, &rows)).unwrap();
     let commit = RecordOp::Restore(committed("r", 1, &rows)).encode();
     let index = Index(fsm.applied().0.0 + 1);
-    let (mut told, mut done) = (Vec::new(), 0);
+    let (mut reported, mut done) = (Vec::new(), 0);
     let mut watch = |_: Index, changes: &[Change]| {
         for change in changes {
             done += usize::from(is_done(change));
             match change {
-                Change::Kvs(RowChange::Put { old: None, new }) => told.push((b'+', new.key()[0])),
-                Change::Kvs(RowChange::Removed { old }) => told.push((b'-', old.key()[0])),
+                Change::Kvs(RowChange::Put { old: None, new }) => {
+                    reported.push((b'+', new.key()[0]))
+                }
+                Change::Kvs(RowChange::Removed { old }) => reported.push((b'-', old.key()[0])),
                 _ => {}
             }
         }
@@ -194,7 +196,7 @@ fn a_restore_reports_its_changes_key_by_key() {
     let entry = (index, Term(1), commit);
     fsm.apply_run_watched(&[entry], &mut Vec::new(), Some(&mut watch))
         .unwrap();
-    assert_eq!((told, done), (vec![(b'-', b'a'), (b'+', b'b')], 1));
+    assert_eq!((reported, done), (vec![(b'-', b'a'), (b'+', b'b')], 1));
 }
 
 pub(super) fn register(id: &str, address: &str) -> Vec<u8> {

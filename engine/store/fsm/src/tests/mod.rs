@@ -702,19 +702,22 @@ fn a_long_run_is_as_good_as_its_entries_one_by_one() {
         })
         .collect();
     let apply = |run_length: usize| {
-        let (mut fsm, mut outcomes, mut told) = (Fsm::new(), Vec::new(), Vec::new());
+        let (mut fsm, mut outcomes, mut reported) = (Fsm::new(), Vec::new(), Vec::new());
         for run in entries.chunks(run_length) {
             let mut watch = |index: Index, changes: &[Change]| {
                 let keys = changes
                     .iter()
                     .filter(|change| matches!(change, Change::Kvs(_)));
-                told.extend(keys.map(|change| (index, format!("{change:?}"))));
+                reported.extend(keys.map(|change| (index, format!("{change:?}"))));
             };
             let applied = fsm.apply_run_watched(run, &mut outcomes, Some(&mut watch));
             applied.expect("known commands");
         }
-        assert_eq!((outcomes.len(), told.len()), (entries.len(), entries.len()));
-        (fsm.digest(), told)
+        assert_eq!(
+            (outcomes.len(), reported.len()),
+            (entries.len(), entries.len())
+        );
+        (fsm.digest(), reported)
     };
     assert_eq!(apply(entries.len()), apply(1));
 }

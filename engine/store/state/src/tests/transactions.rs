@@ -178,7 +178,7 @@ fn a_transaction_reports_its_changes() {
     txn.put::<Kvs>(row(b"a/1", 2, 0)).expect("fits");
     txn.remove_prefix::<Kvs>(b"a/");
     assert!(!txn.remove::<Kvs>(b"a/1"));
-    let told: Vec<String> = txn
+    let reported: Vec<String> = txn
         .changes()
         .iter()
         .map(|change| match change {
@@ -195,7 +195,7 @@ fn a_transaction_reports_its_changes() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(told, ["put 1 false", "put 2 true", "removed a/ 1"]);
+    assert_eq!(reported, ["put 1 false", "put 2 true", "removed a/ 1"]);
     txn.commit();
 }
 

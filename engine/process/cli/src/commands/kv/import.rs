@@ -315,9 +315,9 @@ mod tests {
                 "entry 1 of 1: invalid type: string \"1\", expected u64, in {\"key\":\"a\",\"flags\":\"1\"}",
             ),
         ] {
-            let CliError(told) = entries(text.as_bytes(), "").unwrap_err();
-            let why = told.strip_prefix("Error! Cannot unmarshal data: ");
-            assert!(why.is_some_and(|why| why.starts_with(error)), "{told}");
+            let CliError(reported) = entries(text.as_bytes(), "").unwrap_err();
+            let why = reported.strip_prefix("Error! Cannot unmarshal data: ");
+            assert!(why.is_some_and(|why| why.starts_with(error)), "{reported}");
         }
     }
 
@@ -336,8 +336,8 @@ mod tests {
     fn keys_that_no_client_can_reach_are_refused() {
         for (key, prefix) in [("a//b", ""), ("/a", ""), ("a\\n", ""), ("a", "b/..")] {
             let text = format!(r#"[{{"key":"fine"}}, {{"key":"{key}"}}]"#);
-            let CliError(told) = entries(text.as_bytes(), prefix).unwrap_err();
-            assert!(told.contains("Invalid key"), "{told}");
+            let CliError(reported) = entries(text.as_bytes(), prefix).unwrap_err();
+            assert!(reported.contains("Invalid key"), "{reported}");
         }
         assert_eq!(entries(br#"[{"key":"/a"}]"#, "b").unwrap()[0].key, "b/a");
     }

@@ -410,8 +410,8 @@ impl Holder<'_> {
         thread::spawn(move || {
             let acquired = lock.take(patience);
             let held = matches!(acquired, Ok(Some(_)));
-            let told = events.send(Event::News(News::Acquired(acquired)));
-            if held && told.is_ok() {
+            let reported = events.send(Event::News(News::Acquired(acquired)));
+            if held && reported.is_ok() {
                 let why = lock.monitor(retries);
                 let _ = events.send(Event::News(News::Lost(why)));
             }

@@ -156,12 +156,12 @@ mod tests {
     #[test]
     fn what_is_being_posted_is_not_cut_off_by_a_signal() {
         let (post, handler) = handler("200 OK");
-        let (events, told) = mpsc::channel();
+        let (events, receiver) = mpsc::channel();
         let (ask_again, wanted) = mpsc::channel();
         events.send(Event::News(news())).unwrap();
         events.send(Event::Signal(SIGTERM)).unwrap();
         let flags = WatchFlags::default();
-        attend(&flags, Some(post), &events, &told, &ask_again).unwrap();
+        attend(&flags, Some(post), &events, &receiver, &ask_again).unwrap();
         // That is said once the handler has answered.
         assert_eq!(wanted.try_recv(), Ok(()), "it was cut off");
         handler.join().unwrap();

@@ -114,13 +114,13 @@ impl World {
     /// The leader applies what is committed and on its disk, the others what they have heard is committed,
     /// and the clock moves.
     fn turn(&mut self) -> Result<(), String> {
-        let heard = self.durable(self.now_ns);
+        let received = self.durable(self.now_ns);
         self.now_ns += TURN_NS;
         let own = self.durable(self.now_ns.saturating_sub(self.behind_ms * MS));
         self.apply(self.leader, own, true)?;
         for at in 0..self.replicas.len() {
             if at != self.leader {
-                self.apply(at, heard, false)?;
+                self.apply(at, received, false)?;
             }
         }
         let now_ns = self.clock_ns(self.leader);

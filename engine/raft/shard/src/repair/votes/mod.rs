@@ -134,9 +134,11 @@ impl Voters {
 
     /// Whether a leader of `term` may be followed, by the rule in the module documentation.
     pub fn may_follow(&self, term: Term) -> bool {
-        let heard = |id| self.sure.contains_key(id) || self.unsure.contains(id);
+        let has_answered = |id| self.sure.contains_key(id) || self.unsure.contains(id);
         let enough = self.sure.len() == self.others.len() || self.sure.len() >= self.quorum;
-        enough && self.others.iter().all(heard) && self.sure.values().all(|known| *known <= term)
+        enough
+            && self.others.iter().all(has_answered)
+            && self.sure.values().all(|known| *known <= term)
     }
 
     /// The newest term that a sure voter reported.

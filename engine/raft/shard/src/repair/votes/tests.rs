@@ -625,15 +625,15 @@ fn a_majority_forgets(slip: Slip) -> Result<(), String> {
 /// A hundred thousand random walks each do not reach these cases, so they are scripted.
 #[test]
 fn each_part_of_the_rule_is_needed() {
-    type Told = fn(Slip) -> Result<(), String>;
-    let stories: [(Slip, Told); 3] = [
+    type Reported = fn(Slip) -> Result<(), String>;
+    let stories: [(Slip, Reported); 3] = [
         (Slip::VoteOfAnotherProcess, a_vote_outlives_its_candidate),
         (Slip::NobodyAskedAgain, an_election_after_the_answers),
         (Slip::DoubtKeptSecret, a_majority_forgets),
     ];
-    for (slip, told) in stories {
-        assert_eq!(told(Slip::None), Ok(()), "{slip:?}");
-        let why = told(slip).expect_err("the story ends badly with this slip");
+    for (slip, reported) in stories {
+        assert_eq!(reported(Slip::None), Ok(()), "{slip:?}");
+        let why = reported(slip).expect_err("the story ends badly with this slip");
         println!("{slip:?}: {why}");
     }
 }

@@ -343,8 +343,8 @@ fn a_filter_reports_the_bytes_that_it_scanned() {
             filter,
             ..Narrowed::default()
         };
-        let told = narrowed.write(&row, 7, &mut out);
-        assert_eq!((told, &out[..]), (looked_at, kept.as_bytes()));
+        let reported = narrowed.write(&row, 7, &mut out);
+        assert_eq!((reported, &out[..]), (looked_at, kept.as_bytes()));
     }
 }
 
