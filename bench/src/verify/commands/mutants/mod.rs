@@ -3,7 +3,7 @@
 //! For each mutant of `curia_fault::mutant` it runs simulator seeds, and occasionally a crash image
 //! seed, until one fails. The failing seed is then run without the mutant. If it fails again, it has
 //! exposed a different bug: it does not count, the search continues, and the run fails at the end.
-//! First of all, a control run without a mutant must pass. `--known` runs only the [`known`] seed of each mutant.
+//! First of all, a control run without a mutant must pass. `--known` runs only the known seed of each mutant.
 
 use std::{collections::BTreeSet, path::PathBuf};
 

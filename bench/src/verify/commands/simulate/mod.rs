@@ -2,7 +2,7 @@
 //!
 //! Seeds are independent, so they run in parallel on all cores. A run may take hours: each minute it
 //! prints its progress and appends its results to a record, and it survives a seed that crashes or
-//! hangs ([`worker`]). Each failure is printed with the command that replays it, and the first is
+//! hangs (`worker.rs`). Each failure is printed with the command that replays it, and the first is
 //! minimized at the end; see [`crate::verify::sim`].
 
 mod record;
