@@ -142,6 +142,7 @@ fn waiting(count: u64, of: impl Fn(u64) -> Vec<u8>) -> BlockingQueries {
     let mut watches = BlockingQueries::default();
     for number in 0..count {
         let waiter = Waiter {
+            client: Default::default(),
             ticket: Ticket(number),
             query: Query {
                 mode: ReadMode::Default,

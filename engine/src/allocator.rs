@@ -5,6 +5,7 @@
 
 use std::{
     alloc::{GlobalAlloc, Layout},
+    ffi::{c_int, c_long},
     io, thread,
     time::Duration,
 };
@@ -20,9 +21,26 @@ const BLOCK_ALIGN_BYTES: usize = size_of::<usize>();
 /// The time between two returns of freed memory to the system.
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 
-// SAFETY: this is the signature in `mimalloc.h`, and any thread may call the function at any time.
+// SAFETY: these are the signatures in `mimalloc.h`, and any thread may call the functions at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_option_set(option: c_int, value: c_long);
+}
+
+/// Makes memory writable only when it is used. `RLIMIT_DATA` counts all that is writable, which by default is twice
+/// as much. Call it before the first allocation.
+pub fn commit_on_demand() {
+    // From `mi_option_t`, which keeps its numbers.
+    const ARENA_EAGER_COMMIT: c_int = 4;
+    const PAGE_COMMIT_ON_DEMAND: c_int = 40;
+    mi_option_set(ARENA_EAGER_COMMIT, 0);
+    mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
+}
+
+/// Returns freed memory to the system after 10 ms instead of a second, in which a crowd can exceed a small limit.
+pub fn purge_promptly() {
+    const PURGE_DELAY: c_int = 15;
+    mi_option_set(PURGE_DELAY, 10);
 }
 
 /// Returns freed memory to the system at intervals. mimalloc by itself does so only while the process allocates.
@@ -43,7 +61,6 @@ pub fn start_purging() -> io::Result<()> {
 pub fn limit_libc_arenas() {
     #[cfg(target_env = "gnu")]
     {
-        use std::ffi::c_int;
         const M_ARENA_MAX: c_int = -8;
         // SAFETY: this is the signature in `malloc.h`, and the function takes no pointer.
         unsafe extern "C" {

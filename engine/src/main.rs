@@ -20,14 +20,20 @@ static ALLOCATOR: allocator::Mimalloc = allocator::Mimalloc;
 static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 
 /// Huge pages would be most of a client agent's heap, and Rust's runtime touches two of them before `main`. So
-/// they are off from the start, and everything but a client agent turns them on again.
-// SAFETY: the loader calls the entries of this section once, before `main`. The function only makes two system
-// calls and stores an atomic.
+/// they are off from the start, and everything but a client agent or a server with little memory turns them on again.
+// SAFETY: the loader calls the entries of this section once, before `main`. The function only makes system
+// calls and stores numbers.
 #[unsafe(link_section = ".init_array.00099")]
 #[used]
-static BEFORE_MAIN: extern "C" fn() = disable_huge_pages;
+static BEFORE_MAIN: extern "C" fn() = prepare_heap;
 
-extern "C" fn disable_huge_pages() {
+extern "C" fn prepare_heap() {
+    if rustix::process::getrlimit(rustix::process::Resource::Data)
+        .current
+        .is_some()
+    {
+        allocator::commit_on_demand();
+    }
     // If the kernel refuses, the process only takes more memory.
     let was_disabled = transparent_huge_pages_are_disabled().unwrap_or(false);
     let _ = disable_transparent_huge_pages(true);
@@ -56,8 +62,10 @@ fn main() -> ExitCode {
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     refuse_planted_faults()?;
     allocator::limit_libc_arenas();
-    if !config.is_client {
+    if curia_server::uses_huge_pages(&config) {
         restore_huge_pages();
+    } else if !config.is_client {
+        allocator::purge_promptly();
     }
     confine_read_capability(&config)?;
     // A disk may keep this waiting. Until signals are taken they end the process.

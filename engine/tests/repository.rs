@@ -26,7 +26,8 @@ const MODULE_ORDER: [(&str, &str); 4] = [
 ];
 
 /// Crates that name no runtime, socket, thread, clock or random source.
-const SANS_IO: [&str; 13] = [
+const SANS_IO: [&str; 14] = [
+    "budget",
     "shard",
     "migration",
     "membership",

@@ -3,6 +3,7 @@
 //! | subject | invariant |
 //! |---|---|
 //! | watches | no query stays blocked on a change that has happened |
+//! | queries parked on a follower | it has applied what any server had applied `BEHIND_NS_MAX` ago |
 //! | replies to blocking queries | there was a change, or the wait time was over |
 //! | indexes | the index of a listing never decreases while a server runs |
 //! | `default` and `consistent` reads | the server has applied every index known when the read began |
@@ -11,10 +12,10 @@
 //! | reads under a lease | the lease lasted until after they came; for a parked query, until after it was last seen parked |
 //! | turns | none exceeds its budget by a step or more |
 //!
-//! The second and third checks require clocks that do not jump, which is otherwise not assumed.
+//! The second to fourth checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
-use curia_shard::{Answered, Effects, Proof, Reply, Ticket};
+use curia_shard::{Answered, BEHIND_NS_MAX, Effects, Proof, Reply, Ticket};
 use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
@@ -38,6 +39,8 @@ pub struct Checks {
     indexes: Seats<Option<(u32, [u64; PREFIXES.len()])>>,
     /// When the state of a server was last replaced by a snapshot, which wakes everybody there.
     replaced: AHashMap<usize, u64>,
+    /// For a follower with parked queries: an entry that it lacks, and since when on its clock.
+    lacking: AHashMap<(usize, ShardId), (Index, u64)>,
     /// Whether time goes on evenly enough for deadlines to mean something.
     even: bool,
     /// Whether a lease keeps what it promises, so that reads of mode `default` are exact.
@@ -158,6 +161,7 @@ impl World {
             self.checks.replaced.insert(at, self.now_ns);
         }
         if self.checks.even {
+            self.check_promptness(at, effects)?;
             self.check_answers(at, effects)?;
             self.check_indexes(at, changed, installed)?;
         }
@@ -175,6 +179,32 @@ impl World {
                 }
             }
         }
+    }
+
+    fn check_promptness(&mut self, at: usize, effects: &Effects) -> Result<(), Broken> {
+        let server = &self.servers[at];
+        let clock_ns = server.clock_ns(self.now_ns);
+        for (&shard, member) in server.core.as_ref().expect("it is up").members() {
+            let known = self.checks.lacking.remove(&(at, shard));
+            if member.replica().is_leader() || !member.blocking_queries().is_leader_needed() {
+                continue;
+            }
+            let (applied, committed) =
+                (member.fsm().applied().0, self.recorder.shard(shard).last());
+            let newest = (applied < committed).then_some((committed, clock_ns));
+            let Some((entry, since_ns)) = known.filter(|it| applied < it.0).or(newest) else {
+                continue;
+            };
+            let behind_ns = clock_ns.saturating_sub(since_ns);
+            if self.checks.lease_holds && behind_ns > BEHIND_NS_MAX && !effects.again {
+                return Err(format!(
+                    "shard {shard}: follower {at} keeps queries parked, and has missed a wake-up by entry {entry} for {} ms",
+                    behind_ns / MS
+                ));
+            }
+            self.checks.lacking.insert((at, shard), (entry, since_ns));
+        }
+        Ok(())
     }
 
     fn check_watches(&self, at: usize, effects: &Effects) -> Result<(), Broken> {

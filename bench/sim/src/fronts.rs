@@ -110,6 +110,14 @@ impl Fronts {
     }
 }
 
+/// Spreads requests over a few tokens and addresses, so that queues take turns.
+fn client_of(ticket: Ticket) -> curia_shard::ClientId {
+    curia_shard::ClientId {
+        token: (ticket.0 % 2) as u32,
+        address: (ticket.0 % 3) as u32,
+    }
+}
+
 impl World {
     /// A request reaches a server that is up.
     pub(super) fn accept(&mut self, at: usize, ticket: Ticket, shard: ShardId, request: Request) {
@@ -125,7 +133,10 @@ impl World {
         }
         let waits = matches!(&request, Request::Read(query) if query.waits());
         if state.fronts.is_empty() || state.draw.chance(LOCAL) {
-            let (own, event) = state.callee.ask(Origin::Local(()), shard, request);
+            let (own, event) =
+                state
+                    .callee
+                    .ask(Origin::Local(()), client_of(ticket), shard, request);
             if waits {
                 state.blocking.insert(ticket, Handle::Local(shard, own));
             }
@@ -133,7 +144,7 @@ impl World {
         }
         let front = state.draw.below(state.fronts.len() as u64) as u16;
         let caller = &mut state.fronts[usize::from(front)].caller;
-        let (id, full) = caller.ask(SHARDS_EXECUTOR, shard, request, ticket);
+        let (id, full) = caller.ask(SHARDS_EXECUTOR, client_of(ticket), shard, request, ticket);
         state.calls.insert((front, id), ticket);
         if waits {
             state.blocking.insert(ticket, Handle::Crossing(front, id));

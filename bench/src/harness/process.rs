@@ -48,14 +48,21 @@ impl ProcessSample {
 
 /// Resident memory of `pid` in bytes (`VmRSS`).
 pub fn resident_bytes(pid: i32) -> Result<u64> {
+    memory_bytes(pid, "VmRSS")
+}
+
+/// The most that it has been since the process began (`VmHWM`).
+pub fn peak_resident_bytes(pid: i32) -> Result<u64> {
+    memory_bytes(pid, "VmHWM")
+}
+
+fn memory_bytes(pid: i32, name: &str) -> Result<u64> {
     let status = read(pid, "status")?;
-    field(&status, "VmRSS")
-        .map(|kib| kib * 1024)
-        .ok_or_else(|| {
-            Error::Server(format!(
-                "process {pid} has ended: its memory cannot be read"
-            ))
-        })
+    field(&status, name).map(|kib| kib * 1024).ok_or_else(|| {
+        Error::Server(format!(
+            "process {pid} has ended: its memory cannot be read"
+        ))
+    })
 }
 
 /// Processor time that a process has had, ns.

@@ -13,7 +13,6 @@ use crate::cluster::{
 const WEB: &str = "/v1/health/service/web";
 
 fn register(server: &Server, node: &str, service: &str) {
-    // Long enough for the outcome of the ACL filter to be remembered.
     let check = json!({"Name": "c", "Status": "passing", "Output": "x".repeat(4096)});
     let service = json!({ "Service": service });
     let body = json!({"Node": node, "Address": "10.0.0.1", "Service": service, "Check": check});

@@ -250,9 +250,8 @@ fn waits_end_with_what_there_is() {
     wait_for_waiters(server, 0);
 }
 
-/// In the other modes the leader is asked, where the waiter then is; `stale` ones stay.
 #[test]
-fn through_a_follower_and_stale_at_one() {
+fn through_a_follower_all_modes_wait_there() {
     let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let follower = &group[(leader + 1) % 3];
@@ -266,8 +265,8 @@ fn through_a_follower_and_stale_at_one() {
     });
     let waiting =
         ["", "&consistent", "&stale"].map(|mode| Waiter::with_index(follower, &path(mode), before));
-    wait_for_waiters(follower, 1);
-    wait_for_waiters(&group[leader], 2);
+    wait_for_waiters(follower, 3);
+    wait_for_waiters(&group[leader], 0);
     put(follower, "f", "2");
     for waiter in waiting {
         let answer = waiter.answer();
@@ -278,8 +277,7 @@ fn through_a_follower_and_stale_at_one() {
     wait_for_waiters(&group[leader], 0);
 }
 
-/// The leader dies, falls asleep, or stops while others wait at it through a follower: they wait
-/// on at the next one, and miss nothing.
+/// The leader is killed, paused or stopped while queries wait at a follower. They go on waiting, and miss nothing.
 #[test]
 fn waiters_outlive_their_leader() {
     let mut group = Group::formed(3, &[]);
@@ -293,19 +291,18 @@ fn waiters_outlive_their_leader() {
             .flat_map(|mode| vec![format!("l?raw{mode}"); 10])
             .map(|path| Waiter::with_index(&group[asked], &path, before))
             .collect();
-        wait_for_waiters(&group[leader], 20);
+        wait_for_waiters(&group[asked], 20);
         match how {
             "killed" => group[leader].kill(),
             "paused" => group[leader].pause(),
             _ => group[leader].stop(),
         }
-        let next = wait_for("they wait at another leader", || {
-            let others = (0..3).filter(|at| *at != leader);
-            let mut found = others.map(|at| (at, waiters(&group[at])));
-            found
-                .find(|(_, count)| *count == 20.0)
-                .map(|(at, _)| at)
-                .ok_or_else(|| "not yet".to_owned())
+        let next = wait_for("another leader", || {
+            let ip = group[asked]
+                .leader(PATIENCE)
+                .map_err(|why| why.to_string())?;
+            let next = (0..3).find(|at| *at != leader && group[*at].ip == ip);
+            next.ok_or_else(|| "not yet".to_owned())
         });
         put(&group[next], "l", "after");
         for waiter in waiting {
@@ -360,7 +357,11 @@ fn all_of_many_are_answered() {
     let path = format!("many?index={}", index_of(follower, "many"));
     let mut waiting = http_waiters(group[leader].http_address(), &path, WAITERS / 2);
     waiting.extend(http_waiters(follower.http_address(), &path, WAITERS / 2));
-    wait_for_waiters(&group[leader], WAITERS);
+    // A follower that falls behind leaves its queries to the leader.
+    wait_for("all wait", || {
+        let found = waiters(&group[leader]) + waiters(follower);
+        check(found == WAITERS as f64, || format!("{found} wait"))
+    });
     // However many wait, others are served.
     put(follower, "other", "1");
     assert_eq!(woken(&group[leader]), 0.0);
@@ -371,8 +372,7 @@ fn all_of_many_are_answered() {
     wait_for_waiters(&group[leader], 0);
 }
 
-/// The places of those who leave are free again: at the server they asked, on its other executor,
-/// and at the leader that it asked for them.
+/// The places of those who leave are free again: at the leader and at a follower.
 #[test]
 fn those_who_leave_give_up_their_places() {
     let group = Group::formed(3, &[STEADY, "-executors=2"]);
@@ -386,8 +386,8 @@ fn those_who_leave_give_up_their_places() {
         let at_follower = http_waiters(group[follower].http_address(), &path, 30);
         let stale = format!("{path}&stale");
         let stale = http_waiters(group[follower].http_address(), &stale, 10);
-        wait_for_waiters(&group[leader], 50);
-        wait_for_waiters(&group[follower], 10);
+        wait_for_waiters(&group[leader], 20);
+        wait_for_waiters(&group[follower], 40);
         for stream in at_leader.iter().chain(&at_follower).chain(&stale) {
             stream.shutdown(how).expect("it was open");
         }
@@ -426,7 +426,6 @@ fn native_clients_wait_cancel_and_leave() {
     let leader = group.wait_for_leader();
     put(&group[leader], "n", "1");
     let before = index_of(&group[leader], "n");
-    // At the leader the shard is asked straight away, at a follower by way of the leader.
     for at in [leader, (leader + 1) % 3] {
         let before = before.max(index_of(&group[leader], "n"));
         let mut raw = Raw::introduced(group[at].server_address(), Role::Client);
@@ -434,7 +433,7 @@ fn native_clients_wait_cancel_and_leave() {
             let query = waiting_query("n", before, ReadMode::Default);
             raw.send(&frame(FrameKind::Query, request, query));
         }
-        wait_for_waiters(&group[leader], 5);
+        wait_for_waiters(&group[at], 5);
         let again = waiting_query("n", before, ReadMode::Default);
         raw.send(&frame(FrameKind::Query, 3, again));
         let refused = raw.next().unwrap().expect("an answer");
@@ -446,7 +445,7 @@ fn native_clients_wait_cancel_and_leave() {
         );
         raw.send(&frame(FrameKind::Cancel, 2, bytes::Bytes::new()));
         raw.send(&frame(FrameKind::Cancel, 77, bytes::Bytes::new()));
-        wait_for_waiters(&group[leader], 4);
+        wait_for_waiters(&group[at], 4);
         put(&group[leader], "n", &format!("by {at}"));
         let mut answered: Vec<u64> = (0..4)
             .map(|_| raw.next().unwrap().expect("an answer").request.0)
@@ -459,9 +458,9 @@ fn native_clients_wait_cancel_and_leave() {
             let query = waiting_query("n", now, ReadMode::Default);
             raw.send(&frame(FrameKind::Query, request, query));
         }
-        wait_for_waiters(&group[leader], 100);
+        wait_for_waiters(&group[at], 100);
         drop(raw);
-        wait_for_waiters(&group[leader], 0);
+        wait_for_waiters(&group[at], 0);
     }
 }
 

@@ -6,5 +6,6 @@ mod client_cached;
 mod client_identity;
 mod client_kv;
 mod datacenters;
+mod deltas;
 mod routes;
 mod survey;

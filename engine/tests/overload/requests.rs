@@ -41,9 +41,8 @@ fn put_large(server: &Server, key: &str, byte: u8) {
     server.put_through_elections(&format!("/v1/kv/{key}"), &vec![byte; VALUE_BYTES]);
 }
 
-/// Asks by a blocking query, which a follower forwards.
 fn index_of_large(server: &Server) -> u64 {
-    let answer = server.http().get("/v1/kv/large?raw&index=1").unwrap();
+    let answer = server.http().get("/v1/kv/large?raw").unwrap();
     assert_eq!(answer.body.len(), VALUE_BYTES);
     answer.header("x-consul-index").parse().unwrap()
 }
@@ -66,10 +65,11 @@ fn body_of(mut stream: TcpStream) -> String {
     body.to_owned()
 }
 
+/// With an index, a blocking query that a follower forwards: its `min_index` is the next index.
 fn query(request: usize, body: QueryBody, index: u64) -> Frame {
     let query = Query {
         mode: ReadMode::Default,
-        min_index: Index(0),
+        min_index: Index(if index > 0 { index + 1 } else { 0 }),
         wait: Wait {
             index: Index(index),
             ms: if index > 0 { 60_000 } else { 0 },
@@ -155,12 +155,18 @@ fn results_for_a_client_that_does_not_read_are_dropped(follower: &Server) {
     let kept = BACKLOG_BYTES_MAX / VALUE_BYTES;
     let asked = kept + 30;
     let mut raw = Raw::introduced(follower.server_address(), Role::Client);
+    put_large(follower, "large", b'e');
     ask_natively(&mut raw, asked, index_of_large(follower));
     raw.send(&query(asked + 1, QueryBody::Status, 0));
     assert!(matches!(answers(&mut raw, 1)[..], [ReplyBody::Status(_)]));
+    // The follower has decided on them when it answers a later read.
+    index_of_large(follower);
     put_large(follower, "large", b'd');
     // Its result leaves the leader behind those of the same length.
-    index_of_large(follower);
+    let ops =
+        json!([{"KV": {"Verb": "set", "Key": "small"}}, {"KV": {"Verb": "get", "Key": "large"}}]);
+    let forwarded = follower.http().put("/v1/txn", ops.to_string().as_bytes());
+    assert!(forwarded.unwrap().body.len() > VALUE_BYTES);
     let bodies = answers(&mut raw, asked);
     let is_busy =
         |body: &&ReplyBody| matches!(body, ReplyBody::Failed(it) if it.kind == FailureKind::Busy);

@@ -61,14 +61,14 @@ fn followers_read_every_acknowledged_write_on_their_fronts() {
         })
     });
 
-    // A blocking query is parked at the leader.
+    // A blocking query is parked at the follower.
     let follower = &group[followers[0]];
     let seen = follower.http().get("/v1/kv/key").unwrap();
     let path = format!("/v1/kv/key?raw&index={}", seen.header("x-consul-index"));
-    let (http, parked) = (follower.http(), group[leader].metric("curia.waiters"));
+    let (http, parked) = (follower.http(), follower.metric("curia.waiters"));
     let blocked = thread::spawn(move || http.get(&path).unwrap().text());
-    wait_for("the leader parks the query", || {
-        let now = group[leader].metric("curia.waiters");
+    wait_for("the follower parks the query", || {
+        let now = follower.metric("curia.waiters");
         check(now > parked, || format!("{now} wait there"))
     });
     put(&group[leader], "changed");

@@ -240,7 +240,11 @@ fn a_blocking_query_wakes_for_any_shard_and_outlives_a_leader() {
     let waiting =
         thread::spawn(move || http.get(&format!("/v1/kv/app?keys&index={seen}&wait=10m")));
     wait_for("a blocked query", || {
-        let waiters = group[leader].metric("curia.waiters");
+        let waiters: f64 = group
+            .servers
+            .iter()
+            .map(|it| it.metric("curia.waiters"))
+            .sum();
         check(waiters > OUTBOX_WAITERS, String::new)
     });
     group.servers[leader].kill();

@@ -122,3 +122,51 @@ fn a_refused_registration_holds_back_no_status_and_no_maintenance() {
     );
     wait_for_passing("added", 1);
 }
+
+#[test]
+fn an_agent_registers_its_node_in_a_full_store_and_the_budget_is_reported() {
+    let group = Group::formed(1, &["-set=limits.memory_mb=48", "-executors=4"]);
+    group[0].wait_for_log("use -executors=1");
+    fill(&group[0]);
+    let _agent = client(&group, 4, "late", 0, &[]);
+    let session = wait_for("a session on the agent's node", || {
+        let answer = group[0]
+            .http()
+            .put("/v1/session/create", br#"{"Node":"late"}"#)
+            .unwrap();
+        check(answer.status == 200, || answer.text()).map(|()| answer.json())
+    });
+    assert!(session["ID"].is_string());
+    let report = group[0].document("/v1/operator/servers").unwrap();
+    let report = &report["Servers"][0];
+    assert!(report["BudgetBytes"].as_u64() >= Some(6 << 20), "{report}");
+    assert!(
+        report["BudgetUsedBytes"]["history"].as_u64() > Some(0),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_server_that_is_too_small_for_the_state_gets_no_vote() {
+    let mut group = Group::formed(1, &["-set=autopilot.server_stabilization_time=100ms"]);
+    for number in 0..100 {
+        group[0].put_through_elections(&format!("/v1/kv/data{number}"), &VALUE);
+    }
+    group.add(1, &["-set=limits.memory_mb=48"]).start();
+    wait_for("the reason", || {
+        let state = group[0].document("/v1/operator/autopilot/state")?;
+        let mut servers = state["Servers"].as_object().unwrap().values();
+        let server = servers.find(|it| it["Name"] == group[1].name.as_str());
+        let reason = server.and_then(|it| it["NoVoteReason"].as_str());
+        check(reason.is_some_and(|it| it.contains("memory")), || {
+            state.to_string()
+        })
+    });
+    assert!(
+        group[0]
+            .http()
+            .put("/v1/kv/more", &VALUE)
+            .unwrap()
+            .is_true()
+    );
+}

@@ -1,15 +1,18 @@
 //! `curia-bench fleet`: measures a cluster under a whole fleet's load and a mass failure, beside Consul.
 
-use std::time::Duration;
+use std::{net::Ipv4Addr, time::Duration};
 
 use clap::{Args, value_parser};
-use serde_json::json;
+use curia_harness::{HTTP_PORT, PATIENCE, acl::ROOT, poll};
+use serde_json::{Value, json};
 
 use crate::{
     Result,
     harness::{
-        cluster::{Cluster, curia::Flags},
+        cluster::{Cluster, Product, client_agent::ClientAgent, curia::Flags},
         command::{Common, CuriaBinary, Peer, PeerBinary, Progress},
+        guard::Scratch,
+        http::Api,
         process,
         report::{
             Report,
@@ -43,6 +46,9 @@ pub struct Options {
     /// Nodes of the smaller fleet on which curia and Consul are compared.
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u32).range(100..=100_000))]
     peer_nodes: u32,
+    /// Client agents, through which half of curia's watchers go.
+    #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(0..=100))]
+    agents: u32,
     /// Seconds of load before the mass failure, and again after it.
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
@@ -53,7 +59,7 @@ const NOTES: [&str; 2] = [
      instances and 5 watchers. For each node, a key is written and a name looked up every 20 s, the session is \
      renewed every 15 s, and a check changes every 100 s. Then a tenth of the nodes fail.",
     "Latency counts from when a request was due. Requests go directly to all servers, in the default read \
-     mode; there are no client agents. The clusters run one after the other.",
+     mode, except that half of curia's watchers go through client agents. The clusters run one after the other.",
 ];
 
 /// Runs it.
@@ -83,11 +89,14 @@ pub fn run(options: &Options) -> Result<()> {
         )?;
         cluster.add_argument(&fleet::acl_flag());
         cluster.start_all(&options.flags)?;
+        let home = Scratch::create(place.data_dir, "clients", place.keep_data)?;
+        let agents = start_agents(&mut cluster, options.agents, &home)?;
+        let addresses = Vec::from_iter(agents.iter().map(|agent| agent.node.at(HTTP_PORT)));
         let population = Population {
             nodes: nodes as usize,
         };
         let (phase, mut progress) = (Duration::from_secs(options.seconds), Progress::new());
-        let measured = fleet::measure(&mut cluster, population, phase, &mut progress);
+        let measured = fleet::measure(&mut cluster, &addresses, population, phase, &mut progress);
         progress.clear();
         let measured = measured.map_err(|why| cluster.failure(&why.to_string()))?;
         add(&mut report, &title, &tag, &measured);
@@ -99,18 +108,51 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
+/// Starts client agents of curia, and waits until each has a server. A cluster of Consul gets none.
+fn start_agents(cluster: &mut Cluster, count: u32, home: &Scratch) -> Result<Vec<ClientAgent>> {
+    cluster.wait_ready()?;
+    let (Product::Curia(binary), servers) = (cluster.product(), cluster.nodes()) else {
+        return Ok(Vec::new());
+    };
+    let flags = [format!(
+        "-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ agent = \"{ROOT}\" }} }}"
+    )];
+    let start = |number: u32| {
+        let ip = Ipv4Addr::from_bits(servers[0].ip.to_bits() + servers.len() as u32 + number);
+        let agent = ClientAgent::start(
+            binary,
+            &format!("client-{number}"),
+            ip,
+            &servers[0],
+            home.path(),
+            &flags,
+        )?;
+        let read = || {
+            Api::open(agent.node.at(HTTP_PORT))?.call_once(
+                "GET",
+                "catalog/nodes",
+                ROOT,
+                &Value::Null,
+            )
+        };
+        poll(PATIENCE, read).map(|_| agent)
+    };
+    (0..count).map(start).collect()
+}
+
 fn add(report: &mut Report, title: &str, tag: &str, measured: &Measured) {
     let Measured {
         requests,
         elections,
         resident_bytes_max,
         cores,
+        steady_cores,
     } = measured;
     let title = format!(
-        "{title}: {elections} elections, at most {} MiB per server, {cores:.2} cores in all",
+        "{title}: {elections} elections, at most {} MiB per server, {cores:.2} cores in all, {steady_cores:.2} before the failure",
         resident_bytes_max >> 20
     );
-    report.raw(&json!({"run": tag, "elections": elections, "resident_bytes_max": resident_bytes_max, "cores": cores}));
+    report.raw(&json!({"run": tag, "elections": elections, "resident_bytes_max": resident_bytes_max, "cores": cores, "steady_cores": steady_cores}));
     let columns = [
         "phase", "request", "done", "failed", "p50 ms", "p99 ms", "max ms",
     ];

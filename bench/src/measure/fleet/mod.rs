@@ -40,6 +40,8 @@ pub struct Measured {
     pub resident_bytes_max: u64,
     /// The cores that all servers together used under the load.
     pub cores: f64,
+    /// The same before the mass failure.
+    pub steady_cores: f64,
 }
 
 /// The flag that turns ACLs on, in a spelling that both products accept.
@@ -48,9 +50,11 @@ pub fn acl_flag() -> String {
     format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" {tokens} }}"#)
 }
 
-/// Creates the fleet in a cluster with [`acl_flag`], and runs both phases, each for `phase`.
+/// Creates the fleet in a cluster with [`acl_flag`], and runs both phases, each for `phase`. Half of the watchers
+/// go through the client agents at `agents`, if there are any.
 pub fn measure(
     cluster: &mut Cluster,
+    agents: &[SocketAddr],
     population: Population,
     phase: Duration,
     progress: &mut Progress,
@@ -66,11 +70,17 @@ pub fn measure(
     let mut watchers =
         Vec::from_iter(tokens.map(|(at, token)| Watcher::new(at % population.services(), token)));
     progress.say(format!("{name}: start the watchers and sessions"));
-    let shares = watchers.chunks_mut(population.nodes.div_ceil(servers.len()));
-    let parked = servers
-        .iter()
-        .zip(shares)
-        .map(|(server, share)| Watchers::park(*server, share));
+    let (linked, direct) = watchers.split_at_mut(if agents.is_empty() {
+        0
+    } else {
+        population.nodes / 2
+    });
+    let groups = [(agents, linked), (&servers[..], direct)].into_iter();
+    let shares = groups.flat_map(|(addresses, group)| {
+        let share = group.len().div_ceil(addresses.len().max(1)).max(1);
+        addresses.iter().zip(group.chunks_mut(share))
+    });
+    let parked = shares.map(|(address, share)| Watchers::park(*address, share));
     let parked = parked.collect::<Result<Vec<_>>>()?;
     let sessions = population.sessions(leader)?;
 
@@ -86,7 +96,7 @@ pub fn measure(
         changes: Default::default(),
     };
     let (mut requests, mut deliveries) = (Vec::new(), Vec::new());
-    let (resident_bytes_max, cores) = thread::scope(|scope| {
+    let [steady, later] = thread::scope(|scope| {
         let follow = |it| scope.spawn(move || Watchers::follow(it, end + GRACE));
         let following = Vec::from_iter(parked.into_iter().map(follow));
         let senders = [
@@ -96,7 +106,8 @@ pub fn measure(
             ("check update", scope.spawn(|| traffic.checks())),
             ("node failures", scope.spawn(|| traffic.mass_failure())),
         ];
-        let usage = usage_until(cluster, end);
+        let usage = usage_until(cluster, failure)
+            .and_then(|steady| Ok([steady, usage_until(cluster, end)?]));
         for (kind, thread) in senders {
             requests.push((kind, by_phase(join(thread)?, failure)));
         }
@@ -116,8 +127,9 @@ pub fn measure(
     Ok(Measured {
         requests,
         elections,
-        resident_bytes_max,
-        cores,
+        resident_bytes_max: steady.0.max(later.0),
+        cores: steady.1.midpoint(later.1),
+        steady_cores: steady.1,
     })
 }
 

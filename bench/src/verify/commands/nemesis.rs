@@ -30,7 +30,7 @@ use crate::{
             crowd,
             disk::{DISK_BYTES, Disk},
             faults::{Fault, Need},
-            final_checks,
+            fill, final_checks,
             final_checks::Counts,
             http::{Http, NODE},
             network::Place,
@@ -92,6 +92,9 @@ pub struct Options {
     /// Adds lock holders and watchers of curia-client, and checks their fencing tokens and their changes.
     #[arg(long, conflicts_with = "production")]
     rust_client: bool,
+    /// After the faults, gives each server a real limit of so many MiB, and fills it with each kind of data.
+    #[arg(long, value_parser = value_parser!(u64).range(128..), conflicts_with_all = ["production", "shards", "previous"])]
+    memory_mb: Option<u64>,
     /// The executable of the previous release, for every second server and one client agent.
     #[arg(long, value_name = "BINARY", conflicts_with = "shards")]
     previous: Option<PathBuf>,
@@ -108,6 +111,7 @@ fn planted(name: &str) -> std::result::Result<Planted, String> {
 /// What came of one size.
 #[derive(Clone, Debug, Serialize)]
 struct Row {
+    filled: Vec<fill::Filled>,
     servers: usize,
     seed: u64,
     rounds: u64,
@@ -221,6 +225,7 @@ pub fn run(options: &Options) -> Result<()> {
             rust_client: options.rust_client,
             previous: options.previous.clone(),
             plant: options.plant,
+            memory_mb: options.memory_mb,
             faults,
         };
         let mut home = Scratch::create(site.data_dir(), "nemesis", false)?;
@@ -342,6 +347,7 @@ struct Run {
     rust_client: bool,
     previous: Option<PathBuf>,
     plant: Option<Planted>,
+    memory_mb: Option<u64>,
 }
 
 impl Run {
@@ -380,7 +386,7 @@ impl Run {
         for at in 0..self.size {
             servers.start(at)?;
         }
-        let mut rounds = 0;
+        let (mut rounds, mut filled) = (0, Vec::new());
         let result: Result<()> = (|| {
             servers.wait_agreed(final_checks::EQUAL_MAX)?;
             if let Some(production) = &mut production {
@@ -414,6 +420,15 @@ impl Run {
                     began.elapsed().as_secs_f64()
                 ));
             }
+            if let Some(memory_mb) = self.memory_mb {
+                filled = fill::run(&mut servers, memory_mb, |it| {
+                    let (peak_mb, seconds) = (it.peak_bytes >> 20, began.elapsed().as_secs());
+                    progress.line(format!(
+                        "full of {:?}: {} rows, at most {peak_mb} of {memory_mb} MiB resident, {seconds} s",
+                        it.data, it.rows
+                    ));
+                })?;
+            }
             Ok(())
         })();
         progress.clear();
@@ -436,6 +451,7 @@ impl Run {
             counts,
             production: production.map(|it| it.checked),
             rust_client: checked,
+            filled,
         };
         Ok((row, broken))
     }
@@ -688,6 +704,7 @@ mod tests {
         let site = common.site().expect("a place");
         let mut report = common.report("reliability/nemesis", &site);
         let row = Row {
+            filled: Vec::new(),
             servers: 3,
             seed: 7,
             rounds: 1,

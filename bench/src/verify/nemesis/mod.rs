@@ -13,6 +13,7 @@
 //! | [`recorder`] | a file that tracks which writes a power cut would lose |
 //! | [`disk`] | small disks that can be filled, throttled and powered off |
 //! | [`quota`], [`crowd`] | a server's CPU quota; many clients at once, who must cause no election |
+//! | [`fill`] | a real memory limit, and clients that fill it |
 //! | [`servers`], [`endpoints`] | the server processes, and the addresses that clients use |
 //! | [`membership`] | leadership transfer, removal of servers, and the wait for a settled peer set |
 //! | [`link`], [`http`], [`native`] | one call, and the classification of its response |
@@ -31,6 +32,7 @@ pub mod crowd;
 pub mod disk;
 pub mod endpoints;
 pub mod faults;
+pub mod fill;
 pub mod final_checks;
 pub mod http;
 pub mod link;

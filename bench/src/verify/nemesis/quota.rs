@@ -1,9 +1,9 @@
-//! A CPU quota for one server, as a container's limit imposes it.
+//! A CPU quota or a memory limit for one server, as a container imposes them.
 //!
 //! All threads stop when the quota of a period is used, at any point of a turn. The control group (cgroup v1) is made
 //! below this process's own, so the host's limits stay in force.
 
-use std::{fs, path::PathBuf};
+use std::{ffi::OsString, fmt::Display, fs, path::PathBuf};
 
 use super::network::write_kernel_file;
 use crate::{Context, Result};
@@ -20,6 +20,11 @@ impl Quota {
         Self::create(0, 1).is_ok()
     }
 
+    /// Whether it lets this process make one with a memory limit.
+    pub fn is_possible_for_memory() -> bool {
+        Self::of_memory(0, 1 << 30).is_ok()
+    }
+
     /// Limits a process to this share of one core.
     pub fn impose(pid: i32, percent: usize) -> Result<Self> {
         let quota = Self::create(pid, percent)?;
@@ -27,19 +32,42 @@ impl Quota {
         Ok(quota)
     }
 
+    /// A group with a memory limit, which a process enters by [`Self::launcher`]. `number` tells groups apart.
+    pub fn of_memory(number: usize, bytes: u64) -> Result<Self> {
+        let group = Self::below_own("memory", number)?;
+        group.set("memory.limit_in_bytes", bytes)?;
+        group.set("memory.swappiness", 0)?;
+        Ok(group)
+    }
+
+    /// The words before a command that runs in this group. The shell becomes that command.
+    pub fn launcher(&self) -> [OsString; 4] {
+        let script = r#"echo $$ >"$0" && exec "$@""#;
+        [
+            "sh".into(),
+            "-c".into(),
+            script.into(),
+            self.0.join("cgroup.procs").into(),
+        ]
+    }
+
     fn create(pid: i32, percent: usize) -> Result<Self> {
-        let groups =
-            fs::read_to_string("/proc/self/cgroup").context(|| "read /proc/self/cgroup".into())?;
-        let own = cpu_group(&groups).unwrap_or_default();
-        let group = format!(
-            "/sys/fs/cgroup/cpu{own}/curia-nemesis-{}-{pid}",
-            std::process::id()
-        );
-        fs::create_dir(&group).context(|| format!("create {group}"))?;
-        let quota = Self(group.into());
+        let quota = Self::below_own("cpu", pid)?;
         quota.set("cpu.cfs_period_us", PERIOD_US)?;
         quota.set("cpu.cfs_quota_us", PERIOD_US * percent / 100)?;
         Ok(quota)
+    }
+
+    fn below_own(controller: &str, name: impl Display) -> Result<Self> {
+        let groups =
+            fs::read_to_string("/proc/self/cgroup").context(|| "read /proc/self/cgroup".into())?;
+        let own = group_of(controller, &groups).unwrap_or_default();
+        let group = format!(
+            "/sys/fs/cgroup/{controller}{own}/curia-nemesis-{}-{name}",
+            std::process::id()
+        );
+        fs::create_dir(&group).context(|| format!("create {group}"))?;
+        Ok(Self(group.into()))
     }
 
     fn set(&self, file: &str, value: impl ToString) -> Result<()> {
@@ -70,11 +98,14 @@ impl Drop for Quota {
     }
 }
 
-/// The group of the CPU controller in the text of `/proc/PID/cgroup`.
-fn cpu_group(groups: &str) -> Option<&str> {
+/// The group of a controller in the text of `/proc/PID/cgroup`.
+fn group_of<'g>(controller: &str, groups: &'g str) -> Option<&'g str> {
     groups.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|it| it == "cpu").then_some(path)
+        controllers
+            .split(',')
+            .any(|it| it == controller)
+            .then_some(path)
     })
 }
 
@@ -85,9 +116,9 @@ mod tests {
     #[test]
     fn the_group_is_that_of_the_cpu_controller() {
         assert_eq!(
-            cpu_group("3:cpuset:/a\n2:cpu,cpuacct:/b\n0::/c"),
+            group_of("cpu", "3:cpuset:/a\n2:cpu,cpuacct:/b\n0::/c"),
             Some("/b")
         );
-        assert_eq!(cpu_group("0::/c"), None);
+        assert_eq!(group_of("cpu", "0::/c"), None);
     }
 }

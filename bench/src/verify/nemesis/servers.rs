@@ -18,6 +18,7 @@ use curia_runtime::executor::{BACKEND_VARIABLE, Backend};
 use super::{
     disk::Disk,
     endpoints::{Endpoint, Endpoints},
+    quota::Quota,
 };
 use crate::{Context, Error, Result, harness::cluster::Node};
 
@@ -52,6 +53,8 @@ pub struct Server {
     pub disk: Option<Disk>,
     /// Its monotonic clocks are this many seconds ahead, from its next start on.
     pub ahead_s: u64,
+    /// The group with its memory limit, from its next start on.
+    pub memory: Option<Quota>,
 }
 
 /// The servers that belong in the peer set. A position is an index into them; after a removal it may
@@ -112,6 +115,7 @@ impl Servers {
                 node,
                 disk,
                 ahead_s: 0,
+                memory: None,
                 starts: 0,
                 leaving: false,
             });
@@ -245,14 +249,18 @@ impl Servers {
         let Server {
             agent,
             ahead_s,
+            memory,
             starts,
             ..
         } = &mut self.all[position];
         let seeds = self.nodes[..self.size].iter().map(|node| node.ip);
         agent.place(flags::server(self.size, seeds));
-        agent.flags.extend(SMALL_LIMITS.map(String::from));
+        // A state that fills the memory takes longer to write than the interval between these snapshots.
+        let limits = SMALL_LIMITS.into_iter().filter(|_| memory.is_none());
+        agent.flags.extend(limits.map(String::from));
         agent.flags.extend_from_slice(&self.flags);
         agent.program = vec![binary.into(), "agent".into()];
+        (agent.program).splice(..0, memory.iter().flat_map(Quota::launcher));
         agent.env.clone_from(&self.env);
         agent.env.extend(epoll_if_even(position as u64 + *starts));
         if *ahead_s > 0 {

@@ -171,6 +171,7 @@ impl Cluster {
             self.tickets += 1;
             self.servers[self.leader].events.push(Event::Request {
                 ticket: Ticket(self.tickets),
+                client: Default::default(),
                 shard: SHARD,
                 request,
             });

@@ -20,7 +20,13 @@ pub fn calls() -> Measured {
     let (mut answers, mut events) = (Batches::new(CALLS_PER_BATCH), Vec::new());
     let mut round = || {
         for number in 0..BATCH {
-            let (_, full) = caller.ask(0, SHARD, Request::Write(command.clone()), number);
+            let (_, full) = caller.ask(
+                0,
+                Default::default(),
+                SHARD,
+                Request::Write(command.clone()),
+                number,
+            );
             let calls = full.into_iter().flatten();
             events.extend(calls.filter_map(|call| callee.take(FRONT, call)));
         }

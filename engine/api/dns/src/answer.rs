@@ -33,6 +33,28 @@ impl Encoded {
             kind: record.record_type(),
         })
     }
+
+    /// As [`Self::new`], for data that is encoded already. A service has an address record for each instance.
+    pub(crate) fn raw(owner: &Name, ttl_s: u32, kind: RecordType, data: &[u8]) -> Self {
+        const CLASS_IN: u16 = 1;
+        let mut wire = Vec::with_capacity(owner.len() + 12 + data.len());
+        for label in owner {
+            wire.push(label.len() as u8);
+            wire.extend_from_slice(label);
+        }
+        wire.push(0);
+        let owner_bytes = wire.len();
+        wire.extend(u16::from(kind).to_be_bytes());
+        wire.extend(CLASS_IN.to_be_bytes());
+        wire.extend(ttl_s.to_be_bytes());
+        wire.extend((data.len() as u16).to_be_bytes());
+        wire.extend_from_slice(data);
+        Self {
+            wire: wire.into(),
+            owner_bytes,
+            kind,
+        }
+    }
 }
 
 /// Length of a name in wire format, without compression.

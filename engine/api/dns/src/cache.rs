@@ -11,6 +11,7 @@ use std::{
 };
 
 use ahash::AHashMap;
+use curia_budget::{Budget, Kind, Lru};
 use curia_gateway::auth::Principal;
 use curia_runtime::latch::Latch;
 use hickory_proto::{
@@ -23,13 +24,21 @@ use crate::{
     instances::{Member, Members},
 };
 
-/// Most cached answers. Beyond this or [`CACHE_BYTES_MAX`], the cache starts empty again.
-pub(crate) const CACHE_ENTRIES_MAX: usize = 8192;
-/// Memory of the answers, bytes.
-pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
+/// The memory of an entry without records, bytes.
+const ENTRY_BYTES: usize = 384;
 
-/// A question's name, which compares without case, and its type.
-pub(crate) type Key = (Name, RecordType);
+/// A question's type and its name in lower case.
+pub(crate) type Key = Rc<[u8]>;
+
+pub(crate) fn key(name: &Name, kind: RecordType) -> Key {
+    let mut key = Vec::with_capacity(name.len() + 3);
+    key.extend(u16::from(kind).to_be_bytes());
+    for label in name {
+        key.push(label.len() as u8);
+        key.extend(label.iter().map(u8::to_ascii_lowercase));
+    }
+    key.into()
+}
 
 /// An answer and what it was made from.
 pub(crate) struct Entry {
@@ -60,11 +69,15 @@ impl Entry {
 }
 
 /// The answers under one configuration.
-#[derive(Default)]
 pub(crate) struct Cache {
-    entries: RefCell<AHashMap<Key, (Rc<Entry>, usize)>>,
-    bytes: Cell<usize>,
+    entries: RefCell<Lru<Key, Rc<Entry>>>,
     building: RefCell<AHashMap<Key, Latch>>,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        Self::new(Budget::process())
+    }
 }
 
 /// The right to build the answer to a question, until it is dropped.
@@ -78,9 +91,17 @@ impl Drop for Building<'_> {
 }
 
 impl Cache {
+    fn new(budget: &Budget) -> Self {
+        Self {
+            entries: Lru::new(budget, Kind::Dns).into(),
+            building: RefCell::default(),
+        }
+    }
+
     pub(crate) fn get(&self, key: &Key, token: &str) -> Option<Rc<Entry>> {
-        let entries = self.entries.borrow();
-        let (entry, _) = entries.get(key)?;
+        let mut entries = self.entries.borrow_mut();
+        entries.trim();
+        let entry = entries.get(key)?;
         (entry.token == token).then(|| Rc::clone(entry))
     }
 
@@ -95,67 +116,19 @@ impl Cache {
     }
 
     pub(crate) fn remove(&self, key: &Key) {
-        if let Some((_, bytes)) = self.entries.borrow_mut().remove(key) {
-            self.bytes.set(self.bytes.get() - bytes);
-        }
+        self.entries.borrow_mut().remove(key);
     }
 
     pub(crate) fn clear(&self) {
         self.entries.borrow_mut().clear();
-        self.bytes.set(0);
     }
 
     /// Replaces the entry of `key`. An empty result is not kept: it is cheap, and anyone can ask for countless names.
     pub(crate) fn put(&self, key: Key, entry: Entry) {
-        self.remove(&key);
-        let bytes = entry.bytes();
-        let is_empty = entry.answer.code == ResponseCode::NXDomain && entry.members.is_empty();
-        if is_empty || bytes > CACHE_BYTES_MAX {
-            return;
+        if entry.answer.code == ResponseCode::NXDomain && entry.members.is_empty() {
+            return self.remove(&key);
         }
-        let count = self.entries.borrow().len();
-        if count >= CACHE_ENTRIES_MAX || self.bytes.get() + bytes > CACHE_BYTES_MAX {
-            self.clear();
-        }
-        self.entries
-            .borrow_mut()
-            .insert(key, (Rc::new(entry), bytes));
-        self.bytes.set(self.bytes.get() + bytes);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::answer::{Encoded, Group};
-
-    #[test]
-    fn cache_entries_max_and_cache_bytes_max_are_reached() {
-        let key = |number: usize| (Name::root(), RecordType::Unknown(number as u16));
-        for (bytes, fitting) in [(1, CACHE_ENTRIES_MAX), (CACHE_BYTES_MAX / 8 - 1024, 8)] {
-            let answer = Rc::new(Answer::of(vec![Group::of(Encoded {
-                wire: vec![0; bytes].into(),
-                owner_bytes: 0,
-                kind: RecordType::A,
-            })]));
-            let cache = Cache::default();
-            let put = |number| {
-                let entry = Entry {
-                    answer: Rc::clone(&answer),
-                    digest: None,
-                    members: Members::default(),
-                    token: "t".into(),
-                    principal: RefCell::default(),
-                    read_at: Cell::new(Instant::now()),
-                };
-                cache.put(key(number), entry);
-            };
-            (0..fitting).chain(0..fitting).for_each(put);
-            assert!(cache.get(&key(0), "t").is_some());
-            assert!(cache.get(&key(0), "other").is_none());
-            put(fitting);
-            assert_eq!(cache.entries.borrow().len(), 1);
-            assert_eq!(cache.bytes.get(), answer.bytes());
-        }
+        let bytes = ENTRY_BYTES + key.len() + entry.bytes();
+        self.entries.borrow_mut().insert(key, Rc::new(entry), bytes);
     }
 }

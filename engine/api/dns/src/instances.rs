@@ -43,14 +43,16 @@ pub(crate) type Members = AHashMap<u128, Member>;
 
 type Built = Result<(Answer, Members), ReadError>;
 
-/// The healthy instances of a service, in a random order.
+/// The healthy instances of a service that have the tag, in a random order.
 pub(crate) async fn of_service(
     records: Records<'_>,
     service: &str,
+    tag: Option<&str>,
     mut text: JsonStream,
     known: &Members,
 ) -> Built {
     let mut builder = Builder::new(records, records.options.service_ttl_s(service), known);
+    builder.tag = tag.map(str::to_lowercase);
     if let Some(listing) = text.listing().await {
         builder.add_all(listing).await?;
     } else {
@@ -96,6 +98,8 @@ struct Builder<'a> {
     ttl_s: u32,
     /// A prepared query has its own rules of health.
     is_execution: bool,
+    /// The tag that instances must have, in lower case.
+    tag: Option<String>,
     /// The digest of what else the records depend on, besides the question and the options.
     salt: u128,
     known: &'a Members,
@@ -113,6 +117,7 @@ impl<'a> Builder<'a> {
             records,
             ttl_s,
             is_execution: false,
+            tag: None,
             salt: digest(records.datacenter.as_bytes()) ^ u128::from(ttl_s),
             known,
             members: Members::with_capacity(known.len()),
@@ -139,7 +144,15 @@ impl<'a> Builder<'a> {
     fn add(&mut self, digest: u128, row: &[u8]) -> Result<usize, ReadError> {
         let (member, bytes) = match self.known.get(&(digest ^ self.salt)) {
             Some(known) => (known.clone(), KNOWN_ROW_BYTES),
-            None => (self.member(&serde_json::from_slice(row)?), row.len()),
+            None if !self.may_have_tag(row) => return Ok(KNOWN_ROW_BYTES),
+            None => {
+                let instance: Instance = serde_json::from_slice(row)?;
+                // Not kept, or each tag would hold the whole service.
+                if self.tag.as_ref().is_some_and(|tag| !instance.has_tag(tag)) {
+                    return Ok(row.len());
+                }
+                (self.member(&instance), row.len())
+            }
         };
         self.has_healthy |= member.is_healthy;
         if let Some((data, group)) = &member.group
@@ -150,6 +163,15 @@ impl<'a> Builder<'a> {
         self.rows += 1;
         self.members.insert(digest ^ self.salt, member);
         Ok(bytes)
+    }
+
+    /// False if the text of a row shows, without being parsed, that it lacks the tag.
+    fn may_have_tag(&self, row: &[u8]) -> bool {
+        let Some(tag) = self.tag.as_ref().filter(|tag| !tag.is_empty()) else {
+            return true;
+        };
+        let is_literal = row.is_ascii() && !row.contains(&b'\\');
+        !is_literal || (row.windows(tag.len())).any(|it| it.eq_ignore_ascii_case(tag.as_bytes()))
     }
 
     fn member(&self, instance: &Instance) -> Member {

@@ -1,5 +1,7 @@
 //! Turns the JSON results of the catalog into DNS records, by Consul's rules.
 //!
+//! The order of the fields of `Instance` and its parts is that of the rows of [`curia_query::catalog::EndpointsQuery`].
+//!
 //! A name that does not fit into DNS leaves out its record, never the whole answer.
 
 use std::{collections::BTreeMap, net::IpAddr};
@@ -40,7 +42,15 @@ struct Service {
     address: String,
     tagged_addresses: BTreeMap<String, Service>,
     port: u64,
-    weights: BTreeMap<String, u64>,
+    weights: Weights,
+    tags: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Weights {
+    passing: Option<u64>,
+    warning: Option<u64>,
 }
 
 /// A row of a service's catalog result.
@@ -91,13 +101,19 @@ impl Instance {
         self.checks.iter().any(|check| check.status == status)
     }
 
+    /// `tag` is in lower case.
+    pub(crate) fn has_tag(&self, tag: &str) -> bool {
+        (self.service.tags.iter().flatten()).any(|it| it.to_lowercase() == tag)
+    }
+
     fn weight(&self) -> u16 {
-        let status = if self.has("warning") {
-            "Warning"
+        let Weights { passing, warning } = self.service.weights;
+        let weight = if self.has("warning") {
+            warning
         } else {
-            "Passing"
-        };
-        let weight = self.service.weights.get(status).copied().unwrap_or(1);
+            passing
+        }
+        .unwrap_or(1);
         u16::try_from(weight).unwrap_or(u16::MAX)
     }
 }
@@ -142,7 +158,7 @@ impl Records<'_> {
         let ttl_s = self.options.node_ttl_s;
         let group = |Instance { node, .. }: &Instance| {
             let name = self.within(&node.node, "node")?;
-            let glue = parse_ip(&node.address).and_then(|ip| address(&name, ip, ttl_s));
+            let glue = parse_ip(&node.address).map(|ip| address(&name, ip, ttl_s));
             let record = Encoded::new(self.domain, ttl_s, RData::NS(NS(name)))?;
             Some(Group {
                 extras: Vec::from_iter(glue),
@@ -238,7 +254,7 @@ impl Records<'_> {
         let data = SRV::new(1, instance.weight(), port, target.clone());
         let described = node_name.filter(|_| self.options.node_meta_txt);
         Some(Group {
-            addresses: Vec::from_iter(ip.and_then(|ip| address(&target, ip, ttl_s))),
+            addresses: Vec::from_iter(ip.map(|ip| address(&target, ip, ttl_s))),
             extras: described.map_or_else(Vec::new, |name| metadata(&name, node, ttl_s)),
             alias: ip.is_none().then_some(target),
             ..Group::of(Encoded::new(self.name, ttl_s, RData::SRV(data))?)
@@ -259,7 +275,7 @@ impl Records<'_> {
     }
 
     fn address_if_asked(&self, ip: IpAddr, ttl_s: u32) -> Option<Group> {
-        let record = address(self.name, ip, ttl_s)?;
+        let record = address(self.name, ip, ttl_s);
         (self.kind == record.kind || self.kind == RecordType::ANY).then(|| Group::of(record))
     }
 
@@ -283,8 +299,8 @@ impl Records<'_> {
         let tag = self.other_version(&service.address);
         let tagged = tag.and_then(|tag| service.tagged_addresses.get(tag));
         let address = &tagged.unwrap_or(service).address;
-        let is_loop = host_name(address).is_some_and(|name| name == *self.name);
-        (!address.is_empty() && !is_loop).then_some(address.as_str())
+        let is_loop = || host_name(address).is_some_and(|name| name == *self.name);
+        (!address.is_empty() && !is_loop()).then_some(address.as_str())
     }
 
     /// `<name>.<kind>.<datacenter>.<domain>`.
@@ -314,12 +330,11 @@ fn hexadecimal(ip: IpAddr) -> String {
     }
 }
 
-fn address(owner: &Name, ip: IpAddr, ttl_s: u32) -> Option<Encoded> {
-    let data = match ip {
-        IpAddr::V4(ip) => RData::A(ip.into()),
-        IpAddr::V6(ip) => RData::AAAA(ip.into()),
-    };
-    Encoded::new(owner, ttl_s, data)
+fn address(owner: &Name, ip: IpAddr, ttl_s: u32) -> Encoded {
+    match ip {
+        IpAddr::V4(ip) => Encoded::raw(owner, ttl_s, RecordType::A, &ip.octets()),
+        IpAddr::V6(ip) => Encoded::raw(owner, ttl_s, RecordType::AAAA, &ip.octets()),
+    }
 }
 
 /// One TXT record per pair, as `key=value` (RFC 1464). A key that starts with `rfc1035-` gives the value alone.

@@ -34,7 +34,7 @@ pub fn relay(listener: Listener, server: SocketAddr, ended: &Latch) -> io::Resul
             curia_runtime::spawn_local(serving).detach();
         }
     };
-    let tcp = accept_clients(Acceptor::new(listener.tcp)?, serve, |_| {});
+    let tcp = accept_clients(Acceptor::new(listener.tcp)?, serve, |_| false, |_| {});
     curia_runtime::spawn_local(ended.wait().or(udp).or(tcp)).detach();
     Ok(())
 }

@@ -330,7 +330,10 @@ impl Resolution<'_> {
     /// The answer that follows from a read of `subject`.
     async fn cached(&self, question: &Question, subject: Subject<'_>) -> Found {
         let Settings { options, cache, .. } = self.settings;
-        let (key, started) = ((question.name.clone(), question.kind), Instant::now());
+        let (key, started) = (
+            crate::cache::key(&question.name, question.kind),
+            Instant::now(),
+        );
         let entry = cache.get(&key, self.token);
         // The order of a prepared query may depend on the client, and its rows on its own token.
         let use_cache = options.use_cache && !matches!(subject, Subject::Query { .. });
@@ -414,8 +417,8 @@ impl Resolution<'_> {
             _ if question.kind == RecordType::NS => {
                 Ok((records.name_servers(&document.text.whole().await?)?, none))
             }
-            Subject::Instances { service, .. } => {
-                of_service(records, service, document.text, known).await
+            Subject::Instances { service, tag, .. } => {
+                of_service(records, service, tag, document.text, known).await
             }
             Subject::Query { .. } => {
                 let tiers = document.version.map(|it| it.tiers).unwrap_or_default();

@@ -12,10 +12,12 @@ use curia_link::wan::Wan;
 use curia_membership::wan::NoRoute;
 use curia_query::{
     CatalogQuery, PreparedQueryRead, RecordQuery,
-    catalog::{About, Instances, Narrow},
+    catalog::{About, EndpointsQuery, Instances, Narrow},
     prepared::Execution,
 };
-use wire::{Index, Query, QueryBody, ReadMode, Wait, limits::DOCUMENT_BYTES_MAX};
+use wire::{
+    Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait, limits::DOCUMENT_BYTES_MAX,
+};
 
 use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
 
@@ -55,8 +57,15 @@ impl<G: Cluster> ServerCatalog<G> {
                 tag,
                 connect,
             } => {
-                let instances = Instances {
+                let endpoints = EndpointsQuery {
                     service: service.to_owned(),
+                    connect,
+                };
+                if let Some(document) = self.endpoints(&endpoints, read, &principal).await? {
+                    return Ok(document);
+                }
+                let instances = Instances {
+                    service: endpoints.service,
                     connect,
                     tags: tag.into_iter().map(str::to_owned).collect(),
                     passing: false,
@@ -94,12 +103,35 @@ impl<G: Cluster> ServerCatalog<G> {
             let filtering = filter.apply_acls_to_stream(&principal, document.text, false);
             (document.text, _) = Box::pin(filtering).await?;
         }
-        document.version = document.text.listing().await.map(|it| it.version());
-        if document.version.is_none() {
-            // An unchanged text is recognised only if it is whole.
-            document.text.gather(DOCUMENT_BYTES_MAX).await?;
+        Ok(with_version(document).await?)
+    }
+
+    /// The visible endpoints of a service, with any tags. `None` if they have to be read from another server as a
+    /// health result: its text lacks the names that ACLs need, and one of release 0.4 does not know the query.
+    async fn endpoints(
+        &self,
+        query: &EndpointsQuery,
+        read: Read<'_>,
+        principal: &Principal,
+    ) -> Result<Option<Document>, ReadError> {
+        let mut document = match self.ask_encoded(query.encode(), mode(read)).await {
+            Err(failure) if failure.kind == FailureKind::Invalid => return Ok(None),
+            document => document?,
+        };
+        let sees_all = sees_all(principal, &RecordQuery::Catalog(query.health()));
+        let filter = AclFilter::CheckedServices;
+        if !filter.hides_nothing(principal, sees_all) {
+            if document.text.listing().await.is_none() {
+                return Ok(document
+                    .text
+                    .as_whole()
+                    .is_some_and(|it| *it == "[]")
+                    .then_some(document));
+            }
+            let filtering = filter.apply_acls_to_stream(principal, document.text, false);
+            (document.text, _) = Box::pin(filtering).await?;
         }
-        Ok(document)
+        Ok(Some(with_version(document).await?))
     }
 
     /// Executes a prepared query with its own token, if it has one, and with its failover.
@@ -144,15 +176,22 @@ impl<G: Cluster> ServerCatalog<G> {
 
     /// The unfiltered result of a query.
     async fn ask(&self, question: &RecordQuery, mode: ReadMode) -> Result<Document, ReadError> {
+        Ok(self.ask_encoded(question.encode(), mode).await?)
+    }
+
+    async fn ask_encoded(&self, question: Bytes, mode: ReadMode) -> Result<Document, Failure> {
         let query = Query {
             mode,
             min_index: Index(0),
             wait: Wait::default(),
-            body: QueryBody::Record(question.encode()),
+            body: QueryBody::Record(question),
         };
         let answer = self.gateway.read(query).await?;
         let AnswerBody::Document(text) = answer.body else {
-            return Err(ReadError::Failed("the result is not a document".to_owned()));
+            return Err(Failure::new(
+                FailureKind::Internal,
+                "the result is not a document",
+            ));
         };
         Ok(Document {
             text,
@@ -172,6 +211,16 @@ impl<G: Cluster> ServerCatalog<G> {
         let response = (self.wan).get(&self.gateway, datacenter, there.http_target()?, read.token);
         Document::from_response(response.await?).await
     }
+}
+
+/// Gives a result what it takes to recognise that it is unchanged.
+async fn with_version(mut document: Document) -> Result<Document, Failure> {
+    document.version = document.text.listing().await.map(|it| it.version());
+    if document.version.is_none() {
+        // A text is recognised only if it is whole.
+        document.text.gather(DOCUMENT_BYTES_MAX).await?;
+    }
+    Ok(document)
 }
 
 fn mode(read: Read<'_>) -> ReadMode {

@@ -109,7 +109,13 @@ impl DnsService {
             );
             let service = Rc::clone(&service);
             let serve = move |socket| service.accept(socket);
-            curia_runtime::spawn_local(accept_clients(Acceptor::new(tcp)?, serve, |_| {})).detach();
+            curia_runtime::spawn_local(accept_clients(
+                Acceptor::new(tcp)?,
+                serve,
+                |_| false,
+                |_| {},
+            ))
+            .detach();
         }
         Ok(service)
     }

@@ -263,14 +263,21 @@ fn a_new_answer_shares_the_records_of_unchanged_rows() {
             bytes::Bytes::from(format!("{rows:#}")).into()
         };
         let none = Default::default();
-        let (old, known) = of_service(records, "web", text("10.0.0.2"), &none)
+        let (old, known) = of_service(records, "web", None, text("10.0.0.2"), &none)
             .await
             .unwrap();
-        let (new, members) = of_service(records, "web", text("10.0.0.3"), &known)
+        let (new, members) = of_service(records, "web", None, text("10.0.0.3"), &known)
             .await
             .unwrap();
         let is_shared = [0, 1].map(|at| Rc::ptr_eq(&old.groups[at], &new.groups[at]));
         assert_eq!((is_shared, members.len()), ([true, false], 2));
+        for tag in ["missing", "10.0"] {
+            let tagged = of_service(records, "web", Some(tag), text("10.0.0.2"), &none);
+            assert!(
+                tagged.await.unwrap().1.is_empty(),
+                "rows without the tag are not kept"
+            );
+        }
     });
 }
 

@@ -15,7 +15,7 @@ use curia_runtime::pacing::slice_turn;
 use futures_lite::{Stream, StreamExt};
 use wire::{Failure, FailureKind, Reply as WireReply, ReplyBody, limits};
 
-use crate::{flow_control::ReplyStream, json_elements::Elements};
+use crate::{flow_control::ReplyStream, json_elements::Elements, open_views::OpenView};
 
 /// The unread text of a JSON document.
 pub struct JsonStream {
@@ -28,8 +28,10 @@ pub struct JsonStream {
 enum Source {
     /// Everything is buffered.
     Over,
-    /// This server's state or its shared rows.
+    /// This server's shared rows, or an archive of its state.
     Here(Box<Rest>),
+    /// A view of this server's state.
+    View(OpenView<Box<Rest>>),
     /// Another server or executor.
     There(ReplyStream),
     /// Any stream of bytes.
@@ -56,7 +58,11 @@ impl From<Document> for JsonStream {
     fn from(document: Document) -> Self {
         Self {
             ready: document.text,
-            rest: document.rest.map_or(Source::Over, Source::Here),
+            rest: match document.rest {
+                None => Source::Over,
+                Some(rest) if rest.may_be_closed() => Source::View(OpenView::new(rest)),
+                Some(rest) => Source::Here(rest),
+            },
         }
     }
 }
@@ -129,6 +135,13 @@ impl JsonStream {
                     let (piece, goes_on) = rest.next_piece();
                     (Ok(piece), goes_on)
                 }
+                Source::View(view) => {
+                    slice_turn().await;
+                    match view.get().map(|mut rest| rest.next_piece()) {
+                        Ok((piece, goes_on)) => (Ok(piece), goes_on),
+                        Err(closed) => (Err(closed), false),
+                    }
+                }
                 Source::There(pieces) => from_reply(pieces.next().await),
                 Source::Made(stream) => match stream.next().await {
                     Some(Ok(piece)) => (Ok(piece), true),
@@ -189,6 +202,10 @@ impl JsonStream {
         let is_all = self.gather(if is_shared { 1 } else { bytes_max }).await?;
         let length = self.ready.len().min(bytes_max);
         let piece = self.ready.split_to(length);
+        if !is_all && !is_shared {
+            // The remainder would keep the whole buffer after the piece is sent.
+            self.ready = Bytes::copy_from_slice(&self.ready);
+        }
         Ok((piece, !is_all || !self.ready.is_empty()))
     }
 

@@ -12,7 +12,7 @@ use curia_runtime::pacing::slice_turn;
 use curia_state::KvKeys;
 use wire::{Failure, FailureKind, ReplyBody};
 
-use crate::flow_control::ReplyStream;
+use crate::{flow_control::ReplyStream, open_views::OpenView};
 
 /// Names per slice. A slice then takes well under half a millisecond, and fits into a frame even with the longest keys.
 const NAMES_PER_SLICE: usize = 512;
@@ -27,7 +27,7 @@ pub struct KeyStream {
 }
 
 enum Source {
-    Local(Box<KvKeys>),
+    Local(OpenView<KvKeys>),
     Remote(ReplyStream),
     /// The names of each shard.
     Merged(Box<(Vec<KeyStream>, Merge<Bytes>)>),
@@ -54,7 +54,7 @@ impl From<KvKeys> for KeyStream {
     fn from(keys: KvKeys) -> Self {
         Self {
             ready: Vec::new().into_iter(),
-            rest: Some(Source::Local(Box::new(keys))),
+            rest: Some(Source::Local(OpenView::new(keys))),
             has_begun: false,
         }
     }
@@ -91,7 +91,7 @@ impl KeyStream {
             && let Some(rest) = &mut self.rest
         {
             let more = match rest {
-                Source::Local(keys) => keys.next_keys(NAMES_PER_SLICE, &mut names),
+                Source::Local(keys) => keys.get()?.next_keys(NAMES_PER_SLICE, &mut names),
                 Source::Remote(pieces) => read_piece(pieces, &mut names).await?,
                 Source::Merged(merged) => {
                     let (shards, merge) = &mut **merged;

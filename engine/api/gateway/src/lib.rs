@@ -16,6 +16,7 @@ pub mod json_elements;
 pub mod json_stream;
 pub mod key_stream;
 pub mod metrics;
+pub mod open_views;
 pub mod rate_limit;
 pub mod route_table;
 pub mod session_outbox;

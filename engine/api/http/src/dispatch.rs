@@ -81,6 +81,7 @@ pub(crate) async fn answer<G: Gateway>(
         Family::Summary => Box::pin(summaries::answer(call, rest)).await,
         Family::Servers => Box::pin(survey::servers(call)).await,
         Family::Clients => Box::pin(survey::clients(call)).await,
+        Family::Top => Box::pin(survey::top(call)).await,
         Family::Usage => Box::pin(usage::answer(call)).await,
     };
     match (acl_filtered.get(), need) {

@@ -93,9 +93,9 @@ impl<G: Gateway> HttpService<G> {
             load,
             stopping: Rc::default(),
             gzip: Gzip::default(),
+            sent_lists: Default::default(),
             sender: Default::default(),
             uses_only_hyper: Cell::new(false),
-            acl_memo: Default::default(),
             verifier: crate::handler::verifier::Verifier::new(),
             upstream: Default::default(),
             wan: Default::default(),
@@ -119,7 +119,7 @@ impl<G: Gateway> HttpService<G> {
     /// # Panics
     /// If it is called twice.
     pub fn forward_to(&self, servers: Rc<dyn Links>) {
-        let is_first = (self.0.upstream.set(forward::Destination::new(servers))).is_ok();
+        let is_first = (self.0.upstream.set(forward::Destination::upstream(servers))).is_ok();
         assert!(is_first, "the upstream is set once");
     }
 
@@ -238,6 +238,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     let mut keeps_alive = parts.method != Method::GET || drain(body, connection).await;
     let route = path::parse_target(&parts.method, &parts.uri);
     let class = Class::of(&parts.method, &route, parts.uri.query());
+    pacing::set_account(Some(context.account_of_http(connection, parts)));
     pacing::enter(class.work).await;
     let rules = context.rules.borrow().clone();
     let (mut reply, finished) = 'answered: {

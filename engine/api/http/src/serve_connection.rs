@@ -17,6 +17,7 @@ use std::{
     time::Instant,
 };
 
+use curia_budget::{Budget, Kind};
 use curia_config::http_limits::{
     BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX,
 };
@@ -44,6 +45,10 @@ use crate::{
 
 /// Requests that are served without waiting for input before other tasks get a turn.
 const REQUESTS_PER_TURN: u32 = 16;
+/// The memory of hyper's buffers and of the head that it has parsed, bytes.
+const HYPER_BYTES: usize = 32 * 1024;
+/// A plain request counts in steps of this, so that short ones do not write to the shared budget; bytes.
+const COUNTED_STEP_BYTES: usize = 1024;
 
 const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
     Content-Type: text/plain; charset=utf-8\r\nRetry-After: 1\r\nConnection: close\r\n\
@@ -63,7 +68,8 @@ const LATE: &str = "HTTP/1.1 408 Request Timeout\r\n\
 /// What a connection has received.
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
 enum Input {
-    Plain(PlainRequest),
+    /// With the bytes that it holds.
+    Plain(PlainRequest, usize),
     /// Bytes for hyper, which the connection yields again.
     Other,
     End(Option<String>),
@@ -102,6 +108,12 @@ impl<G: Gateway> HttpService<G> {
         }
     }
 
+    /// Closes idle connections of an address that has many more than that of this new one. Returns whether it has.
+    pub fn make_room_for(&self, socket: &Socket) -> bool {
+        let address = socket.peer_addr().ok().and_then(|it| it.as_socket());
+        (self.0.connections).make_room_for(address.map(|it| it.ip().to_canonical()))
+    }
+
     /// Tells a client that the server has too many connections, without waiting. The caller closes the socket.
     pub fn refuse_at_once(&self, socket: &Socket) {
         let refused = &self.0.load.connections_refused;
@@ -118,13 +130,17 @@ async fn serve<G: Gateway>(
     connection: Rc<Connection>,
 ) -> Option<Detached> {
     let _registered = context.connections.register(&connection)?;
-    if context.load.connections.get() > context.limits().connections_max {
+    let (budget, own_bytes) = (Budget::process(), connection.memory_bytes());
+    let is_full = !budget.has_room(Kind::Connections)
+        || context.load.connections.get() > context.limits().connections_max;
+    if is_full && !context.connections.make_room_for(connection.client_ip()) {
         Box::pin(refuse(&context, &connection, FULL)).await;
         return None;
     }
     if context.auditor.get().is_some() {
         connection.keep_client().ok()?;
     }
+    let mut charge = budget.charge(Kind::Connections, own_bytes);
     let (mut parser, mut in_a_row) = (Parser::default(), 0);
     let error = 'requests: loop {
         pacing::set(Work::KeyRequest);
@@ -136,14 +152,22 @@ async fn serve<G: Gateway>(
         // No other `await` is within the `match`, or the task would keep a second copy of the request.
         let (parts, mut body, is_last) = 'plain: {
             match input.await {
-                Input::Plain(request) => {
+                Input::Plain(request, bytes) => {
+                    charge.set(own_bytes + bytes / COUNTED_STEP_BYTES * COUNTED_STEP_BYTES);
                     let body = Upload::sized(request.body, request.missing_bytes);
                     break 'plain (request.parts, body, request.is_last);
                 }
                 Input::End(error) => break 'requests error,
                 Input::Other => {}
             }
-            if let Some(ended) = Box::pin(serve_with_hyper(&context, &connection)).await {
+            if !charge.has_room() {
+                Box::pin(refuse(&context, &connection, FULL)).await;
+                return None;
+            }
+            charge.set(own_bytes + HYPER_BYTES);
+            let ended = Box::pin(serve_with_hyper(&context, &connection)).await;
+            charge.set(own_bytes);
+            if let Some(ended) = ended {
                 break 'requests ended.err().map(|error| error.to_string());
             }
             match shed(&context, &connection) {
@@ -200,7 +224,7 @@ fn poll_input<G: Gateway>(
             .parse(bytes)
             .filter(|_| !context.uses_only_hyper.get())
         {
-            Some((request, taken)) => (Input::Plain(request), taken),
+            Some((request, taken)) => (Input::Plain(request, taken), taken),
             None => (Input::Other, 0),
         }
     });

@@ -22,11 +22,26 @@ function usage(bytes, limit) {
   return h("span", { class: "usage" }, meter, h("span", {}, size(bytes), muted(` of ${size(limit)}`)));
 }
 
+/**
+ * The use of a server's memory budget, with that of each kind below it.
+ * @param {Resources} server
+ */
+function budget({ BudgetBytes, BudgetUsedBytes }) {
+  const kinds = Object.entries(BudgetUsedBytes ?? {}).sort(([, a], [, b]) => b - a);
+  if (kinds.length === 0) return muted("–");
+  const total = kinds.reduce((sum, [, bytes]) => sum + bytes, 0);
+  const used = kinds
+    .filter(([, bytes]) => bytes > 0)
+    .map(([kind, bytes]) => `${kind.replace("_", " ")} ${size(bytes)}`);
+  return h("div", {}, usage(total, BudgetBytes ?? 0), h("div", { class: "wide" }, muted(used.join(", "))));
+}
+
 /** @type {Column<Resources>[]} */
 const COLUMNS = [
   { title: "Server", class: "name", cell: ({ Name }) => Name },
   { title: "Memory", cell: (server) => usage(server.MemoryBytes, server.MemoryLimitBytes) },
   { title: "State", cell: (server) => usage(server.StateBytes, server.StateCapacityBytes) },
+  { title: "Budget", cell: budget },
   { title: "Free disk", class: "number", cell: ({ DiskFreeBytes: free }) => (free === null ? muted("–") : size(free)) },
   { title: "Longest turn", class: "number wide", cell: ({ LongestTurnMs }) => duration(LongestTurnMs) },
   { title: "Uptime", class: "number wide", cell: ({ UptimeSeconds }) => age(UptimeSeconds) },

@@ -133,10 +133,23 @@
  * @property {number} UptimeSeconds
  * @property {number} MemoryBytes
  * @property {number} MemoryLimitBytes 0 for none
+ * @property {number} [BudgetBytes] 0 for no limit
+ * @property {Record<string, number>} [BudgetUsedBytes] by kind
  * @property {number} StateBytes
  * @property {number} StateCapacityBytes 0 for none
  * @property {number | null} DiskFreeBytes
  * @property {number} LongestTurnMs
+ */
+
+/**
+ * @typedef {object} ClientLoad
+ * @property {string} AccessorID empty without a valid token, or without `acl:read`
+ * @property {string} Address
+ * @property {number} WorkMs
+ * @property {number} Requests
+ * @property {number} SentBytes
+ * @property {number} Watchers
+ * @property {string} Route
  */
 
 /** @typedef {{Name: string, Address: string, Status: "alive" | "failed", Server: string, Version: string}} Client */

@@ -62,6 +62,7 @@ static ASSETS: &[Asset] = assets! {
         "routes.js",
         "shell.js",
         "texts.js",
+        "top.js",
         "types.js",
         "widgets.js",
     ],

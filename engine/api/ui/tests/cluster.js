@@ -39,7 +39,7 @@ export function clusterTests(world) {
     await tile("Status", "No leader");
     await shows(page, ".heading", `measured on ${server.name}`);
     await shows(page, ".banner", "The cluster has no leader");
-    assert.equal(await page.locator("table", { hasText: "Role" }).locator("tbody tr").count(), 3);
+    assert.equal(await page.locator("table", { hasText: /Role/ }).locator("tbody tr").count(), 3);
     await go(page, "keys");
     await shows(page, "tbody tr", "load");
 

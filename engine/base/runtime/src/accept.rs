@@ -86,13 +86,23 @@ pub async fn accept(acceptor: Acceptor, serve: impl Fn(Socket)) {
     accept_while(fd_limit::suffice_for_anyone, acceptor, serve, |_| {}).await;
 }
 
-/// As [`accept`], for a port of clients only. `refuse` answers a rejected connection, and must not block.
-pub async fn accept_clients(acceptor: Acceptor, serve: impl Fn(Socket), refuse: impl Fn(&Socket)) {
-    accept_while(fd_limit::suffice_for_client, acceptor, serve, refuse).await;
+/// As [`accept`], for a port of clients only. While descriptors are short, `make_room` says whether it has closed other
+/// connections in favour of a new one. `refuse` answers a rejected connection, and must not block.
+pub async fn accept_clients(
+    acceptor: Acceptor,
+    serve: impl Fn(Socket),
+    make_room: impl Fn(&Socket) -> bool,
+    refuse: impl Fn(&Socket),
+) {
+    let suffice = |socket: &Socket| {
+        fd_limit::suffice_for_client(socket)
+            || make_room(socket) && fd_limit::suffice_for_anyone(socket)
+    };
+    accept_while(suffice, acceptor, serve, refuse).await;
 }
 
 async fn accept_while(
-    descriptors_suffice: fn(&Socket) -> bool,
+    descriptors_suffice: impl Fn(&Socket) -> bool,
     mut acceptor: Acceptor,
     serve: impl Fn(Socket),
     refuse: impl Fn(&Socket),

@@ -9,6 +9,8 @@ use std::{fs, path::Path};
 struct Groups {
     root: &'static str,
     limit: &'static str,
+    /// Above this the kernel throttles the process, which for a server without swap is a limit too.
+    high: Option<&'static str>,
     used: &'static str,
     /// The page cache fields of `memory.stat`.
     files: [&'static str; 2],
@@ -17,12 +19,14 @@ struct Groups {
 const V1: Groups = Groups {
     root: "/sys/fs/cgroup/memory",
     limit: "memory.limit_in_bytes",
+    high: None,
     used: "memory.usage_in_bytes",
     files: ["total_inactive_file", "total_active_file"],
 };
 const V2: Groups = Groups {
     root: "/sys/fs/cgroup",
     limit: "memory.max",
+    high: Some("memory.high"),
     used: "memory.current",
     files: ["inactive_file", "active_file"],
 };
@@ -47,8 +51,7 @@ fn limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
     let machine = read("/proc/meminfo").and_then(|text| number(&text, "MemTotal:"));
     let first = |text: &str| text.split_whitespace().next()?.parse::<u64>().ok();
     let groups = cgroups(&read).into_iter();
-    let groups =
-        groups.filter_map(|(groups, folder)| first(&read(&format!("{folder}/{}", groups.limit))?));
+    let groups = groups.filter_map(|(groups, folder)| limit_of(groups, &folder, &read));
     let limits = read("/proc/self/limits").unwrap_or_default();
     let resources = ["Max data size", "Max address space"].into_iter();
     let resources = resources.filter_map(|name| first(limits.split_once(name)?.1));
@@ -90,15 +93,22 @@ fn cgroups(read: &impl Fn(&str) -> Option<String>) -> Vec<(&'static Groups, Stri
     found
 }
 
+/// The least of a cgroup's limits. Version 1 also shows those of the parents, which a container may hide.
+fn limit_of(groups: &Groups, folder: &str, read: &impl Fn(&str) -> Option<String>) -> Option<u64> {
+    let file = |name: &str| read(&format!("{folder}/{name}"));
+    let own = [groups.limit].into_iter().chain(groups.high);
+    let own = own.filter_map(|name| file(name)?.trim().parse().ok());
+    let stat = file("memory.stat").unwrap_or_default();
+    own.chain(number(&stat, "hierarchical_memory_limit")).min()
+}
+
 /// A cgroup's available memory; `None` if it has no limit.
 fn left(groups: &Groups, folder: &str, read: &impl Fn(&str) -> Option<String>) -> Option<u64> {
-    let one = |name: &str| {
-        read(&format!("{folder}/{name}"))?
-            .trim()
-            .parse::<u64>()
-            .ok()
-    };
-    let (limit, used) = (one(groups.limit)?, one(groups.used)?);
+    let limit = limit_of(groups, folder, read)?;
+    let used: u64 = read(&format!("{folder}/{}", groups.used))?
+        .trim()
+        .parse()
+        .ok()?;
     let stat = read(&format!("{folder}/memory.stat")).unwrap_or_default();
     let files = groups.files.iter().filter_map(|name| number(&stat, name));
     Some(limit.saturating_sub(used.saturating_sub(files.sum())))
@@ -141,6 +151,22 @@ mod tests {
             [1, 3, 4, 5].map(of_first),
             [None, Some(9216), Some(8000), Some(7000)]
         );
+    }
+
+    #[test]
+    fn a_throttle_and_a_hidden_parent_are_limits() {
+        for (groups, path, text) in [
+            ("0::/\n", "/sys/fs/cgroup/memory.high", "5000\n"),
+            (
+                "4:memory:/\n",
+                "/sys/fs/cgroup/memory/memory.stat",
+                "hierarchical_memory_limit 5000\n",
+            ),
+        ] {
+            let files = [("/proc/self/cgroup", groups), (path, text)];
+            let found = limit(|path| Some(files.iter().find(|it| it.0 == path)?.1.into()));
+            assert_eq!(found, Some(5000), "{path}");
+        }
     }
 
     #[test]

@@ -99,6 +99,11 @@ impl Stream {
         let _ = self.socket().set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     }
 
+    /// Whether TLS is in use.
+    pub fn is_encrypted(&self) -> bool {
+        self.tls.is_some()
+    }
+
     pub(crate) fn session(&self) -> Option<&SharedSession> {
         self.tls.as_ref()
     }

@@ -4,8 +4,9 @@
 //! buffer is full does a task take over and wait. With TLS the whole buffer is encrypted at the flush,
 //! not frame by frame.
 //!
-//! A full buffer slows its writers, and never ends the connection: they wait for [room](WriteBuffer::room) before
-//! they encode a frame. Short frames have more room than long ones, and so pass those that wait.
+//! A full buffer slows its writers: they wait for [room](WriteBuffer::room) before they encode a frame. Short frames
+//! have more room than long ones, and so pass those that wait. Only a [client's](WriteBuffer::of_client) connection
+//! is ever ended, when it does not read while the memory budget has no room for responses.
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,7 +19,8 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
-use futures_lite::AsyncWriteExt;
+use curia_budget::{Budget, Charge, Kind};
+use futures_lite::{AsyncWriteExt, FutureExt};
 use socket2::Socket;
 
 use crate::{
@@ -36,6 +38,9 @@ const SHORT_FRAME_BYTES_MAX: usize = 16 * 1024;
 /// Unsent bytes below which a short frame is taken: the answers of a turn fit.
 const SHORT_ROOM_BYTES: usize = 2 << 20;
 
+/// How long a client may take nothing while there is no room for responses.
+pub const STALL_MAX: Duration = Duration::from_secs(1);
+
 /// Write half of a connection.
 #[derive(Debug)]
 pub struct WriteBuffer {
@@ -51,6 +56,8 @@ pub struct WriteBuffer {
     /// Bytes that the waiting task has taken out of the buffer and not yet sent.
     sending: Cell<usize>,
     queue: RefCell<SendQueue>,
+    charge: RefCell<Charge>,
+    is_client: bool,
 }
 
 /// A task that waits for room; dropping it passes the turn on.
@@ -64,9 +71,25 @@ impl Drop for Queued<'_> {
 }
 
 impl WriteBuffer {
-    /// The write half of `stream`.
+    /// The write half of a connection that many clients share.
     pub fn new(stream: &Stream) -> io::Result<Rc<Self>> {
+        Self::with(stream, Kind::Responses, false)
+    }
+
+    /// The write half of one client's connection.
+    pub fn of_client(stream: &Stream) -> io::Result<Rc<Self>> {
+        Self::with(stream, Kind::Responses, true)
+    }
+
+    /// The write half of a connection for Raft's messages.
+    pub fn of_raft(stream: &Stream) -> io::Result<Rc<Self>> {
+        Self::with(stream, Kind::Log, false)
+    }
+
+    fn with(stream: &Stream, kind: Kind, is_client: bool) -> io::Result<Rc<Self>> {
         Ok(Rc::new(Self {
+            charge: Budget::process().charge(kind, 0).into(),
+            is_client,
             socket: stream.socket().try_clone()?,
             tls: stream.session().cloned(),
             buffer: RefCell::default(),
@@ -95,9 +118,15 @@ impl WriteBuffer {
         self.pending() + self.queue.borrow().bytes()
     }
 
+    /// Whether `unsent` bytes are more than `bytes_max`, or more than a little while the budget has no room.
+    pub fn exceeds(&self, unsent: usize, bytes_max: usize) -> bool {
+        unsent > bytes_max || unsent > ROOM_BYTES && !self.charge.borrow().has_room()
+    }
+
     /// Whether a frame of about `bytes` need not wait.
     pub fn has_room(&self, bytes: usize) -> bool {
         match bytes <= SHORT_FRAME_BYTES_MAX {
+            true if self.is_client => !self.exceeds(self.pending(), SHORT_ROOM_BYTES - 1),
             true => self.pending() < SHORT_ROOM_BYTES,
             false => self.pending() < ROOM_BYTES && self.queue.borrow().first().is_none(),
         }
@@ -140,18 +169,19 @@ impl WriteBuffer {
     /// Writes as much as the socket accepts now; the rest follows when it is writable.
     pub fn flush(self: &Rc<Self>) {
         if self.waiting.get() || self.closed.get() {
-            return;
+            return self.count();
         }
         let mut buffer = self.buffer.borrow_mut();
         let sent = match &self.tls {
             None => send(&self.socket, &mut buffer),
             Some(session) => send_encrypted(&self.socket, &mut buffer, session),
         };
-        if sent.is_ok() && buffer.capacity() > BUFFER_KEPT_BYTES_MAX {
+        if sent.is_ok() && self.exceeds(buffer.capacity(), BUFFER_KEPT_BYTES_MAX) {
             *buffer = BytesMut::new();
         }
         // glommio runs a new task at once up to its first wait, and it must not find the buffer borrowed.
         drop(buffer);
+        self.count();
         match sent {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -161,6 +191,21 @@ impl WriteBuffer {
             Err(_) => self.close(),
         }
         self.wake_next();
+    }
+
+    fn count(&self) {
+        let bytes = self.buffer.borrow().capacity() + self.sending.get();
+        self.charge.borrow_mut().follow(bytes);
+    }
+
+    /// Ends when a client has stalled while there is no room.
+    async fn stalled<T>(&self) -> io::Result<T> {
+        loop {
+            sleep(STALL_MAX).await;
+            if self.is_client && self.charge.borrow().budget().has_too_much_unread() {
+                return Err(ErrorKind::TimedOut.into());
+            }
+        }
     }
 
     /// Flushes after the tasks that are ready have run, so that their frames share one system call.
@@ -184,7 +229,7 @@ impl WriteBuffer {
         if let Some(session) = &self.tls {
             stream.encrypt_with(Rc::clone(session));
         }
-        if stream.flush().await.is_err() {
+        if stream.flush().or(self.stalled()).await.is_err() {
             self.close();
         }
         let mut piece = BytesMut::new();
@@ -193,11 +238,12 @@ impl WriteBuffer {
                 piece = self.buffer.take();
             }
             self.sending.set(piece.len());
+            self.count();
             self.wake_next();
             if piece.is_empty() {
                 break;
             }
-            match stream.write(&piece).await {
+            match stream.write(&piece).or(self.stalled()).await {
                 Ok(sent @ 1..) => piece.advance(sent),
                 _ => self.close(),
             }

@@ -281,19 +281,23 @@ impl Executor {
             }))
             .detach();
         }
+        let service = self.service.clone();
+        let make_room = move |socket: &Socket| service.make_room_for(socket);
         for listener in listeners.http {
             let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
             let service = self.service.clone();
             let refuse = move |socket: &Socket| service.refuse_at_once(socket);
             let executor = Rc::clone(&self);
             let serve = move |socket| executor.accept_http(socket);
-            curia_runtime::spawn_local(accept_clients(listener, serve, refuse)).detach();
+            curia_runtime::spawn_local(accept_clients(listener, serve, make_room.clone(), refuse))
+                .detach();
         }
         for listener in listeners.https {
             let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
             let executor = Rc::clone(&self);
             let serve = move |socket| executor.accept_https(socket);
-            curia_runtime::spawn_local(accept_clients(listener, serve, |_| {})).detach();
+            curia_runtime::spawn_local(accept_clients(listener, serve, make_room.clone(), |_| {}))
+                .detach();
         }
         let _relaying = (listeners.relayed)
             .map(|relayed| curia_runtime::spawn_local(Rc::clone(&self).serve_relayed(relayed)));

@@ -110,6 +110,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         host::check_file_system(&path);
     }
     let logs = data.identity().logs.len();
+    config.executors = crate::startup::memory::executors(&config, logs as u16);
     if logs > usize::from(config.executors) {
         return Err(format!(
             "-executors={}: the data directory has {logs} logs, each of which needs an executor; start with -executors={logs} or more",

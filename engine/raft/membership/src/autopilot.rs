@@ -149,6 +149,7 @@ fn is_promotable(view: &View, server: &Server) -> bool {
         && server.profile.is_some()
         && !server.is_read_replica()
         && view.successor_of(server).is_none()
+        && view.lack_of_memory(server).is_none()
 }
 
 /// Promotes a stable non-voter, unless it is a standby of its zone or waits for an upgrade migration.
@@ -347,6 +348,7 @@ fn server_state(view: &View, server: &Server) -> ServerState {
         feature_level: profile.feature_level.max(1),
         zone: view.zone(server).unwrap_or_default().to_owned(),
         meta: profile.meta,
+        no_vote_reason: view.lack_of_memory(server).unwrap_or_default(),
     }
 }
 

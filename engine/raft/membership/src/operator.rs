@@ -157,6 +157,8 @@ pub struct ServerState {
     pub zone: String,
     /// Its `node_meta`.
     pub meta: BTreeMap<String, String>,
+    /// Why autopilot does not promote it, if only an operator can change that; otherwise empty.
+    pub no_vote_reason: String,
 }
 
 /// The progress of an upgrade migration.

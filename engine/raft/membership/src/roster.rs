@@ -361,6 +361,7 @@ impl Roster {
         Server {
             member: member.clone(),
             profile: peer.profile.clone(),
+            capacity_bytes: self.memory_of(member.raft_id).map(|it| it.capacity),
             reporting: report.is_some_and(|report| report.stamp == peer.profile_stamp),
             alive: progress.silent_ns.is_some() && !silent && !peer.disconnected,
             starting,

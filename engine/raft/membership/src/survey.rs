@@ -20,6 +20,56 @@ pub enum Topic {
         /// Only points later than this Unix time are wanted.
         after_s: u64,
     },
+    /// Its heaviest clients, each a [`ClientLoad`]. A server of release 0.4 does not answer.
+    Top,
+}
+
+/// Most clients in a list of the heaviest.
+pub const TOP_CLIENTS_MAX: usize = 50;
+
+/// A row of `/v1/operator/top`: what one token at one address has caused in the last minute.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ClientLoad {
+    /// Empty without a valid token.
+    #[serde(rename = "AccessorID")]
+    pub accessor_id: String,
+    /// Behind a link, that of the client agent.
+    pub address: String,
+    /// The time that the tasks of its requests have run.
+    pub work_ms: f64,
+    /// The number of its requests.
+    pub requests: u64,
+    /// The length of the bodies that it was sent.
+    pub sent_bytes: u64,
+    /// Its blocking queries and watches now.
+    pub watchers: u64,
+    /// The route with most of its requests.
+    pub route: String,
+}
+
+impl ClientLoad {
+    /// Sums the parts of each client, and lists the heaviest first. A client's route is that of its busiest part.
+    pub fn heaviest(parts: impl Iterator<Item = Self>) -> Vec<Self> {
+        let mut parts =
+            Vec::from_iter(parts.filter(|it| it.requests + it.watchers + it.sent_bytes > 0));
+        parts.sort_by(|a, b| {
+            (&a.accessor_id, &a.address, b.requests).cmp(&(&b.accessor_id, &b.address, a.requests))
+        });
+        parts.dedup_by(|part, sum| {
+            let is_same = (&part.accessor_id, &part.address) == (&sum.accessor_id, &sum.address);
+            if is_same {
+                sum.work_ms += part.work_ms;
+                sum.requests += part.requests;
+                sum.sent_bytes += part.sent_bytes;
+                sum.watchers += part.watchers;
+            }
+            is_same
+        });
+        parts.sort_by(|a, b| b.work_ms.total_cmp(&a.work_ms));
+        parts.truncate(TOP_CLIENTS_MAX);
+        parts
+    }
 }
 
 /// The result of a survey: each server's name, with its report if it has answered.
@@ -46,6 +96,10 @@ pub struct Resources {
     pub state_bytes: u64,
     /// What the state may take; 0 for no limit.
     pub state_capacity_bytes: u64,
+    /// The size of its memory budget; 0 for no limit, and before release 0.5.
+    pub budget_bytes: u64,
+    /// What each kind takes of that.
+    pub budget_used_bytes: BTreeMap<String, u64>,
     /// The free space of its data directory; `None` if the file system reports no size.
     pub disk_free_bytes: Option<u64>,
     /// The longest round of any executor in the last one to two minutes.

@@ -45,6 +45,8 @@ pub struct Server {
     pub disk: Disk,
     /// Whether it is shutting down.
     pub stopping: bool,
+    /// What its state may take, bytes; `None` if it has no limit.
+    pub capacity_bytes: Option<u64>,
 }
 
 impl Server {
@@ -86,6 +88,8 @@ pub struct View {
     pub level: u32,
     /// For the system shard: the servers whose membership or vote another shard has yet to follow.
     pub lagging: Vec<ServerId>,
+    /// The capacity below which a new voter would make the cluster refuse writes, bytes.
+    pub needed_capacity_bytes: u64,
 }
 
 /// Why a change cannot be made now.
@@ -163,6 +167,19 @@ impl View {
         let versions = self.version(server).zip(self.target_version());
         !self.config.disable_upgrade_migration
             && versions.is_some_and(|(own, target)| compare_versions(own, target).is_lt())
+    }
+
+    /// Why a non-voter must not vote, if that is its memory. A suspended server has had a vote with this state.
+    pub(crate) fn lack_of_memory(&self, server: &Server) -> Option<String> {
+        let is_new = !server.member.voter && !self.is_suspended(server);
+        let capacity =
+            (server.capacity_bytes).filter(|it| is_new && *it < self.needed_capacity_bytes)?;
+        Some(format!(
+            "its memory limit allows a state of {} MiB, and {} MiB are needed; raise limits.memory_mb or the limit \
+             of its container",
+            capacity >> 20,
+            self.needed_capacity_bytes.div_ceil(1 << 20)
+        ))
     }
 
     /// The voter best suited to lead next.

@@ -293,12 +293,13 @@ impl Core {
         match event {
             Event::Request {
                 ticket,
+                client,
                 shard,
                 request,
             } => {
                 if let Some(member) = self.members.get_mut(&shard) {
                     effects.work.shard = shard;
-                    member.request(now_ns, ticket, request, &mut self.room, effects);
+                    member.request(now_ns, (ticket, client), request, &mut self.room, effects);
                 }
             }
             Event::Cancel { shard, tickets } => {

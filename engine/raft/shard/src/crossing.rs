@@ -8,6 +8,7 @@
 //! keep their order; tickets rise in the order of arrival at the shard, and none is used twice.
 
 use ahash::AHashMap;
+use curia_budget::ClientId;
 use curia_fault::mutant;
 use wire::ShardId;
 
@@ -32,7 +33,7 @@ pub struct CallId(pub u64);
 #[derive(Debug)]
 pub enum Call {
     /// A request for a shard of the receiver.
-    Ask(CallId, ShardId, Request),
+    Ask(CallId, ClientId, ShardId, Request),
     /// Nobody waits for this blocking query any longer.
     Cancel(CallId),
 }
@@ -114,6 +115,7 @@ impl<R> Caller<R> {
     pub fn ask(
         &mut self,
         to: u16,
+        client: ClientId,
         shard: ShardId,
         request: Request,
         responder: R,
@@ -121,12 +123,17 @@ impl<R> Caller<R> {
         self.last += 1;
         let id = CallId(self.last);
         self.pending.insert(id, responder);
-        let mut full = self.batches.push(to, Call::Ask(id, shard, request));
+        let mut full = self.batches.push(to, Call::Ask(id, client, shard, request));
         if mutant!(SentWriteRepeated)
             && let Some(batch) = &mut full
             && let Some(Call::Ask(.., Request::Write(command))) = batch.last()
         {
-            batch.push(Call::Ask(id, shard, Request::Write(command.clone())));
+            batch.push(Call::Ask(
+                id,
+                client,
+                shard,
+                Request::Write(command.clone()),
+            ));
         }
         (id, full)
     }
@@ -185,7 +192,13 @@ impl<L> Default for Callee<L> {
 
 impl<L> Callee<L> {
     /// Registers a request. Returns its ticket, and the event for the core.
-    pub fn ask(&mut self, origin: Origin<L>, shard: ShardId, request: Request) -> (Ticket, Event) {
+    pub fn ask(
+        &mut self,
+        origin: Origin<L>,
+        client: ClientId,
+        shard: ShardId,
+        request: Request,
+    ) -> (Ticket, Event) {
         self.last += 1;
         let ticket = Ticket(self.last);
         let waits = matches!(&request, Request::Read(query) if query.waits());
@@ -197,6 +210,7 @@ impl<L> Callee<L> {
         self.pending.insert(ticket, (origin, weight));
         let event = Event::Request {
             ticket,
+            client,
             shard,
             request,
         };
@@ -206,8 +220,8 @@ impl<L> Callee<L> {
     /// Takes an item of a front's batch. Returns the event for the core; a late cancellation has none.
     pub fn take(&mut self, front: u16, call: Call) -> Option<Event> {
         match call {
-            Call::Ask(id, shard, request) => {
-                Some(self.ask(Origin::Front(front, id), shard, request).1)
+            Call::Ask(id, client, shard, request) => {
+                Some(self.ask(Origin::Front(front, id), client, shard, request).1)
             }
             Call::Cancel(id) => {
                 let (shard, ticket) = self.cancellable.remove(&(front, id))?;
@@ -277,7 +291,7 @@ mod tests {
     #[test]
     fn a_write_that_fills_a_batch_is_sent_once() {
         let mut caller = Caller::new(1);
-        let (_, batch) = caller.ask(0, SHARD, write(1), ());
+        let (_, batch) = caller.ask(0, ClientId::default(), SHARD, write(1), ());
         assert_eq!(batch.unwrap().len(), 1);
         assert!(caller.batches.pop().is_none());
     }
@@ -286,7 +300,7 @@ mod tests {
     #[test]
     fn a_cancellation_follows_its_call_and_leaves_nothing_behind() {
         let (mut caller, mut callee) = (Caller::new(8), Callee::<()>::default());
-        let (id, _) = caller.ask(0, SHARD, blocking(), "query");
+        let (id, _) = caller.ask(0, ClientId::default(), SHARD, blocking(), "query");
         assert_eq!(caller.cancel(0, id).unwrap().0, "query");
         assert!(caller.cancel(0, id).is_none());
         let (_, batch) = caller.batches.pop().unwrap();
@@ -306,7 +320,7 @@ mod tests {
     #[test]
     fn a_cancellation_after_the_answer_does_nothing() {
         let (mut caller, mut callee) = (Caller::new(1), Callee::<()>::default());
-        let (id, batch) = caller.ask(0, SHARD, blocking(), ());
+        let (id, batch) = caller.ask(0, ClientId::default(), SHARD, blocking(), ());
         callee.take(5, batch.unwrap().remove(0));
         assert_eq!(callee.finish(Ticket(1)), Some(Origin::Front(5, id)));
         let ((), batch) = caller.cancel(0, id).unwrap();
@@ -318,7 +332,11 @@ mod tests {
     fn the_load_counts_long_commands_and_no_blocking_query() {
         let mut callee = Callee::default();
         let requests = [write(1), write(3 * BYTES_PER_REQUEST), blocking()];
-        let tickets = requests.map(|request| callee.ask(Origin::Local(()), SHARD, request).0);
+        let tickets = requests.map(|request| {
+            callee
+                .ask(Origin::Local(()), ClientId::default(), SHARD, request)
+                .0
+        });
         assert_eq!(callee.load(), 5);
         for ticket in tickets {
             assert_eq!(callee.finish(ticket), Some(Origin::Local(())));

@@ -52,6 +52,8 @@ pub enum Event {
     Request {
         /// The pending request's id.
         ticket: Ticket,
+        /// Who has sent it.
+        client: curia_budget::ClientId,
         /// The target shard.
         shard: ShardId,
         /// The request.

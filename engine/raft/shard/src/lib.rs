@@ -38,6 +38,7 @@ mod tests;
 mod work;
 mod write_times;
 
+pub use curia_budget::ClientId;
 pub use event::{
     Answered, CompactionBounds, Effects, Event, Notice, Proof, ReadAnswer, ReadBody, Reply,
     Request, Ticket, Trace, Transfer,
@@ -47,7 +48,9 @@ pub use memory::server::{Enforcement, ServerMemory};
 pub use open::{
     FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
 };
-pub use reads::{FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status};
+pub use reads::{
+    BEHIND_NS_MAX, FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status,
+};
 pub use repair_source::{same_entries, wire_entry};
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;
@@ -55,3 +58,4 @@ pub use snapshots::SnapshotConfig;
 pub use work::{TURN_UNITS_MAX, TurnWork, WorkKind};
 
 pub use self::core::{Core, CoreConfig};
+pub use memory::capacity::budget_bytes;

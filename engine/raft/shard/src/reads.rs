@@ -11,7 +11,7 @@
 //! (Consul #2644).
 //!
 //! A blocking query is a read that could be answered, but whose index the caller has already seen. It is
-//! parked in [`BlockingQueries`], and returns here, under the same rules, when it is woken.
+//! parked in [`BlockingQueries`], and returns here when it is woken: on a leader under the same rules.
 //!
 //! A read that may be answered still waits for the budget of a turn ([`ready`]).
 //!
@@ -29,6 +29,7 @@ use std::{
 };
 
 use cost::PARK_UNITS;
+use curia_budget::ClientId;
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{
@@ -39,7 +40,7 @@ use curia_query::{CatalogCache, ShardQuery, TooLong, spanning};
 use curia_state::Store;
 #[cfg(test)]
 pub(crate) use follower::GROUP_WAIT_NS_MAX;
-pub use follower::{FollowerReadStats, FollowerReads, follower_may_answer};
+pub use follower::{BEHIND_NS_MAX, FollowerReadStats, FollowerReads, follower_may_answer};
 use index::IndexRequests;
 pub use index::{FLAG_READ_INDEX, ReadIndex, ReadIndexId};
 use min_index::EarlyReads;
@@ -64,6 +65,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Asked {
     ticket: Ticket,
+    client: ClientId,
     query: Query,
     /// The end of its wait for a change, ns.
     deadline_ns: u64,
@@ -75,11 +77,18 @@ pub struct Asked {
 impl Asked {
     /// A read that arrived at `now_ns`, with the result of [`decode_record`].
     #[inline(always)]
-    pub fn new(now_ns: u64, ticket: Ticket, query: Query, record: Option<Box<ShardQuery>>) -> Self {
+    pub fn new(
+        now_ns: u64,
+        ticket: Ticket,
+        client: ClientId,
+        query: Query,
+        record: Option<Box<ShardQuery>>,
+    ) -> Self {
         Self {
             kind: cost::kind_of(&query, record.as_deref(), query.waits()),
             record,
             ticket,
+            client,
             deadline_ns: now_ns + u64::from(query.wait.ms) * 1_000_000,
             query,
         }
@@ -89,6 +98,7 @@ impl Asked {
     fn park(self, blocking_queries: &mut BlockingQueries) -> Option<Self> {
         let waiter = Waiter {
             ticket: self.ticket,
+            client: self.client,
             query: self.query,
             deadline_ns: self.deadline_ns,
         };
@@ -103,6 +113,7 @@ impl From<Waiter> for Asked {
             kind: cost::kind_of(&waiter.query, record.as_deref(), true),
             record,
             ticket: waiter.ticket,
+            client: waiter.client,
             query: waiter.query,
             deadline_ns: waiter.deadline_ns,
         }
@@ -215,8 +226,8 @@ pub struct Reads {
     waiting: [VecDeque<Waiting>; 2],
     early: EarlyReads,
     pub ready: ReadyReads,
-    /// Parked queries that need a leader, and are still to be refused since the leadership ended.
-    deposed: VecDeque<Ticket>,
+    /// Parked queries that need a leader, and are still to be refused.
+    released: VecDeque<Ticket>,
     /// Whether a query that has timed out is next. They alternate with woken ones, so that neither starves.
     prefers_late: bool,
     index_requests: IndexRequests,
@@ -269,9 +280,15 @@ impl Reads {
         (self.ready).take(asked, proof, read_context, blocking_queries, effects);
     }
 
-    /// The leadership has ended: the next turns refuse the parked queries that need a leader.
-    pub fn deposed(&mut self, blocking_queries: &BlockingQueries) {
-        self.deposed = blocking_queries.needing_leader().into();
+    /// The next turns refuse the parked queries that need a leader: the leadership has ended, or this follower is
+    /// not current.
+    pub fn release(&mut self, blocking_queries: &BlockingQueries) {
+        self.released = blocking_queries.needing_leader().into();
+    }
+
+    /// Whether parked queries are still to be refused.
+    pub fn is_releasing(&self) -> bool {
+        !self.released.is_empty()
     }
 
     /// Takes the parked queries that are woken, have timed out or have lost their leader, as far as the budget allows.
@@ -283,13 +300,13 @@ impl Reads {
     ) {
         let (now_ns, history) = (read_context.now_ns, read_context.history);
         let waiting = self.unconfirmed();
-        while (!self.deposed.is_empty() || blocking_queries.is_any_due(now_ns))
+        while (!self.released.is_empty() || blocking_queries.is_any_due(now_ns))
             && effects.work.grants(WorkKind::WakeUp)
         {
             effects.work.spend(WorkKind::WakeUp, PARK_UNITS);
             self.prefers_late = !self.prefers_late;
             let has_woken = blocking_queries.has_woken();
-            if let Some(ticket) = self.deposed.pop_front() {
+            if let Some(ticket) = self.released.pop_front() {
                 if blocking_queries.take(ticket).is_some() {
                     effects.fail(ticket, not_leader(read_context.replica));
                 }
@@ -302,7 +319,7 @@ impl Reads {
                     true => history.skip_to_wake(&mut late.query),
                     false => history.skip_to_end(&mut late.query, read_context.applied),
                 }
-                self.take(late.into(), read_context, blocking_queries, effects);
+                self.take_again(late.into(), read_context, blocking_queries, effects);
             } else if let Some(waiter) = blocking_queries.next_woken() {
                 self.resume(waiter, read_context, blocking_queries, effects);
             }
@@ -323,8 +340,29 @@ impl Reads {
         read_context.history.skip_to_wake(&mut waiter.query);
         let asked = Asked::from(waiter);
         if has_news(&asked, read_context) {
-            self.take(asked, read_context, blocking_queries, effects);
+            self.take_again(asked, read_context, blocking_queries, effects);
         } else if let Some(asked) = asked.park(blocking_queries) {
+            self.take_again(asked, read_context, blocking_queries, effects);
+        }
+    }
+
+    /// Takes a query that was parked. On a follower the proof of its first read still holds.
+    fn take_again(
+        &mut self,
+        asked: Asked,
+        read_context: ReadContext<'_>,
+        blocking_queries: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        if !read_context.replica.is_leader() && follower_may_answer(&asked.query) {
+            (self.ready).take(
+                asked,
+                Proof::ReadIndex,
+                read_context,
+                blocking_queries,
+                effects,
+            );
+        } else {
             self.take(asked, read_context, blocking_queries, effects);
         }
     }
@@ -417,8 +455,9 @@ impl Reads {
         if self.unconfirmed() > 0 {
             self.confirm(read_context, blocking_queries, effects);
         }
-        if !blocking_queries.is_empty() {
-            self.wake_up(read_context, blocking_queries, effects);
+        match blocking_queries.is_empty() {
+            true => self.released.clear(),
+            false => self.wake_up(read_context, blocking_queries, effects),
         }
         if self.ready.len() > 0 {
             self.ready.serve(read_context, blocking_queries, effects);
@@ -571,7 +610,9 @@ fn settle(
     let waits = asked.query.waits() && asked.deadline_ns > read_context.now_ns;
     if !has_news(&asked, read_context) || waits && is_caught_up {
         // The leadership has ended while the query was queued. Parked here, it could miss changes.
-        if proof != Proof::None && !read_context.replica.is_leader() {
+        if matches!(proof, Proof::Lease { .. } | Proof::Quorum(_))
+            && !read_context.replica.is_leader()
+        {
             effects.fail(asked.ticket, not_leader(read_context.replica));
             return units;
         }

@@ -17,6 +17,7 @@ pub(crate) use admission::Share;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 pub(crate) use compaction::descriptor;
+use curia_budget::ClientId;
 use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
 use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, command::ClassifiedCommand};
@@ -206,7 +207,7 @@ impl Shard {
     pub fn request(
         &mut self,
         now_ns: u64,
-        ticket: Ticket,
+        (ticket, client): (Ticket, ClientId),
         request: Request,
         room: &mut LogRoom,
         effects: &mut Effects,
@@ -230,7 +231,7 @@ impl Shard {
                     && follower_may_answer(&query)
                     && !mutant!(FollowerAnswersDefault);
                 let asked = match decode_record(&query) {
-                    Ok(record) => Asked::new(now_ns, ticket, query, record),
+                    Ok(record) => Asked::new(now_ns, ticket, client, query, record),
                     Err(why) => {
                         let why = Failure::new(FailureKind::Invalid, why.to_string());
                         return effects.fail(ticket, why);
@@ -286,6 +287,7 @@ impl Shard {
             self.blocking_queries.take(*ticket);
         }
         self.reads.cancel(tickets);
+        self.follower_reads.cancel(tickets);
         self.cancel_held(tickets);
     }
 
@@ -305,7 +307,8 @@ impl Shard {
         }
     }
 
-    /// Handles Raft messages. Appended entries beyond `room` are dropped, which the leader treats as loss.
+    /// Handles Raft messages. Appended entries beyond `room` or the replica's window are dropped, which the leader
+    /// treats as loss.
     pub fn messages(
         &mut self,
         now_ns: u64,
@@ -322,9 +325,11 @@ impl Shard {
             if envelope.message.get_msg_type() == MessageType::MsgAppend {
                 // Even a full log accepts the empty entry that begins a leader's term, for which reads wait, and
                 // changes of the peer set, by which a full server is replaced.
-                let entries = &mut envelope.message.entries;
-                let fits =
-                    |entry: &&Entry| room.take(entry.data.len()) || command_in(entry).is_empty();
+                let (entries, has_memory) =
+                    (&mut envelope.message.entries, !self.replica.is_congested());
+                let fits = |entry: &&Entry| {
+                    has_memory && room.take(entry.data.len()) || command_in(entry).is_empty()
+                };
                 let taken = entries.iter().take_while(fits).count();
                 if taken == 0 && !entries.is_empty() {
                     continue;
@@ -407,7 +412,6 @@ impl Shard {
         if !self.runs_leader_tasks() {
             return;
         }
-        let applied = self.replica.applied_index().0 + self.fsm.store().index_offset();
         let may_reap = || {
             let may = self.replica.applied_index() >= self.reap_index
                 && effects.work.grants(WorkKind::LeaderTask);
@@ -417,7 +421,7 @@ impl Shard {
             }
             may
         };
-        let mut due = (self.leader_tasks).due(now_ns, applied, self.fsm.store().tables(), may_reap);
+        let mut due = (self.leader_tasks).due(now_ns, self.fsm.store().tables(), may_reap);
         due.extend(self.reconcile_servers(now_ns));
         // Validate like a client's command: an undecodable command would stop every server that applies it.
         due.retain(|command| Command::decode(command).is_ok());
@@ -544,11 +548,16 @@ impl Shard {
             &self.catalog_cache,
         );
         let (reads, parked) = (&mut self.reads, &mut self.blocking_queries);
-        if !self.follower_reads.is_idle() {
+        let has_parked = parked.is_leader_needed() && !self.replica.is_leader();
+        if has_parked || !self.follower_reads.is_idle() {
             let mut answer = |asked, effects: &mut Effects| {
                 (reads.ready).take(asked, Proof::ReadIndex, read_context, parked, effects);
             };
-            (self.follower_reads).after_apply(self.shard, read_context, effects, &mut answer);
+            let follower_reads = &mut self.follower_reads;
+            follower_reads.after_apply(self.shard, has_parked, read_context, effects, &mut answer);
+            if has_parked && !follower_reads.is_current(now_ns) && !reads.is_releasing() {
+                reads.release(parked);
+            }
         }
         reads.after_apply(read_context, parked, effects);
     }
@@ -565,7 +574,7 @@ impl Shard {
             self.membership.role_changed(now_ns, &self.replica);
             if !leads {
                 self.proposals.deposed(effects);
-                self.reads.deposed(&self.blocking_queries);
+                self.reads.release(&self.blocking_queries);
             }
             effects.notices.push(Notice::Leader {
                 shard: self.shard,

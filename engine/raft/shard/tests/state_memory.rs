@@ -38,8 +38,9 @@ fn compare(what: &str, rows: usize, put: impl Fn(&mut Tables, usize)) {
     let (count, ()) = counted(|| (0..rows).for_each(|no| put(&mut tables, no)));
     let ratio = tables.memory().live as f64 / count.live as f64;
     println!("{what}: {ratio:.2}");
-    // The count leaves out the allocator's rounding, which the estimate includes.
-    assert!((1.0..1.5).contains(&ratio), "{what}: {ratio}");
+    // The count leaves out the allocator's rounding, which the estimate includes. For a short record it also
+    // includes the names of the fields, which memory does not hold.
+    assert!((1.0..1.6).contains(&ratio), "{what}: {ratio}");
 }
 
 #[test]

@@ -28,6 +28,7 @@ fn park_all(name: &str, body: impl Fn(Bytes) -> QueryBody) {
             _ => Bytes::from(format!("service/instances/{number:014}")),
         };
         let waiter = Waiter {
+            client: Default::default(),
             ticket: Ticket(number),
             query: Query {
                 mode: ReadMode::Default,

@@ -204,6 +204,15 @@ impl Authorizer {
         grants.by_prefix(b"").is_some() || self.otherwise(resource)
     }
 
+    /// Whether all of `resource` may be changed: granted for every name, and less for none.
+    pub fn may_write_all(&self, resource: Resource) -> bool {
+        let grants = self.of(resource);
+        let by_default = grants
+            .by_prefix(b"")
+            .map_or(self.otherwise(resource), |it| it == Access::Write);
+        by_default && grants.within(b"").all(|access| access == Access::Write)
+    }
+
     /// Whether any of `resource` may be changed.
     pub fn may_write_any(&self, resource: Resource) -> bool {
         let grants = self.of(resource);

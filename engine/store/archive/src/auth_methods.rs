@@ -236,8 +236,9 @@ mod tests {
                 feature_level,
                 shards: 1,
             };
-            let converted = convert_for(&state[..], |_, _| Ok(()), 1 << 20, target).unwrap();
-            converted.records.notes.join("\n")
+            let converted =
+                convert_for(&state[..], |_, _| Ok(()), &mut Vec::new(), |_| true, target);
+            converted.unwrap().notes.join("\n")
         };
         assert_eq!(notes("jwt", 4), "");
         assert!(notes("kubernetes", 4).contains("not of type jwt"));

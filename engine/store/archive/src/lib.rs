@@ -35,7 +35,7 @@ use std::io;
 use curia_state::Tables;
 pub use losses::GossipSessions;
 pub use merge::merge;
-pub use read::{ConvertError, Converted, Records, Target, convert, convert_for};
+pub use read::{ConvertError, Converted, Held, Records, Target, conflict, convert, convert_for};
 use wire::Index;
 pub use write::Stream;
 

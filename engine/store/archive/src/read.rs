@@ -108,8 +108,29 @@ pub fn convert(
         shards: 1,
     };
     let keys = |_: &[u8], row: &[u8]| keys.write_all(row);
-    convert_for(state, keys, records_bytes_max, target).map(|converted| converted.records)
+    let may_hold = |held: Held| held.staged_bytes <= records_bytes_max;
+    let mut staged = Vec::new();
+    let notes = convert_for(state, keys, &mut staged, may_hold, target)?.notes;
+    try_out(&staged).map_err(conflict)?;
+    Ok(Records { staged, notes })
 }
+
+/// The error for records that contradict each other.
+pub fn conflict(why: String) -> ArchiveError {
+    ArchiveError(format!("the snapshot cannot be restored: {why}"))
+}
+
+/// The records that a conversion holds.
+#[derive(Clone, Copy, Debug)]
+pub struct Held {
+    /// Their length in the format of `curia_fsm::restore`.
+    pub staged_bytes: u64,
+    /// Their memory.
+    pub memory_bytes: u64,
+}
+
+/// The memory that a conversion needs for a record beside its staged form, bytes: its key, and a share of the map.
+const HELD_ROW_BYTES: u64 = 160;
 
 /// The cluster that an archive is converted for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -133,8 +154,8 @@ impl Target {
 /// The result of [`convert_for`].
 #[derive(Debug)]
 pub struct Converted {
-    /// All rows except the keys.
-    pub records: Records,
+    /// See [`Records::notes`].
+    pub notes: Vec<String>,
     /// The sessions that the restore may end.
     pub sessions: GossipSessions,
     /// The auth methods, for the caller to warn of those that will not work.
@@ -145,14 +166,16 @@ pub struct Converted {
     pub last_index: u64,
 }
 
-/// As [`convert`], for any cluster. `keys` receives each key with its row.
+/// As [`convert`], for any cluster. `keys` receives each key with its row, and `records` all other rows at the end.
+/// `may_hold` is asked whenever those grow. The caller must still look for [conflicts](conflict) between them.
 ///
 /// # Errors
 /// Those of [`convert`].
 pub fn convert_for(
     state: impl Read,
     mut keys: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
-    records_bytes_max: u64,
+    records: &mut dyn Write,
+    mut may_hold: impl FnMut(Held) -> bool,
     target: Target,
 ) -> Result<Converted, ConvertError> {
     let mut rows = Rows::new(state);
@@ -176,7 +199,7 @@ pub fn convert_for(
                 // One by one: an empty one takes a byte there, and a hundred here.
                 for _ in 0..rows.length(name)? {
                     found.coordinate(rows.value(name)?).map_err(wrong)?;
-                    found.check_length(records_bytes_max)?;
+                    found.check_length(&mut may_hold)?;
                 }
             }
             consul::PREPARED_QUERY => {
@@ -240,16 +263,13 @@ pub fn convert_for(
                 found.losses.add(Loss::Unsupported(name));
             }
         }
-        found.check_length(records_bytes_max)?;
+        found.check_length(&mut may_hold)?;
     }
-    let records = Records {
-        staged: found.records.into_values().collect::<Vec<_>>().concat(),
-        notes: found.losses.notes(),
-    };
-    try_out(&records.staged)
-        .map_err(|why| ArchiveError(format!("the snapshot cannot be restored: {why}")))?;
+    for row in found.records.into_values() {
+        records.write_all(&row)?;
+    }
     Ok(Converted {
-        records,
+        notes: found.losses.notes(),
         sessions: found.gossip_sessions,
         auth_methods: found.auth_methods,
         binding_rules: found.binding_rules,
@@ -397,17 +417,19 @@ impl Found {
         self.last_index = self.last_index.max(row.stamp());
         let mut staged = Vec::new();
         stage::<D>(row, &mut staged);
+        staged.shrink_to_fit();
         self.records_bytes += staged.len() as u64;
         let replaced = self.records.insert((D::ID, row.key().to_vec()), staged);
         self.records_bytes -= replaced.map_or(0, |replaced| replaced.len() as u64);
         Ok(())
     }
 
-    fn check_length(&self, records_bytes_max: u64) -> Result<(), ConvertError> {
-        match self.records_bytes > records_bytes_max {
-            true => Err(ConvertError::NoMemory),
-            false => Ok(()),
-        }
+    fn check_length(&self, may_hold: &mut dyn FnMut(Held) -> bool) -> Result<(), ConvertError> {
+        let held = Held {
+            staged_bytes: self.records_bytes,
+            memory_bytes: self.records_bytes + self.records.len() as u64 * HELD_ROW_BYTES,
+        };
+        may_hold(held).then_some(()).ok_or(ConvertError::NoMemory)
     }
 
     fn record<D, T>(&mut self, record: T) -> Result<(), String>

@@ -1,6 +1,7 @@
 //! Tests of snapshot archives: the state survives a round trip, and damaged archives are rejected.
 
 mod indexes;
+mod memory;
 mod migration;
 
 use std::{
@@ -57,7 +58,7 @@ fn rows(fsm: &Fsm) -> Vec<u8> {
     rows
 }
 
-/// The records and the keys of an archive, converted for a cluster.
+/// An archive and its staged rows, converted for a cluster.
 fn converted(
     state: &[u8],
     feature_level: u32,
@@ -69,15 +70,17 @@ fn converted(
         shards,
     };
     let each_key = |_: &[u8], row: &[u8]| io::Write::write_all(&mut keys, row);
-    let converted = convert_for(state, each_key, u64::MAX, target);
-    Ok((converted.map_err(|error| error.to_string())?, keys))
+    let mut records = Vec::new();
+    let converted = convert_for(state, each_key, &mut records, |_| true, target);
+    let converted = converted.map_err(|error| error.to_string())?;
+    let rehearsed = curia_fsm::restore::piecewise::Rehearsal::default().load(&records);
+    rehearsed.map_err(|why| conflict(why).0)?;
+    Ok((converted, [records, keys].concat()))
 }
 
 /// Restores rows as a server below feature level 3 does, in pieces of so many bytes.
 fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String>, String> {
-    let (converted, keys) = converted(state, fsm.feature_level(), 1)?;
-    let found = converted.records;
-    let staged = [found.staged, keys].concat();
+    let (found, staged) = converted(state, fsm.feature_level(), 1)?;
     let begun = fsm.applied().0;
     let id = || format!("restore-{begun}");
     let mut steps = vec![RestoreStep::Begin { id: id() }];

@@ -62,8 +62,13 @@ where
     fn write(&mut self, tables: &Tables, left: &mut usize, full: usize, out: &mut Vec<u8>) -> bool {
         let (kind, write) = (self.kind, &self.write);
         self.rows.scan(|row| {
+            let start = out.len();
             out.push(kind);
             write(tables, row, out);
+            // A row for which nothing was written is left out.
+            if out.len() == start + 1 {
+                out.pop();
+            }
             *left -= 1;
             *left > 0 && out.len() < full
         })
@@ -137,9 +142,12 @@ impl Stream {
             packed::<PreparedQueries, _>(tables, consul::PREPARED_QUERY, |_, held| query(held)),
             packed::<AutopilotConfigs, _>(tables, consul::AUTOPILOT, |_, held| autopilot(held)),
             packed::<ConfigEntries, _>(tables, consul::CONFIG_ENTRY, |_, held| entry(held)),
-            packed::<Indexes, _>(tables, consul::INDEX, |_, row| consul::IndexEntry {
-                key: String::from_utf8_lossy(row.key()).into_owned(),
-                value: row.index().0,
+            part::<Indexes>(tables, consul::INDEX, |_, row, out| {
+                if !curia_fsm::sessions::delays::is_delayed_key(row) {
+                    let key = String::from_utf8_lossy(row.key()).into_owned();
+                    let value = row.index().0;
+                    pack(&consul::IndexEntry { key, value }, out);
+                }
             }),
         ];
         Self {

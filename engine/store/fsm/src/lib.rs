@@ -441,6 +441,10 @@ fn apply(
         LogCommand::Login(command) => login::apply(txn, index, command),
         LogCommand::RaiseIndex(raise) => raise.apply(txn, index),
         LogCommand::Migration(step) => step.apply(txn, staged, index),
+        LogCommand::ReapEarly(reap) => {
+            tombstones::reap_early(txn, &reap);
+            Outcome::Done { ok: true }
+        }
         LogCommand::Fact(fact) => fact.apply(txn, index),
         LogCommand::StagedRestore(step) => piecewise::apply(txn, staged, index, step),
         LogCommand::DigestCheck {

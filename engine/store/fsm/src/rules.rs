@@ -20,7 +20,7 @@ use crate::{
     legacy::{self, level_1},
     prefix_part,
     restore::locks::{self, Lock, Locks},
-    sessions::{self, clock, health},
+    sessions::{clock, delays::Delayer, health},
     system::RestoreGrace,
 };
 
@@ -118,9 +118,16 @@ pub(crate) fn refuses_replicated_id(txn: &Txn<'_>, id: &str) -> bool {
     txn.has(Feature::ReplicatedIdCheck) && acl::id_key(id).is_none()
 }
 
-pub(crate) fn record_last_holder(txn: &mut Txn<'_>, key: &[u8], session: &str) {
-    if txn.has(Feature::LastHolder) {
-        sessions::record_last_holder(txn, key, session);
+pub(crate) fn delay_key(
+    txn: &mut Txn<'_>,
+    delayer: &mut Delayer,
+    session: &str,
+    key: &[u8],
+    delay_ms: u64,
+) {
+    match txn.has(Feature::SharedLockDelays) {
+        true => delayer.share(txn, session, key, delay_ms),
+        false => legacy::locks::delay_key(txn, session, key, delay_ms),
     }
 }
 

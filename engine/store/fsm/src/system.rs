@@ -21,6 +21,8 @@ use crate::{
 system_rows! {
     /// The elapsed time that leaders have reported, ms.
     LeaseClock: Decimal = "lease-clock-ms", KEEPS_CREATE_INDEX;
+    /// The number of [shared lock-delays](crate::sessions::delays) so far.
+    SharedDelays: Decimal = "shared-delays";
     /// The id of the last completed restore.
     LastRestore: Text = "last-restore";
     /// See [`crate::restore::restored_index`].
@@ -95,7 +97,7 @@ impl SystemRow for KnownSession<'_> {
     }
 }
 
-/// The id of the session that lost this KV key, for as long as its lock-delay lasts. Its indexes are 0.
+/// At levels 5 and 6: the id of the session that lost this KV key, for as long as its lock-delay lasts. Its indexes are 0.
 ///
 /// It is not a field of `LockDelay`, because programs construct that released type.
 #[derive(Clone, Copy, Debug)]

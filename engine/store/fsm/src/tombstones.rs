@@ -4,15 +4,19 @@
 //! (Consul: 15 minutes) no client waits with an index that old, and the leader proposes a command that
 //! reaps the old tombstones, so that every server removes the same ones.
 //!
+//! When memory is short, the leader reaps younger ones. A client may still hold an index from before such a
+//! deletion, so that command also raises the index of every listing to at least that of the deletion.
+//!
 //! Tombstones are scanned in key order, a limited number at a time: each command names a key range, and
 //! the leader's next command continues from there.
 
+use bytes::Bytes;
 use curia_fault::mutant;
-use curia_state::{IndexRow, Txn, schema::Tombstones, tree::Keyed};
+use curia_state::{IndexRow, Txn, schema::Tombstones, system::ListingFloor, tree::Keyed};
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use crate::rules;
+use crate::{command, rules};
 
 /// A command that reaps the old tombstones in a key range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +32,30 @@ pub struct Reap {
     pub up_to: Vec<u8>,
 }
 
+impl Reap {
+    /// The encoded command that reaps these tombstones before their time.
+    #[doc(hidden)]
+    pub fn encode_early(&self) -> Bytes {
+        command::encode_system(command::REAP_EARLY, self)
+    }
+}
+
 /// Applies the command. Returns true whether or not any tombstone was removed.
 pub(crate) fn reap(txn: &mut Txn<'_>, reap: &Reap) -> bool {
+    remove(txn, reap);
+    true
+}
+
+/// Applies the early form of the command.
+pub(crate) fn reap_early(txn: &mut Txn<'_>, reap: &Reap) {
+    let newest = remove(txn, reap);
+    if newest > txn.tables().system_index(ListingFloor).unwrap_or_default() {
+        txn.set_system(ListingFloor, &(), newest);
+    }
+}
+
+/// Returns the index of the newest tombstone that was removed.
+fn remove(txn: &mut Txn<'_>, reap: &Reap) -> Index {
     let mut newest = Index(0);
     for tombstone in old(txn, reap) {
         newest = newest.max(tombstone.index());
@@ -38,7 +64,7 @@ pub(crate) fn reap(txn: &mut Txn<'_>, reap: &Reap) -> bool {
     if !mutant!(ReapLowersPart) {
         rules::raise_floor(txn, newest);
     }
-    true
+    newest
 }
 
 fn old(txn: &Txn<'_>, reap: &Reap) -> Vec<IndexRow> {

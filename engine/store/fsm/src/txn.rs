@@ -10,6 +10,7 @@ use curia_fault::mutant;
 use curia_state::{
     KvRow, RecordRow, Tables, Txn,
     records::{Check, Node, Service},
+    row::Row as _,
     schema::Kvs,
     work,
 };
@@ -65,9 +66,9 @@ impl PartialEq for Row {
                     with_value: w,
                 },
             ) => row == r && with_value == w,
-            (Self::Node(ours), Self::Node(theirs)) => ours.bytes() == theirs.bytes(),
-            (Self::Service(ours), Self::Service(theirs)) => ours.bytes() == theirs.bytes(),
-            (Self::Check(ours), Self::Check(theirs)) => ours.bytes() == theirs.bytes(),
+            (Self::Node(ours), Self::Node(theirs)) => ours.is_same(theirs),
+            (Self::Service(ours), Self::Service(theirs)) => ours.is_same(theirs),
+            (Self::Check(ours), Self::Check(theirs)) => ours.is_same(theirs),
             _ => false,
         }
     }
@@ -83,9 +84,9 @@ impl Row {
                 let value_bytes = if *with_value { 0 } else { row.value().len() };
                 row.as_ref().wire_bytes() - value_bytes
             }
-            Self::Node(row) => row.bytes().len(),
-            Self::Service(row) => row.bytes().len(),
-            Self::Check(row) => row.bytes().len(),
+            Self::Node(row) => row.encoded_bytes(),
+            Self::Service(row) => row.encoded_bytes(),
+            Self::Check(row) => row.encoded_bytes(),
         }
     }
 }

@@ -47,6 +47,13 @@ impl Rest {
         matches!(self.0, Source::Pending(_))
     }
 
+    /// Whether it holds a view of the state for as long as its reader takes. An archive does not count: it is written
+    /// to a file.
+    #[doc(hidden)]
+    pub fn may_be_closed(&self) -> bool {
+        matches!(&self.0, Source::Streamed(_, list) if !list.is_archive())
+    }
+
     /// Whether its pieces come from shared rows.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {

@@ -25,6 +25,10 @@ pub enum QueryFamily {
     Inventory,
     /// A move from Consul.
     Migration,
+    /// The endpoints of a service, for DNS.
+    Endpoints,
+    /// Several queries in one.
+    Batch,
     /// Queries for other datacenters.
     Wan,
     /// The queries that clients can send too.
@@ -33,12 +37,14 @@ pub enum QueryFamily {
 
 /// The tags, in the order of the variants. The first that matches counts. A second byte is one that no
 /// [`WanQuery`](crate::wan::WanQuery) starts with, which is a string or a map.
-const TAGS: [(QueryFamily, &[u8]); 7] = [
+const TAGS: [(QueryFamily, &[u8]); 9] = [
     (QueryFamily::Outbox, &[0xc1, 0xc0]),
     (QueryFamily::Login, &[0xc1, 0xc1]),
     (QueryFamily::Position, &[0xc1, 0xc2]),
     (QueryFamily::Inventory, &[0xc1, 0xc3]),
     (QueryFamily::Migration, &[0xc1, 0xc4]),
+    (QueryFamily::Endpoints, &[0xc1, 0xc5]),
+    (QueryFamily::Batch, &[0xc1, 0xc6]),
     (QueryFamily::Wan, &[0xc1]),
     (QueryFamily::Record, &[]),
 ];
@@ -79,8 +85,13 @@ mod tests {
 
     use super::*;
     use crate::{
-        RecordQuery, ShardQuery, catalog::InventoryQuery, login::LoginQuery,
-        migration::MigrationQuery, outbox::OutboxQuery, spanning::PositionQuery, wan::WanQuery,
+        RecordQuery, ShardQuery,
+        catalog::{EndpointsQuery, InventoryQuery},
+        login::LoginQuery,
+        migration::MigrationQuery,
+        outbox::OutboxQuery,
+        spanning::PositionQuery,
+        wan::WanQuery,
     };
 
     #[test]
@@ -90,6 +101,10 @@ mod tests {
             other => panic!("{other:?} is no query on records"),
         };
         let position = PositionQuery { prefix: "a".into() };
+        let endpoints = EndpointsQuery {
+            service: "a".into(),
+            connect: false,
+        };
         let outbox = OutboxQuery::State.query(ReadMode::Default, Wait::default());
         let cases: [(ShardQuery, Bytes, &[u8]); TAGS.len()] = [
             (
@@ -116,6 +131,16 @@ mod tests {
                 ShardQuery::Migration(MigrationQuery::Status),
                 MigrationQuery::Status.encode(),
                 b"\xc1\xc4\xa6Status",
+            ),
+            (
+                ShardQuery::Endpoints(endpoints.clone()),
+                endpoints.encode(),
+                b"\xc1\xc5\x82\xa7service\xa1a\xa7connect\xc2",
+            ),
+            (
+                ShardQuery::Batch(crate::batch::BatchQuery(Vec::new())),
+                crate::batch::BatchQuery(Vec::new()).encode(),
+                b"\xc1\xc6\x90",
             ),
             (
                 ShardQuery::Wan(WanQuery::State),

@@ -31,6 +31,7 @@ use wire::{Index, WireError, limits};
 
 pub mod acl;
 pub mod agent;
+pub mod batch;
 pub mod catalog;
 pub mod config;
 pub mod coordinates;

@@ -33,12 +33,21 @@ pub(crate) trait Slices {
     /// Appends the next slice, which may be empty; false if it was the last. `tables` are the same
     /// state each time.
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool;
+
+    /// Whether it is the rows of a snapshot archive.
+    fn is_archive(&self) -> bool {
+        false
+    }
 }
 
 impl Slices for curia_archive::Stream {
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
         work::visited(SLICE_ROWS);
         self.next_slice(tables, SLICE_ROWS, SLICE_BYTES, out)
+    }
+
+    fn is_archive(&self) -> bool {
+        true
     }
 }
 
@@ -141,6 +150,16 @@ impl<D: InSchema> Rows<D> {
     ) -> Self {
         let found = D::of(tables).found_within(index, query, prefix);
         Self::Found(found.expect("the query fits the index"))
+    }
+
+    /// The next row.
+    pub fn next_row(&mut self, tables: &Tables) -> Option<D::Row> {
+        let mut next = None;
+        self.scan(tables, |row| {
+            next = Some(row.clone());
+            false
+        });
+        next
     }
 
     /// Calls `each` with the next rows until it returns false. False itself at the end.

@@ -6,7 +6,8 @@ use wire::{Index, WireError};
 
 use crate::{
     Document, QueryFamily, RecordQuery, Subject, TooLong,
-    catalog::{self, InventoryQuery},
+    batch::BatchQuery,
+    catalog::{self, EndpointsQuery, InventoryQuery},
     login::LoginQuery,
     migration::{self, MigrationQuery},
     outbox::{self, OutboxQuery},
@@ -35,6 +36,10 @@ pub enum ShardQuery {
     Inventory(InventoryQuery),
     /// One about a move from Consul, which only servers send too.
     Migration(MigrationQuery),
+    /// The endpoints of a service, for DNS.
+    Endpoints(EndpointsQuery),
+    /// The lookups that authorize a command.
+    Batch(BatchQuery),
 }
 
 impl ShardQuery {
@@ -52,6 +57,8 @@ impl ShardQuery {
             QueryFamily::Login => rmp_serde::from_slice(body).map(Self::Login),
             QueryFamily::Inventory => rmp_serde::from_slice(body).map(Self::Inventory),
             QueryFamily::Migration => rmp_serde::from_slice(body).map(Self::Migration),
+            QueryFamily::Endpoints => rmp_serde::from_slice(body).map(Self::Endpoints),
+            QueryFamily::Batch => rmp_serde::from_slice(body).map(Self::Batch),
             QueryFamily::Wan => rmp_serde::from_slice(body).map(Self::Wan),
         };
         query.map_err(|error| WireError::Malformed {
@@ -69,6 +76,8 @@ impl ShardQuery {
             Self::Login(query) => query.begin(tables),
             Self::Inventory(query) => query.begin(tables),
             Self::Migration(query) => query.begin(tables),
+            Self::Endpoints(query) => query.plan().made(tables).begin(tables),
+            Self::Batch(query) => query.begin(tables),
             Self::Position(_) => unreachable!("a position is not in the tables"),
         }
     }
@@ -81,7 +90,8 @@ impl ShardQuery {
             Self::Outbox(_) => outbox::subject(),
             Self::Login(query) => query.subject(),
             Self::Migration(_) => migration::subject(),
-            Self::Inventory(_) => catalog::everything(),
+            Self::Inventory(_) | Self::Batch(_) => catalog::everything(),
+            Self::Endpoints(query) => query.health().subject(),
             // It waits only for its `min_index`.
             Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
         }
@@ -96,7 +106,8 @@ impl ShardQuery {
             Self::Outbox(query) => query.index(tables),
             Self::Login(query) => query.index(tables),
             Self::Migration(_) => MigrationQuery::index(tables),
-            Self::Inventory(_) => InventoryQuery::index(tables),
+            Self::Inventory(_) | Self::Batch(_) => InventoryQuery::index(tables),
+            Self::Endpoints(query) => query.health().index(tables),
             Self::Position(query) => query.index(tables),
         }
     }

@@ -79,6 +79,8 @@ features! {
     Migration = 6, "`curia migrate`";
     RaisesInRestore = 7, "An index of listings across shards that rises during a restore";
     SuspendedVoters = 7, "Autopilot that demotes absent voters";
+    SharedLockDelays = 7, "One lock-delay for all keys of a session";
+    EarlyReap = 7, "Early removal of tombstones when memory is short";
 }
 
 impl Feature {

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | one key that exists | its modify index |
 //! | one key that does not | greatest of the tables `kvs` and `tombstones` |
-//! | a prefix | greatest of the matching rows, the tombstones under it and the last restore; if there are none, of the tables |
+//! | a prefix | greatest of the matching rows, the tombstones under it, the last restore and the last early reap; if there are none, of the tables |
 //! | the empty prefix | greatest of the tables |
 //!
 //! An index of 0 is reported as 1. The index is known before the first row of a listing is read,
@@ -20,6 +20,7 @@ use crate::{
     Store, Tables,
     row::KvRow,
     schema::{Kvs, Tombstones},
+    system::ListingFloor,
     table::TableDef,
     tree::{Cursor, prefix_successor},
 };
@@ -86,8 +87,9 @@ impl Store {
             let rows = self.tables.kvs.view().max_stamp(prefix);
             let tombstones = self.tables.tombstones.view().max_stamp(prefix);
             if rows.max(tombstones) > 0 {
-                // A restore removes keys without leaving tombstones.
-                return Index(rows.max(tombstones)).max(self.switch_index());
+                // A restore removes keys without leaving tombstones, and an early reap removes those.
+                let reaped = self.tables.system_index(ListingFloor).unwrap_or_default();
+                return Index(rows.max(tombstones)).max(self.switch_index().max(reaped));
             }
         }
         kv_tables_index(&self.tables)

@@ -128,6 +128,12 @@ impl Store {
         self.tables.memory() + StateMemory { live: 0, held }
     }
 
+    /// The part of [`Self::memory`] that tombstones take, bytes.
+    #[doc(hidden)]
+    pub fn tombstone_bytes(&self) -> u64 {
+        self.tables.tombstones.memory().live
+    }
+
     /// Replaces the state with `new`. Views of the old state stay valid; [`Self::release_some`] frees it.
     pub fn replace(&mut self, new: Self) {
         let old = std::mem::replace(&mut self.tables, new.tables);

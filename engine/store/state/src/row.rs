@@ -292,13 +292,16 @@ impl Row for KvRow {
     }
 }
 
+/// Longest key of an [`IndexRow`], bytes: a KV key, and the byte that marks a key with a lock-delay.
+const INDEX_KEY_BYTES_MAX: usize = limits::KEY_BYTES_MAX + 1;
+
 /// A key and an index: a tombstone (`index`: of the deletion) or a row of the index table (`index`:
 /// greatest modify index of what `key` names). Canonical bytes: index u64 little-endian, key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct IndexRow(Rc<[u8]>);
 
 impl IndexRow {
-    /// A row of these fields. Keys are within [`limits::KEY_BYTES_MAX`].
+    /// A row of these fields. Keys exceed [`limits::KEY_BYTES_MAX`] by at most one byte.
     #[inline]
     pub fn new(key: &[u8], index: Index) -> Self {
         Self([&index.0.to_le_bytes(), key].concat().into())
@@ -341,7 +344,7 @@ impl Row for IndexRow {
     fn decode(bytes: &[u8]) -> Result<Self, RowError> {
         match bytes.len() {
             0..8 => Err(RowError("shorter than its index")),
-            length if length > 8 + limits::KEY_BYTES_MAX => Err(RowError("key over its limit")),
+            length if length > 8 + INDEX_KEY_BYTES_MAX => Err(RowError("key over its limit")),
             _ => Ok(Self(bytes.into())),
         }
     }
@@ -400,8 +403,8 @@ mod tests {
         assert!(KvRow::decode(&bytes).is_ok());
         bytes[35] = 1;
         assert!(KvRow::decode(&bytes).is_err());
-        assert!(IndexRow::decode(&[0; 8 + limits::KEY_BYTES_MAX]).is_ok());
-        assert!(IndexRow::decode(&[0; 9 + limits::KEY_BYTES_MAX]).is_err());
+        assert!(IndexRow::decode(&[0; 8 + INDEX_KEY_BYTES_MAX]).is_ok());
+        assert!(IndexRow::decode(&[0; 9 + INDEX_KEY_BYTES_MAX]).is_err());
         assert!(IndexRow::decode(&[0; 7]).is_err());
     }
 }

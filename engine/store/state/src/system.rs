@@ -137,6 +137,8 @@ system_rows! {
     IndexOffset: Decimal = "index-offset";
     /// What other commands have added to the client index. Unlike [`IndexOffset`], it changes no result.
     SkippedIndexes: Decimal = "skipped-indexes";
+    /// The newest tombstone that was reaped before its time. No listing has a lower index.
+    ListingFloor: IndexOnly = "listing-floor";
 }
 
 #[doc(hidden)]

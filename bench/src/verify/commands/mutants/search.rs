@@ -198,6 +198,9 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
+        Mutant::ParkedWhileBehind | Mutant::CurrentWithoutApplying => {
+            plan.servers > 2 && plan.lease_holds && !plan.has(Fault::ClockJump)
+        }
         // Tombstones are reaped after 15 minutes, which only a clock jump reaches.
         Mutant::ReapLowersPart => any(&[Fault::ClockJump]),
         Mutant::ClockBeforeEvents => plan.servers > 1 && any(&[Fault::Pause]),

@@ -15,11 +15,14 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use curia_budget::Budget;
 use curia_config::{audit::AuditOptions, log_file::LogFile};
 use curia_runtime::log_throttle::LogThrottle;
 
 /// Bytes of one executor's events beyond which further ones are dropped until the thread takes them.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
+/// All queues together take at most this fraction of the memory budget.
+const BUDGET_DIVISOR: usize = 16;
 /// Memory that a queue keeps for the next events, bytes.
 const QUEUE_BYTES_KEPT: usize = 1 << 20;
 /// How long events gather before they are written.
@@ -102,7 +105,9 @@ impl AuditLog {
     /// Queues the line that `event` appends, or drops it. Returns whether it was queued.
     pub(super) fn push(&self, executor: u16, event: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut queue = lock(&self.shared.queues[usize::from(executor)]);
-        if queue.lines.len() >= QUEUE_BYTES_MAX {
+        let share = |budget| budget / BUDGET_DIVISOR / self.shared.queues.len();
+        let bytes_max = Budget::process().bytes().map_or(QUEUE_BYTES_MAX, share);
+        if queue.lines.len() >= bytes_max.min(QUEUE_BYTES_MAX) {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
             return false;
         }

@@ -3,7 +3,7 @@
 //! The check applies to the command as it enters the log, whichever protocol it came by, so the command that
 //! is authorized is the command that is executed.
 //!
-//! When a command names something by id (a service to deregister), the name is looked up in the state. As in
+//! When a command names something by id (a service to deregister), the name is [looked up](super::held) in the state. As in
 //! Consul, the lookup and the change are not atomic. Each operation of a transaction is authorized
 //! separately: the response names the denied ones, and nothing is changed. A service that the same
 //! transaction registers counts with its new name.
@@ -16,17 +16,19 @@ use curia_fsm::{
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
     sessions::{SessionRequest, SessionVerb},
-    txn_catalog::{KvOp, MixedOp, MixedTxn},
+    txn_catalog::{KvOp, MixedOp},
 };
 use curia_query::{AclQuery, RecordQuery};
-use curia_state::records::{Check, Node, Service};
-use curia_state::{locality, locality::Locality};
-use serde::Deserialize;
+use curia_state::{
+    locality,
+    records::{Check, Service},
+};
 use wire::{Failure, FailureKind, ReadMode, TxnError};
 
 use super::{
     bootstrap::check_bootstrap,
     config_entries::config_entry,
+    held::{Held, Lookup},
     keys::check_key,
     resolver::{Principal, ask, forbidden},
 };
@@ -44,10 +46,19 @@ pub async fn check_command<G: Cluster>(
     }
     let write = |resource, name: &str| principal.must(resource, name.as_bytes(), Access::Write);
     match op {
-        RecordOp::Register(request) => register(gateway, principal, request).await,
+        RecordOp::Register(request) => {
+            let held =
+                Held::read(gateway, principal, registration_lookups(principal, request)).await?;
+            register(&held, principal, request)
+        }
         RecordOp::Deregister(request) => {
-            let (service, check) = (&request.service_id, &request.check_id);
-            owner(gateway, principal, &request.node, service, check).await
+            let (node, service, check) = (&*request.node, &*request.service_id, &*request.check_id);
+            if principal.may(Resource::Node, node.as_bytes(), Access::Write) {
+                return Ok(());
+            }
+            let lookups = vec![Lookup::Service(node, service), Lookup::Check(node, check)];
+            let held = Held::read(gateway, principal, lookups).await?;
+            owner(&held, principal, node, service, check)
         }
         RecordOp::Coordinates(request) => {
             let mut updates = request.updates.iter();
@@ -94,6 +105,7 @@ async fn session<G: Cluster>(
 ) -> Result<(), Failure> {
     let node = match request.op {
         SessionVerb::Create => Some(request.session.node.clone()),
+        _ if principal.may_write_all(Resource::Session) => return Ok(()),
         SessionVerb::Destroy | SessionVerb::Renew => {
             let id = request.session.id.clone();
             let query = RecordQuery::from(AclQuery::SessionNode { id });
@@ -116,7 +128,7 @@ async fn query<G: Cluster>(
 ) -> Result<(), Failure> {
     let query = &request.query;
     let write = |name: &str| principal.must(Resource::Query, name.as_bytes(), Access::Write);
-    if request.op != QueryVerb::Create {
+    if request.op != QueryVerb::Create && !principal.may_write_all(Resource::Query) {
         let id = query.id.clone();
         let question = RecordQuery::from(AclQuery::QueryName { id });
         let held: Option<String> = ask(gateway, ReadMode::Default, &question).await?;
@@ -148,11 +160,46 @@ pub fn must_register(principal: &Principal, service: &Service) -> Result<(), Fai
     }
 }
 
-/// Authorizes the registration of a node with its service and checks.
-async fn register<G: Cluster>(
-    gateway: &G,
+/// A check's id, which defaults to its name.
+fn check_id(check: &Check) -> &str {
+    match &*check.check_id {
+        "" => &check.name,
+        id => id,
+    }
+}
+
+/// What [`register`] looks up.
+fn registration_lookups<'a>(
     principal: &Principal,
-    request: &RegisterRequest,
+    request: &'a RegisterRequest,
+) -> Vec<Lookup<'a>> {
+    let node = &*request.node;
+    let mut lookups = Vec::from_iter(
+        request
+            .service
+            .iter()
+            .map(|it| Lookup::Service(node, id_of(it))),
+    );
+    for check in request.check.iter().chain(&request.checks) {
+        lookups.extend([
+            Lookup::Check(node, check_id(check)),
+            Lookup::Service(node, &check.service_id),
+        ]);
+    }
+    if !request.id.is_empty() {
+        lookups.push(Lookup::Node(&request.id, node));
+    }
+    if !principal.may(Resource::Node, node.as_bytes(), Access::Write) {
+        lookups.push(Lookup::Node("", node));
+    }
+    lookups
+}
+
+/// Authorizes the registration of a node with its service and checks.
+fn register<'a>(
+    held: &Held<'a>,
+    principal: &Principal,
+    request: &'a RegisterRequest,
 ) -> Result<(), Failure> {
     let node = &request.node;
     let write = |resource, name: &str| principal.must(resource, name.as_bytes(), Access::Write);
@@ -160,8 +207,8 @@ async fn register<G: Cluster>(
     if let Some(service) = service {
         must_register(principal, service)?;
         // Replacing a service also requires write access to the old one.
-        if let Some(held) = service_of(gateway, node, id_of(service), "").await? {
-            write(Resource::Service, &held)?;
+        if let Some(old) = held.service(node, id_of(service))? {
+            write(Resource::Service, &old)?;
         }
     }
     let mut checks = request.check.iter().chain(&request.checks).peekable();
@@ -169,7 +216,7 @@ async fn register<G: Cluster>(
     let mut of_node = service.is_none() && checks.peek().is_none();
     for check in checks {
         // Replacing a check also requires write access to the old one.
-        match held_check(gateway, node, check).await? {
+        match held.check(node, check_id(check))? {
             None => {}
             Some(service) if service.is_empty() => of_node = true,
             Some(service) => write(Resource::Service, &service)?,
@@ -177,73 +224,31 @@ async fn register<G: Cluster>(
         match &*check.service_id {
             "" => of_node = true,
             id if service.is_some_and(|service| id_of(service) == id) => {}
-            id => check_owner(gateway, principal, node, id).await?,
+            id => check_owner(held, principal, node, id)?,
         }
     }
-    must_rename(gateway, principal, &request.id, node).await?;
+    must_rename(held, principal, &request.id, node)?;
     if principal.may(Resource::Node, node.as_bytes(), Access::Write)
-        || !of_node && !changes_node(gateway, request).await?
+        || !of_node && !changes_node(held, request)?
     {
         return Ok(());
     }
     write(Resource::Node, node)
 }
 
-/// A node as the catalog has it.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Held {
-    #[serde(rename = "ID")]
-    id: String,
-    node: String,
-    address: String,
-    datacenter: String,
-    tagged_addresses: Option<BTreeMap<String, String>>,
-    meta: Option<BTreeMap<String, String>>,
-    locality: Locality,
-}
-
-/// A row of a transaction's result.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Found {
-    node: Held,
-}
-
-/// The node with this UUID or, if `id` is empty, with this name. A transaction's `get` keeps the two
-/// apart; a catalog query would take one for the other.
-async fn held_node<G: Cluster>(gateway: &G, id: &str, name: &str) -> Result<Option<Held>, Failure> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Outcome {
-        results: Option<Vec<Found>>,
-    }
-    let node = Box::new(Node {
-        id: id.to_owned(),
-        node: name.to_owned(),
-        ..Node::default()
-    });
-    let verb = CatalogVerb::Get;
-    let ops = vec![MixedOp::Node { verb, node }];
-    let query = RecordQuery::Txn(MixedTxn { ops });
-    let outcome: Outcome = ask(gateway, ReadMode::Default, &query).await?;
-    let found = outcome.results.unwrap_or_default().pop();
-    Ok(found.map(|found| found.node))
-}
-
 /// A node registered with the UUID of another replaces it, which needs `node:write` on that other.
-async fn must_rename<G: Cluster>(
-    gateway: &G,
+fn must_rename<'a>(
+    held: &Held<'a>,
     principal: &Principal,
-    id: &str,
-    name: &str,
+    id: &'a str,
+    name: &'a str,
 ) -> Result<(), Failure> {
     if id.is_empty() {
         return Ok(());
     }
-    match held_node(gateway, id, name).await? {
-        Some(held) if held.node.to_lowercase() != name.to_lowercase() => {
-            principal.must(Resource::Node, held.node.as_bytes(), Access::Write)
+    match held.node(id, name)? {
+        Some(old) if old.node.to_lowercase() != name.to_lowercase() => {
+            principal.must(Resource::Node, old.node.as_bytes(), Access::Write)
         }
         _ => Ok(()),
     }
@@ -251,37 +256,36 @@ async fn must_rename<G: Cluster>(
 
 /// Whether a registration would create or change its node. As in Consul, repeating a node's fields needs no
 /// `node:write`. A missing node is created even with `SkipNodeUpdate`.
-async fn changes_node<G: Cluster>(gateway: &G, request: &RegisterRequest) -> Result<bool, Failure> {
-    let Some(held) = held_node(gateway, "", &request.node).await? else {
+fn changes_node<'a>(held: &Held<'a>, request: &'a RegisterRequest) -> Result<bool, Failure> {
+    let Some(old) = held.node("", &request.node)? else {
         return Ok(true);
     };
     if request.skip_node_update {
         return Ok(false);
     }
-    let mut meta = held.meta.unwrap_or_default();
-    locality::set(&mut meta, held.locality);
-    Ok(request.id != held.id
-        || request.address != held.address
-        || request.datacenter != held.datacenter
-        || request.tagged_addresses != held.tagged_addresses.unwrap_or_default()
+    let mut meta = old.meta.unwrap_or_default();
+    locality::set(&mut meta, old.locality);
+    Ok(request.id != old.id
+        || request.address != old.address
+        || request.datacenter != old.datacenter
+        || request.tagged_addresses != old.tagged_addresses.unwrap_or_default()
         || request.node_meta != meta)
 }
 
 /// Requires write access to the node, or to the service concerned.
-async fn owner<G: Cluster>(
-    gateway: &G,
+fn owner<'a>(
+    held: &Held<'a>,
     principal: &Principal,
-    node: &str,
-    service_id: &str,
-    check_id: &str,
+    node: &'a str,
+    service_id: &'a str,
+    check_id: &'a str,
 ) -> Result<(), Failure> {
     if principal.may(Resource::Node, node.as_bytes(), Access::Write) {
         return Ok(());
     }
-    let named = !service_id.is_empty() || !check_id.is_empty();
-    let service = match named {
-        true => service_of(gateway, node, service_id, check_id).await?,
-        false => None,
+    let service = match service_id {
+        "" => held.check(node, check_id)?,
+        id => held.service(node, id)?,
     };
     match service.filter(|name| !name.is_empty()) {
         Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
@@ -290,34 +294,16 @@ async fn owner<G: Cluster>(
 }
 
 /// Setting a check needs `service:write` on its service, or `node:write` if it has none.
-async fn check_owner<G: Cluster>(
-    gateway: &G,
+fn check_owner<'a>(
+    held: &Held<'a>,
     principal: &Principal,
-    node: &str,
-    service_id: &str,
+    node: &'a str,
+    service_id: &'a str,
 ) -> Result<(), Failure> {
-    let service = match service_id {
-        "" => None,
-        id => service_of(gateway, node, id, "").await?,
-    };
-    match service {
+    match held.service(node, service_id)? {
         Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
         None => principal.must(Resource::Node, node.as_bytes(), Access::Write),
     }
-}
-
-async fn service_of<G: Cluster>(
-    gateway: &G,
-    node: &str,
-    service_id: &str,
-    check_id: &str,
-) -> Result<Option<String>, Failure> {
-    let query = RecordQuery::from(AclQuery::ServiceOf {
-        node: node.to_owned(),
-        service_id: service_id.to_owned(),
-        check_id: check_id.to_owned(),
-    });
-    ask(gateway, ReadMode::Default, &query).await
 }
 
 /// The errors of a transaction's denied operations. `Err` if a lookup fails.
@@ -330,9 +316,10 @@ pub async fn wrong_ops<G: Cluster>(
     if principal.is_anyone() {
         return Ok(wrong);
     }
-    let mut put = BTreeMap::new();
+    let lookups = ops.iter().flat_map(op_lookups).flatten().collect();
+    let (held, mut put) = (Held::read(gateway, principal, lookups).await?, Put::new());
     for (op, at) in ops.iter().zip(0..) {
-        match check_op(gateway, principal, op, &mut put).await {
+        match check_op(&held, principal, op, &mut put) {
             Ok(()) => {}
             Err(failure) if failure.kind == FailureKind::Forbidden => wrong.push(TxnError {
                 op: at,
@@ -344,33 +331,40 @@ pub async fn wrong_ops<G: Cluster>(
     Ok(wrong)
 }
 
-/// The service of the check that this one would replace; empty for a node check.
-async fn held_check<G: Cluster>(
-    gateway: &G,
-    node: &str,
-    check: &Check,
-) -> Result<Option<String>, Failure> {
-    let id = match &*check.check_id {
-        "" => &*check.name,
-        id => id,
-    };
-    match id {
-        "" => Ok(None),
-        id => service_of(gateway, node, "", id).await,
-    }
-}
-
 /// The names of the services that a transaction registers, by node and id.
 type Put = BTreeMap<(String, String), String>;
 
-async fn check_op<G: Cluster>(
-    gateway: &G,
+fn puts(verb: &CatalogVerb) -> bool {
+    matches!(verb, CatalogVerb::Set | CatalogVerb::Cas)
+}
+
+/// What [`check_op`] looks up.
+fn op_lookups(op: &MixedOp) -> [Option<Lookup<'_>>; 2] {
+    match op {
+        MixedOp::Node { verb, node } if puts(verb) && !node.id.is_empty() => {
+            [Some(Lookup::Node(&node.id, &node.node)), None]
+        }
+        MixedOp::Service { verb, service } if *verb != CatalogVerb::Get => {
+            [Some(Lookup::Service(&service.node, id_of(service))), None]
+        }
+        MixedOp::Check { verb, check } if puts(verb) => [
+            Some(Lookup::Check(&check.node, check_id(check))),
+            Some(Lookup::Service(&check.node, &check.service_id)),
+        ],
+        MixedOp::Check { verb, check } if *verb != CatalogVerb::Get => {
+            [Some(Lookup::Check(&check.node, &check.check_id)), None]
+        }
+        _ => [None, None],
+    }
+}
+
+fn check_op<'a>(
+    held: &Held<'a>,
     principal: &Principal,
-    op: &MixedOp,
+    op: &'a MixedOp,
     put: &mut Put,
 ) -> Result<(), Failure> {
     let write = |name: &str| principal.must(Resource::Service, name.as_bytes(), Access::Write);
-    let puts = |verb: &CatalogVerb| matches!(verb, CatalogVerb::Set | CatalogVerb::Cas);
     match op {
         MixedOp::Kv(KvOp { verb, key, .. }) => check_key(principal, *verb, key).map_err(forbidden),
         MixedOp::Node { verb, .. }
@@ -383,34 +377,34 @@ async fn check_op<G: Cluster>(
         MixedOp::Node { verb, node } => {
             principal.must(Resource::Node, node.node.as_bytes(), Access::Write)?;
             match puts(verb) {
-                true => must_rename(gateway, principal, &node.id, &node.node).await,
+                true => must_rename(held, principal, &node.id, &node.node),
                 false => Ok(()),
             }
         }
         MixedOp::Service { verb, service } => {
             let id = id_of(service);
             let place = (service.node.to_lowercase(), id.to_lowercase());
-            let held = service_of(gateway, &service.node, id, "").await?;
+            let old = held.service(&service.node, id)?;
             if puts(verb) {
                 put.insert(place, service.service.clone());
                 must_register(principal, service)?;
             }
-            held.map_or(Ok(()), |name| write(&name))
+            old.map_or(Ok(()), |name| write(&name))
         }
         MixedOp::Check { verb, check } => {
             let node = &check.node;
             let place = (node.to_lowercase(), check.service_id.to_lowercase());
             if !puts(verb) {
-                return owner(gateway, principal, node, "", &check.check_id).await;
+                return owner(held, principal, node, "", &check.check_id);
             }
-            match held_check(gateway, node, check).await? {
+            match held.check(node, check_id(check))? {
                 Some(service) if !service.is_empty() => write(&service)?,
                 Some(_) => principal.must(Resource::Node, node.as_bytes(), Access::Write)?,
                 None => {}
             }
             match put.get(&place) {
                 Some(name) => write(name),
-                None => check_owner(gateway, principal, node, &check.service_id).await,
+                None => check_owner(held, principal, node, &check.service_id),
             }
         }
     }

@@ -24,6 +24,7 @@ mod bootstrap;
 mod commands;
 mod config_entries;
 mod filter;
+mod held;
 mod keys;
 mod lookups;
 mod prepared_queries;

@@ -26,6 +26,7 @@ use curia_acl::{
     ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, Access, Authorizer, Compiler, Fallback, Resource, Rule,
     Rules, Scope, Source,
 };
+use curia_budget::{Budget, Charge, Kind};
 use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy};
 use curia_membership::clients::{TokenChanges, token_tag};
 use curia_query::{
@@ -50,8 +51,11 @@ use super::{
 };
 use crate::{AnswerBody, Cluster};
 
-/// Most tokens that an executor caches: two for each of its blocking queries. One more evicts a random eighth.
+/// Most tokens that an executor caches: two for each of its blocking queries. One more evicts a random eighth,
+/// and so does one for which the memory budget has no room.
 pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
+/// The memory of a cached token, without the compiled rules that it shares with others; bytes.
+const TOKEN_BYTES: usize = 512;
 /// Most lookups in a server's own state by one executor's blocking queries. Each result is a copy of the token's
 /// policies, and thousands of queries wake at once.
 pub(super) const WATCHER_LOOKUPS_MAX: u64 = 64;
@@ -146,6 +150,11 @@ impl Principal {
             None => true,
             Some(bearer) => bearer.authorizer.may_read_all(resource),
         }
+    }
+
+    /// Whether it may change a resource under every name.
+    pub(super) fn may_write_all(&self, resource: Resource) -> bool {
+        (self.0.as_ref()).is_none_or(|bearer| bearer.authorizer.may_write_all(resource))
     }
 
     /// Whether everything under a prefix may be changed.
@@ -251,6 +260,7 @@ pub struct AclResolver {
     node: String,
     hasher: RandomState,
     cache: RefCell<AHashMap<u64, Rc<Bearer>>>,
+    charge: RefCell<Charge>,
     lookups: Arc<TokenLookups>,
     compiler: RefCell<Compiler>,
     watcher_lookups: Semaphore,
@@ -279,6 +289,7 @@ impl AclResolver {
                 node: node.to_owned(),
                 hasher: RandomState::new(),
                 cache: RefCell::default(),
+                charge: Budget::process().charge(Kind::Tokens, 0).into(),
                 lookups,
                 compiler: RefCell::default(),
                 watcher_lookups: Semaphore::new(WATCHER_LOOKUPS_MAX),
@@ -326,7 +337,11 @@ impl AclResolver {
 
     /// Waits for one of [`WATCHER_LOOKUPS_MAX`] where that applies, for at most the hold time.
     async fn permit<G: Cluster>(&self, gateway: &G) -> Option<Permit<'_>> {
-        if pacing::current() != Some(Work::BlockingQuery) || gateway.client_state().is_some() {
+        if !matches!(
+            pacing::current(),
+            Some(Work::BlockingQuery | Work::KeyWatch)
+        ) || gateway.client_state().is_some()
+        {
             return None;
         }
         let permit = async { self.watcher_lookups.acquire_permit(1).await.ok() };
@@ -388,7 +403,9 @@ impl AclResolver {
                 version: Some(version),
             });
             let mut cache = self.cache.borrow_mut();
-            if cache.len() >= TOKENS_CACHED_MAX {
+            let mut charge = self.charge.borrow_mut();
+            charge.follow(cache.len() * TOKEN_BYTES);
+            if cache.len() >= TOKENS_CACHED_MAX || !charge.has_room() {
                 // The slots are random, and so is their order.
                 let mut seen = 0;
                 cache.retain(|_, bearer| {
@@ -757,11 +774,21 @@ pub(super) async fn ask_after<G: Cluster, T: serde::de::DeserializeOwned>(
     wait: Wait,
     question: &RecordQuery,
 ) -> Result<(Index, T), Failure> {
+    ask_encoded(gateway, mode, wait, question.encode()).await
+}
+
+/// The same for a query of any family.
+pub(super) async fn ask_encoded<G: Cluster, T: serde::de::DeserializeOwned>(
+    gateway: &G,
+    mode: ReadMode,
+    wait: Wait,
+    question: bytes::Bytes,
+) -> Result<(Index, T), Failure> {
     let query = Query {
         mode,
         min_index: Index(0),
         wait,
-        body: QueryBody::Record(question.encode()),
+        body: QueryBody::Record(question),
     };
     let answer = gateway.read(query).await?;
     match answer.body {

@@ -6,6 +6,7 @@
 //! `/v1/agent/metrics` reports that interval, as Consul's in-memory sink does. Prometheus gets the totals,
 //! and the quantiles of that interval.
 
+mod accounts;
 mod activity;
 mod histogram;
 mod http;
@@ -18,7 +19,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use curia_runtime::timer::sleep;
+use curia_runtime::{reactor::let_others_run, timer::sleep};
 use histogram::BUCKETS;
 
 pub use self::http::{Figure, HttpFigures};
@@ -266,6 +267,7 @@ struct Block {
     times: Box<[Cells]>,
     counts: Counts,
     http: Arc<HttpFigures>,
+    accounts: accounts::Accounts,
 }
 
 impl Default for Block {
@@ -274,6 +276,7 @@ impl Default for Block {
             times: timers().map(|_| Cells::default()).collect(),
             counts: Counts::default(),
             http: Arc::default(),
+            accounts: Default::default(),
         }
     }
 }
@@ -495,6 +498,10 @@ impl Meters {
             let begun = SystemTime::now();
             sleep(INTERVAL).await;
             before = self.close(begun, &before);
+            for block in &self.blocks {
+                block.accounts.close_interval();
+                let_others_run().await;
+            }
         }
     }
 }

@@ -4,18 +4,23 @@
 //! its body is read. Whatever its outcome, it releases its share when its response has been handed to the
 //! socket.
 //!
+//! Bodies and waiting requests also draw on the memory budget, which all executors share.
+//!
 //! A short body is admitted whatever the others hold, so that a few slow uploads cannot refuse all writes.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     ops::Deref,
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use curia_budget::{Budget, Charge, Kind};
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::metrics::{Figure, HttpFigures, Meter};
+
+use curia_runtime::pacing::Watcher;
 
 use crate::error::HttpError;
 
@@ -24,9 +29,32 @@ const REFUSAL_INTERVAL: Duration = Duration::from_micros(100);
 /// Longest pause of such a connection: the refusal's `Retry-After`.
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// A body is in memory this many times: as it was read, and as a command.
+const BODY_COPIES: usize = 2;
+/// The memory of a blocking query or a watch, without its connection; bytes.
+const WAITER_BYTES: usize = 3 * 1024;
+
+/// What one executor's requests draw on the memory budget.
+#[derive(Debug)]
+struct Charges {
+    bodies: RefCell<Charge>,
+    waiters: RefCell<Charge>,
+}
+
+impl Default for Charges {
+    fn default() -> Self {
+        let charge = |kind| Budget::process().charge(kind, 0).into();
+        Self {
+            bodies: charge(Kind::Requests),
+            waiters: charge(Kind::Connections),
+        }
+    }
+}
+
 /// The load of one executor's HTTP service.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
+    charges: Charges,
     figures: Arc<HttpFigures>,
     /// Connections to pass to another executor after their next response.
     pub(crate) connections_to_shed: Cell<usize>,
@@ -67,8 +95,7 @@ impl Load {
     pub(crate) fn of(meter: &Meter) -> Self {
         Self {
             figures: meter.http(),
-            connections_to_shed: Cell::default(),
-            next_retry: Cell::default(),
+            ..Self::default()
         }
     }
 
@@ -102,11 +129,29 @@ impl Load {
             limits.body_bytes_in_flight_max,
         );
         // Short bodies together add at most the limit once more.
-        if total > max && bytes > max / limits.requests_max.max(1) {
+        let mut charge = self.charges.bodies.borrow_mut();
+        if bytes > max / limits.requests_max.max(1)
+            && (total > max || !charge.try_follow(BODY_COPIES * total))
+        {
             return Err(self.refuse("bytes in flight"));
         }
+        charge.follow(BODY_COPIES * total);
         self.body_bytes.set(total);
         Ok(())
+    }
+
+    fn waiters_bytes(&self) -> usize {
+        (self.waiters.get() + self.watchers.get()) * WAITER_BYTES
+    }
+
+    /// Refuses one more waiting request while the memory budget has little room. The rest is for short requests.
+    pub(crate) fn check_waiter(&self, is_essential: bool) -> Result<(), HttpError> {
+        let (budget, kind) = (Budget::process(), Kind::Connections);
+        let kept_bytes = budget.used_bytes(kind) / if is_essential { 16 } else { 4 };
+        match budget.room_bytes(kind) > kept_bytes as isize {
+            true => Ok(()),
+            false => Err(self.refuse("blocking queries and watches for the memory limit")),
+        }
     }
 
     #[cold]
@@ -123,6 +168,7 @@ impl Load {
 pub(crate) struct Permit {
     load: Rc<Load>,
     demand: Demand,
+    watcher: Option<Watcher>,
 }
 
 impl Permit {
@@ -144,8 +190,20 @@ impl Permit {
         }
         load.charge_body(limits, 0, body_bytes)?;
         count.set(count.get() + 1);
-        let load = Rc::clone(load);
-        Ok(Self { load, demand })
+        (load.charges.waiters.borrow_mut()).follow(load.waiters_bytes());
+        let waits = matches!(demand, Demand::BlockingQuery | Demand::Watch);
+        Ok(Self {
+            load: Rc::clone(load),
+            demand,
+            watcher: waits.then(Watcher::begin).flatten(),
+        })
+    }
+
+    /// Counts a blocking query or watch for the present client of its task, whose token may have been looked up since.
+    pub(crate) fn recount_watcher(&mut self) {
+        if self.watcher.is_some() {
+            self.watcher = Watcher::begin();
+        }
     }
 
     /// Admits a body that has become longer than was announced, or refuses it with status 429.
@@ -165,6 +223,9 @@ impl Drop for Permit {
         let (count, body_bytes) = (self.load.count_of(self.demand), &self.load.body_bytes);
         count.set(count.get() - 1);
         body_bytes.set(body_bytes.get() - self.demand.body_bytes());
+        let Charges { bodies, waiters } = &self.load.charges;
+        bodies.borrow_mut().follow(BODY_COPIES * body_bytes.get());
+        waiters.borrow_mut().follow(self.load.waiters_bytes());
     }
 }
 

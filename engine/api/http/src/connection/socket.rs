@@ -12,12 +12,16 @@ use std::{
     mem::MaybeUninit,
     net::{IpAddr, Shutdown, SocketAddr},
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use curia_link::ByteStream;
-use curia_runtime::stream::{Detached, Stream};
+use curia_runtime::{
+    pacing::Account,
+    stream::{Detached, Stream},
+};
 use futures_lite::future::poll_fn;
 
 use super::request_target;
@@ -26,6 +30,11 @@ use super::request_target;
 const READ_BYTES_MAX: usize = 8 * 1024;
 // Or a plain request could have a longer head than hyper accepts.
 const _: () = assert!(READ_BYTES_MAX <= curia_config::http_limits::HEADER_BYTES_MAX);
+
+/// The memory of a connection's task, and of its socket in the kernel; bytes.
+const CONNECTION_BYTES: usize = 5 * 1024;
+/// What a TLS session adds, bytes.
+const SESSION_BYTES: usize = 12 * 1024;
 
 /// Coarse time: ticks of the sweeper since the service started.
 pub(crate) type Tick = u64;
@@ -85,6 +94,10 @@ pub(crate) struct Connection {
     line_ends: Cell<LineEnds>,
     /// The result of [`Self::client`], which takes a system call.
     client: OnceCell<Box<str>>,
+    /// The same for [`Self::client_ip`].
+    ip: OnceCell<Option<IpAddr>>,
+    /// The account of the last request with a valid token, and the digest of that token.
+    pub(crate) account: RefCell<Option<(u64, Arc<Account>)>>,
     /// The client's address, if a standby relays its requests.
     pub(crate) relayed_for: Option<Box<SocketAddr>>,
 }
@@ -142,6 +155,8 @@ impl Connection {
             kept: Cell::default(),
             line_ends: Cell::new(LineEnds::Strict(0)),
             client: OnceCell::new(),
+            ip: OnceCell::new(),
+            account: RefCell::default(),
             relayed_for: None,
         }
     }
@@ -151,6 +166,11 @@ impl Connection {
             Transport::Socket(stream) => stream,
             Transport::Link(_) => unreachable!("HTTP/2 does the I/O of a link"),
         }
+    }
+
+    /// What a connection with a socket draws on the memory budget.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        CONNECTION_BYTES + usize::from(self.stream().borrow().is_encrypted()) * SESSION_BYTES
     }
 
     /// Where the request comes from, if it arrived over a link.
@@ -186,7 +206,7 @@ impl Connection {
 
     /// The client's IP address; `None` on a Unix socket.
     pub(crate) fn client_ip(&self) -> Option<IpAddr> {
-        self.address().ok()?.map(|address| address.ip())
+        *(self.ip).get_or_init(|| self.address().ok()?.map(|address| address.ip()))
     }
 
     /// The client's address and port, for the log.

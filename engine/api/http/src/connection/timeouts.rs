@@ -1,26 +1,36 @@
 //! Enforces timeouts on slow clients.
 //!
 //! One task checks all connections of an executor once per tick, and runs only while there are connections.
+//! While the memory budget has no room for responses, a client that does not read has a second instead of its timeout.
 //! Time is counted in ticks, so entering a phase costs a store and not a system call.
 
 use std::{
     cell::{Cell, RefCell},
+    collections::hash_map::Entry,
+    net::IpAddr,
     rc::Rc,
     time::Duration,
 };
 
 use ahash::AHashMap;
+use curia_budget::Budget;
 use curia_config::http_limits::HttpLimits;
+use curia_runtime::write_buffer::STALL_MAX;
 
 use super::{
     admission::Load,
     socket::{Connection, Phase, Tick},
 };
 
+/// Idle connections that are closed in favour of another address at once. No address with fewer loses any.
+const EVICTED_AT_ONCE: usize = 16;
+
 /// The open connections of one executor.
 pub(crate) struct Connections {
     clock: Rc<Cell<Tick>>,
     open: RefCell<AHashMap<u64, Rc<Connection>>>,
+    /// Their number for each address.
+    by_address: RefCell<AHashMap<Option<IpAddr>, usize>>,
     next: Cell<u64>,
     sweeping: Cell<bool>,
     load: Rc<Load>,
@@ -35,6 +45,7 @@ struct Deadlines {
     header: Tick,
     body: Tick,
     write: Tick,
+    stall: Tick,
     idle: Tick,
     linger: Tick,
 }
@@ -53,6 +64,7 @@ impl Connections {
         Rc::new(Self {
             clock: Rc::new(Cell::new(0)),
             open: RefCell::new(AHashMap::new()),
+            by_address: RefCell::default(),
             next: Cell::new(0),
             sweeping: Cell::new(false),
             load,
@@ -61,6 +73,7 @@ impl Connections {
                 header: ticks(limits.header_timeout),
                 body: ticks(limits.body_timeout),
                 write: ticks(limits.write_timeout),
+                stall: ticks(STALL_MAX.min(limits.write_timeout)) - 1,
                 idle: ticks(limits.idle_timeout),
                 linger: ticks(limits.linger_timeout),
             },
@@ -82,6 +95,11 @@ impl Connections {
         let id = self.next.get();
         self.next.set(id + 1);
         self.open.borrow_mut().insert(id, connection.clone());
+        *self
+            .by_address
+            .borrow_mut()
+            .entry(connection.client_ip())
+            .or_default() += 1;
         self.load.connections.set(self.load.connections.get() + 1);
         if !self.sweeping.replace(true) {
             let connections = self.clone();
@@ -105,17 +123,21 @@ impl Connections {
     fn sweep(&self) -> bool {
         let now = self.clock.get() + 1;
         self.clock.set(now);
+        let write = match Budget::process().has_too_much_unread() {
+            true => self.deadlines.stall,
+            false => self.deadlines.write,
+        };
         for connection in self.open.borrow().values() {
-            self.check(connection, now);
+            self.check(connection, now, write);
         }
         !self.open.borrow().is_empty()
     }
 
-    fn check(&self, connection: &Connection, now: Tick) {
+    fn check(&self, connection: &Connection, now: Tick, write: Tick) {
         let late = |since: Tick, allowed: Tick| now - since > allowed;
         if connection
             .write_blocked_since()
-            .is_some_and(|since| late(since, self.deadlines.write))
+            .is_some_and(|since| late(since, write))
         {
             self.count_late();
             return connection.cut();
@@ -144,6 +166,26 @@ impl Connections {
         self.load.late.set(self.load.late.get() + 1);
     }
 
+    /// Ends some idle connections of the address that has the most, if that is more than twice as many as `newcomer`
+    /// has. Returns whether it has ended any.
+    pub(crate) fn make_room_for(&self, newcomer: Option<IpAddr>) -> bool {
+        let (counts, open) = (self.by_address.borrow(), self.open.borrow());
+        let least = 2 * counts.get(&newcomer).unwrap_or(&0) + EVICTED_AT_ONCE;
+        let heaviest = counts.iter().max_by_key(|(_, count)| **count);
+        let Some((address, _)) = heaviest.filter(|(_, count)| **count > least) else {
+            return false;
+        };
+        let idle = open.values().filter(|it| {
+            it.client_ip() == *address && it.phase() == Phase::Idle && it.late_in().is_none()
+        });
+        let mut has_ended = false;
+        for connection in idle.take(EVICTED_AT_ONCE) {
+            connection.cut_reading();
+            has_ended = true;
+        }
+        has_ended
+    }
+
     /// Ends the connections that have no request.
     pub(crate) fn cut_idle(&self) {
         for connection in self.open.borrow().values() {
@@ -156,7 +198,15 @@ impl Connections {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        self.connections.open.borrow_mut().remove(&self.id);
+        let connection = self.connections.open.borrow_mut().remove(&self.id);
+        let mut counts = self.connections.by_address.borrow_mut();
+        if let Some(Entry::Occupied(mut count)) = connection.map(|it| counts.entry(it.client_ip()))
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         self.connections
             .load
             .connections

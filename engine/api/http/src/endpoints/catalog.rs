@@ -34,9 +34,11 @@ use crate::{
         cached,
         cached::Cache,
         call::{Call, Outcome, decode},
+        deltas::Offer,
         versions::Versioned,
     },
     request::reads::ReadOptions,
+    response::json::Style,
     response::reply::{Content, Reply},
 };
 
@@ -167,8 +169,20 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
     if is_of_another {
         text = Bytes::from(nothing).into();
     }
-    let version = (call.listing(&mut text).await?).and_then(|it| Versioned::of(&call, it));
-    let reply = call.versioned(text, version).await?;
+    let listing = call.listing(&mut text).await?.map(|it| &*it);
+    let version = listing.and_then(|it| Versioned::of(&call, it));
+    let takes_deltas = call.connection.origin().is_some()
+        && call.params.get("near").is_none()
+        && call.context.style(call.params.pretty) == Style::Compact;
+    let listing = listing.filter(|_| takes_deltas);
+    let offer = listing.and_then(|it| call.context.sent_lists.offer(&call.parts.headers, it));
+    let mut reply = match offer.as_ref().and_then(Offer::as_delta) {
+        Some(delta) => delta,
+        None => call.versioned(text, version).await?,
+    };
+    if let Some(offer) = offer {
+        reply = offer.add_header(reply);
+    }
     let reply = reply.meta(meta).level(asked.mode()).filtered(is_filtered);
     Ok(cache.add_headers(reply))
 }

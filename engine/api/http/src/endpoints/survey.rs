@@ -1,4 +1,4 @@
-//! `/v1/operator/servers` and `/v1/operator/clients`: each server's resources, and the client agents.
+//! `/v1/operator/servers`, `top` and `clients`: each server's resources, the heaviest clients, and the client agents.
 //!
 //! The server that answers asks all others. One that is silent, or of a release before 0.4, is listed as unreachable.
 
@@ -7,7 +7,7 @@ use curia_acl::{Access, Resource};
 use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::{
     operator::Operation,
-    survey::{ClientVersions, Resources, Survey, Topic},
+    survey::{ClientLoad, ClientVersions, Resources, Survey, Topic},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -50,6 +50,25 @@ pub(crate) async fn servers<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let reports = survey::<G, Resources>(&call.context.gateway, Topic::Resources).await?;
     let servers = Vec::from_iter(reports.answered.iter().map(|(_, report)| report));
     let shown = serde_json::json!({ "Servers": servers, "Unreachable": reports.unreachable });
+    let style = call.context.style(call.params.pretty);
+    Ok(Reply::json(Content::Whole(document(&shown, style))))
+}
+
+pub(crate) async fn top<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    call.acquire(false)?;
+    let sees_accessors = call
+        .principal()
+        .await?
+        .may(Resource::Acl, b"", Access::Read);
+    let reports = survey::<G, Vec<ClientLoad>>(&call.context.gateway, Topic::Top).await?;
+    let parts = reports.answered.into_iter().flat_map(|(_, report)| report);
+    let clients = ClientLoad::heaviest(parts.map(|mut part| {
+        if !sees_accessors {
+            part.accessor_id.clear();
+        }
+        part
+    }));
+    let shown = serde_json::json!({ "Clients": clients, "Unreachable": reports.unreachable });
     let style = call.context.style(call.params.pretty);
     Ok(Reply::json(Content::Whole(document(&shown, style))))
 }

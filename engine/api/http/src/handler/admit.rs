@@ -21,10 +21,10 @@ use curia_gateway::{
     Gateway,
     audit::{Audited, AuditedRequest},
     metrics::Counted,
-    route_table::TIMED_ROUTES,
+    route_table::{ROUTES, TIMED_ROUTES},
 };
 use curia_link::{KvRequest, check_rules};
-use curia_runtime::pacing::Work;
+use curia_runtime::pacing::{self, Work};
 use http::{Method, StatusCode, request::Parts};
 
 use super::{audit, context::Context, rate_limit};
@@ -93,6 +93,7 @@ pub(crate) fn admit<G: Gateway>(
     request: &Incoming<'_>,
 ) -> Result<Admitted<G>, Refusal> {
     context.load.requests_total.update(|count| count + 1);
+    pacing::count_request(request.served.map_or("unknown", |at| ROUTES[at].pattern));
     let admitted = Admitted {
         context: Rc::clone(context),
         class: request.class,
@@ -186,6 +187,9 @@ impl<G: Gateway> Admitted<G> {
         if self.class.is_essential || self.class.work == Work::BlockingQuery {
             limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
         }
+        if matches!(demand, Demand::BlockingQuery | Demand::Watch) {
+            self.context.load.check_waiter(self.class.is_essential)?;
+        }
         let permit = Permit::acquire(&self.context.load, &limits, demand)?;
         self.permit.set(Some(permit));
         Ok(())
@@ -251,7 +255,9 @@ impl<G: Gateway> Context<G> {
             return Ok(Principal::ANYONE);
         };
         let secret = resolver.token_of(token);
-        Ok(resolver.bearer_of(&self.gateway, &secret).await?)
+        let principal = resolver.bearer_of(&self.gateway, &secret).await?;
+        pacing::identify(|address| self.meter.account(principal.accessor(), address));
+        Ok(principal)
     }
 
     /// The result of [`Self::principal_of`] for a valid token that needs no lookup.

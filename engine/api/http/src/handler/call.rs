@@ -7,6 +7,7 @@
 use std::{borrow::Cow, cell::Cell, ops::Deref, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use curia_budget::{Budget, Charge, Kind};
 use curia_fsm::{records::RecordOp, sessions::SessionVerb};
 use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, Written, audit::Object, auth::sees_all,
@@ -197,7 +198,7 @@ impl<G: Gateway> Call<'_, G> {
             && self.gather(&mut text).await?;
         let (text, filtered) = if is_whole_text {
             let json = text.whole().await?;
-            let outcome = self.context.acl_memo.apply(acl_filter, &principal, json)?;
+            let outcome = acl_filter.apply_acls(&principal, json)?;
             (outcome.json.into(), outcome.filtered)
         } else {
             let filtering = acl_filter.apply_acls_to_stream(&principal, text, sees_all);
@@ -289,12 +290,15 @@ impl<G: Gateway> Call<'_, G> {
         mut text: JsonStream,
     ) -> Result<Content<G::Rows>, HttpError> {
         let listing = self.listing(&mut text).await?;
-        if let Some(shared) = listing.and_then(|it| self.context.acl_memo.text_of(it)) {
-            text = shared.into();
+        let style = self.context.style(self.params.pretty);
+        if let Some(shared) = listing.and_then(|it| it.shared_text())
+            && style == json::Style::Compact
+        {
+            return Ok(Content::Shared(shared));
         }
         Ok(match self.gather(&mut text).await? {
             true => Content::Whole(self.styled(text.whole().await?)),
-            false => Content::Text(JsonBody::new(text, self.context.style(self.params.pretty))),
+            false => Content::Text(JsonBody::new(text, style)),
         })
     }
 
@@ -325,10 +329,18 @@ impl<G: Gateway> Call<'_, G> {
         }
     }
 
-    /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, and returns whether that is all.
+    /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, or one piece if memory is short. Returns whether that is all.
     pub(crate) async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
+        if text.is_whole() {
+            return Ok(true);
+        }
         // Boxed, because it would enlarge every blocking query's future.
-        Ok(text.is_whole() || Box::pin(self.unless_gone(text.gather(WHOLE_BYTES_MAX))).await??)
+        let gathering = async {
+            let charge = Budget::process().try_charge(Kind::Responses, WHOLE_BYTES_MAX);
+            let bytes = charge.as_ref().map_or(1, Charge::bytes);
+            self.unless_gone(text.gather(bytes)).await
+        };
+        Ok(Box::pin(gathering).await??)
     }
 
     /// Stops `work` when the client disconnects: a filter that matches nothing scans every row before the response.

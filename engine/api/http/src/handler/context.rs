@@ -12,7 +12,7 @@ use curia_link::wan::Wan;
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
-use super::{acl_memo::AclMemo, forward::Destination};
+use super::{deltas::SentLists, forward::Destination};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
@@ -43,10 +43,10 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) auditor: OnceCell<Rc<Auditor>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
+    pub(crate) sent_lists: SentLists,
     pub(crate) sender: Sender,
     /// Set by tests only.
     pub(crate) uses_only_hyper: Cell<bool>,
-    pub(crate) acl_memo: AclMemo,
     pub(crate) verifier: super::verifier::Verifier,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,

@@ -31,6 +31,7 @@ use super::{
     audit,
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
+    deltas::HeldLists,
     last_results::{CachedRead, LastResults},
     request::{Outcome, Request},
     shared_queries::SharedQueries,
@@ -73,6 +74,8 @@ pub(crate) struct Destination {
     shared: SharedQueries,
     /// Used on client agents only.
     last_results: LastResults,
+    /// `None` for another datacenter.
+    lists: Option<Rc<HeldLists>>,
 }
 
 impl Destination {
@@ -81,7 +84,25 @@ impl Destination {
             links,
             shared: SharedQueries::default(),
             last_results: LastResults::default(),
+            lists: None,
         }
+    }
+
+    /// The servers of a client agent.
+    pub(crate) fn upstream(links: Rc<dyn Links>) -> Self {
+        Self {
+            lists: Some(Rc::default()),
+            ..Self::new(links)
+        }
+    }
+
+    /// As [`curia_link::relay`].
+    async fn relay(
+        &self,
+        request: &LinkRequest,
+        hold: Duration,
+    ) -> Result<Response<LinkBody>, LinkError> {
+        HeldLists::relay(self.lists.as_deref(), &*self.links, request, hold).await
     }
 
     /// Whether a request for `/v1/agent/members` is forwarded. A client agent answers it itself if it has no server,
@@ -241,6 +262,8 @@ impl Relay<'_> {
             Answer::Response(Box::pin(self.read_cached(context, &request, &params)).await?)
         } else if request.wait_until.is_some() {
             Answer::Response(Box::pin(self.wait(&request, &params, hold)).await?)
+        } else if HeldLists::covers(&request) {
+            Answer::Response(Box::pin(self.destination.relay(&request, hold)).await?)
         } else {
             let command = op.and_then(|op| kv_request(op, parts, &params, &request));
             let links = &*self.destination.links;
@@ -272,7 +295,7 @@ impl Relay<'_> {
         };
         let forward = async |hold| match request.wait_until {
             Some(_) => Box::pin(self.wait(request, params, hold)).await,
-            None => curia_link::relay(links, request, hold).await,
+            None => self.destination.relay(request, hold).await,
         };
         (self.destination.last_results.read(context, read, forward)).await
     }
@@ -325,14 +348,19 @@ impl Relay<'_> {
         params: &Params<'_>,
         hold: Duration,
     ) -> Result<Response<LinkBody>, LinkError> {
-        let Destination { links, shared, .. } = self.destination;
+        let Destination {
+            links,
+            shared,
+            lists,
+            ..
+        } = self.destination;
         // A shared result may have been read just before this request arrived.
         let is_consistent =
             (params.freshness()).is_ok_and(|it| it.mode == wire::ReadMode::Consistent);
         let answered = async {
             Some(match is_consistent {
-                true => curia_link::relay(&**links, request, hold).await,
-                false => shared.exchange(links, request, hold).await,
+                true => self.destination.relay(request, hold).await,
+                false => shared.exchange(links, lists, request, hold).await,
             })
         };
         let gone = async {

@@ -8,14 +8,13 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
     rc::Rc,
     time::{Duration, Instant},
 };
 
-use ahash::AHashMap;
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
+use curia_budget::{Budget, Kind, Lru};
 use curia_gateway::{Gateway, auth::Principal};
 use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN};
 use curia_runtime::timer::{self, sleep};
@@ -32,27 +31,23 @@ use crate::{
     response::head::{INDEX, KNOWN_LEADER, LAST_CONTACT},
 };
 
-/// Memory of all results. The one that was read longest ago is evicted first.
-const LAST_RESULTS_BYTES_MAX: usize = 32 << 20;
+/// Most results. The one that was read longest ago is evicted first, also when the memory budget has no room.
+const LAST_RESULTS_MAX: usize = 4096;
 /// Bytes charged for a result besides its key and body.
 const ENTRY_BYTES: usize = 2048;
 /// How long a read that a kept result can answer waits for a server. A move between servers takes less.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The results, by request.
-#[derive(Default)]
-pub(crate) struct LastResults(RefCell<Table>);
+pub(crate) struct LastResults(RefCell<Lru<Rc<[u8]>, Entry>>);
 
-#[derive(Default)]
-struct Table {
-    entries: AHashMap<Rc<[u8]>, Entry>,
-    by_number: BTreeMap<u64, Rc<[u8]>>,
-    bytes: usize,
+impl Default for LastResults {
+    fn default() -> Self {
+        Self(Lru::new(Budget::process(), Kind::Views).into())
+    }
 }
 
 struct Entry {
-    /// Higher for later results.
-    number: u64,
     permissions: Permissions,
     headers: HeaderMap,
     body: Bytes,
@@ -124,9 +119,9 @@ impl LastResults {
         let (key, token) = (key(request), token(request));
         let kept = |age_ms_max: u64| {
             let mut table = self.0.borrow_mut();
-            let entry = table.entries.get(&*key)?;
+            let entry = table.get(&*key)?;
             if !entry.permissions.are_current(context, token) {
-                table.remove(&key);
+                table.remove(&*key);
                 return None;
             }
             (age_ms_max > 0 && entry.age_ms() <= age_ms_max).then(|| entry.response())
@@ -192,7 +187,7 @@ impl LastResults {
             })?;
         }
         let mut table = self.0.borrow_mut();
-        let old = table.remove(key);
+        let old = table.remove(key).map(|(_, old)| old);
         if let (Some(permissions), Some(body)) = (permissions, response.body().complete()) {
             // Copies, because both are parts of larger buffers.
             let body = match old {
@@ -207,7 +202,17 @@ impl LastResults {
             };
             let headers = response.headers().iter().filter_map(copy).collect();
             *response.body_mut() = body.clone().into();
-            table.insert(key, permissions, headers, body);
+            if table.len() == LAST_RESULTS_MAX {
+                table.pop();
+            }
+            let bytes = ENTRY_BYTES + key.len() + body.len();
+            let entry = Entry {
+                permissions,
+                headers,
+                body,
+                received: Instant::now(),
+            };
+            table.insert(key.into(), entry, bytes);
         }
         Ok(response)
     }
@@ -218,8 +223,8 @@ impl LastResults {
         if status == StatusCode::FORBIDDEN {
             let (mut table, prefix) = (self.0.borrow_mut(), format!("{}\n", token(request)));
             let keys = table
-                .entries
-                .keys()
+                .iter()
+                .map(|(key, _)| key)
                 .filter(|key| key.starts_with(prefix.as_bytes()));
             for key in keys.cloned().collect::<Vec<_>>() {
                 table.remove(&key);
@@ -228,40 +233,8 @@ impl LastResults {
             && !request.is_read
             && request.target.starts_with("/v1/acl/")
         {
-            self.0.take();
+            self.0.borrow_mut().clear();
         }
-    }
-}
-
-impl Table {
-    fn insert(&mut self, key: &[u8], permissions: Permissions, headers: HeaderMap, body: Bytes) {
-        self.bytes += ENTRY_BYTES + key.len() + body.len();
-        let number = self
-            .by_number
-            .last_key_value()
-            .map_or(0, |(last, _)| last + 1);
-        let entry = Entry {
-            number,
-            permissions,
-            headers,
-            body,
-            received: Instant::now(),
-        };
-        let key: Rc<[u8]> = key.into();
-        self.by_number.insert(number, Rc::clone(&key));
-        self.entries.insert(key, entry);
-        while self.bytes > LAST_RESULTS_BYTES_MAX
-            && let Some((_, oldest)) = self.by_number.pop_first()
-        {
-            self.remove(&oldest);
-        }
-    }
-
-    fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let entry = self.entries.remove(key)?;
-        self.by_number.remove(&entry.number);
-        self.bytes -= ENTRY_BYTES + key.len() + entry.body.len();
-        Some(entry)
     }
 }
 
@@ -300,7 +273,7 @@ fn token(request: &LinkRequest) -> &str {
 }
 
 /// The token, and all else that selects a request's result, one part per line. No part can contain a line feed.
-fn key(request: &LinkRequest) -> Vec<u8> {
+pub(super) fn key(request: &LinkRequest) -> Vec<u8> {
     let (path, query) = (request.target.split_once('?')).unwrap_or((&request.target, ""));
     let mut key = format!("{}\n{path}?", token(request)).into_bytes();
     for pair in query.split('&') {
@@ -339,7 +312,7 @@ mod tests {
     }
 
     fn has(results: &LastResults, request: &LinkRequest) -> bool {
-        results.0.borrow().entries.contains_key(&*key(request))
+        (results.0.borrow().iter()).any(|(kept, _)| **kept == *key(request))
     }
 
     #[test]
@@ -351,9 +324,10 @@ mod tests {
     }
 
     #[test]
-    fn beyond_last_results_bytes_max_the_result_read_longest_ago_is_evicted() {
-        let (results, fitting) = (LastResults::default(), 16);
-        let body = Bytes::from(vec![0; LAST_RESULTS_BYTES_MAX / fitting - 2 * ENTRY_BYTES]);
+    fn beyond_the_budget_the_result_read_longest_ago_is_evicted() {
+        let (budget, fitting, body_bytes) = (Budget::new(2 << 20), 16, 60 << 10);
+        let results = LastResults(Lru::new(&budget, Kind::Views).into());
+        let body = Bytes::from(vec![0; body_bytes]);
         let numbered = |number: usize| request(&format!("/{number}"), "t");
         for number in (0..fitting).chain([0, fitting]) {
             assert!(keep(&results, &numbered(number), 200, body.clone().into()));
@@ -380,6 +354,6 @@ mod tests {
         assert!(!has(&results, &read) && has(&results, &other));
         let logout = LinkRequest::new(Method::POST, "/v1/acl/logout".into());
         results.note_response(&logout, StatusCode::OK);
-        assert!(!has(&results, &other) && results.0.borrow().bytes == 0);
+        assert!(!has(&results, &other) && results.0.borrow().is_empty());
     }
 }

@@ -1,12 +1,13 @@
 //! What endpoints share: the executor context, admission, the request, calls about records, rate limits and cached reads.
 
-pub(crate) mod acl_memo;
+mod account;
 pub(crate) mod admit;
 pub(crate) mod audit;
 pub(crate) mod cached;
 pub(crate) mod call;
 pub(crate) mod context;
 pub(crate) mod datacenters;
+pub(crate) mod deltas;
 pub(crate) mod forward;
 mod last_results;
 pub(crate) mod rate_limit;

@@ -2,7 +2,7 @@
 
 use curia_config::http_limits::RateMode;
 use curia_gateway::{Gateway, metrics::Counted, rate_limit::Rated};
-use curia_runtime::clock::boottime_ns;
+use curia_runtime::{clock::boottime_ns, pacing};
 use http::{Method, StatusCode};
 
 use super::context::Context;
@@ -20,7 +20,7 @@ const LATER: &str =
 pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     match route {
         Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,
-        Route::Family(Family::Clients | Family::Servers, _) => return None,
+        Route::Family(Family::Clients | Family::Servers | Family::Top, _) => return None,
         Route::Family(Family::Event, rest) if rest == "list" => return None,
         // It is answered with 405.
         Route::Kv(_) if method == Method::POST => return None,
@@ -37,7 +37,11 @@ pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
 /// Takes a token from the rate limit's bucket, or refuses the request.
 pub(crate) fn take<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(), HttpError> {
     let limits = context.limits().requests;
-    if limits.mode == RateMode::Disabled || context.info.buckets.take(&limits, rated, boottime_ns())
+    if limits.mode == RateMode::Disabled
+        || context
+            .info
+            .buckets
+            .take(&limits, rated, pacing::client(), boottime_ns())
     {
         return Ok(());
     }

@@ -8,12 +8,16 @@ use http::{StatusCode, request::Parts};
 
 use super::{admit::Admitted, context::Context};
 use crate::{
+    auth::Principal,
     connection::{
-        admission::Demand,
+        admission::{Demand, Permit},
         socket::{Connection, Phase},
     },
     error::HttpError,
-    request::body::{BodyLimit, Upload},
+    request::{
+        body::{BodyLimit, Upload},
+        params::Params,
+    },
     response::reply::{Finished, Reply},
 };
 
@@ -61,6 +65,15 @@ impl<G: Gateway> Request<'_, G> {
         limit: BodyLimit,
     ) -> Result<(), HttpError> {
         self.admitted.acquire_for_body(body.announced(), limit)
+    }
+
+    /// The caller of a request that holds its permit already.
+    pub(crate) async fn caller(&self, params: &Params<'_>) -> Result<Principal, HttpError> {
+        let principal = self.context.principal(self.parts, params).await?;
+        let mut permit = self.admitted.permit.take();
+        permit.iter_mut().for_each(Permit::recount_watcher);
+        self.admitted.permit.set(permit);
+        Ok(principal)
     }
 
     /// Releases the request's permit.

@@ -20,6 +20,8 @@ use curia_runtime::{
 };
 use http::Response;
 
+use super::deltas::HeldLists;
+
 type Outcome = Result<Response<LinkBody>, LinkError>;
 type Flights = RefCell<AHashMap<Vec<u8>, Weak<Flight>>>;
 
@@ -45,6 +47,7 @@ impl SharedQueries {
     pub(crate) async fn exchange(
         &self,
         links: &Rc<dyn Links>,
+        lists: &Option<Rc<HeldLists>>,
         request: &LinkRequest,
         hold: Duration,
     ) -> Outcome {
@@ -55,7 +58,7 @@ impl SharedQueries {
                 flight.is_shared.set(true);
                 flight
             }
-            None => self.start(key, Rc::clone(links), request.clone(), hold),
+            None => self.start(key, Rc::clone(links), lists.clone(), request.clone(), hold),
         };
         flight.done.wait().await;
         if let Some(outcome) = flight.share() {
@@ -70,6 +73,7 @@ impl SharedQueries {
         &self,
         key: Vec<u8>,
         links: Rc<dyn Links>,
+        lists: Option<Rc<HeldLists>>,
         request: LinkRequest,
         hold: Duration,
     ) -> Rc<Flight> {
@@ -84,7 +88,8 @@ impl SharedQueries {
             outcome: Rc::clone(&outcome),
             _request: OwnedTask::spawn(
                 Paced::new(Work::BlockingQuery, async move {
-                    let mut answered = relay(&*links, &request, hold).await;
+                    let mut answered =
+                        HeldLists::relay(lists.as_deref(), &*links, &request, hold).await;
                     is_closed.set(true);
                     let is_broken = match &mut answered {
                         Ok(response) if is_shared.get() => {

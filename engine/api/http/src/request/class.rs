@@ -30,12 +30,13 @@ impl Class {
             }
         }
         let work = match route {
+            Route::Kv(_) if blocks && !lists => Work::KeyWatch,
             _ if blocks => Work::BlockingQuery,
             Route::Kv(_) if lists => Work::Read,
             Route::Kv(_) => Work::KeyRequest,
             Route::Family(Family::Session, rest) if rest.starts_with("renew/") => Work::Renewal,
             // Monitoring must not wait behind the crowd that it is to show.
-            Route::Family(Family::Agent | Family::Autopilot | Family::Servers, _) => {
+            Route::Family(Family::Agent | Family::Autopilot | Family::Servers | Family::Top, _) => {
                 Work::OtherRequest
             }
             Route::Family(..) if is_read => Work::Read,
@@ -57,11 +58,7 @@ mod tests {
         for (request, work, is_essential) in [
             ("GET /v1/kv/a", Work::KeyRequest, true),
             ("GET /v1/kv/a?index=0", Work::KeyRequest, true),
-            (
-                "GET /v1/kv/a?consistent=&index=7",
-                Work::BlockingQuery,
-                true,
-            ),
+            ("GET /v1/kv/a?consistent=&index=7", Work::KeyWatch, true),
             ("GET /v1/kv/a?index=7&keys", Work::BlockingQuery, false),
             ("GET /v1/kv/a?recurse=", Work::Read, false),
             ("GET /v1/kv/a?%6beys", Work::Read, false),

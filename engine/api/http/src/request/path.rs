@@ -299,6 +299,8 @@ pub(crate) enum Family {
     Snapshot,
     /// `/v1/internal/ui/`.
     Summary,
+    /// `/v1/operator/top`.
+    Top,
     /// `/v1/operator/usage`.
     Usage,
 }
@@ -321,6 +323,7 @@ impl Family {
         Self::Session,
         Self::Snapshot,
         Self::Summary,
+        Self::Top,
         Self::Usage,
     ];
 
@@ -343,13 +346,14 @@ impl Family {
             Self::Session => "session",
             Self::Snapshot => "snapshot",
             Self::Summary => "internal/ui",
+            Self::Top => "operator/top",
             Self::Usage => "operator/usage",
         }
     }
 
     /// The family of a path below `/v1/`, and what follows its name.
     pub(crate) fn of(path: &[u8]) -> Option<(Self, &[u8])> {
-        let mut single = [Self::Clients, Self::Servers, Self::Usage].into_iter();
+        let mut single = [Self::Clients, Self::Servers, Self::Top, Self::Usage].into_iter();
         if let Some(family) = single.find(|family| family.name().as_bytes() == path) {
             return Some((family, b""));
         }

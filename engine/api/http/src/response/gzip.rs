@@ -6,35 +6,48 @@
 //!
 //! Each executor has one compressor (about 300 KiB, allocated on first use). It compresses one slice at a
 //! time and yields in between. A response is sent uncompressed if the compressor is busy with a long one, or
-//! if it does not get shorter. An idle connection costs no extra memory. A body that was compressed recently is
-//! not compressed again.
+//! if it does not get shorter. An idle connection costs no extra memory. The text of a view is compressed
+//! once for all executors. Any other body is found again by its content, for as long as the memory budget has room.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
+use curia_budget::{Budget, Kind, Lru};
 use curia_gateway::RowStream;
 use curia_runtime::reactor::let_others_run;
 use flate2::{Compress, CompressError, Compression, Crc, FlushCompress, Status};
 use http::{HeaderMap, HeaderValue, header};
 
-use super::{
-    memo::Memo,
-    reply::{Content, Reply},
-};
+use super::reply::{Content, Reply};
 
 /// Shortest body that is compressed, bytes, as in Consul.
 pub const GZIP_BYTES_MIN: usize = 1400;
 /// Bytes that are compressed between two yields, which takes under a millisecond.
 const SLICE_BYTES: usize = 32 * 1024;
+/// Most bodies that one executor remembers. Those of former values are never asked for again.
+const RECENT_MAX: usize = 1024;
 /// RFC 1952: deflate, no name, no time, fastest, made on Unix.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
 
+/// A body and its compressed form.
+type Compressed = (Box<[u8]>, Bytes);
+
 /// One executor's compressor.
-#[derive(Default)]
 pub(crate) struct Gzip {
     idle: Cell<Option<Box<Compress>>>,
     made: Cell<bool>,
-    recent: Memo<(), Bytes>,
+    /// By the digest of the body.
+    recent: RefCell<Lru<u64, Compressed>>,
+}
+
+impl Default for Gzip {
+    fn default() -> Self {
+        Self {
+            idle: Cell::default(),
+            made: Cell::default(),
+            recent: Lru::new(Budget::process(), Kind::Compression).into(),
+        }
+    }
 }
 
 /// A guard that returns the compressor when it is dropped.
@@ -53,6 +66,7 @@ impl Drop for Borrowed<'_> {
 pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bool {
     let is_long = match &reply.content {
         Content::Whole(body) => body.len() >= GZIP_BYTES_MIN,
+        Content::Shared(shared) => shared.text().len() >= GZIP_BYTES_MIN,
         content => matches!(content, Content::Deferred(_)),
     };
     is_long && is_accepted(asked)
@@ -83,13 +97,18 @@ fn is_accepted(asked: &HeaderMap) -> bool {
 impl Gzip {
     /// Compresses an answer, unless the compressor is busy or it does not get shorter.
     pub(crate) async fn compress<R: RowStream>(&self, reply: &mut Reply<R>) {
-        let body = match &reply.content {
-            Content::Whole(body) => body.clone(),
+        let deflated = match &reply.content {
+            Content::Whole(body) => self.remembered(body).await,
             // The copy lasts only as long as the compressor works on it.
-            Content::Deferred(text) => text.clone().whole(),
-            _ => return,
+            Content::Deferred(text) => self.remembered(&text.clone().whole()).await,
+            Content::Shared(shared) => match shared.compressed() {
+                Some(known) => Some(known.clone()),
+                None => (self.compressed(shared.text()).await)
+                    .map(|text| shared.keep_compressed(text).clone()),
+            },
+            _ => None,
         };
-        let Some(deflated) = self.compressed(&body).await else {
+        let Some(deflated) = deflated else {
             return;
         };
         reply.content = Content::Whole(deflated);
@@ -97,21 +116,29 @@ impl Gzip {
         reply.headers.insert(header::CONTENT_ENCODING, gzip);
     }
 
-    async fn compressed(&self, body: &[u8]) -> Option<Bytes> {
-        if let Some(known) = self.recent.get(body, |()| true) {
-            return Some(known);
+    async fn remembered(&self, body: &[u8]) -> Option<Bytes> {
+        let digest = xxhash_rust::xxh3::xxh3_64(body);
+        if let Some((known, text)) = self.recent.borrow_mut().get(&digest)
+            && **known == *body
+        {
+            return Some(text.clone());
         }
-        let mut borrowed = self.borrow()?;
-        let mut text = deflated(borrowed.deflate.as_deref_mut()?, body)
-            .await
-            .ok()?;
-        if text.len() >= body.len() {
-            return None;
+        let text = self.compressed(body).await?;
+        let text = (Budget::process().charge(Kind::Compression, text.len())).attach(text);
+        let mut recent = self.recent.borrow_mut();
+        if recent.len() == RECENT_MAX {
+            recent.pop();
         }
-        text.shrink_to_fit();
-        let text = Bytes::from(text);
-        self.recent.put(body, (), text.clone(), text.len());
+        // A copy, because the body may be part of a much larger buffer.
+        recent.insert(digest, (body.into(), text.clone()), body.len());
         Some(text)
+    }
+
+    async fn compressed(&self, body: &[u8]) -> Option<Bytes> {
+        let mut borrowed = self.borrow()?;
+        let deflate = borrowed.deflate.as_deref_mut()?;
+        let text = deflated(deflate, body).await.ok()?;
+        (text.len() < body.len()).then(|| Bytes::copy_from_slice(&text))
     }
 
     /// The compressor, reset; `None` while it is busy.

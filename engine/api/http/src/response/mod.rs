@@ -6,7 +6,6 @@ pub(crate) mod head;
 pub(crate) mod json;
 pub(crate) mod json_body;
 pub(crate) mod kv_result;
-pub(crate) mod memo;
 pub(crate) mod reply;
 pub(crate) mod row_text;
 pub(crate) mod rows;

@@ -4,16 +4,23 @@
 //! next piece is produced only when the socket has taken the previous one. A slow client therefore costs one
 //! piece of memory, not a whole listing. If the stream fails, the connection is closed without the last
 //! chunk, so the client sees an incomplete response and not a shorter one.
+//!
+//! A piece that no other reader shares draws on the memory budget until it is sent. While that has no room, the
+//! stream pauses, and the readers that have stalled are disconnected.
 
 use std::{
     borrow::Cow,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
+use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
 use curia_gateway::RowStream;
-use curia_link::{Broken, LinkBody};
+use curia_link::{Broken, LinkBody, LocalFuture};
+use curia_query::shared::SharedText;
+use curia_runtime::{pacing, timer::sleep};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use hyper::body::{Body, Frame, SizeHint};
 use wire::ReadMode;
@@ -37,6 +44,9 @@ const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-
 
 /// Bytes of a result that are rendered before its response starts. The rest is streamed.
 pub(crate) const WHOLE_BYTES_MAX: usize = 256 * 1024;
+
+/// How long a stream pauses before it asks the memory budget again.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// What the headers of every read report.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +78,8 @@ pub(crate) struct Reply<R: RowStream> {
 pub(crate) enum Content<R: RowStream> {
     Empty,
     Whole(Bytes),
+    /// The text of a view.
+    Shared(SharedText),
     /// Of known length, and rendered as it is read.
     Deferred(Box<RowText>),
     Rows(RowsBody<R>),
@@ -82,6 +94,7 @@ impl<R: RowStream> Content<R> {
         match self {
             Self::Empty => Some(0),
             Self::Whole(bytes) => Some(bytes.len() as u64),
+            Self::Shared(shared) => Some(shared.text().len() as u64),
             Self::Deferred(text) => Some(text.len() as u64),
             Self::Forwarded(body) => body.size_hint().exact(),
             Self::Rows(_) | Self::Text(_) | Self::Events(_) => None,
@@ -224,6 +237,9 @@ pub(crate) type Hold = (Serving, Finished);
 /// A response body, produced piece by piece.
 pub(crate) struct ReplyBody<R: RowStream> {
     content: Content<R>,
+    /// Whether the last piece drew on the memory budget.
+    is_charged: bool,
+    pause: Option<LocalFuture<'static, ()>>,
     _hold: Hold,
 }
 
@@ -231,20 +247,14 @@ impl<R: RowStream> ReplyBody<R> {
     pub(crate) fn new(content: Content<R>, hold: Hold) -> Self {
         Self {
             content,
+            is_charged: false,
+            pause: None,
             _hold: hold,
         }
     }
-}
 
-// Nothing in it is pinned in place: what must be is boxed.
-impl<R: RowStream> Unpin for ReplyBody<R> {}
-
-impl<R: RowStream> Body for ReplyBody<R> {
-    type Data = Bytes;
-    type Error = Incomplete;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
+    fn poll_content(
+        &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Incomplete>>> {
         match &mut self.content {
@@ -264,12 +274,52 @@ impl<R: RowStream> Body for ReplyBody<R> {
             Content::Forwarded(body) => Pin::new(&mut **body)
                 .poll_frame(cx)
                 .map_err(|Broken(why)| Incomplete(why)),
+            Content::Shared(shared) => {
+                let bytes = shared.text().clone();
+                self.content = Content::Empty;
+                Poll::Ready(Some(Ok(Frame::data(bytes))))
+            }
             Content::Whole(bytes) => {
                 let bytes = std::mem::take(bytes);
                 self.content = Content::Empty;
                 Poll::Ready(Some(Ok(Frame::data(bytes))))
             }
         }
+    }
+}
+
+// Nothing in it is pinned in place: what must be is boxed.
+impl<R: RowStream> Unpin for ReplyBody<R> {}
+
+impl<R: RowStream> Body for ReplyBody<R> {
+    type Data = Bytes;
+    type Error = Incomplete;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Incomplete>>> {
+        let budget = Budget::process();
+        while self.is_charged && !budget.has_room(Kind::Responses) && !self.is_end_stream() {
+            let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(PAUSE)));
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
+        }
+        let may_be_shared = matches!(
+            self.content,
+            Content::Whole(_) | Content::Shared(_) | Content::Text(_)
+        );
+        let frame = ready!(self.poll_content(cx));
+        let charge = |piece: Bytes| {
+            pacing::count_sent(piece.len());
+            self.is_charged =
+                piece.len() >= HELD_BYTES_MIN && (!may_be_shared || piece.is_unique());
+            match self.is_charged {
+                true => budget.hold(Kind::Responses, piece),
+                false => piece,
+            }
+        };
+        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(charge))))
     }
 
     fn is_end_stream(&self) -> bool {

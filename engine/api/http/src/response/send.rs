@@ -5,8 +5,9 @@
 
 use std::{cell::Cell, io, io::Write, pin::Pin, time::SystemTime};
 
+use curia_budget::{Budget, Kind};
 use curia_gateway::RowStream;
-use curia_runtime::reactor::let_others_run;
+use curia_runtime::{pacing, reactor::let_others_run};
 use futures_lite::future::{poll_fn, poll_once};
 use hyper::body::Body;
 
@@ -52,16 +53,22 @@ impl Sender {
         head::write(&mut out, reply.status, headers, date.as_bytes(), framing);
         drop(date);
         let (mut long, mut stream) = (bytes::Bytes::new(), None);
+        let head_bytes = out.len();
         match reply.content {
             _ if framing == Framing::NoBody => {}
             Content::Empty => {}
             Content::Whole(body) if body.len() <= COPIED_BYTES_MAX => out.extend_from_slice(&body),
+            Content::Whole(body) if body.is_unique() => {
+                long = Budget::process().hold(Kind::Responses, body);
+            }
             Content::Whole(body) => long = body,
+            Content::Shared(shared) => long = shared.text().clone(),
             content => {
                 let (head, body) = (std::mem::take(&mut out), ReplyBody::new(content, hold));
                 stream = Some(Box::pin(send_stream(connection, head, body, framing)));
             }
         }
+        pacing::count_sent(out.len().saturating_sub(head_bytes) + long.len());
         async move {
             if let Some(stream) = stream {
                 return stream.await;

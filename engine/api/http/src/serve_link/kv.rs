@@ -57,7 +57,12 @@ pub(super) fn handler<G: Gateway>(context: &Rc<Context<G>>, peer: &LinkPeer) -> 
         context: Rc::clone(context),
         connection: connection_of(context, peer, None),
     });
-    Rc::new(move |call| Rc::clone(&link).start(call))
+    Rc::new(move |call| {
+        let token = call.request().map(|request| token_on_link(request.token));
+        let of_link = pacing::set_account(Some(link.context.account_of(&link.connection, token)));
+        Rc::clone(&link).start(call);
+        pacing::set_account(of_link);
+    })
 }
 
 impl<G: Gateway> KvLink<G> {

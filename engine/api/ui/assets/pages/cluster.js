@@ -8,6 +8,7 @@ import { byName, compact, duration, integer, plural } from "../format.js";
 import { repeat } from "../live.js";
 import { Plot, SPAN_S_MAX } from "../plot.js";
 import { resourceTable } from "../resources.js";
+import { topTable } from "../top.js";
 import { href } from "../routes.js";
 import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table, tabs } from "../widgets.js";
 
@@ -46,7 +47,8 @@ export function clusterPage(end) {
   const [notices, source] = [h("div", { class: "stack" }), muted()];
   const [tiles, servers, shards] = [h("div", { class: "tiles" }), h("div"), h("div", { hidden: true })];
   const plotRow = h("div", { class: "plots" }, plots.map((plot) => plot.element));
-  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, servers, resourceTable(end), shards);
+  const tables = [servers, resourceTable(end), shards, topTable(end)];
+  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, tables);
   /** @type {Point[]} */
   let points = [];
   /** @type {Sample | undefined} */

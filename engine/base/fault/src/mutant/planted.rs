@@ -124,6 +124,8 @@ mutants! {
     ComingWakesNobody: "no lost wake-up", "A key that comes to be wakes nobody who waits for it.";
     PrefixWakesNobody: "no lost wake-up", "A change of a key wakes nobody who waits for its prefix.";
     WokenForNothing: "no lost wake-up", "A blocking query returns although nothing has changed.";
+    ParkedWhileBehind: "no lost wake-up", "A follower keeps queries parked, however long it is cut off or behind.";
+    CurrentWithoutApplying: "no lost wake-up", "A follower takes the leader's read index as proof that it is current, without applying it.";
     HistoryUnbounded: "bounds are kept", "The history that watches read forgets nothing.";
     // The state machine.
     ApplyOutOfOrder: "replicas are identical", "The last two commands of a run are applied in each other's place.";

@@ -6,9 +6,12 @@
 //! that are not paced, such as the event loop and Raft's connections, run in every round. Rounds follow each other
 //! without a pause, so a kind that has the executor to itself gets all of it.
 //!
-//! Invariants: a kind exceeds its share by at most one poll; its tasks run in the order of their wake-ups; no kind
-//! waits for the queue of another.
+//! Within a kind, the waiting tasks of different clients take turns. A task's client is that of its [`Account`].
+//!
+//! Invariants: a kind exceeds its share by at most one poll; the tasks of one client and kind are woken in the order in
+//! which they began to wait; no kind waits for the queue of another.
 
+mod account;
 mod long_rounds;
 mod queue;
 mod slices;
@@ -20,12 +23,18 @@ use std::{
     cell::{Cell, RefCell},
     mem::ManuallyDrop,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
+use account::with_account;
+pub use account::{
+    Account, Totals, Watcher, client, count_request, count_sent, identify, set_account,
+};
+use curia_budget::Turn;
 pub use long_rounds::{describe_shard_work, longest_round};
 use pin_project_lite::pin_project;
-use queue::{Queue, Ticket};
+use queue::Queue;
 pub use slices::slice_turn;
 pub use work::Work;
 
@@ -37,6 +46,8 @@ struct Pacer {
     /// The kind that is running, and since when.
     current: Cell<Option<Work>>,
     since_ns: Cell<u64>,
+    /// That of the running task.
+    account: RefCell<Option<Arc<Account>>>,
     /// A bit for each kind that has run in this round, has a debt or has waiting tasks.
     active: Cell<u16>,
 }
@@ -48,6 +59,7 @@ thread_local! {
             queues: RefCell::new([const { Queue::new() }; Work::ALL.len()]),
             current: Cell::new(None),
             since_ns: Cell::new(0),
+            account: RefCell::new(None),
             active: Cell::new(0),
         })
     };
@@ -68,6 +80,7 @@ fn switch(next: Option<Work>) -> Option<Work> {
         let took_ns = now_ns - pacer.since_ns.replace(now_ns);
         if let Some(work) = before {
             with_queue(work, |queue| queue.charge(took_ns));
+            with_account(|account| account.charge(took_ns));
         }
         before
     })
@@ -181,7 +194,8 @@ pin_project! {
 struct Place {
     work: Work,
     /// While the task waits for its turn.
-    ticket: Option<Ticket>,
+    ticket: Option<Turn>,
+    account: Option<Arc<Account>>,
     skips_queue: bool,
 }
 
@@ -191,6 +205,7 @@ impl<F> Paced<F> {
         let place = Place {
             work,
             ticket: None,
+            account: with_account(Arc::clone),
             skips_queue: false,
         };
         Self { place, task }
@@ -210,7 +225,7 @@ impl Place {
         if std::mem::take(&mut self.skips_queue)
             || with_queue(work, |queue| queue.is_turn_of(ticket, work.share_ns()))
         {
-            self.leave();
+            self.leave(true);
             return true;
         }
         if ticket.is_none() {
@@ -219,21 +234,24 @@ impl Place {
                 return true;
             };
             ring.mark_busy();
-            self.ticket = Some(with_queue(work, |queue| queue.join(waker.clone())));
+            let client = self.account.as_ref().map(|it| it.id()).unwrap_or_default();
+            self.ticket = Some(with_queue(work, |queue| queue.join(client, waker.clone())));
         }
         false
     }
 
-    fn leave(&mut self) {
+    fn leave(&mut self, is_served: bool) {
         if let Some(ticket) = self.ticket.take() {
-            drop(with_queue(self.work, |queue| queue.leave(ticket)));
+            drop(with_queue(self.work, |queue| {
+                queue.leave(ticket, is_served)
+            }));
         }
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.leave();
+        self.leave(false);
     }
 }
 
@@ -247,8 +265,10 @@ impl<F: Future> Future for Paced<F> {
         }
         // glommio polls a new task within the one that spawns it.
         let spawner = switch(Some(this.place.work));
+        let spawners_account = PACER.with(|pacer| pacer.account.replace(this.place.account.take()));
         let polled = this.task.poll(cx);
         this.place.work = switch(spawner).unwrap_or(this.place.work);
+        this.place.account = PACER.with(|pacer| pacer.account.replace(spawners_account));
         polled
     }
 }

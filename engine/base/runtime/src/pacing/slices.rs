@@ -5,34 +5,34 @@
 
 use std::{
     cell::RefCell,
-    collections::VecDeque,
     rc::{Rc, Weak},
 };
 
+use curia_budget::FairQueue;
 use futures_channel::oneshot;
 
 use crate::reactor::let_others_run;
 
-type Waiting = RefCell<VecDeque<oneshot::Sender<()>>>;
+type Waiting = RefCell<FairQueue<oneshot::Sender<()>>>;
 
 thread_local! {
     /// Owned by the task that serves it, which ends when it is empty.
     static WAITING: RefCell<Weak<Waiting>> = const { RefCell::new(Weak::new()) };
 }
 
-/// Waits until the caller may render its next slice. Callers take turns, and other tasks run between them.
+/// Waits until the caller may render its next slice. Clients take turns, and other tasks run between them.
 pub async fn slice_turn() {
     super::note_long();
     let (sender, turn) = oneshot::channel();
-    match WAITING.with_borrow(Weak::upgrade) {
-        Some(waiting) => waiting.borrow_mut().push_back(sender),
-        None => {
-            let waiting = Rc::new(RefCell::new(VecDeque::from([sender])));
-            WAITING.set(Rc::downgrade(&waiting));
-            // A task of its own, so that a caller that is no longer polled holds up no other.
-            crate::spawn_local(serve(waiting)).detach();
-        }
+    let served = WAITING.with_borrow(Weak::upgrade);
+    let waiting = served.clone().unwrap_or_default();
+    waiting.borrow_mut().push(super::client(), sender);
+    if served.is_none() {
+        WAITING.set(Rc::downgrade(&waiting));
+        // A task of its own, so that a caller that is no longer polled holds up no other.
+        crate::spawn_local(serve(Rc::clone(&waiting))).detach();
     }
+    drop((served, waiting));
     // The sender is dropped only with the executor.
     let _ = turn.await;
 }
@@ -40,7 +40,7 @@ pub async fn slice_turn() {
 async fn serve(waiting: Rc<Waiting>) {
     loop {
         let_others_run().await;
-        let Some(next) = waiting.borrow_mut().pop_front() else {
+        let Some(next) = waiting.borrow_mut().pop() else {
             return;
         };
         // The caller may have gone.

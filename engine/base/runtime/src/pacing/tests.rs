@@ -66,6 +66,29 @@ fn no_kind_waits_for_the_queue_of_another() {
 }
 
 #[test]
+fn no_client_waits_for_the_queue_of_another_and_each_pays_for_its_time() {
+    run(async {
+        let done = woken_crowd(Work::Read, 500).await;
+        let account = Account::new(
+            curia_budget::ClientId {
+                token: 1,
+                address: 0,
+            },
+            None,
+        );
+        let own = Arc::clone(&account);
+        let quiet = Paced::new(Work::KeyRequest, async move {
+            set_account(Some(own));
+            enter(Work::Read).await;
+            compute(1000);
+        });
+        crate::spawn_local(quiet).await;
+        assert!(done.borrow().len() < 100);
+        assert!(account.totals().work_ns >= 1000);
+    });
+}
+
+#[test]
 fn costly_parts_of_short_requests_wait_in_their_own_queue() {
     run(async {
         let done = Done::default();

@@ -17,7 +17,9 @@ pub enum Work {
     OtherRequest,
     /// DNS requests.
     Dns,
-    /// Blocking queries and watches.
+    /// Blocking queries for one key, such as the monitors of locks.
+    KeyWatch,
+    /// Other blocking queries and watches.
     BlockingQuery,
     /// Listings, reads of records, and long responses.
     Read,
@@ -32,7 +34,7 @@ pub enum Work {
 }
 
 impl Work {
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Shard,
         Self::Renewal,
         Self::KeyRequest,
@@ -40,6 +42,7 @@ impl Work {
         Self::Link,
         Self::OtherRequest,
         Self::Dns,
+        Self::KeyWatch,
         Self::BlockingQuery,
         Self::Read,
         Self::Acl,
@@ -60,7 +63,7 @@ impl Work {
             Self::Renewal | Self::KeyRequest => 3_000_000,
             Self::Native | Self::Link => 2_000_000,
             Self::OtherRequest => 1_000_000,
-            Self::Dns | Self::BlockingQuery | Self::Read | Self::Acl => 500_000,
+            Self::Dns | Self::KeyWatch | Self::BlockingQuery | Self::Read | Self::Acl => 500_000,
             Self::Handshake | Self::Greeting | Self::Check => 250_000,
         }
     }
@@ -75,6 +78,7 @@ impl Work {
             Self::Link => "links",
             Self::OtherRequest => "transactions and other requests",
             Self::Dns => "DNS",
+            Self::KeyWatch => "blocking queries for keys",
             Self::BlockingQuery => "blocking queries",
             Self::Read => "listings and reads of records",
             Self::Acl => "token lookups",

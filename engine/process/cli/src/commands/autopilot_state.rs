@@ -56,6 +56,7 @@ const SERVER: Labels = &[
     ("Curia Version", "CuriaVersion"),
     ("Feature Level", "FeatureLevel"),
     ("Status", "Status"),
+    ("No Vote", "NoVoteReason"),
     ("Node Type", "NodeType"),
     ("Node Status", "NodeStatus"),
     ("Healthy", "Healthy"),

@@ -26,5 +26,6 @@ pub(crate) mod services;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod tls;
+pub(crate) mod top;
 pub(crate) mod validate;
 pub(crate) mod watch;

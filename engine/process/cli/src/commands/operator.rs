@@ -134,6 +134,7 @@ pub(crate) enum OperatorCommand {
     #[command(subcommand)]
     Replication(super::replication::ReplicationCommand),
     Events(Box<super::cluster_events::EventsFlags>),
+    Top(Box<super::top::TopFlags>),
 }
 
 #[derive(Debug, Subcommand)]

@@ -16,12 +16,13 @@ use std::{
 use ahash::AHashMap;
 use curia_gateway::{
     Answer, GotKey,
-    flow_control::{Arrivals, Producer, ReplyStream, Window, Windows},
+    flow_control::{Arrivals, Producer, ReplyStream, Windows},
 };
 use curia_runtime::{
     notify::Signal,
     pacing::{self, Work},
     reactor::let_others_run,
+    sync::Semaphore,
     write_buffer::WriteBuffer,
 };
 use curia_shard::{
@@ -31,15 +32,15 @@ use curia_shard::{
 use curia_state::KvRow;
 use wire::{Failure, ShardId};
 
-use super::event_loop::EventLoop;
+use super::{event_loop::EventLoop, front_sink::FrontSink};
 use crate::{
     reply::{
-        forwarded::{ReplySink, over_bounds, relay_answer, while_wanted},
+        forwarded::{over_bounds, relay_answer, while_wanted},
         native::NativeResponder,
         response::{Response, Whole, WholeBody},
         rows::Rows,
     },
-    transport::cross_core::{CoreChannels, CoreMessage},
+    transport::cross_core::CoreMessage,
 };
 
 /// Requests in flight in the shards of one executor, from all executors together; further ones are refused. A
@@ -104,6 +105,8 @@ pub(super) struct Calls {
     answers: RefCell<Batches<(CallId, Whole)>>,
     /// Flow control of the long answers that this executor produces.
     windows: Windows<(u16, CallId)>,
+    /// See [`FrontSink::queue`].
+    piece_queue: Rc<Semaphore>,
 }
 
 impl Calls {
@@ -115,6 +118,7 @@ impl Calls {
             callee: RefCell::default(),
             answers: RefCell::new(Batches::new(batch_max)),
             windows: Windows::new(),
+            piece_queue: Rc::new(Semaphore::new(1)),
         }
     }
 }
@@ -136,14 +140,19 @@ impl EventLoop {
     /// Sends a request to this server's replica. `responder` is answered exactly once, unless the request is
     /// [cancelled](Self::cancel).
     pub fn ask(&self, shard: ShardId, request: Request, responder: Responder) -> CallHandle {
-        let to = self.executor_of(shard);
+        let (to, client) = (self.executor_of(shard), pacing::client());
         if to == self.channels.index() {
             let origin = Origin::Local(responder);
-            let (ticket, event) = self.calls.callee.borrow_mut().ask(origin, shard, request);
+            let (ticket, event) = self
+                .calls
+                .callee
+                .borrow_mut()
+                .ask(origin, client, shard, request);
             self.post(event);
             return CallHandle::Local(shard, ticket);
         }
-        let (id, full) = (self.calls.caller.borrow_mut()).ask(to, shard, request, responder);
+        let (id, full) =
+            (self.calls.caller.borrow_mut()).ask(to, client, shard, request, responder);
         self.queued(to, full);
         CallHandle::Crossing(to, id)
     }
@@ -201,7 +210,8 @@ impl EventLoop {
     }
 
     /// Starts the tasks that send this executor's batches and take the other executors' messages. `rung` is the
-    /// signal of its bell. Call it once every service is [provided](CoreChannels::provide).
+    /// signal of its bell. Call it once every service is
+    /// [provided](crate::transport::cross_core::CoreChannels::provide).
     pub fn connect(self: &Rc<Self>, rung: Signal) {
         self.channels.provide(self);
         let event_loop = Rc::clone(self);
@@ -340,6 +350,7 @@ impl EventLoop {
         let window = self.calls.windows.open((front, id));
         let sink = FrontSink {
             channels: Rc::clone(&self.channels),
+            queue: Rc::clone(&self.calls.piece_queue),
             front,
             id,
             window: window.expect("a call is answered once"),
@@ -385,36 +396,5 @@ impl Drop for CancelOnDrop<'_> {
         if let Some(call) = self.1 {
             self.0.cancel(call);
         }
-    }
-}
-
-/// The front that a long answer goes to.
-struct FrontSink {
-    channels: Rc<CoreChannels>,
-    front: u16,
-    id: CallId,
-    window: Window<(u16, CallId)>,
-}
-
-impl ReplySink for FrontSink {
-    fn is_wanted(&self) -> bool {
-        self.window.is_wanted()
-    }
-
-    async fn ready(&self, _: usize) -> bool {
-        self.window.ready().await
-    }
-
-    async fn reply(&self, reply: wire::Reply) -> bool {
-        if !self.window.take().await {
-            return false;
-        }
-        let more = reply.more;
-        let piece = CoreMessage::Piece(self.channels.index(), self.id, Box::new(reply));
-        self.channels.send(self.front, piece);
-        if more {
-            let_others_run().await;
-        }
-        true
     }
 }

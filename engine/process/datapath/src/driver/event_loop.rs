@@ -358,6 +358,9 @@ impl EventLoop {
         self.take_notices(effects);
         self.status_cache.note_acl(core);
         self.status_cache.update(core, changed);
+        if core.members().any(|(_, shard)| shard.views_hold_too_much()) {
+            close_slow_listings();
+        }
         // After the directory and the status, which a front reads when it learns of a leader.
         for (shard, leader) in changes {
             self.everywhere(move |event_loop| event_loop.set_leader(shard, leader));
@@ -400,5 +403,14 @@ impl EventLoop {
             }
         }
         self.peers.flush();
+    }
+}
+
+/// Frees the replaced rows that this executor's slowest readers hold.
+#[cold]
+fn close_slow_listings() {
+    let count = curia_gateway::open_views::close_oldest(std::time::Instant::now());
+    if count > 0 {
+        log::warn!(target: "agent.server", "ended listings that were read too slowly for the memory limit: count={count}");
     }
 }

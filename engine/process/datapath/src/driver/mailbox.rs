@@ -74,6 +74,7 @@ mod tests {
     fn request(number: usize) -> Event {
         Event::Request {
             ticket: Ticket(number as u64),
+            client: Default::default(),
             shard: ShardId(0),
             request: Request::write(bytes::Bytes::new()),
         }
@@ -93,6 +94,7 @@ mod tests {
         for number in 0..100 {
             mailbox.put(Event::Request {
                 ticket: Ticket(number),
+                client: Default::default(),
                 shard: ShardId(0),
                 request: Request::write(command.clone()),
             });

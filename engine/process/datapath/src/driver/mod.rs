@@ -6,6 +6,7 @@ pub mod devices;
 pub mod disk_space;
 pub mod essential;
 pub mod event_loop;
+mod front_sink;
 mod leader_changes;
 mod mailbox;
 mod raft_frames;

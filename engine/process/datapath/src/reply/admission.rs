@@ -8,13 +8,18 @@
 //! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
+
+use curia_budget::{Budget, Charge, Kind};
+
+/// The memory of a request beside its bytes: its task or call, and its place in the shard.
+const REQUEST_BYTES: usize = 768;
 
 /// The limits for all native clients of a server, and for one connection.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +51,8 @@ struct Count {
     requests_max: usize,
     bytes_max: usize,
     used: Used,
+    /// For all clients: the memory of those that this executor has admitted, and its charge.
+    memory: Option<RefCell<(usize, Charge)>>,
 }
 
 /// Bits of a [`Used`] that count bytes. Those above count requests, so that both change in one operation.
@@ -101,16 +108,25 @@ impl Count {
         } else if used_bytes + bytes > self.bytes_max {
             Some(Bound::Bytes)
         } else {
-            None
+            let (memory, charge) = &mut *self.memory.as_ref()?.borrow_mut();
+            (!charge.try_follow(*memory + memory_of(bytes))).then_some(Bound::Bytes)
         }
     }
 
     fn add(&self, bytes: usize) {
         self.change((1 << BYTES_BITS) + bytes as u64);
+        if let Some(memory) = &self.memory {
+            memory.borrow_mut().0 += memory_of(bytes);
+        }
     }
 
     fn remove(&self, bytes: usize) {
         self.change(((1 << BYTES_BITS) + bytes as u64).wrapping_neg());
+        if let Some(memory) = &self.memory {
+            let (memory, charge) = &mut *memory.borrow_mut();
+            *memory -= memory_of(bytes);
+            charge.follow(*memory);
+        }
     }
 
     fn change(&self, by: u64) {
@@ -119,6 +135,10 @@ impl Count {
             Used::Shared(used) => _ = used.fetch_add(by, Ordering::Relaxed),
         }
     }
+}
+
+fn memory_of(request_bytes: usize) -> usize {
+    REQUEST_BYTES + request_bytes
 }
 
 enum Bound {
@@ -160,14 +180,26 @@ impl Admission {
     }
 
     fn counting(limits: AdmissionLimits, [passing, waiting]: [Used; 2]) -> Self {
-        let count = |requests_max, bytes_max, used| Count {
+        let count = |requests_max, bytes_max, used, kind| Count {
             requests_max,
             bytes_max,
+            memory: matches!(used, Used::Shared(_))
+                .then(|| (0, Budget::process().charge(kind, 0)).into()),
             used,
         };
         Self(Rc::new(Counts {
-            passing: count(limits.requests_max, limits.bytes_max, passing),
-            waiting: count(limits.waiters_max, limits.waiter_bytes_max, waiting),
+            passing: count(
+                limits.requests_max,
+                limits.bytes_max,
+                passing,
+                Kind::Requests,
+            ),
+            waiting: count(
+                limits.waiters_max,
+                limits.waiter_bytes_max,
+                waiting,
+                Kind::Connections,
+            ),
             refused: Cell::new(0),
         }))
     }

@@ -6,6 +6,7 @@
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use bytes::Bytes;
+use curia_budget::{Budget, Kind};
 use curia_gateway::{
     Answer, AnswerBody, RowBatch, RowStream, Written,
     flow_control::ReplyStream,
@@ -21,6 +22,8 @@ use super::rows::{PIECE_BYTES, Rows};
 /// How often to check whether an answer's requester is still there.
 const WANTED_POLL: Duration = Duration::from_millis(100);
 
+/// With less room in the budget, a result that is rendered as it is sent has short pieces; bytes.
+const LONG_PIECE_ROOM_BYTES: isize = 32 << 20;
 /// Why a result is dropped for an [overloaded](ReplySink::is_overloaded) requester.
 const UNREAD: &str =
     "this connection has too many unread replies; read them, or ask for less at a time";
@@ -243,6 +246,20 @@ fn is_copy(body: &AnswerBody<Rows>) -> bool {
     }
 }
 
+/// [`JsonStream::piece`]. Many answers are rendered at a time, so only while the budget has room is a piece gathered
+/// from several slices. It must not wait for room: the reader holds a charge while it waits for the piece.
+async fn next_piece(text: &mut JsonStream, mut bytes_max: usize) -> Result<(Bytes, bool), Failure> {
+    let mut _charge = None;
+    if !text.is_whole() && text.listing().await.is_none() {
+        match Budget::process().room_bytes(Kind::Forwarded) < LONG_PIECE_ROOM_BYTES {
+            true => bytes_max = PIECE_BYTES / 4,
+            // A buffer that grows takes up to twice its length.
+            false => _charge = Some(Budget::process().charge(Kind::Forwarded, 2 * bytes_max)),
+        }
+    }
+    text.piece(bytes_max).await
+}
+
 /// Sends an answer in pieces, no faster than the sink takes them, until the requester has gone.
 pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
     let send = |more, body| {
@@ -286,7 +303,7 @@ pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
                 if !sink.ready(bytes).await {
                     return;
                 }
-                match while_wanted(sink, text.piece(bytes_max)).await {
+                match while_wanted(sink, next_piece(&mut text, bytes_max)).await {
                     Some(Ok((piece, true))) => {
                         if !send(true, ReplyBody::Document(piece)).await {
                             return;

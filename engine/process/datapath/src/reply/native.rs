@@ -4,11 +4,16 @@
 //! other waits in a task of its own, unencoded, so that its rows stay shared with the state. Listings are streamed
 //! in pieces; to another server, no faster than that server's client reads (see [`curia_gateway::flow_control`]).
 //!
-//! Invariant: no answer closes a connection.
+//! Invariant: no answer closes a connection that clients share.
 
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::{Cell, RefMut},
+    rc::Rc,
+};
 
-use curia_gateway::{Answer, AnswerBody, audit::Audited, flow_control::Window};
+use curia_gateway::{
+    Answer, AnswerBody, audit::Audited, flow_control::Window, open_views::OpenView,
+};
 use curia_runtime::{
     cancellation::Entered,
     pacing::{self, Work},
@@ -183,11 +188,17 @@ impl NativeSink {
         true
     }
 
-    async fn list(&self, mut meta: ReplyMeta, mut list: KvList) {
+    async fn list(&self, mut meta: ReplyMeta, list: OpenView<KvList>) {
         let mut rows = Vec::new();
         loop {
             rows.clear();
-            meta.more = list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
+            let next = |mut list: RefMut<'_, KvList>| {
+                list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows)
+            };
+            meta.more = match list.get().map(next) {
+                Ok(more) => more,
+                Err(closed) => return self.fail(closed).await,
+            };
             if !self.rows(&meta, &rows).await || !meta.more {
                 return;
             }
@@ -210,7 +221,8 @@ impl ReplySink for NativeSink {
     }
 
     fn is_overloaded(&self) -> bool {
-        self.is_client && self.write_buffer.backlog() > BACKLOG_BYTES_MAX
+        self.is_client
+            && (self.write_buffer).exceeds(self.write_buffer.backlog(), BACKLOG_BYTES_MAX)
     }
 
     async fn ready(&self, bytes: usize) -> bool {

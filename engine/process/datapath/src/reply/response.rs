@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use curia_gateway::{
-    Answer, AnswerBody, Written, flow_control::ReplyStream, txn_answer::TxnAnswer,
+    Answer, AnswerBody, Written, flow_control::ReplyStream, open_views::OpenView,
+    txn_answer::TxnAnswer,
 };
 use curia_query::{Document, shared::Listing};
 use curia_shard::{Changes, ReadAnswer, ReadBody, Reply, event::Outcome};
@@ -91,7 +92,9 @@ impl From<ReadAnswer> for Response {
                     None => return cursor(AnswerBody::Document(document.into())),
                 }
             }
-            ReadBody::List(list) => return cursor(AnswerBody::Rows(Rows::List(list))),
+            ReadBody::List(list) => {
+                return cursor(AnswerBody::Rows(Rows::List(OpenView::new(list))));
+            }
             ReadBody::Keys(keys) => return cursor(AnswerBody::Keys(keys.into())),
         };
         Self::Whole(Whole::Read(meta, body))

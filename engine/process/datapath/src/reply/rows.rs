@@ -2,7 +2,7 @@
 //!
 //! The reader cannot tell them apart, and never holds more than one piece of each shard in memory.
 
-use curia_gateway::{RowBatch, RowStream, flow_control::ReplyStream};
+use curia_gateway::{RowBatch, RowStream, flow_control::ReplyStream, open_views::OpenView};
 use curia_query::spanning::Merge;
 use curia_runtime::reactor::let_others_run;
 use curia_state::{KvList, KvRow};
@@ -13,7 +13,7 @@ pub enum Rows {
     /// A few rows, already in memory.
     Few(Vec<KvRow>),
     /// A cursor over this server's state.
-    List(KvList),
+    List(OpenView<KvList>),
     /// Pieces from the leader.
     Remote {
         /// The first piece.
@@ -88,7 +88,10 @@ impl RowStream for Rows {
             Self::Few(rows) => Some(Ok(Batch::Local(std::mem::take(rows)))),
             Self::List(list) => {
                 let mut rows = Vec::new();
-                list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
+                match list.get() {
+                    Ok(mut list) => list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows),
+                    Err(closed) => return Some(Err(closed)),
+                };
                 (!rows.is_empty()).then_some(Ok(Batch::Local(rows)))
             }
             Self::Merged(merged) => Box::pin(merged.next_batch()).await.transpose(),

@@ -7,6 +7,7 @@ use std::{
     rc::Rc,
 };
 
+use curia_budget::{Budget, Kind};
 use curia_gateway::{JoinError, ServerInfo};
 use wire::Failure;
 
@@ -58,6 +59,11 @@ impl Process {
     pub(super) fn metrics(&self) -> BTreeMap<String, f64> {
         let mut metrics = self.event_loop.status_cache.metrics();
         metrics.extend(self.event_loop.peers.greeter().security.gauges());
+        let budget = Budget::process();
+        let used = Kind::ALL.map(|kind| (kind.gauge(), budget.used_bytes(kind)));
+        let size = ("curia.memory.budget_bytes", budget.bytes().unwrap_or(0));
+        let gauges = used.into_iter().chain([size]);
+        metrics.extend(gauges.map(|(name, bytes)| (name.to_owned(), bytes as f64)));
         metrics
     }
 }

@@ -232,18 +232,13 @@ impl Router {
         let begun = Instant::now();
         let deadline = Cell::new(begun + self.0.hold);
         let attempt = || async {
-            let asked = if query.waits() {
-                begun.elapsed()
-            } else {
-                Duration::ZERO
+            let asked = match query.waits() {
+                true => begun.elapsed(),
+                false => Duration::ZERO,
             };
-            let left = Duration::from_millis(query.wait.ms.into()).saturating_sub(asked);
-            let wait = Wait {
-                ms: left.as_millis() as u32,
-                ..query.wait
-            };
-            let attempt = self.try_read(shard, query, wait).await;
-            if query.waits() && wait.ms > 0 && begun.elapsed() > asked + HOLD_PAUSE_MAX {
+            let attempt = self.try_read(shard, query, begun).await;
+            let was_waiting = query.waits() && asked.as_millis() < query.wait.ms.into();
+            if was_waiting && begun.elapsed() > asked + HOLD_PAUSE_MAX {
                 deadline.set(Instant::now() + self.0.hold);
             }
             attempt
@@ -309,23 +304,33 @@ impl Router {
             || leader.server.is_some() && follower_may_answer(query)
     }
 
-    /// Tries `query` once, with `wait` in place of its own.
-    async fn try_read(&self, shard: ShardId, query: &Query, wait: Wait) -> Attempt<Answer<Rows>> {
-        let (event_loop, waits) = (&self.0.event_loop, query.waits() && wait.ms > 0);
-        let asked = || Query {
-            wait,
-            ..query.clone()
+    /// Tries `query` once, with what is left of a wait that has `begun`.
+    async fn try_read(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        begun: Instant,
+    ) -> Attempt<Answer<Rows>> {
+        let remaining = || {
+            let mut query = query.clone();
+            if query.waits() {
+                let waited_ms = u32::try_from(begun.elapsed().as_millis()).unwrap_or(u32::MAX);
+                query.wait.ms = query.wait.ms.saturating_sub(waited_ms);
+            }
+            (query.waits(), query)
         };
         if self.may_read_here(shard, query) {
-            let response = event_loop.call(shard, Request::Read(asked())).await;
+            let (waits, query) = remaining();
+            let response = self.0.event_loop.call(shard, Request::Read(query)).await;
             if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
                 return settled;
             }
         }
         // Boxed, so that it does not enlarge the future of a local read.
         Box::pin(async {
+            let (waits, query) = remaining();
             match self
-                .forward(FrameKind::Query, shard, asked().encode(), waits)
+                .forward(FrameKind::Query, shard, query.encode(), waits)
                 .await
             {
                 Some(pieces) => rows_read(pieces, false).await,

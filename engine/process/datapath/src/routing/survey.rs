@@ -33,6 +33,7 @@ impl Router {
         Bytes::from(match topic {
             Topic::Resources => json(&self.resources(meters.uptime())),
             Topic::Clients => json(&self.client_agents().versions()),
+            Topic::Top => json(&meters.heaviest_clients()),
             Topic::Events => self.events().log().encode(),
             Topic::Activity { after_s } => json(&meters.activity(&self.info().node_name, after_s)),
         })
@@ -49,6 +50,10 @@ impl Router {
             memory_limit_bytes: gauge("curia.memory.limit_bytes").unwrap_or(0),
             state_bytes: gauge("curia.memory.used_bytes").unwrap_or(0),
             state_capacity_bytes: gauge("curia.memory.capacity_bytes").unwrap_or(0),
+            budget_bytes: gauge("curia.memory.budget_bytes").unwrap_or(0),
+            budget_used_bytes: (curia_budget::Kind::ALL.into_iter())
+                .map(|kind| (kind.name().to_owned(), gauge(kind.gauge()).unwrap_or(0)))
+                .collect(),
             disk_free_bytes: gauge(FREE_BYTES_GAUGE),
             longest_turn_ms: longest_round().as_micros() as f64 / 1e3,
         }

@@ -6,12 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_budget::{Budget, Kind};
 use curia_gateway::flow_control::Windows;
 use curia_link::LinkPeer;
 use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
 use curia_runtime::{stream::Stream, timer, write_buffer::WriteBuffer};
 use curia_shard::{Event, Transfer};
-use futures_lite::future::yield_now;
+use futures_lite::{AsyncReadExt, future::yield_now};
 use wire::{
     Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, ServerId,
     Token, decode_raft_frame, limits,
@@ -71,8 +72,19 @@ impl RpcListener {
                     .await;
             }
             Remote::Client(token) => {
-                dispatcher =
-                    Dispatcher::new(WriteBuffer::new(&stream)?, Sender::Client(token), address);
+                // One account whatever its tokens, so that its requests keep their order.
+                if let Phase::Serving(serving) = &*self.phase() {
+                    let (meter, ip) = (
+                        serving.event_loop.status_cache.meter(),
+                        address.map(|it| it.ip()),
+                    );
+                    curia_runtime::pacing::set_account(Some(meter.account("", ip)));
+                }
+                dispatcher = Dispatcher::new(
+                    WriteBuffer::of_client(&stream)?,
+                    Sender::Client(token),
+                    address,
+                );
                 result = self.client(&mut stream, &mut decoder, &dispatcher).await;
             }
             Remote::Link {
@@ -248,18 +260,39 @@ pub(super) async fn turn_away(
         .unwrap_or(Ok(()))
 }
 
+/// The next frame of a client. A long one draws on the memory budget while it arrives.
 async fn next_limited(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
 ) -> Result<Option<Frame>, End> {
-    match next(stream, decoder).await? {
-        Some(frame) if frame.payload.len() + frame.blob.len() > limits::CLIENT_FRAME_BYTES_MAX => {
-            Err(End::Wire(wire::WireError::TooLarge {
-                what: "client frame",
-                found: (frame.payload.len() + frame.blob.len()) as u64,
-                max: limits::CLIENT_FRAME_BYTES_MAX as u64,
-            }))
+    let too_large = |found: usize| {
+        End::Wire(wire::WireError::TooLarge {
+            what: "client frame",
+            found: found as u64,
+            max: limits::CLIENT_FRAME_BYTES_MAX as u64,
+        })
+    };
+    let (mut received, mut charge) = (0, None);
+    loop {
+        if let Some(frame) = decoder.next_frame()? {
+            return match frame.payload.len() + frame.blob.len() {
+                bytes if bytes > limits::CLIENT_FRAME_BYTES_MAX => Err(too_large(bytes)),
+                _ => Ok(Some(frame)),
+            };
         }
-        other => Ok(other),
+        if received > limits::RECEIVE_BUFFER_BYTES {
+            let new = || Budget::process().charge(Kind::Connections, 0);
+            // The buffer doubles.
+            if !charge.get_or_insert_with(new).try_follow(2 * received) {
+                let why = "the memory budget has no room for the frame that it is sending";
+                return Err(End::Refused(why.to_owned()));
+            }
+        }
+        let read = stream.read(decoder.space()).await?;
+        if read == 0 {
+            return Ok(None);
+        }
+        decoder.received(read);
+        received += read;
     }
 }

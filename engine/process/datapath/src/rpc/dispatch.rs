@@ -99,10 +99,9 @@ impl Dispatcher {
         if let Some(lookup) = self.lookup.take() {
             timer::timeout(LOOKUP_PAUSE_MAX, lookup).await;
         }
-        if self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES {
-            while self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES / 2
-                && !self.write_buffer.is_closed()
-            {
+        let exceeds = |bytes| (self.write_buffer).exceeds(self.write_buffer.backlog(), bytes);
+        if exceeds(BACKLOG_PAUSE_BYTES) {
+            while exceeds(BACKLOG_PAUSE_BYTES / 2) && !self.write_buffer.is_closed() {
                 self.write_buffer.room(limits::FRAME_BYTES_MAX).await;
             }
         }
@@ -269,6 +268,7 @@ impl Dispatcher {
         let router = &serving.router;
         let is_client = matches!(self.sender, Sender::Client(_));
         if is_client {
+            curia_runtime::pacing::count_request(NATIVE_ROUTE);
             router.accepts_clients()?;
         }
         let mut permits = (self.share)
@@ -359,6 +359,9 @@ impl Dispatcher {
         Ok(())
     }
 }
+
+/// What `curia operator top` shows as the route of a native request.
+static NATIVE_ROUTE: &str = "native protocol";
 
 /// Spawns the task that answers a request, until it is done or cancelled.
 fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {

@@ -11,7 +11,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use curia_budget::{Budget, Charge};
 use wire::ServerId;
+
+/// The memory of a native client's connection or a link with its buffers and TLS session, bytes.
+const CONNECTION_BYTES: usize = 32 * 1024;
 
 /// Connections that have not identified themselves, and probes that have proposed nothing.
 pub const STRANGERS_MAX: usize = 1024;
@@ -73,6 +77,7 @@ pub struct Slot<C> {
     slots: Arc<Slots<C>>,
     arrival: u64,
     kind: Kind,
+    charge: Option<Charge>,
 }
 
 /// A connection that lost its slot and must be closed.
@@ -126,9 +131,14 @@ impl<C> Slots<C> {
             slots: Arc::clone(self),
             arrival,
             kind: Kind::Stranger,
+            charge: None,
         };
         (slot, evicted)
     }
+}
+
+fn charge() -> Option<Charge> {
+    Budget::process().try_charge(curia_budget::Kind::Connections, CONNECTION_BYTES)
 }
 
 impl<C> Slot<C> {
@@ -138,7 +148,8 @@ impl<C> Slot<C> {
     /// When there are too many; then it is still a stranger.
     pub fn client(&mut self) -> Result<(), Full> {
         let mut taken = self.slots.taken();
-        if taken.clients >= CLIENTS_MAX {
+        self.charge = charge().filter(|_| taken.clients < CLIENTS_MAX);
+        if self.charge.is_none() {
             let first = taken.full.begins();
             return Err(Full { first });
         }
@@ -151,7 +162,8 @@ impl<C> Slot<C> {
     /// The stranger is a link. Returns `false` if there are too many; then it is still a stranger.
     pub fn link(&mut self) -> bool {
         let mut taken = self.slots.taken();
-        let has_room = taken.links < LINKS_MAX;
+        self.charge = charge().filter(|_| taken.links < LINKS_MAX);
+        let has_room = self.charge.is_some();
         if has_room {
             taken.free(self.kind, self.arrival);
             taken.links += 1;

@@ -6,23 +6,29 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::VecDeque,
     rc::Rc,
     time::Duration,
 };
 
+use crate::reply::forwarded::{over_bounds, without_meta};
 use ahash::AHashMap;
 use bytes::Bytes;
+use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
 use curia_runtime::{latch::Latch, timer::sleep, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
 use wire::{
-    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameKind, Reply, RequestId, ShardId, limits,
+    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameKind, Index, Reply, ReplyBody, RequestId,
+    ShardId, limits,
 };
 
 /// Forwarded requests on one connection whose answers have not begun.
 const FORWARDS_IN_FLIGHT_MAX: usize = 16_384;
 /// Forwarded blocking queries that wait at the other end of one connection, in addition to these.
 const FORWARDS_WAITING_MAX: usize = 131_072;
+/// Long pieces that a new one is compared with: one window, and those of another subject in between.
+const RECENT_PIECES_MAX: usize = 4;
 /// How long a former leader has to answer the writes that were forwarded to it. After a transfer it refuses them
 /// at once, and they can be repeated.
 const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
@@ -68,6 +74,8 @@ pub(super) struct Forwarder {
     in_flight: Rc<Cell<usize>>,
     waiting: Rc<Cell<usize>>,
     next_request: Cell<u64>,
+    /// The last long pieces, newest first.
+    recent: RefCell<VecDeque<Bytes>>,
     /// Set and replaced when the server stops leading a shard.
     deposed: RefCell<Latch>,
 }
@@ -175,9 +183,37 @@ impl Forwarder {
         curia_runtime::spawn_local(later).detach();
     }
 
+    /// Decodes a piece of an answer. A long one draws on the memory budget until its client has read it, unless it
+    /// equals a recent one: the watchers of one subject all get the same.
+    fn decode(&self, frame: &Frame) -> Result<Reply, wire::WireError> {
+        if frame.payload.len() < HELD_BYTES_MIN {
+            return Reply::decode(&frame.payload);
+        }
+        let mut recent = self.recent.borrow_mut();
+        if let Some(same) = recent.iter().find(|it| **it == frame.payload) {
+            return Reply::decode(same);
+        }
+        let (budget, asked) = (Budget::process(), self.asked.borrow());
+        let is_read = (asked.get(&frame.request.0)).is_some_and(|it| it.kind == FrameKind::Query);
+        // Stalled readers are disconnected at the share. The leader cannot be paused, so a second share comes first.
+        let room = budget.room_bytes(Kind::Forwarded);
+        if is_read && -2 * room > budget.used_bytes(Kind::Forwarded) as isize {
+            let failed = ReplyBody::Failed(over_bounds("unread results"));
+            let more = Reply::decode(&frame.payload)?.more;
+            return Ok(Reply {
+                more,
+                ..without_meta(Index(0), failed)
+            });
+        }
+        let payload = budget.hold(Kind::Forwarded, frame.payload.clone());
+        recent.truncate(RECENT_PIECES_MAX - 1);
+        recent.push_front(payload.clone());
+        Reply::decode(&payload)
+    }
+
     /// Passes a piece of an answer to its requester.
     pub(super) fn reply(&self, frame: &Frame) -> Result<(), wire::WireError> {
-        let reply = Reply::decode(&frame.payload)?;
+        let reply = self.decode(frame)?;
         let more = reply.more;
         let mut asked = self.asked.borrow_mut();
         // The requester may have gone; its pieces are dropped.
@@ -197,6 +233,9 @@ impl Forwarder {
             if !more {
                 asked.remove(&frame.request.0);
             }
+        }
+        if asked.is_empty() {
+            self.recent.borrow_mut().clear();
         }
         Ok(())
     }

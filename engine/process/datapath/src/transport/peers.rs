@@ -35,6 +35,8 @@ use super::{
 
 /// Bytes waiting for a peer that does not read, beyond which messages to it are dropped.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
+/// The same while the memory budget has no room: the pieces of a Raft snapshot in flight still fit.
+const UNSENT_BYTES_MIN: usize = 4 << 20;
 /// Bytes of answers that are read before other tasks get a turn.
 const READ_SLICE_BYTES: usize = 256 * 1024;
 /// Idle time of a forwarding connection before the kernel probes it, and between its probes. Without them, the
@@ -161,10 +163,7 @@ impl PeerPool {
         let Some(peer) = peers.get(&to) else { return };
         let write_buffer = peer.write_buffer.borrow();
         // A full write buffer drops the frame, as a network does; raft sends again.
-        if let Some(write_buffer) = write_buffer
-            .as_ref()
-            .filter(|it| it.pending() <= UNSENT_BYTES_MAX)
-        {
+        if let Some(write_buffer) = write_buffer.as_ref().filter(|it| !is_full(it)) {
             write_buffer.push(write);
         }
     }
@@ -173,7 +172,7 @@ impl PeerPool {
     pub fn broadcast(&self, frame: &Frame) {
         for peer in self.0.peers.borrow().values() {
             if let Some(write_buffer) = peer.forwarder.write_buffer()
-                && write_buffer.pending() <= UNSENT_BYTES_MAX
+                && !is_full(&write_buffer)
             {
                 write_buffer.push(|out| frame.encode(out));
                 write_buffer.flush();
@@ -281,6 +280,11 @@ impl Peer {
     }
 }
 
+fn is_full(write_buffer: &WriteBuffer) -> bool {
+    let unsent = write_buffer.pending();
+    unsent > UNSENT_BYTES_MIN && write_buffer.exceeds(unsent, UNSENT_BYTES_MAX)
+}
+
 /// Keeps one connection up until its server leaves the peer set.
 async fn keep(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>, purpose: Purpose) {
     let mut wait = REDIAL_MIN;
@@ -364,8 +368,11 @@ async fn connect(
         (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
         (Ok(()), None) => {
             peer.is_first_release.set(theirs.details.is_none());
-            let write_buffer = WriteBuffer::new(&stream).map_err(|_| ())?;
-            return Ok((stream, decoder, write_buffer));
+            let write_buffer = match purpose {
+                Purpose::Raft => WriteBuffer::of_raft(&stream),
+                Purpose::Forwarding => WriteBuffer::new(&stream),
+            };
+            return Ok((stream, decoder, write_buffer.map_err(|_| ())?));
         }
         _ if theirs.hello.raft_id == own.hello.raft_id || inner.greeter.directory.is_removed() => {
             return Err(());

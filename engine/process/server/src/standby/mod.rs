@@ -205,6 +205,7 @@ impl Setup {
             let accepting = accept_clients(
                 Acceptor::new(listener)?,
                 move |socket| drop(serve(socket)),
+                |_| false,
                 |_| {},
             );
             curia_runtime::spawn_local(ended.wait().or(accepting)).detach();

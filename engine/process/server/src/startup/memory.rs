@@ -1,4 +1,4 @@
-//! Finds a server's memory limit, follows its changes, and remembers if it only warns.
+//! Finds an agent's memory limit, sizes what depends on it, follows its changes, and remembers if it only warns.
 
 use std::{
     fs, io,
@@ -7,9 +7,11 @@ use std::{
     time::Duration,
 };
 
-use curia_config::AgentConfig;
+use curia_budget::Budget;
+use curia_config::{AgentConfig, WATCH_HISTORY_BYTES_MIN};
 use curia_runtime::{memory::limit_bytes, timer::sleep, worker_thread::WorkerThread};
-use curia_shard::{Core, Enforcement, ServerMemory};
+use curia_shard::{Core, Enforcement, ServerMemory, budget_bytes};
+use curia_state::HISTORY_BYTES_DEFAULT;
 
 /// The empty file that marks a data directory whose state was too large for its memory before the upgrade.
 const ONLY_WARNS_FILE: &str = "memory-only-warns";
@@ -17,8 +19,54 @@ const ONLY_WARNS_FILE: &str = "memory-only-warns";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Least and most entries kept in memory for followers that are a little behind, bytes per shard.
 const ENTRY_CACHE_BYTES: (u64, u64) = (1 << 20, 16 << 20);
-/// Within those bounds, the entry caches of all shards take this fraction of the limit.
-const ENTRY_CACHES_DIVISOR: u64 = 32;
+/// Within those bounds, the entry caches of all shards take this fraction of the limit. So do their default histories.
+const CACHES_DIVISOR: u64 = 32;
+/// What an executor takes by itself, bytes: without huge pages, and with them.
+const EXECUTOR_BYTES: [u64; 2] = [2 << 20, 12 << 20];
+/// By default the executors take at most this fraction of the limit.
+const EXECUTORS_DIVISOR: u64 = 16;
+/// The least limit at which a server uses huge pages, bytes. With them a page stays resident for any one block.
+const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
+
+/// The configured limit, or else the detected one; 0 for none.
+fn limit_of(config: &AgentConfig) -> u64 {
+    config.memory_bytes.or_else(limit_bytes).unwrap_or(0)
+}
+
+/// How many executors of this size fit into a limit.
+fn executors_within(limit_bytes: u64, executor_bytes: u64) -> u16 {
+    match limit_bytes {
+        0 => u16::MAX,
+        limit => (limit / EXECUTORS_DIVISOR / executor_bytes).clamp(1, u16::MAX.into()) as u16,
+    }
+}
+
+/// Whether an agent has the memory for transparent huge pages.
+pub fn uses_huge_pages(config: &AgentConfig) -> bool {
+    let limit = limit_of(config);
+    !config.is_client
+        && !(1..HUGE_PAGES_LIMIT_BYTES_MIN).contains(&limit)
+        && config.executors <= executors_within(limit, EXECUTOR_BYTES[1])
+}
+
+/// The executors that an agent starts, of which its data directory needs `logs`. Logs a warning if too many were chosen.
+pub fn executors(config: &AgentConfig, logs: u16) -> u16 {
+    let (limit, wanted) = (limit_of(config), config.executors);
+    let fitting = executors_within(limit, EXECUTOR_BYTES[0]);
+    if !config.executors_chosen {
+        return wanted.min(fitting.max(logs));
+    }
+    if wanted > fitting {
+        log::warn!(
+            target: "agent",
+            "-executors={wanted}: they take about {} MiB of a memory limit of {} MiB, which leaves less for clients; \
+             use -executors={fitting}, or raise the limit",
+            (u64::from(wanted) * EXECUTOR_BYTES[0]) >> 20,
+            limit >> 20
+        );
+    }
+    wanted
+}
 
 /// A server's memory limit.
 #[derive(Debug)]
@@ -27,6 +75,7 @@ pub struct MemoryLimit {
     bytes: u64,
     enforcement: Enforcement,
     history_bytes: u64,
+    executors_bytes: u64,
     marker: PathBuf,
     /// Made once the number of shards is known.
     shared: OnceLock<Arc<ServerMemory>>,
@@ -39,8 +88,27 @@ impl MemoryLimit {
         let is_marked = marker
             .try_exists()
             .map_err(|error| format!("{}: {error}", marker.display()))?;
+        if let Some((configured, actual)) = configured.zip(limit_bytes())
+            && configured > actual
+        {
+            log::warn!(
+                target: "agent",
+                "limits.memory_mb is {}, but the kernel allows this process only {} MiB, and may kill it; lower the \
+                 key or remove it",
+                configured >> 20,
+                actual >> 20
+            );
+        }
+        let bytes = limit_of(config);
+        let executors_bytes =
+            u64::from(config.executors) * EXECUTOR_BYTES[usize::from(uses_huge_pages(config))];
+        // A server's budget shrinks once its shards are known.
+        if bytes > 0 {
+            Budget::process().set_bytes(budget_bytes(bytes, 0, executors_bytes) as usize);
+        }
         Ok(Self {
-            bytes: configured.or_else(limit_bytes).unwrap_or(0),
+            bytes,
+            executors_bytes,
             enforcement: match configured {
                 Some(_) => Enforcement::Always,
                 None if is_marked => Enforcement::Never,
@@ -57,8 +125,17 @@ impl MemoryLimit {
         let (least, most) = ENTRY_CACHE_BYTES;
         match self.bytes {
             0 => most,
-            limit => (limit / ENTRY_CACHES_DIVISOR / u64::from(shards)).clamp(least, most),
+            limit => (limit / CACHES_DIVISOR / u64::from(shards)).clamp(least, most),
         }
+    }
+
+    /// The size of each shard's watch history, bytes. Only the default depends on the limit.
+    pub fn history_bytes(&self, shards: u16) -> u64 {
+        if self.bytes == 0 || self.history_bytes != HISTORY_BYTES_DEFAULT as u64 {
+            return self.history_bytes;
+        }
+        let share = self.bytes / CACHES_DIVISOR / u64::from(shards);
+        share.clamp(WATCH_HISTORY_BYTES_MIN as u64, self.history_bytes)
     }
 
     /// Applies the limit to an executor's opened shards. Their first turn may raise the feature level, after which
@@ -75,16 +152,13 @@ impl MemoryLimit {
     /// What the executors share. The first one that asks also follows a detected limit.
     fn shared(&self, shards: u16) -> &Arc<ServerMemory> {
         self.shared.get_or_init(|| {
-            let caches =
-                (self.entry_cache_bytes(shards) + self.history_bytes).saturating_mul(shards.into());
-            let memory = Arc::new(ServerMemory::new(
-                self.bytes,
-                self.enforcement,
-                shards,
-                caches,
-            ));
+            let caches = self.entry_cache_bytes(shards) + self.history_bytes(shards);
+            let caches = caches.saturating_mul(shards.into());
+            let memory = ServerMemory::new(self.bytes, self.enforcement, shards, caches);
+            let memory = Arc::new(memory.with_budget(Budget::process().clone(), self.executors_bytes));
             let (limit, capacity) = (self.bytes >> 20, memory.capacity_bytes() >> 20);
-            log::info!(target: "agent.server", "memory: limit_mb={limit} capacity_mb={capacity}");
+            let budget = memory.budget().bytes().unwrap_or(0) >> 20;
+            log::info!(target: "agent.server", "memory: limit_mb={limit} capacity_mb={capacity} budget_mb={budget}");
             if self.enforcement != Enforcement::Always {
                 curia_runtime::spawn_local(follow(Arc::clone(&memory), self.marker.clone()))
                     .detach();

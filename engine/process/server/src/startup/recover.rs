@@ -212,7 +212,7 @@ impl Opened {
             restarted,
             trailing_entries_max: config.raft.trailing_logs,
             snapshots: snapshot_config(config, id),
-            history_bytes_max: config.watch_history_bytes,
+            history_bytes_max: place.memory.history_bytes(system.shards) as usize,
             membership: Settings {
                 profile: profile(config),
                 autopilot: config.autopilot.config(),

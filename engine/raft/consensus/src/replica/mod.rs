@@ -9,6 +9,7 @@ mod gather;
 mod peers;
 mod ready;
 mod transfer;
+mod window;
 
 use std::collections::VecDeque;
 
@@ -132,6 +133,7 @@ pub struct Replica {
     held: Vec<Outgoing>,
     /// Appends that leave when the batch with their entries is written.
     gathered: Gathered,
+    window: window::Window,
     /// A snapshot that the state machine holds and whose checkpoint is not durable yet.
     installed: Option<Index>,
     /// Newest (term, vote) that was put into a batch.
@@ -252,6 +254,7 @@ impl Replica {
             run_entries: 1,
             held: Vec::new(),
             gathered: Gathered::default(),
+            window: window::Window::default(),
             installed: None,
             promised: (0, 0),
             hard_state_lsn: Lsn(0),

@@ -122,6 +122,9 @@ impl Replica {
                 continue;
             }
             self.name_term_start(&mut message);
+            if !message.entries.is_empty() {
+                self.limit_appends(&message);
+            }
             for message in split_append(message) {
                 let outgoing = self.outgoing(now_ns, message, echo, self.hard_state_lsn);
                 if outgoing.requires > log.durable_lsn() {

@@ -63,6 +63,15 @@ impl ClientNodes {
         client.is_restored && unix_s < self.grace_until_s
     }
 
+    /// The clients after the one with this id, or all, in the order of their ids.
+    pub fn after(&self, id: Option<NodeId>) -> impl Iterator<Item = (NodeId, &ClientNode)> {
+        use std::ops::Bound::{Excluded, Unbounded};
+        let later = self
+            .by_id
+            .range((id.map_or(Unbounded, Excluded), Unbounded));
+        later.map(|(id, node)| (*id, node))
+    }
+
     /// All clients, in the order of their ids.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (NodeId, &ClientNode)> {
         self.by_id.iter().map(|(id, node)| (*id, node))

@@ -36,6 +36,7 @@ use std::{
 
 use ahash::AHashMap;
 use bytes::Bytes;
+use curia_budget::ClientId;
 use curia_fault::mutant;
 use curia_fsm::restore;
 use curia_query::{ShardQuery, catalog::Elsewhere, subjects::touched};
@@ -53,6 +54,8 @@ use crate::event::Ticket;
 pub struct Waiter {
     /// The pending request's id.
     pub ticket: Ticket,
+    /// Who has sent it.
+    pub client: ClientId,
     /// The query.
     pub query: Query,
     /// The deadline, ns of the turn's clock.
@@ -107,6 +110,7 @@ const FOLDER: &[u8] = b"/";
 
 #[derive(Debug)]
 struct Parked {
+    client: ClientId,
     query: Query,
     deadline_ns: u64,
     /// Position in its `Place` list, until the query is woken.
@@ -153,6 +157,8 @@ pub struct BlockingQueries {
     deadlines: BTreeSet<(u64, Ticket)>,
     woken: VecDeque<IntoIter<Ticket>>,
     woken_total: u64,
+    /// Number of the `waiters` whose mode is not `stale`.
+    exact: usize,
 }
 
 impl BlockingQueries {
@@ -209,6 +215,7 @@ impl BlockingQueries {
     pub fn park(&mut self, waiter: Waiter) -> Result<(), Waiter> {
         let Waiter {
             ticket,
+            client,
             query,
             deadline_ns,
         } = waiter;
@@ -217,6 +224,7 @@ impl BlockingQueries {
         let Some((interest, key)) = interest(&query.body) else {
             return Err(Waiter {
                 ticket,
+                client,
                 query,
                 deadline_ns,
             });
@@ -225,7 +233,9 @@ impl BlockingQueries {
         list.push(ticket);
         let at = list.len() - 1;
         self.deadlines.insert((deadline_ns, ticket));
+        self.exact += usize::from(query.mode != ReadMode::Stale);
         let parked = Parked {
+            client,
             query,
             deadline_ns,
             at,
@@ -376,6 +386,8 @@ impl BlockingQueries {
             };
             if let Some(parked) = self.forget(ticket) {
                 self.woken_total += 1;
+                // Batches take turns, so that the watcher of one key does not wait for a crowd on another.
+                self.woken.rotate_left(1);
                 return Some(parked.waiter(ticket));
             }
         }
@@ -412,6 +424,11 @@ impl BlockingQueries {
             }
         }
         Some(parked.waiter(ticket))
+    }
+
+    /// Whether [`Self::needing_leader`] has any.
+    pub fn is_leader_needed(&self) -> bool {
+        self.exact > 0
     }
 
     /// The queries that need a leader (all but `stale`), in arrival order.
@@ -458,6 +475,7 @@ impl BlockingQueries {
     fn forget(&mut self, ticket: Ticket) -> Option<Parked> {
         let parked = self.waiters.remove(&ticket)?;
         self.deadlines.remove(&(parked.deadline_ns, ticket));
+        self.exact -= usize::from(parked.query.mode != ReadMode::Stale);
         give_back(&mut self.waiters);
         Some(parked)
     }
@@ -486,6 +504,7 @@ impl Parked {
     fn waiter(self, ticket: Ticket) -> Waiter {
         Waiter {
             ticket,
+            client: self.client,
             query: self.query,
             deadline_ns: self.deadline_ns,
         }

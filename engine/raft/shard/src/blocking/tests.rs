@@ -207,6 +207,7 @@ proptest! {
                 Step::Park { kind, key, stale, for_ns } => {
                     next_ticket += 1;
                     let waiter = Waiter {
+client: Default::default(),
                         ticket: Ticket(next_ticket),
                         query: query(kind, key, stale),
                         deadline_ns: now_ns + 1 + for_ns,
@@ -329,6 +330,7 @@ fn a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folders() {
     let mut blocking_queries = BlockingQueries::default();
     let park = |blocking_queries: &mut BlockingQueries, kind: u8| {
         let waiter = Waiter {
+            client: Default::default(),
             ticket: Ticket(u64::from(kind)),
             query: query(kind, b"a/".to_vec(), false),
             deadline_ns: 1,
@@ -354,6 +356,7 @@ curia_fault::pins!(a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folder
 fn a_status_is_not_watched() {
     let mut blocking_queries = BlockingQueries::default();
     let waiter = Waiter {
+        client: Default::default(),
         ticket: Ticket(1),
         query: Query {
             body: QueryBody::Status,

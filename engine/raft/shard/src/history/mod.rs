@@ -240,10 +240,16 @@ impl History {
                 let kept = Kept::of(Cursor { index, position }, change);
                 self.bytes += kept.bytes();
                 self.changes.push_back(kept);
+                // After each change, because one entry may have hundreds of thousands.
+                self.evict();
             } else if is_switch(change) {
                 return self.replaced(index);
             }
         }
+    }
+
+    #[inline]
+    fn evict(&mut self) {
         while self.bytes > self.bytes_max && !mutant!(HistoryUnbounded) {
             let oldest = self.changes.pop_front().expect("bytes are of changes");
             self.bytes -= oldest.bytes();

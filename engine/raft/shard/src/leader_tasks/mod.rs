@@ -52,8 +52,7 @@
 
 mod migration;
 pub mod outbox;
-
-use std::collections::VecDeque;
+mod reaper;
 
 use bytes::Bytes;
 use curia_fsm::{
@@ -63,9 +62,9 @@ use curia_fsm::{
         Tick, delays_are_to_begin, lease_clock_moved, lease_clock_ms, needs_lease_clock,
         next_end_ms, oldest_awaited_index, sessions_are_to_begin, shortest_ttl_ms,
     },
-    tombstones::Reap,
 };
-use curia_state::{Tables, tree::Keyed};
+use curia_state::Tables;
+pub use reaper::{REAPED_AT_ONCE_MAX, Reaper, TOMBSTONE_GRANULARITY_NS, TOMBSTONE_TTL_NS};
 
 /// Longest time between two moves of the lease clock, ns.
 pub const INTERVAL_NS_MAX: u64 = 1_000_000_000;
@@ -84,12 +83,6 @@ pub const EARLY_INTERVALS_MAX: u64 = 3;
 /// Delay before a refused move is retried, ns: the cause may persist.
 pub const REFUSED_PAUSE_NS: u64 = 10_000_000;
 
-/// How long a deletion is remembered, ns (Consul's tombstone TTL, 15 minutes).
-pub const TOMBSTONE_TTL_NS: u64 = 15 * 60 * 1_000_000_000;
-/// Interval at which the applied index is sampled to date tombstones, ns (Consul's granularity).
-pub const TOMBSTONE_GRANULARITY_NS: u64 = 30 * 1_000_000_000;
-/// Most tombstones that one command examines.
-pub const REAPED_AT_ONCE_MAX: usize = 4096;
 /// A restore that has staged nothing for this long is aborted, ns. The server that runs a restore retries
 /// each step for a minute.
 pub const RESTORE_SILENCE_NS_MAX: u64 = 5 * 60 * 1_000_000_000;
@@ -249,66 +242,6 @@ fn wait_ns(tables: &Tables) -> u64 {
     }
 }
 
-/// Which tombstones are old enough to be forgotten.
-#[derive(Debug, Default)]
-pub struct Reaper {
-    /// Samples of (time in ns, applied index), oldest first.
-    notes: VecDeque<(u64, u64)>,
-    /// The reap in progress: the highest index to reap, and the last key covered so far.
-    under_way: Option<(u64, Vec<u8>)>,
-}
-
-impl Reaper {
-    /// Whether [`Self::due`] would look at a batch of tombstones.
-    fn is_reaping(&self, now_ns: u64) -> bool {
-        let is_old = |(at_ns, _): &(u64, u64)| now_ns >= at_ns + TOMBSTONE_TTL_NS;
-        self.under_way.is_some() || self.notes.front().is_some_and(is_old)
-    }
-
-    /// The reap that a leader should propose now, if any.
-    pub fn due(&mut self, now_ns: u64, applied: u64, tables: &Tables) -> Option<Reap> {
-        if tables.tombstones.is_empty() {
-            *self = Self::default();
-            return None;
-        }
-        let newest = self.notes.back().map(|(at_ns, _)| *at_ns);
-        if newest.is_none_or(|at_ns| now_ns >= at_ns + TOMBSTONE_GRANULARITY_NS) {
-            self.notes.push_back((now_ns, applied));
-        }
-        while let Some((at_ns, index)) = self.notes.front().copied()
-            && now_ns >= at_ns + TOMBSTONE_TTL_NS
-        {
-            self.notes.pop_front();
-            self.under_way = Some((index, Vec::new()));
-        }
-        let (index, start_after) = self.under_way.take()?;
-        let up_to = last_of_next(tables, &start_after)?;
-        self.under_way = Some((index, up_to.clone()));
-        Some(Reap {
-            index,
-            start_after,
-            up_to,
-        })
-    }
-}
-
-/// The last key of the next batch of tombstones; `None` at the end.
-fn last_of_next(tables: &Tables, start_after: &[u8]) -> Option<Vec<u8>> {
-    let mut cursor = tables.tombstones.view().cursor();
-    if !start_after.is_empty() {
-        cursor.seek(&[start_after, &[0]].concat());
-    }
-    let (mut last, mut left) = (None, REAPED_AT_ONCE_MAX);
-    while left > 0
-        && cursor.scan(|row| {
-            last = Some(row.key().to_vec());
-            left -= 1;
-            left > 0
-        })
-    {}
-    last
-}
-
 /// Detects an abandoned restore. If the server that ran it has stopped, what it staged would occupy memory
 /// on every server until the next restore.
 #[derive(Debug, Default)]
@@ -366,26 +299,31 @@ impl LeaderTasks {
     /// See [`LeaseClock::observe`].
     pub fn observe(&mut self, now_ns: u64, tables: &Tables) {
         self.clock.observe(now_ns, tables);
+        self.reaper.observe(now_ns, tables);
+    }
+
+    /// Sets whether tombstones are reaped before their time.
+    pub fn reap_early(&mut self, is_early: bool) {
+        self.reaper.is_early = is_early;
     }
 
     /// Encoded commands that a leader is to propose now. `may_reap` is asked before each batch of tombstones.
     pub fn due(
         &mut self,
         now_ns: u64,
-        applied: u64,
         tables: &Tables,
         may_reap: impl FnOnce() -> bool,
     ) -> Vec<Bytes> {
         let tick = self.clock.due(now_ns);
         let reap = match self.reaper.is_reaping(now_ns) && !may_reap() {
             true => None,
-            false => self.reaper.due(now_ns, applied, tables),
+            false => self.reaper.due(now_ns, tables),
         };
         let abort = self.staging.due(now_ns, tables);
         // Most turns have nothing due, and a command is a large value to move.
         let mut due = Vec::new();
         due.extend(tick.map(|tick| RecordOp::LeaseClock(tick).encode()));
-        due.extend(reap.map(|reap| RecordOp::Tombstone(reap).encode()));
+        due.extend(reap);
         due.extend(abort.map(|abort| RecordOp::Restore(abort).encode()));
         due.extend(self.attempt.due(now_ns, tables).map(|abort| abort.encode()));
         due
@@ -399,15 +337,13 @@ impl LeaderTasks {
     /// Whether a task has begun, or has a command in flight.
     #[cfg(debug_assertions)]
     pub(crate) fn is_any_under_way(&self) -> bool {
-        self.clock.under_way.is_some()
-            || self.reaper.under_way.is_some()
-            || self.staging.0.is_some()
+        self.clock.under_way.is_some() || self.reaper.is_under_way() || self.staging.0.is_some()
     }
 
     /// Resets the tasks: this replica lost leadership, or its state was replaced.
     pub fn role_changed(&mut self) {
         self.clock.lost();
-        self.reaper = Reaper::default();
+        self.reaper.interrupt();
         self.staging = Staging::default();
         self.attempt = Default::default();
     }

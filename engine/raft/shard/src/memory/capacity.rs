@@ -1,7 +1,7 @@
 //! Divides a server's memory limit, and computes the room for each kind of command.
 //!
 //! ```text
-//!   | state, up to the capacity | a second copy | caches, buffers, reserves, the program |
+//!   | the program | state, up to the capacity | the budget, which includes a second copy | the allocator's slack |
 //! ```
 //!
 //! The second copy is a snapshot's view while all rows are replaced, a snapshot that a follower installs, or a
@@ -11,6 +11,8 @@ use super::need::Need;
 
 /// The program, its threads and the buffers of its log, bytes.
 const PROCESS_BYTES: u64 = 48 << 20;
+/// The same without the executors, bytes.
+const PROGRAM_BYTES: u64 = 32 << 20;
 /// Caches and connections get at least this fraction of the limit, and so does the state.
 const LEAST_DIVISOR: u64 = 8;
 /// One reserve is this fraction of the capacity.
@@ -27,11 +29,20 @@ pub fn capacity_bytes(limit: u64, caches: u64) -> u64 {
     (copies / 2).max(least)
 }
 
+/// The budget of a process with this limit and capacity, whose executors take `executors_bytes`; bytes.
+pub fn budget_bytes(limit: u64, capacity: u64, executors_bytes: u64) -> u64 {
+    let left = limit.saturating_sub(PROGRAM_BYTES + executors_bytes + capacity);
+    // Freed blocks stay resident while their pages hold others.
+    (left / 4 * 3).max(limit / LEAST_DIVISOR)
+}
+
 /// The memory that admission counts, bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// The current rows and their indexes.
     pub state: u64,
+    /// The part of that which tombstones take.
+    pub tombstones: u64,
     /// The state that a restore is building.
     pub staged: u64,
     /// The former rows that views still hold.
@@ -92,6 +103,7 @@ mod tests {
                 state,
                 staged,
                 held,
+                tombstones: 0,
             };
             let all = [
                 Data,

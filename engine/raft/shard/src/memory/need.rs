@@ -2,6 +2,8 @@
 //!
 //! Unlike on disk, a row that is replaced frees its room at once, so the class depends on the state. Only a shard
 //! that is short of memory asks.
+//!
+//! No match here has a wildcard for commands, so a new one does not compile without its need.
 
 use curia_fsm::{
     catalog::{CatalogVerb, RegisterRequest},
@@ -14,7 +16,7 @@ use curia_fsm::{
 use curia_state::{
     RecordRow, Tables,
     index::Key,
-    records::Record,
+    records::{Record, catalog::SERF_HEALTH},
     table::{Table, TableDef},
 };
 use wire::{KvVerb, TxnVerb};
@@ -39,7 +41,7 @@ pub enum Need {
     Replacement,
     /// It replaces records by ones of about their size, such as a check with another status.
     Update,
-    /// It creates a session or acquires a lock.
+    /// It creates a session, acquires a lock, or registers the node of an agent, which sessions need.
     Coordination,
     /// It replaces records by somewhat larger ones.
     GrowingUpdate,
@@ -125,8 +127,19 @@ impl Classifier<'_> {
                 }))
             }
             // They write a few system rows.
-            LogCommand::Replication(_) | LogCommand::Fact(_) => Need::Update,
-            _ => Need::Data,
+            LogCommand::Replication(Replication::Follow { .. } | Replication::Unfollow)
+            | LogCommand::Fact(_) => Need::Update,
+            LogCommand::Login(LoginCommand::Login { .. })
+            | LogCommand::RaiseLevel(_)
+            | LogCommand::DigestCheck { .. }
+            | LogCommand::Ignorable => Need::Data,
+            // Their growth has classified them.
+            LogCommand::Kv(_)
+            | LogCommand::KvTxn(_)
+            | LogCommand::Login(LoginCommand::DeleteMethod(_) | LoginCommand::DeleteRule(_))
+            | LogCommand::Outbox(_)
+            | LogCommand::RaiseIndex(_)
+            | LogCommand::ReapEarly(_) => Need::Data,
         }
     }
 
@@ -145,7 +158,16 @@ impl Classifier<'_> {
             // The operator may need its token to delete anything.
             RecordOp::AclBootstrap(_) => Need::Update,
             RecordOp::Txn(txn) => self.transaction(&txn.ops),
-            _ => Need::Data,
+            RecordOp::Restore(_) => Need::Data,
+            // Their growth has classified them, unless they are too long.
+            RecordOp::Session(_)
+            | RecordOp::Deregister(_)
+            | RecordOp::Tombstone(_)
+            | RecordOp::LeaseClock(_)
+            | RecordOp::Autopilot(_)
+            | RecordOp::AclTokenDelete(_)
+            | RecordOp::AclPolicyDelete(_)
+            | RecordOp::AclRoleDelete(_) => Need::Data,
         }
     }
 
@@ -168,7 +190,16 @@ impl Classifier<'_> {
                 .any(|id| it.check_id.starts_with(id));
             length(&tables.checks, &on_node(&it.check_id, &it.name)).or(is_maintenance.then_some(0))
         });
-        self.update(service.chain(checks).chain([length(&tables.nodes, &node)]))
+        let need = self.update(service.chain(checks).chain([length(&tables.nodes, &node)]));
+        let mut checks = request.check.iter().chain(&request.checks).peekable();
+        let is_agent = request.service.is_none()
+            && checks.peek().is_some()
+            && checks.all(|it| it.check_id == SERF_HEALTH)
+            && self.command_bytes <= COORDINATION_COMMAND_BYTES_MAX;
+        match is_agent {
+            true => need.min(Need::Coordination),
+            false => need,
+        }
     }
 
     fn transaction(&self, ops: &[MixedOp]) -> Need {
@@ -226,5 +257,5 @@ fn stored<T: Record>(table: &Table<impl TableDef<Row = RecordRow<T>>>, new: &T) 
 }
 
 fn length<T: Record>(table: &Table<impl TableDef<Row = RecordRow<T>>>, key: &Key) -> Option<usize> {
-    Some(table.get(key.as_bytes())?.bytes().len())
+    Some(table.get(key.as_bytes())?.encoded_bytes())
 }

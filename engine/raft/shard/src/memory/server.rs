@@ -4,10 +4,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use curia_budget::Budget;
 use curia_fsm::Feature;
 use wire::ShardId;
 
-use super::capacity::{Footprint, capacity_bytes};
+use super::capacity::{Footprint, budget_bytes, capacity_bytes};
 
 /// A state that exceeds the capacity by this fraction was not admitted under it.
 pub(crate) const UNADMITTED_DIVISOR: u64 = 8;
@@ -26,6 +27,7 @@ pub enum Enforcement {
 #[derive(Debug, Default)]
 struct Part {
     state: AtomicU64,
+    tombstones: AtomicU64,
     staged: AtomicU64,
     held: AtomicU64,
     is_known: AtomicBool,
@@ -41,6 +43,9 @@ pub struct ServerMemory {
     /// The sum of each shard's first figure.
     opened_bytes: AtomicU64,
     parts: Vec<Part>,
+    budget: Budget,
+    /// What the executors take by themselves.
+    executors_bytes: u64,
 }
 
 impl ServerMemory {
@@ -53,12 +58,31 @@ impl ServerMemory {
             only_warns: (enforcement == Enforcement::Never).into(),
             opened_bytes: 0.into(),
             parts: (0..shards).map(|_| Part::default()).collect(),
+            budget: Budget::default(),
+            executors_bytes: 0,
         }
+        .with_budget(Budget::default(), 0)
+    }
+
+    /// The same, which sets the size of `budget`, and whose shards draw on it.
+    pub fn with_budget(mut self, budget: Budget, executors_bytes: u64) -> Self {
+        (self.budget, self.executors_bytes) = (budget, executors_bytes);
+        self.set_limit_bytes(self.limit_bytes());
+        self
     }
 
     /// Follows a change of the limit.
     pub fn set_limit_bytes(&self, bytes: u64) {
         self.limit_bytes.store(bytes, Relaxed);
+        self.budget.set_bytes(match bytes {
+            0 => usize::MAX,
+            _ => budget_bytes(bytes, self.capacity_bytes(), self.executors_bytes) as usize,
+        });
+    }
+
+    /// The budget of everything but the state.
+    pub fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// The limit of the process; 0 for none.
@@ -82,6 +106,7 @@ impl ServerMemory {
             |of: fn(&Part) -> &AtomicU64| self.parts.iter().map(|it| of(it).load(Relaxed)).sum();
         Footprint {
             state: sum(|it| &it.state),
+            tombstones: sum(|it| &it.tombstones),
             staged: sum(|it| &it.staged),
             held: sum(|it| &it.held),
         }
@@ -100,6 +125,7 @@ impl ServerMemory {
     pub(crate) fn publish(&self, shard: ShardId, level: u32, own: Footprint) -> Footprint {
         let part = &self.parts[usize::from(shard.0)];
         part.state.store(own.state, Relaxed);
+        part.tombstones.store(own.tombstones, Relaxed);
         part.staged.store(own.staged, Relaxed);
         part.held.store(own.held, Relaxed);
         if !part.is_known.swap(true, Relaxed) {

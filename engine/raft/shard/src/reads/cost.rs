@@ -30,6 +30,7 @@ fn is_lookup(query: &ShardQuery) -> bool {
     matches!(
         query,
         ShardQuery::Outbox(_)
+            | ShardQuery::Batch(_)
             | ShardQuery::Position(_)
             | ShardQuery::Migration(MigrationQuery::Attempt)
             | ShardQuery::Wan(WanQuery::State)

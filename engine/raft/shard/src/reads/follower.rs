@@ -3,13 +3,18 @@
 //! At the end of a turn the follower closes a group of reads, and asks the leader for its commit index. It answers
 //! the group once it has applied that index. Each mode has one request in flight, and later reads form the next group.
 //!
-//! A group that takes too long is refused with `NotLeader`, so that its callers forward the reads. From then on
-//! all reads of that mode are refused at once, until an empty group has completed in time.
+//! If a group takes too long, its reads are refused with `NotLeader`, so that their callers forward them. From then on
+//! all reads of that mode are refused at once, until a group has completed in time.
+//!
+//! A blocking query makes its first read in the same way, and then parks on this server's state. Whatever it returns
+//! later was the committed state at some moment of the request. To return promptly it needs a follower that is
+//! *current*: one that has applied the index of a group that it closed recently. So while queries are parked, empty
+//! groups follow at intervals. A heartbeat's commit index would not do, since it is capped at what the follower has.
 //!
 //! Invariants: a group's request leaves after its last read has arrived. The leader's answer is only a number to
 //! wait for: this server's commit index advances by Raft's messages alone.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use curia_consensus::Replica;
 use curia_fault::mutant;
@@ -21,11 +26,16 @@ use super::{
     index::{ReadIndex, ReadIndexId},
     not_leader,
 };
-use crate::event::{Effects, Transfer};
+use crate::event::{Effects, Ticket, Transfer};
 
 /// Longest time from a group's request until its index is applied, ns. It allows for a log write, and for a few time
 /// slices of a busy machine.
 pub const GROUP_WAIT_NS_MAX: u64 = 20_000_000;
+/// How long a completed group shows that the follower is current, from its request, ns. It is also the longest wait
+/// of a blocking query for its group.
+pub const BEHIND_NS_MAX: u64 = 300_000_000;
+/// Longest interval between two groups while queries are parked, ns.
+const CONFIRM_INTERVAL_NS: u64 = 100_000_000;
 
 /// `RecordQuery::Archive`, encoded.
 const ARCHIVE: &[u8] = b"\xa7Archive";
@@ -33,8 +43,7 @@ const ARCHIVE: &[u8] = b"\xa7Archive";
 /// Whether a follower may answer this `default` or `consistent` read itself. False for a `stale` read, which needs
 /// no leader.
 ///
-/// A blocking query would miss changes on a follower that is cut off. A watch continues in the leader's history,
-/// and the status and an archive are the leader's own.
+/// A watch continues in the leader's history, and the status and an archive are the leader's own.
 pub fn follower_may_answer(query: &Query) -> bool {
     let reads_state = match &query.body {
         QueryBody::KvGet { .. }
@@ -44,10 +53,10 @@ pub fn follower_may_answer(query: &Query) -> bool {
         QueryBody::Record(question) => question != ARCHIVE,
         QueryBody::Status | QueryBody::KvWatch { .. } => false,
     };
-    reads_state && query.mode != ReadMode::Stale && !query.waits()
+    reads_state && query.mode != ReadMode::Stale
 }
 
-/// What became of the reads that [`follower_may_answer`], since the start.
+/// What became of the reads that [`follower_may_answer`], since the start. Blocking queries do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FollowerReadStats {
     /// Answered from this server's state.
@@ -63,7 +72,18 @@ struct Group {
     number: u64,
     /// The leader's answer.
     index: Option<Index>,
-    deadline_ns: u64,
+    asked_ns: u64,
+    /// It has taken more than [`GROUP_WAIT_NS_MAX`], and holds only blocking queries.
+    is_late: bool,
+}
+
+impl Group {
+    fn deadline_ns(&self) -> u64 {
+        match self.is_late {
+            true => self.asked_ns + BEHIND_NS_MAX,
+            false => self.asked_ns + GROUP_WAIT_NS_MAX,
+        }
+    }
 }
 
 /// The reads of one mode.
@@ -80,21 +100,64 @@ struct Queue {
 }
 
 impl Queue {
-    /// Refuses all reads, and returns their number.
-    fn refuse(&mut self, replica: &Replica, effects: &mut Effects) -> u64 {
+    /// Refuses the reads that do not block, and returns their number.
+    fn refuse_urgent(&mut self, replica: &Replica, effects: &mut Effects) -> u64 {
         let (failure, mut count) = (not_leader(replica), 0);
+        let closed = self.closed.iter_mut().map(|group| &mut group.reads);
+        for reads in closed.chain([&mut self.open]) {
+            for asked in reads.extract_if(.., |it| !it.query.waits()) {
+                effects.fail(asked.ticket, failure.clone());
+                count += 1;
+            }
+        }
+        count
+    }
+
+    /// Refuses all reads, and returns the number of those that do not block.
+    fn refuse(&mut self, replica: &Replica, effects: &mut Effects) -> u64 {
+        let (failure, count) = (not_leader(replica), self.refuse_urgent(replica, effects));
         let closed = self.closed.drain(..).flat_map(|group| group.reads);
         for asked in closed.chain(self.open.drain(..)) {
             effects.fail(asked.ticket, failure.clone());
-            count += 1;
         }
+        count
+    }
+
+    /// Gives up the reads that have waited too long, or for a former leader. Returns as [`Self::refuse`] does.
+    fn expire(
+        &mut self,
+        has_parked: bool,
+        read_context: ReadContext<'_>,
+        effects: &mut Effects,
+    ) -> u64 {
+        let (now_ns, replica) = (read_context.now_ns, read_context.replica);
+        let is_due = |group: &Group| group.deadline_ns() <= now_ns;
+        let unanswered = self.closed.back().filter(|it| it.index.is_none());
+        let is_orphaned = unanswered.is_some_and(|it| Some(it.leader) != replica.leader());
+        if is_orphaned
+            || self
+                .closed
+                .front()
+                .is_some_and(|it| it.is_late && is_due(it))
+        {
+            return self.refuse(replica, effects);
+        }
+        if !self.closed.iter().any(is_due) {
+            return 0;
+        }
+        self.is_suspended = true;
+        let count = self.refuse_urgent(replica, effects);
+        self.closed.retain_mut(|group| {
+            group.is_late = true;
+            has_parked || !group.reads.is_empty()
+        });
         count
     }
 }
 
 const MODES: [ReadMode; 2] = [ReadMode::Default, ReadMode::Consistent];
 
-/// The reads of one shard that wait for a read index. None is a blocking query, so none is cancelled.
+/// The reads of one shard that wait for a read index.
 #[derive(Debug)]
 pub struct FollowerReads {
     /// The id of the last request.
@@ -103,6 +166,14 @@ pub struct FollowerReads {
     queues: [Queue; 2],
     /// The emptied buffer of an answered group.
     spare: Vec<Asked>,
+    /// Blocking queries that were cancelled since the last turn.
+    gone: BTreeSet<Ticket>,
+    /// When the last group was closed, ns.
+    asked_ns: u64,
+    /// The end of the time for which a group has shown this follower to be current, ns.
+    current_until_ns: u64,
+    /// Whether queries were parked in the last turn.
+    has_parked: bool,
     stats: FollowerReadStats,
 }
 
@@ -113,6 +184,10 @@ impl FollowerReads {
             last: ReadIndexId { process, number: 0 },
             queues: Default::default(),
             spare: Vec::new(),
+            gone: BTreeSet::new(),
+            asked_ns: 0,
+            current_until_ns: 0,
+            has_parked: false,
             stats: FollowerReadStats::default(),
         }
     }
@@ -120,17 +195,17 @@ impl FollowerReads {
     /// Takes a read that [`follower_may_answer`], on a server that does not lead.
     pub fn take(&mut self, asked: Asked, read_context: ReadContext<'_>, effects: &mut Effects) {
         let replica = read_context.replica;
-        assert!(
-            !replica.is_leader() && !asked.query.waits(),
-            "a follower takes only reads that do not block"
-        );
+        assert!(!replica.is_leader(), "a leader needs no read index");
         if replica.leader().is_none() {
             return effects.fail(asked.ticket, not_leader(replica));
         }
         let queue = &mut self.queues[asked.query.mode as usize];
-        if queue.is_suspended || !Feature::FollowerReads.is_on(read_context.feature_level) {
+        let is_urgent = !asked.query.waits();
+        if queue.is_suspended && is_urgent
+            || !Feature::FollowerReads.is_on(read_context.feature_level)
+        {
             queue.wants_probe = queue.is_suspended;
-            self.stats.forwarded += 1;
+            self.stats.forwarded += u64::from(is_urgent);
             return effects.fail(asked.ticket, not_leader(replica));
         }
         match queue.closed.back_mut() {
@@ -160,6 +235,9 @@ impl FollowerReads {
                 Some(_) if mutant!(ReadIndexIgnored) => group.index = Some(Index(0)),
                 Some(index) => {
                     group.index = Some(index);
+                    if mutant!(CurrentWithoutApplying) {
+                        self.current_until_ns = group.asked_ns + BEHIND_NS_MAX;
+                    }
                     if mutant!(ReadIndexAsCommit) {
                         replica.plant_commit(index);
                     }
@@ -169,48 +247,74 @@ impl FollowerReads {
         }
     }
 
-    /// Whether [`Self::after_apply`] has nothing to do.
-    pub fn is_idle(&self) -> bool {
-        let is_idle = |it: &Queue| it.open.is_empty() && it.closed.is_empty() && !it.wants_probe;
-        self.queues.iter().all(is_idle)
+    /// Marks these blocking queries as cancelled.
+    pub fn cancel(&mut self, tickets: &[Ticket]) {
+        if !self.is_idle() {
+            self.gone.extend(tickets);
+        }
     }
 
-    /// Once a turn, after the apply step: passes the reads whose index is applied to `answer`, refuses the groups
-    /// that are late, and closes the next.
+    /// Whether queries may stay parked on this server, which does not lead.
+    pub fn is_current(&self, now_ns: u64) -> bool {
+        now_ns < self.current_until_ns || mutant!(ParkedWhileBehind)
+    }
+
+    /// Whether [`Self::after_apply`] has nothing to do, unless queries are parked.
+    pub fn is_idle(&self) -> bool {
+        let is_idle = |it: &Queue| it.open.is_empty() && it.closed.is_empty() && !it.wants_probe;
+        !self.has_parked && self.gone.is_empty() && self.queues.iter().all(is_idle)
+    }
+
+    /// Once a turn, after the apply step: passes the reads whose index is applied to `answer`, refuses those that are
+    /// late, and closes the next groups. `has_parked`: queries that need a leader are parked here.
     pub fn after_apply(
         &mut self,
         shard: ShardId,
+        has_parked: bool,
         read_context: ReadContext<'_>,
         effects: &mut Effects,
         answer: &mut impl FnMut(Asked, &mut Effects),
     ) {
         let (now_ns, replica) = (read_context.now_ns, read_context.replica);
+        self.forget_gone();
+        self.has_parked = has_parked && !replica.is_leader() && now_ns < self.current_until_ns;
         let Some(leader) = replica.leader().filter(|_| !replica.is_leader()) else {
             return self.refuse_all(replica, effects);
         };
         for mode in MODES {
             self.answer_groups(mode, read_context, effects, answer);
             let queue = &mut self.queues[mode as usize];
-            let is_late = (queue.closed.front()).is_some_and(|it| it.deadline_ns <= now_ns);
-            let unanswered = queue.closed.back().filter(|it| it.index.is_none());
-            if is_late || unanswered.is_some_and(|it| it.leader != leader) {
-                queue.is_suspended |= is_late;
-                self.stats.forwarded += queue.refuse(replica, effects);
-            }
+            self.stats.forwarded += queue.expire(self.has_parked, read_context, effects);
             let wants_probe = std::mem::take(&mut queue.wants_probe) && queue.is_suspended;
             let probes = wants_probe && queue.closed.is_empty();
+            let confirms = self.has_parked
+                && mode == ReadMode::Default
+                && now_ns >= self.asked_ns + CONFIRM_INTERVAL_NS;
             let is_answered = queue.closed.back().is_none_or(|it| it.index.is_some());
-            if probes || is_answered && !queue.open.is_empty() {
+            if probes || is_answered && (confirms || !queue.open.is_empty()) {
                 self.last.number += 1;
+                self.asked_ns = now_ns;
                 queue.closed.push_back(Group {
                     reads: std::mem::replace(&mut queue.open, std::mem::take(&mut self.spare)),
                     leader,
                     number: self.last.number,
                     index: None,
-                    deadline_ns: now_ns + GROUP_WAIT_NS_MAX,
+                    asked_ns: now_ns,
+                    is_late: false,
                 });
                 let request = Transfer::ReadIndex(ReadIndex::Request(self.last, mode));
                 effects.transfers.push((leader, shard, request));
+            }
+        }
+    }
+
+    /// Drops all queries cancelled in a turn in one pass.
+    fn forget_gone(&mut self) {
+        let gone = std::mem::take(&mut self.gone);
+        for queue in self.queues.iter_mut().filter(|_| !gone.is_empty()) {
+            let closed = queue.closed.iter_mut().map(|group| &mut group.reads);
+            for reads in closed.chain([&mut queue.open]) {
+                reads.retain(|it| !gone.contains(&it.ticket));
             }
         }
     }
@@ -226,14 +330,16 @@ impl FollowerReads {
         let applied = replica.applied_index();
         let is_applied = |group: &mut Group| group.index.is_some_and(|index| index <= applied);
         while let Some(mut group) = queue.closed.pop_front_if(is_applied) {
-            queue.is_suspended = false;
+            queue.is_suspended &= group.is_late;
+            self.current_until_ns = self.current_until_ns.max(group.asked_ns + BEHIND_NS_MAX);
             for asked in group.reads.drain(..) {
+                let counts = u64::from(!asked.query.waits());
                 // The leader waits for an index that is not committed yet.
                 if read_context.client_index(applied) < asked.query.min_index {
-                    self.stats.forwarded += 1;
+                    self.stats.forwarded += counts;
                     effects.fail(asked.ticket, not_leader(replica));
                 } else {
-                    self.stats.answered += 1;
+                    self.stats.answered += counts;
                     answer(asked, effects);
                 }
             }
@@ -243,16 +349,18 @@ impl FollowerReads {
 
     /// Refuses all pending reads with `NotLeader`.
     pub fn refuse_all(&mut self, replica: &Replica, effects: &mut Effects) {
+        self.forget_gone();
         for queue in &mut self.queues {
             self.stats.forwarded += queue.refuse(replica, effects);
             queue.wants_probe = false;
         }
     }
 
-    /// When the oldest group is given up, ns.
+    /// When the next reads are given up, ns. Ticks are frequent enough for the groups that only confirm.
     pub fn deadline_ns(&self) -> Option<u64> {
-        let oldest = self.queues.iter().filter_map(|queue| queue.closed.front());
-        oldest.map(|group| group.deadline_ns).min()
+        let groups = self.queues.iter().flat_map(|queue| &queue.closed);
+        let parked = self.has_parked.then_some(self.current_until_ns);
+        groups.map(Group::deadline_ns).chain(parked).min()
     }
 
     /// Number of pending reads.

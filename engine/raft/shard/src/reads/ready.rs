@@ -3,11 +3,14 @@
 //! Such a read keeps its [`Proof`], even if the lease or the leadership ends meanwhile. The state held every write
 //! that was acknowledged before the read arrived, and has only gained committed entries since.
 //!
-//! Invariants: reads of one kind are answered in order. A write that arrives after a read of keys was queued here is
+//! Within a kind, clients take turns, except for reads of keys.
+//!
+//! Invariants: a client's reads of one kind are answered in order. A write that arrives after a read of keys was queued here is
 //! not applied before that read is answered, so the budget does not reorder a connection's pipelined KV requests.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
+use curia_budget::{ClientId, FairQueue};
 use wire::Index;
 
 use super::{Asked, ReadContext, not_leader, settle};
@@ -33,7 +36,7 @@ struct Queued {
 #[derive(Debug, Default)]
 pub struct ReadyReads {
     /// By [`WorkKind`].
-    queues: [VecDeque<Queued>; WorkKind::BlockingRead as usize + 1],
+    queues: [FairQueue<Queued>; WorkKind::BlockingRead as usize + 1],
     len: usize,
 }
 
@@ -44,7 +47,7 @@ impl ReadyReads {
 
     /// [`Self::len`], counted from the queues.
     pub fn recount(&self) -> usize {
-        self.queues.iter().map(VecDeque::len).sum()
+        self.queues.iter().map(FairQueue::len).sum()
     }
 
     #[cfg(all(test, debug_assertions))]
@@ -80,19 +83,35 @@ impl ReadyReads {
         effects: &mut Effects,
     ) {
         let queue = &mut self.queues[asked.kind as usize];
+        let mut refused = None;
         if asked.kind == WorkKind::LongRead && queue.len() >= LONG_READS_QUEUED_MAX {
             let why = format!(
                 "{LONG_READS_QUEUED_MAX} reads of lists wait on this server; try again later, or use blocking \
                  queries instead of polling"
             );
-            return effects.fail(asked.ticket, crate::shard::busy(&why));
+            refused = Some(crate::shard::busy(&why));
         }
-        queue.push_back(Queued {
-            asked,
-            proof,
-            last_index: read_context.replica.last_index(),
-        });
+        // `apply_limit` needs these in the order of their arrival.
+        let client = match asked.kind {
+            WorkKind::KeyRead => ClientId::default(),
+            _ => asked.client,
+        };
+        queue.push(
+            client,
+            Queued {
+                asked,
+                proof,
+                last_index: read_context.replica.last_index(),
+            },
+        );
         self.len += 1;
+        // The last in the queue is the newest read of the client with the most.
+        if let Some(why) = refused
+            && let Some(last) = queue.pop_last()
+        {
+            self.len -= 1;
+            effects.fail(last.asked.ticket, why);
+        }
     }
 
     /// Answers or parks queued reads as far as the budget allows.
@@ -103,8 +122,9 @@ impl ReadyReads {
         effects: &mut Effects,
     ) {
         for queue in &mut self.queues {
-            while let Some(Queued { asked, proof, .. }) =
-                queue.pop_front_if(|next| effects.work.grants(next.asked.kind))
+            while (queue.iter().next())
+                .is_some_and(|(_, next)| effects.work.grants(next.asked.kind))
+                && let Some(Queued { asked, proof, .. }) = queue.pop()
             {
                 let kind = asked.kind;
                 let units = match proof {
@@ -117,16 +137,13 @@ impl ReadyReads {
                 effects.work.spend(kind, units);
                 self.len -= 1;
             }
-            if queue.is_empty() {
-                queue.shrink_to_fit();
-            }
         }
     }
 
     /// The last entry that may be applied before the next queued read of keys is answered.
     pub fn apply_limit(&self) -> Option<Index> {
-        let next = self.queues[WorkKind::KeyRead as usize].front();
-        next.map(|next| next.last_index)
+        let next = self.queues[WorkKind::KeyRead as usize].iter().next();
+        next.map(|(_, next)| next.last_index)
     }
 
     pub(super) fn forget(&mut self, gone: &BTreeSet<Ticket>) {
@@ -137,7 +154,8 @@ impl ReadyReads {
     }
 
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Ticket> {
-        let all = std::mem::take(self).queues.into_iter().flatten();
+        let all = std::mem::take(self).queues.into_iter();
+        let all = all.flat_map(|mut queue| std::iter::from_fn(move || queue.pop()));
         all.map(|it| it.asked.ticket)
     }
 }

@@ -203,6 +203,7 @@ impl Shard {
         self.take_share(share, room);
         self.renew_credit();
         self.update_memory_admission(effects);
+        self.catalog_cache.trim(now_ns);
         let hold_ns = self.hold_ns();
         let admission = &mut self.admission;
         let lasts = |since_ns: &mut Option<u64>, holds: bool| {

@@ -139,6 +139,7 @@ impl Shard {
         assert_eq!(run[run.len() - 1].0, last, "each entry has its outcome");
         peer_sets.retain(|(index, _)| *index <= last);
         self.blocking_queries.applied(self.fsm.store().tables());
+        self.catalog_cache.applied(self.fsm.store().tables());
         if let Some(trace) = &mut effects.trace {
             trace.applied.extend(committed.iter().map(|entry| {
                 let (index, term) = (Index(entry.index), Term(entry.term));

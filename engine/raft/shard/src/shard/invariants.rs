@@ -11,8 +11,6 @@ use super::{ENTRY_READS_IN_FLIGHT_MAX, Shard, operations::OPERATIONS_QUEUED_MAX}
 
 /// A recount visits less than twice this many items per turn, on average.
 const RECOUNT_ITEMS_PER_TURN: usize = 8;
-/// Bytes of cached results that count as one item of a recount.
-const RESULT_BYTES_PER_ITEM: usize = 4096;
 
 /// Panics unless the condition holds. The message names the shard, the rule, and each listed variable with its value.
 macro_rules! invariant {
@@ -47,7 +45,6 @@ impl Shard {
         self.check_entry_cache();
         self.check_blocking_queries();
         self.check_history();
-        self.check_catalog_cache();
     }
 
     fn check_order_of_indexes(&self) {
@@ -288,19 +285,6 @@ impl Shard {
                     .cursors()
                     .is_sorted_by(|earlier, later| earlier < later),
                 [begin, newest]
-            );
-        }
-    }
-
-    fn check_catalog_cache(&self) {
-        let stats = self.catalog_cache.stats();
-        if self.is_recount_due(stats.entries + stats.bytes / RESULT_BYTES_PER_ITEM) {
-            let (bytes, recount) = (stats.bytes, self.catalog_cache.recount_bytes());
-            invariant!(
-                self,
-                "the catalog cache's bytes equal their recount",
-                bytes == recount,
-                [bytes, recount]
             );
         }
     }

@@ -321,6 +321,7 @@ impl Shard {
         View {
             level: self.fsm.feature_level(),
             lagging: self.lagging(),
+            needed_capacity_bytes: self.needed_capacity_bytes(),
             ..roster.view(now_ns, replica.peer_set(), config, progress)
         }
     }

@@ -2,15 +2,20 @@
 //!
 //! All servers hold the same rows, so the leader compares its own measure of the state with each voter's capacity.
 //! Commands that are not applied yet count by their length. The rules are in [`crate::memory`].
+//!
+//! Each measure also updates what the shard draws on the budget, and looks for memory that can be freed.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use arrayvec::ArrayVec;
-use curia_fsm::{Fsm, command::ClassifiedCommand};
+use curia_budget::{Charge, Kind};
+use curia_fsm::{Feature, Fsm, command::ClassifiedCommand};
 use curia_membership::Memory;
 use wire::{Failure, FailureKind, ServerId, ShardId, limits::MEMBERS_MAX};
 
 use super::Shard;
+use curia_fsm::command::growth::MEMORY_PER_PENDING_BYTE;
+
 use crate::{
     event::{Effects, Notice},
     memory::{
@@ -21,8 +26,6 @@ use crate::{
     space::credit::UNLIMITED,
 };
 
-/// Memory that a byte of a pending command is assumed to take.
-const MEMORY_PER_PENDING_BYTE: i64 = 8;
 /// Bytes of commands that may be pending while there is any room, so that the last writes are batched too.
 const PENDING_BYTES_MIN: i64 = 4 << 10;
 /// Bytes of applied commands after which a shard is measured before the next tick.
@@ -31,6 +34,15 @@ const UNMEASURED_BYTES_MAX: u64 = 1 << 20;
 const WARNING_PERCENT: u64 = 80;
 /// By how much the use must fall before it is logged again, percent of the capacity.
 const RECOVERY_PERCENT: u64 = 5;
+
+/// Tombstones are reaped early, and named in messages, once they take this fraction of the capacity.
+const TOMBSTONES_DIVISOR: u64 = 32;
+/// Readers are ended once their views hold this fraction of the capacity. Writes are refused at twice that.
+const HELD_DIVISOR: u64 = 2;
+/// The payload that may be uncommitted, or in flight to one follower, is this fraction of the least member's limit.
+const WINDOW_DIVISOR: u64 = 64;
+/// The least and most of that for one shard, bytes.
+const WINDOW_BYTES: (u64, u64) = (2 << 20, 128 << 20);
 
 const REMEDY: &str = "delete data, or give the server more memory (limits.memory_mb)";
 
@@ -89,6 +101,12 @@ pub(super) struct MemoryAdmission {
     /// The threshold that was last logged, percent.
     logged_percent: u64,
     refused_total: u64,
+    /// See [`WINDOW_DIVISOR`].
+    window_bytes: i64,
+    /// For the entry cache, the watch history and the second copy.
+    charges: Option<[Charge; 3]>,
+    /// Whether the last measure found that views hold too much, and nobody has acted on it.
+    holds_too_much: Cell<bool>,
 }
 
 impl Measure {
@@ -98,6 +116,7 @@ impl Measure {
         let staged = fsm.staged().map(|it| it.memory()).unwrap_or_default();
         let own = Footprint {
             state: current.live,
+            tombstones: fsm.store().tombstone_bytes(),
             staged: staged.live,
             held: current.held + staged.held,
         };
@@ -124,8 +143,8 @@ impl Measure {
         let with_its_shards = self.shard.state.saturating_add(memory.other_shards);
         let used = Footprint {
             state: self.all_shards.state.max(with_its_shards),
-            staged: self.all_shards.staged,
             held: memory.held,
+            ..self.all_shards
         };
         Voter { id, memory, used }
     }
@@ -174,6 +193,9 @@ impl Default for MemoryAdmission {
             measured_at: 0,
             logged_percent: 0,
             refused_total: 0,
+            window_bytes: UNLIMITED,
+            charges: None,
+            holds_too_much: Cell::new(false),
         }
     }
 }
@@ -201,14 +223,25 @@ impl MemoryAdmission {
         match self.least_room(need).map(|room| room.bytes) {
             None => UNLIMITED,
             Some(..=0) => 0,
-            Some(room) => (room / shards / MEMORY_PER_PENDING_BYTE).max(PENDING_BYTES_MIN),
+            Some(room) => (room / shards / MEMORY_PER_PENDING_BYTE)
+                .clamp(PENDING_BYTES_MIN, self.window_bytes),
         }
+    }
+
+    /// Whether a voter is short of memory, and tombstones take a good part of it.
+    fn is_short_for_tombstones(&self) -> bool {
+        self.voters.iter().any(|Voter { memory, used, .. }| {
+            used.state / WARNING_PERCENT >= memory.capacity / 100
+                && used.tombstones >= memory.capacity / TOMBSTONES_DIVISOR
+        })
     }
 }
 
 impl Shard {
     pub(crate) fn limit_memory(&mut self, server: Arc<ServerMemory>) {
-        self.catalog_cache.size_for(server.limit_bytes());
+        self.catalog_cache = curia_query::CatalogCache::new(server.budget());
+        let kinds = [Kind::Log, Kind::History, Kind::SecondCopy];
+        self.admission.memory.charges = Some(kinds.map(|kind| server.budget().charge(kind, 0)));
         self.admission.memory.server = Some(server);
         self.measure_memory();
     }
@@ -221,6 +254,18 @@ impl Shard {
     /// Writes that were refused for lack of memory since the start.
     pub fn writes_refused_for_memory(&self) -> u64 {
         self.admission.memory.refused_total
+    }
+
+    /// Whether the readers with the oldest views of the state should be ended. True once for each measure.
+    pub fn views_hold_too_much(&self) -> bool {
+        self.admission.memory.holds_too_much.take()
+    }
+
+    /// The least capacity that lets a new voter accept writes: that of the state, unless a voter has less already.
+    pub(super) fn needed_capacity_bytes(&self) -> u64 {
+        let voters = self.admission.memory.voters.iter();
+        let state = self.server_memory().map_or(0, |it| it.footprint().state);
+        voters.fold(state, |least, it| least.min(it.memory.capacity))
     }
 
     /// Measures the state, and computes what may be written from now on.
@@ -236,6 +281,25 @@ impl Shard {
         let ids = self.replica.configuration().voters().map(|it| it.raft_id);
         let voters = ids.filter_map(|id| Some(measure.voter(id, roster.memory_of(id)?)));
         admission.voters = voters.collect();
+
+        let members = self.replica.peer_set().members.iter();
+        let limits = members.filter_map(|it| Some(roster.memory_of(it.raft_id)?.limit));
+        let window = limits.min().unwrap_or(u64::MAX) / WINDOW_DIVISOR / server.shards() as u64;
+        admission.window_bytes = window.clamp(WINDOW_BYTES.0, WINDOW_BYTES.1) as i64;
+        (self.replica).set_window_bytes(admission.window_bytes as usize);
+
+        let incoming = u64::from(self.snapshots.is_receiving_any()) * measure.shard.state;
+        let bytes = [
+            self.replica.store().cache_bytes(),
+            self.history.bytes(),
+            (measure.shard.staged + measure.shard.held + incoming) as usize,
+        ];
+        for (charge, bytes) in admission.charges.iter_mut().flatten().zip(bytes) {
+            charge.follow(bytes);
+        }
+        let holds = measure.shard.held > 0;
+        let held_max = server.capacity_bytes() / HELD_DIVISOR;
+        (admission.holds_too_much).set(holds && (1..measure.all_shards.held).contains(&held_max));
 
         let least_capacity = admission.voters.iter().map(|it| it.memory.capacity).min();
         let (state_bytes, leads) = (measure.all_shards.state, self.replica.reads_ready());
@@ -277,9 +341,13 @@ impl Shard {
         }
     }
 
-    /// Once a tick: measures the state. The system shard logs when the server's use crosses a threshold.
+    /// Once a tick: measures the state, and frees what can be freed. The system shard logs when the server's use
+    /// crosses a threshold.
     pub(super) fn update_memory_admission(&mut self, effects: &mut Effects) {
         self.measure_memory();
+        let reaps_early = self.fsm.store().has(Feature::EarlyReap);
+        (self.leader_tasks)
+            .reap_early(reaps_early && self.admission.memory.is_short_for_tombstones());
         let admission = &mut self.admission.memory;
         let Some(server) = admission.server.as_ref().filter(|_| self.shard.0 == 0) else {
             return;
@@ -314,6 +382,13 @@ fn describe(used: Footprint, capacity: u64, limit: u64) -> String {
         [used.state, used.staged, used.held, capacity, limit].map(|bytes| bytes >> 20);
     let mut text =
         format!("the state takes {state} MiB, and a limit of {limit} MiB allows {capacity} MiB");
+    if used.tombstones >> 20 > capacity / TOMBSTONES_DIVISOR {
+        text += &format!(
+            "; {} MiB of the state are tombstones of deleted keys, which are removed after 15 minutes, or from \
+             feature level 7 at once",
+            used.tombstones >> 20
+        );
+    }
     if staged > 0 {
         text += &format!("; a restore has loaded {staged} MiB");
     }

@@ -162,7 +162,7 @@ impl Shard {
             self.membership.pause_until_ns = now_ns + PAUSE_ELECTIONS * self.membership.election_ns;
         }
         for (ticket, request) in handover.held {
-            self.request(now_ns, ticket, request, room, effects);
+            self.request(now_ns, (ticket, Default::default()), request, room, effects);
         }
     }
 

@@ -20,6 +20,11 @@ pub(super) const PIECES_STORING_MAX: usize = 16;
 const REPEATS_MAX: u64 = 5;
 
 impl Snapshots {
+    /// Whether a second state is being built from the leader's snapshot.
+    pub(crate) fn is_receiving_any(&self) -> bool {
+        self.receiving.is_some()
+    }
+
     /// Starts to pull the snapshot that `message` names, unless it is already being pulled.
     pub fn receive(
         &mut self,

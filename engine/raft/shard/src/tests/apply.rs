@@ -23,6 +23,7 @@ fn answers_by_turn(runs: usize) -> Vec<(usize, bool)> {
     let mut events: Vec<_> = (0..runs as u64)
         .map(|ticket| Event::Request {
             ticket: Ticket(ticket),
+            client: Default::default(),
             shard: SHARD,
             request: Request::write(command.encode()),
         })

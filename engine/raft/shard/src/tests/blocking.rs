@@ -66,6 +66,7 @@ impl World {
         let ticket = Ticket(self.next_ticket);
         self.nodes[at].events.push(Event::Request {
             ticket,
+            client: Default::default(),
             shard: SHARD,
             request,
         });
@@ -117,7 +118,7 @@ impl World {
                 Ok(Reply::Read(answer)) => assert!(
                     answer.index > query.wait.index
                         || self.now >= until
-                        || query.mode == ReadMode::Stale && self.nodes[at].installs > 0,
+                        || self.nodes[at].installs > 0,
                     "SEED={}: {query:?} returned with index {} before its time",
                     self.seed,
                     answer.index
@@ -226,9 +227,8 @@ fn a_waiter_returns_with_the_change_in_every_mode_and_not_before() {
             after,
             "an older index"
         );
-        let refused = world.wait(follower, get("k", mode, before, 60_000));
-        let failure = world.answer(refused).unwrap_err();
-        assert_eq!(failure.kind, FailureKind::NotLeader);
+        let at_follower = world.wait(follower, get("k", mode, before, 60_000));
+        assert_eq!(index_and_value(world.answer(at_follower)).0, after);
     }
 }
 curia_fault::pins!(a_waiter_returns_with_the_change_in_every_mode_and_not_before: WokenForNothing);
@@ -372,6 +372,7 @@ fn a_stopping_server_ends_its_waiters_and_takes_no_more() {
     let effects = world.one_turn(leader, vec![Event::Shutdown]);
     let later = Event::Request {
         ticket: Ticket(9_999),
+        client: Default::default(),
         shard: SHARD,
         request: Request::Read(get("k", ReadMode::Default, before, 60_000)),
     };

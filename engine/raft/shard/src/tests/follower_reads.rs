@@ -18,6 +18,7 @@ fn id_of(at: usize) -> ServerId {
 fn read(ticket: u64, mode: ReadMode) -> Event {
     Event::Request {
         ticket: Ticket(ticket),
+        client: Default::default(),
         shard: SHARD,
         request: Request::Read(get("k", mode, 0, 0)),
     }
@@ -252,7 +253,6 @@ fn what_only_the_leader_answers_is_refused() {
         ..plain.clone()
     };
     for query in [
-        get("k", ReadMode::Default, 1, 1000),
         with(QueryBody::Status),
         with(watch),
         record(RecordQuery::Archive),
@@ -263,6 +263,41 @@ fn what_only_the_leader_answers_is_refused() {
         assert_eq!(refusal.kind, FailureKind::NotLeader);
         assert_eq!(refusal.leader, format!("10.0.0.{leader}:8300"));
     }
+}
+
+#[test]
+fn a_blocking_query_waits_on_the_follower_until_its_key_changes() {
+    for mode in MODES {
+        let (mut world, leader, follower, _) = cluster();
+        let first = world.written(leader, "k", b"1");
+        let ticket = world.ask(follower, Request::Read(get("k", mode, first, 60_000)));
+        world.steps(2000);
+        assert_eq!((world.waiters(follower), world.waiters(leader)), (1, 0));
+        let second = world.written(leader, "k", b"2");
+        let reply = index_and_value(world.answer(ticket));
+        assert_eq!(reply, (second, Some(b"2".to_vec())));
+    }
+}
+
+#[test]
+fn a_blocking_query_that_is_cancelled_in_its_group_does_not_park() {
+    let (mut world, leader, follower, applied) = cluster();
+    world.ask(
+        follower,
+        Request::Read(get("k", ReadMode::Default, applied.0, 60_000)),
+    );
+    let events = std::mem::take(&mut world.nodes[follower].events);
+    let id = requested(&world.one_turn(follower, events));
+    let cancel = Event::Cancel {
+        shard: SHARD,
+        tickets: vec![Ticket(world.next_ticket)],
+    };
+    let answer = from(leader, ReadIndex::Answer(id, Some(applied)));
+    world.one_turn(follower, vec![cancel, answer]);
+    assert_eq!(
+        (world.waiters(follower), world.member(follower).waiting()),
+        (0, 0)
+    );
 }
 
 #[test]

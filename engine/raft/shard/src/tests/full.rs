@@ -18,6 +18,7 @@ impl World {
         self.asked.insert((0, self.next_ticket), what.to_owned());
         self.nodes[0].events.push(Event::Request {
             ticket: Ticket(self.next_ticket),
+            client: Default::default(),
             shard: SHARD,
             request: Request::write(command),
         });

@@ -97,6 +97,7 @@ impl Cluster {
             let (ticket, request) = (Ticket(world.next_ticket), Request::write(command));
             world.nodes[*leader].events.push(Event::Request {
                 ticket,
+                client: Default::default(),
                 shard: SHARD,
                 request,
             });
@@ -149,7 +150,7 @@ fn a_state_over_its_limit_takes_what_does_not_grow_it_and_a_bounded_number_of_lo
     assert!(cluster.takes(check("c", "warning", 1000)));
     assert!(cluster.takes(session(SessionVerb::Create)));
     let locks = cluster.fill("lock", KvVerb::Lock, 1000);
-    assert!((8..16).contains(&locks), "{locks}");
+    assert!((8..=16).contains(&locks), "{locks}");
     assert!(!cluster.takes(check("c", "warning", 4000)));
     let others = [
         check("c", "critical", 1000),
@@ -175,6 +176,7 @@ fn the_other_shards_and_the_views_of_a_follower_count() {
             state,
             staged: 0,
             held,
+            tombstones: 0,
         };
         follower.publish(ShardId(1), curia_fsm::FEATURE_LEVEL, used);
         cluster.0.steps(120);

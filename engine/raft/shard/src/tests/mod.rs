@@ -458,6 +458,7 @@ impl World {
         self.asked.insert((at, self.next_ticket), key);
         self.nodes[at].events.push(Event::Request {
             ticket: Ticket(self.next_ticket),
+            client: Default::default(),
             shard: SHARD,
             request: Request::write(command),
         });
@@ -708,6 +709,7 @@ fn a_leaders_appends_leave_while_its_own_disk_is_still_writing() {
             let (ticket, request) = (Ticket(world.next_ticket), Request::write(command));
             world.nodes[leader].events.push(Event::Request {
                 ticket,
+                client: Default::default(),
                 shard: SHARD,
                 request,
             });
@@ -749,6 +751,7 @@ fn reads_are_answered_by_their_mode() {
         let mut events = std::mem::take(&mut world.nodes[at].events);
         events.push(Event::Request {
             ticket: Ticket(999),
+            client: Default::default(),
             shard: SHARD,
             request: Request::Read(query),
         });

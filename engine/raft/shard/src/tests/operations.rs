@@ -16,6 +16,7 @@ fn operations_beyond_operations_queued_max_are_busy_until_the_queue_drains() {
             let operation = Operation::MayStop(Selector::Name("s0".to_owned()));
             world.nodes[leader].events.push(Event::Request {
                 ticket: Ticket(world.next_ticket),
+                client: Default::default(),
                 shard: SHARD,
                 request: Request::Operator(Box::new(operation)),
             });

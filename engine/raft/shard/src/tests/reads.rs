@@ -20,6 +20,7 @@ fn ask(world: &mut World, at: usize, mode: ReadMode) -> Option<Result<Reply, wir
     let request = Request::Read(query);
     world.nodes[at].events.push(Event::Request {
         ticket: ASKED,
+        client: Default::default(),
         shard: SHARD,
         request,
     });
@@ -73,6 +74,7 @@ fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
     .encode();
     world.nodes[leader].events.push(Event::Request {
         ticket: Ticket(998),
+        client: Default::default(),
         shard: SHARD,
         request: Request::write(command),
     });
@@ -225,6 +227,7 @@ fn what_is_read_from_a_new_snapshot_has_its_index() {
                     let request = Request::Read(query);
                     world.nodes[at].events.push(Event::Request {
                         ticket: ASKED,
+                        client: Default::default(),
                         shard: SHARD,
                         request,
                     });
@@ -262,6 +265,7 @@ fn a_read_does_not_wait_for_ever_for_an_index_that_never_comes() {
     };
     world.nodes[0].events.push(Event::Request {
         ticket: ASKED,
+        client: Default::default(),
         shard: SHARD,
         request: Request::Read(query),
     });

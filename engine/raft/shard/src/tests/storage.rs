@@ -32,6 +32,7 @@ impl World {
         self.asked.insert((at, self.next_ticket), key.to_owned());
         self.nodes[at].events.push(Event::Request {
             ticket: Ticket(self.next_ticket),
+            client: Default::default(),
             shard: SHARD,
             request: Request::write(command.encode()),
         });

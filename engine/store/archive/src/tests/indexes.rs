@@ -17,9 +17,8 @@ fn state(commands: &Drawn) -> Fsm {
 
 /// The same restore as piecewise steps, and as the steps of the lower levels. `cluster_index` is as in `Open`.
 fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
-    let (converted, keys) = converted(state, Feature::StagedRestore.level(), 1).unwrap();
+    let (converted, rows) = converted(state, Feature::StagedRestore.level(), 1).unwrap();
     let (id, last_index) = (|| "r".to_owned(), converted.last_index);
-    let rows = [converted.records.staged, keys].concat();
     let open = StagedStep::Open {
         id: id(),
         last_index,
@@ -186,14 +185,11 @@ fn the_rows_of_several_shards_merge_into_one_archive() {
 #[test]
 fn a_cluster_of_several_shards_gets_sessions_from_the_level_of_the_outbox() {
     let state = b"\x81\xa9LastIndex\x05\x03\x81\xa2ID\xa1a";
-    let records = converted(state, Feature::StagedRestore.level(), 2)
-        .unwrap()
-        .0
-        .records;
-    assert!(records.staged.is_empty());
-    assert!(records.notes[0].starts_with("skipped sessions"));
+    let (found, rows) = converted(state, Feature::StagedRestore.level(), 2).unwrap();
+    assert!(rows.is_empty());
+    assert!(found.notes[0].starts_with("skipped sessions"));
     let state = b"\x81\xa9LastIndex\x05\x03\x82\xa2ID\xa1a\xa4Node\xa1n";
     let level = Feature::ShardedSessions.level();
-    let records = converted(state, level, 2).unwrap().0.records;
-    assert!(!records.staged.is_empty() && records.notes.is_empty());
+    let (found, rows) = converted(state, level, 2).unwrap();
+    assert!(!rows.is_empty() && found.notes.is_empty());
 }

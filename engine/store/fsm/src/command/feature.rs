@@ -20,6 +20,7 @@ impl LogCommand<'_> {
             Self::Login(_) => Some(Feature::AuthMethods),
             Self::RaiseIndex(_) => Some(Feature::Watermark),
             Self::Migration(_) => Some(Feature::Migration),
+            Self::ReapEarly(_) => Some(Feature::EarlyReap),
             Self::Fact(_) => Some(Feature::ClusterFacts),
             Self::StagedRestore(_) => Some(Feature::StagedRestore),
         }

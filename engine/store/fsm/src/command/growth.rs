@@ -19,6 +19,9 @@ use crate::{
 /// Longest command that counts as a lock or a session and not as data, bytes.
 pub const COORDINATION_COMMAND_BYTES_MAX: usize = 4096;
 
+/// Memory that admission reserves for each byte of a pending command that may add data.
+pub const MEMORY_PER_PENDING_BYTE: i64 = 8;
+
 /// What a command does to the size of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Growth {
@@ -48,6 +51,7 @@ impl LogCommand<'_> {
             Self::Record(op) => Growth::of_record(op).with_length(bytes),
             // Ends of sessions must reach a shard that is full, and shard 0 has admitted the creations.
             Self::Outbox(_) => Growth::Keeps,
+            Self::ReapEarly(_) => Growth::Shrinks,
             // Blocking queries must see the deletions that make room.
             Self::RaiseIndex(_) => Growth::Keeps,
             Self::Login(LoginCommand::DeleteMethod(_) | LoginCommand::DeleteRule(_)) => {

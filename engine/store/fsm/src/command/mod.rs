@@ -35,6 +35,7 @@ use crate::{
     replication::Replication,
     restore::piecewise::StagedStep,
     sessions::shards::OutboxStep,
+    tombstones::Reap,
     watermark::IndexRaise,
 };
 
@@ -46,6 +47,7 @@ pub(crate) const REPLICATION: &str = "Replication";
 pub(crate) const OUTBOX: &str = "SessionOutbox";
 pub(crate) const LOGIN: &str = "Login";
 pub(crate) const RAISE_INDEX: &str = "RaiseIndex";
+pub(crate) const REAP_EARLY: &str = "ReapEarly";
 pub(crate) const MIGRATION: &str = "Migration";
 
 /// A decoded command. It has no `Debug`, because it may hold a private key.
@@ -76,6 +78,8 @@ pub enum LogCommand<'a> {
     RaiseIndex(IndexRaise),
     /// A step of the move from Consul.
     Migration(MigrationStep),
+    /// Reaps tombstones before their time, because memory is short.
+    ReapEarly(Reap),
     /// The state digest of a majority. A replica with another one stops.
     DigestCheck {
         /// The log index at which the digest was taken.
@@ -116,6 +120,7 @@ impl<'a> LogCommand<'a> {
             Some((LOGIN, value)) => body(&value).map(Self::Login),
             Some((RAISE_INDEX, value)) => body(&value).map(Self::RaiseIndex),
             Some((MIGRATION, value)) => body(&value).map(Self::Migration),
+            Some((REAP_EARLY, value)) => body(&value).map(Self::ReapEarly),
             // A fact has the name of its variant.
             Some(("ClientCa" | "RestoreGrace", _)) => body(record).map(Self::Fact),
             Some((name, _)) => Err(malformed(format!("{name:?} is not known to this build"))),

@@ -55,7 +55,9 @@ impl LogCommand<'_> {
             Self::Replication(Replication::Unfollow | Replication::Copy { .. }) => {
                 Sender::Leader("Replication")
             }
-            Self::Record(RecordOp::Tombstone(_)) => Sender::Leader("Tombstone"),
+            Self::Record(RecordOp::Tombstone(_)) | Self::ReapEarly(_) => {
+                Sender::Leader("Tombstone")
+            }
             Self::Record(RecordOp::LeaseClock(_)) => Sender::Leader("LeaseClock"),
             Self::RaiseLevel(_) => Sender::Leader("FeatureLevel"),
             Self::DigestCheck { .. } => Sender::Leader("DigestCheck"),

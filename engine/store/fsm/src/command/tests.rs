@@ -50,6 +50,16 @@ fn named_commands() -> Vec<(Bytes, Option<Feature>, bool)> {
         (grace.encode(), Some(Feature::ClusterFacts), true),
         (load.encode(), Some(Feature::StagedRestore), true),
         (abort.encode(), None, true),
+        (
+            crate::tombstones::Reap {
+                index: 1,
+                start_after: Vec::new(),
+                up_to: vec![1],
+            }
+            .encode_early(),
+            Some(Feature::EarlyReap),
+            false,
+        ),
         (IndexRaise::To(9).encode(), Some(Feature::Watermark), true),
         (
             MigrationStep::Abort(1).encode(),

@@ -22,7 +22,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{end, keys_of, put, search};
+use super::{delays, end, keys_of, put, search};
 use crate::{
     rules,
     system::{LastHolder, LeaseClock},
@@ -56,6 +56,9 @@ pub fn lease_clock_moved(tables: &Tables) -> u64 {
 /// The earliest expiry of a session or lock-delay, lease clock, ms. It may be in the past, because a tick
 /// expires only a limited number. `None` if no TTL or lock-delay is running.
 pub fn next_end_ms(tables: &Tables) -> Option<u64> {
+    if delays::has_free_keys(tables) {
+        return Some(0);
+    }
     let mut next = NOT_BEGUN;
     search(
         tables
@@ -110,7 +113,9 @@ pub fn delays_are_to_begin(tables: &Tables) -> bool {
 
 /// Whether anything in the state waits for the lease clock.
 pub fn needs_lease_clock(tables: &Tables) -> bool {
-    shortest_ttl_ms(tables).is_some() || !tables.lock_delays.is_empty()
+    shortest_ttl_ms(tables).is_some()
+        || !tables.lock_delays.is_empty()
+        || delays::has_free_keys(tables)
 }
 
 /// The shortest TTL of all sessions, ms; `None` where none has one.
@@ -167,6 +172,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     rules::begin_ttls(txn, moved, now_ms);
     begin_delays(txn, moved, now_ms);
     txn.set_system(LeaseClock, &now_ms, index);
+    delays::remove_free_keys(txn);
     true
 }
 

@@ -11,6 +11,7 @@
 //! depends on it.
 
 pub(crate) mod clock;
+pub mod delays;
 pub(crate) mod health;
 pub mod shards;
 
@@ -26,19 +27,21 @@ use curia_fault::mutant;
 use curia_state::{
     KvRow, Tables, Txn,
     index::{Arg, IndexError, Key},
-    records::{LockDelay, NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
+    records::{NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
     schema::{
-        CHECKS_ID, KVS_SESSION, Kvs, LockDelays, PREPARED_QUERIES_SESSION, PreparedQueries,
+        CHECKS_ID, KVS_SESSION, Kvs, PREPARED_QUERIES_SESSION, PreparedQueries,
         SESSION_CHECKS_NODE_CHECK, SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
     },
     tree::Keyed,
     work,
 };
+use delays::Delayer;
+pub use delays::is_delayed;
 use health::FailedChecks;
 use serde::{Deserialize, Serialize};
 use wire::{Index, KvRowRef, limits, texts};
 
-use crate::{kv, rules, system::LastHolder};
+use crate::{kv, rules};
 
 /// Longest lock-delay, ns; longer ones are capped (Consul `MaxLockDelay`).
 pub const LOCK_DELAY_NS_MAX: u64 = 60 * 1_000_000_000;
@@ -230,9 +233,8 @@ fn remove(txn: &mut Txn<'_>, index: Index, session: &RecordRow<Session>) {
         txn.remove::<SessionChecks>(bound.key());
         txn.touch::<SessionChecks>(index);
     }
-    let held = keys_of(txn.tables(), session);
-    for row in held.iter().filter(|_| !mutant!(SessionKeepsLocks)) {
-        let_go(txn, index, session, row);
+    if !mutant!(SessionKeepsLocks) {
+        release_all(txn, index, session);
     }
     for query in queries_of(txn.tables(), &session.id) {
         txn.remove::<PreparedQueries>(query.key());
@@ -262,51 +264,30 @@ pub(crate) fn search(found: Result<(), IndexError>) {
     found.expect("a query of its index's type");
 }
 
-fn let_go(txn: &mut Txn<'_>, index: Index, session: &Session, row: &KvRow) {
+/// Releases or deletes the keys of a session that has ended, and gives them its lock-delay.
+fn release_all(txn: &mut Txn<'_>, index: Index, session: &Session) {
+    let mut delayer = Delayer::for_distinct_keys(txn.tables());
+    for row in keys_of(txn.tables(), session) {
+        release(txn, index, session, &row);
+        delayer.delay(txn, session, row.key());
+    }
+}
+
+/// Releases or deletes one key. `row` is its current row.
+fn release(txn: &mut Txn<'_>, index: Index, session: &Session, row: &KvRow) {
     if session.behavior == "delete" {
         kv::delete(txn, index, row.key());
-    } else {
-        let released = KvRowRef {
-            session: b"",
-            modify_index: index,
-            ..row.as_ref()
-        };
-        txn.put::<Kvs>(KvRow::new(released, &mut Vec::new()))
-            .expect("no index of kvs can refuse a row");
-        txn.touch::<Kvs>(index);
+        return;
     }
-    delay_lock(txn, session, row.key());
-}
-
-/// Gives a key the lock-delay of a session that has lost it.
-pub(crate) fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
-    let delay_ms = session
-        .lock_delay
-        .min(LOCK_DELAY_NS_MAX)
-        .div_ceil(1_000_000);
-    if delay_ms > 0 {
-        let tables = txn.tables();
-        // Only a restore leaves a held key with a lock-delay, which must not be shortened.
-        let running = tables.lock_delays.get(key);
-        let left_ms = running.map_or(0, |delay| delay.left_ms(lease_clock_ms(tables)));
-        let (moved, delay_ms) = (lease_clock_moved(tables), delay_ms.max(left_ms));
-        let delay = LockDelay::not_begun(key, moved, delay_ms);
-        put::<LockDelays, _>(txn, delay).expect("a key that kvs holds");
-        rules::record_last_holder(txn, key, &session.id);
-    }
-}
-
-/// Records the session for which a key has got its lock-delay. A restore gives the key to no other session.
-pub(crate) fn record_last_holder(txn: &mut Txn<'_>, key: &[u8], session: &str) {
-    txn.set_system(LastHolder(key), &session, Index(0));
-}
-
-/// Whether a lock-delay currently prevents locking this key.
-pub fn is_delayed(tables: &Tables, key: &[u8]) -> bool {
-    let delay = tables.lock_delays.get(key);
-    delay.is_some_and(|delay| delay.until_ms > lease_clock_ms(tables))
-        && !mutant!(LockDelayIgnored)
-        && !curia_fault::planted!(LockDelaySkipped)
+    let released = KvRowRef {
+        session: b"",
+        modify_index: index,
+        ..row.as_ref()
+    };
+    let released = KvRow::new(released, &mut Vec::with_capacity(row.bytes()));
+    txn.put_over::<Kvs>(Some(row.clone()), released)
+        .expect("no index of kvs can refuse a row");
+    txn.touch::<Kvs>(index);
 }
 
 /// Invalidates the sessions that are bound to a check that was removed or became critical.

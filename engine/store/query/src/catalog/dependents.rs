@@ -25,11 +25,12 @@ use crate::{Subject, subjects::rows_of};
 #[derive(Debug, Default)]
 pub struct Elsewhere {
     /// Each with the name of its node.
-    changed: BTreeSet<(String, Row)>,
+    changed: BTreeSet<(String, Noted)>,
 }
 
+/// A changed row of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Row {
+pub(super) enum Noted {
     /// The node itself.
     Node,
     /// Any service on it.
@@ -41,27 +42,32 @@ enum Row {
 impl Elsewhere {
     /// Notes a change.
     pub fn note(&mut self, change: &Change) {
-        let mut note = |node: &str, row: Row| {
+        let mut note = |node: &str, row: Noted| {
             self.changed.insert((node.to_owned(), row));
         };
         match change {
-            Change::Nodes(change) => rows_of(change, |node| note(&node.node, Row::Node)),
+            Change::Nodes(change) => rows_of(change, |node| note(&node.node, Noted::Node)),
             Change::Services(change) => {
-                rows_of(change, |service| note(&service.node, Row::Service));
+                rows_of(change, |service| note(&service.node, Noted::Service));
             }
             Change::Checks(change) => rows_of(change, |check| {
-                note(&check.node, Row::Check(check.service_id.clone()));
+                note(&check.node, Noted::Check(check.service_id.clone()));
             }),
             _ => {}
         }
     }
 
+    /// Clears the notes, and returns each with the name of its node.
+    pub(super) fn take(&mut self) -> BTreeSet<(String, Noted)> {
+        std::mem::take(&mut self.changed)
+    }
+
     /// Calls `each` with the subjects of all results that show the noted rows, and clears the notes. `tables` is the
     /// state after the changes.
     pub fn touched(&mut self, tables: &Tables, each: &mut dyn FnMut(Subject)) {
-        for (node, row) in std::mem::take(&mut self.changed) {
+        for (node, row) in self.take() {
             match row {
-                Row::Node => {
+                Noted::Node => {
                     for service in services_on(tables, &node) {
                         subjects::touched_instance(&service, each);
                     }
@@ -69,17 +75,17 @@ impl Elsewhere {
                         subjects::touched_checks(&check, true, each);
                     }
                 }
-                Row::Service => {
+                Noted::Service => {
                     if let Some(node) = nodes::get(tables, &node) {
                         subjects::touched_by_uuid(node, each);
                     }
                 }
-                Row::Check(service) if service.is_empty() => {
+                Noted::Check(service) if service.is_empty() => {
                     for service in services_on(tables, &node) {
                         subjects::touched_connect(&service, each);
                     }
                 }
-                Row::Check(service) => {
+                Noted::Check(service) => {
                     if let Some(service) = services::get(tables, &node, &service) {
                         subjects::touched_connect(service, each);
                     }
@@ -89,6 +95,6 @@ impl Elsewhere {
     }
 }
 
-fn services_on(tables: &Tables, node: &str) -> Vec<RecordRow<Service>> {
+pub(super) fn services_on(tables: &Tables, node: &str) -> Vec<RecordRow<Service>> {
     found::<Services, _, _>(tables, &SERVICES_NODE, &[Arg::Text(node)])
 }

@@ -61,9 +61,9 @@ impl<'t> Instance<'t> {
     pub(super) fn bytes_read(&self) -> usize {
         let node = self.node.get().copied().flatten();
         let checks = self.checks.get().into_iter().flatten();
-        self.service.bytes().len()
-            + node.map_or(0, |node| node.bytes().len())
-            + checks.map(|check| check.bytes().len()).sum::<usize>()
+        self.service.encoded_bytes()
+            + node.map_or(0, |node| node.encoded_bytes())
+            + checks.map(|check| check.encoded_bytes()).sum::<usize>()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The inventory: every node with what is registered on it, as one flat list.
 //!
-//! `/v1/internal/ui` makes its summaries from it. A summary depends on the caller's token, so it cannot be cached,
-//! while these rows can: each depends on one node, and has the names that decide who may read it. No row grows with
+//! `/v1/internal/ui` counts its [summaries](super::summary) from it for a token that sees only a part of what they
+//! include. Such a summary cannot be shared, while these rows can: each depends on one node, and has the names that decide who may read it. No row grows with
 //! the number of a node's services or checks.
 
 use std::{borrow::Cow, collections::BTreeMap, mem, rc::Rc};
@@ -12,14 +12,15 @@ use curia_state::{
     RecordRow, Tables,
     index::Key,
     records::{Check, Node, Service},
-    schema::{Checks, InSchema, Nodes, Services},
+    schema::{Checks, Nodes, Services},
     table::TableDef,
 };
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::{
-    About, CatalogQuery, Narrow, Order, Plan, ShownCheck, ShownNode, ShownService, select::Narrowed,
+    About, CatalogQuery, Narrow, Plan, ShownCheck, ShownNode, ShownService, Totals,
+    select::Narrowed,
 };
 use crate::{
     Document, QueryFamily, TooLong, append,
@@ -30,13 +31,21 @@ use crate::{
 /// Most of a failing check's name, and of the first line of its output, that a row has; bytes.
 pub(super) const EXCERPT_BYTES_MAX: usize = 200;
 
-/// A query for the inventory, which only servers send. Its result is a list of [`InventoryRow`].
+/// A query for the inventory, which only servers send. The result of the first two is a list of [`InventoryRow`].
+/// A server of release 0.4 refuses the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InventoryQuery {
     /// Each node is followed by a row `Instance` for each of its services. The result is cached.
     Brief,
     /// Each node is followed by its rows `Service`, and then by its rows `Check`.
     Full,
+    /// The summary of each service.
+    ServiceSummaries {
+        /// Whether the names of the nodes are left out.
+        is_brief: bool,
+    },
+    /// The brief summary of each node.
+    NodeSummaries,
 }
 
 /// A row of the inventory. `T` is a part that readers need not parse.
@@ -99,7 +108,7 @@ impl Health {
         }
     }
 
-    fn add(&mut self, check: &Check) {
+    pub(super) fn add(&mut self, check: &Check) {
         let status = match &*check.status {
             "passing" => 0,
             "warning" => 1,
@@ -133,16 +142,10 @@ impl InventoryQuery {
     }
 
     pub(crate) fn plan(self) -> Plan {
+        let (about, narrow) = (About::Nodes, Narrow::default());
         Plan {
-            query: CatalogQuery {
-                about: About::Nodes,
-                narrow: Narrow::default(),
-            },
-            prepared: None,
             inventory: Some(self),
-            order: Order::default(),
-            head: Bytes::new(),
-            tail: Bytes::new(),
+            ..Plan::plain(CatalogQuery { about, narrow })
         }
     }
 
@@ -186,6 +189,8 @@ struct Current {
     /// The checks so far: the node's own, and the others by the key of their service's id.
     own: Health,
     by_service: BTreeMap<Vec<u8>, Health>,
+    /// For the node's summary.
+    totals: Totals,
 }
 
 struct Writer {
@@ -200,23 +205,18 @@ impl Writer {
         row: &InventoryRow<'_, T>,
         out: &mut Vec<u8>,
     ) {
+        self.write_with(names, out, |out| append(row, out));
+    }
+
+    fn write_with(&mut self, names: (&str, &str), out: &mut Vec<u8>, row: impl Fn(&mut Vec<u8>)) {
         out.push(match mem::take(&mut self.is_empty) {
             true => b'[',
             false => b',',
         });
         let start = out.len();
-        append(row, out);
+        row(out);
         self.narrowed.record(names, start..out.len());
     }
-}
-
-fn next_row<D: InSchema>(rows: &mut Rows<D>, tables: &Tables) -> Option<D::Row> {
-    let mut next = None;
-    rows.scan(tables, |row| {
-        next = Some(row.clone());
-        false
-    });
-    next
 }
 
 fn key_of(name: &str) -> Vec<u8> {
@@ -233,7 +233,27 @@ impl Current {
             checks: Rows::within(tables, &key),
             own: Health::default(),
             by_service: BTreeMap::new(),
+            totals: Totals::default(),
         }
+    }
+
+    /// Once the checks are counted: counts one instance, or writes the summary and returns false.
+    fn summarize(&mut self, tables: &Tables, writer: &mut Writer, out: &mut Vec<u8>) -> bool {
+        let service = self.services.next_row(tables);
+        if let Some(service) = &service {
+            let health = self.by_service.remove(&key_of(&service.id));
+            (self.totals).add_instance(&health.unwrap_or_default(), &self.own);
+            return true;
+        }
+        let mut totals = Totals::default();
+        totals.add_node(&self.own);
+        totals.add(&self.totals);
+        writer.write_with((&self.node.node, ""), out, |out| {
+            append(&ShownNode::new(&self.node), out);
+            out.pop();
+            totals.close_object(out);
+        });
+        false
     }
 
     /// Counts or writes one record. Returns false if none is left.
@@ -244,21 +264,24 @@ impl Current {
         writer: &mut Writer,
         out: &mut Vec<u8>,
     ) -> bool {
-        let (node, is_brief) = (&*self.node.node, query == InventoryQuery::Brief);
+        let (node, is_brief) = (&*self.node.node, query != InventoryQuery::Full);
         if !self.is_written {
-            if is_brief && let Some(check) = next_row(&mut self.checks, tables) {
+            if is_brief && let Some(check) = self.checks.next_row(tables) {
                 match &*check.service_id {
                     "" => self.own.add(&check),
                     id => self.by_service.entry(key_of(id)).or_default().add(&check),
                 }
                 return true;
             }
+            if query == InventoryQuery::NodeSummaries {
+                return self.summarize(tables, writer, out);
+            }
             let (datacenter, own) = (&*self.node.datacenter, mem::take(&mut self.own));
             let shown = ShownNode::new(&self.node);
             let row = InventoryRow::Node(node.into(), datacenter.into(), own, shown);
             writer.write((node, ""), &row, out);
             self.is_written = true;
-        } else if let Some(service) = next_row(&mut self.services, tables) {
+        } else if let Some(service) = self.services.next_row(tables) {
             let name = &*service.service;
             if is_brief {
                 let health = self.by_service.remove(&key_of(&service.id));
@@ -268,7 +291,7 @@ impl Current {
                 let row = InventoryRow::Service(name.into(), ShownService::new(&service));
                 writer.write((node, name), &row, out);
             }
-        } else if !is_brief && let Some(check) = next_row(&mut self.checks, tables) {
+        } else if !is_brief && let Some(check) = self.checks.next_row(tables) {
             let name = &*check.service_name;
             let row = InventoryRow::Check(name.into(), ShownCheck::new(&check));
             writer.write((node, name), &row, out);
@@ -298,7 +321,7 @@ impl Slices for Inventory {
             work::visited(1);
             let current = self.current.as_mut();
             if !current.is_some_and(|it| it.step(self.query, tables, &mut self.writer, out)) {
-                let node = next_row(&mut self.nodes, tables);
+                let node = self.nodes.next_row(tables);
                 self.current = node.map(|node| Current::new(tables, node));
                 goes_on = self.current.is_some();
             }

@@ -91,7 +91,7 @@ pub(super) fn nodes(tables: &Tables, narrowed: Rc<Narrowed>, within: &[u8]) -> B
         narrowed,
         rows,
         |node| (&node.node, ""),
-        |narrowed, _, node, out| narrowed.write(&ShownNode::new(node), node.bytes().len(), out),
+        |narrowed, _, node, out| narrowed.write(&ShownNode::new(node), node.encoded_bytes(), out),
     )
 }
 
@@ -134,7 +134,7 @@ pub(super) fn instances(
                 && (narrowed.address.is_none() || has_name(service, &asked.service))
                 && let Some(node) = nodes::get(tables, &service.node)
             {
-                let bytes = node.bytes().len() + service.bytes().len();
+                let bytes = node.encoded_bytes() + service.encoded_bytes();
                 return narrowed.write(&ShownInstance::new(node, service), bytes, out);
             }
             0
@@ -163,7 +163,10 @@ pub(super) fn health(
                     .is_none_or(|query| prepared::selects(query, service, instance.checks()))
                 && let Some(node) = instance.node()
             {
-                append(&ShownHealth::new(node, service, instance.checks()), out);
+                match narrowed.is_endpoints {
+                    true => super::endpoints::append(node, service, instance.checks(), out),
+                    false => append(&ShownHealth::new(node, service, instance.checks()), out),
+                }
             }
             narrowed.looked_at(instance.bytes_read())
         },
@@ -190,7 +193,7 @@ pub(super) fn services_on(
             append(&shown, out);
         }
         narrowed.record((&service.node, &service.service), start..out.len());
-        narrowed.looked_at(service.bytes().len())
+        narrowed.looked_at(service.encoded_bytes())
     });
     let list = list.costing(cost).between(brackets);
     match brackets {
@@ -242,6 +245,8 @@ fn checks(tables: &Tables, narrowed: Rc<Narrowed>, rows: Rows<Checks>) -> Box<dy
         narrowed,
         rows,
         |check| (&check.node, &check.service_name),
-        |narrowed, _, check, out| narrowed.write(&ShownCheck::new(check), check.bytes().len(), out),
+        |narrowed, _, check, out| {
+            narrowed.write(&ShownCheck::new(check), check.encoded_bytes(), out)
+        },
     )
 }

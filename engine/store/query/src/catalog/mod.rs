@@ -23,6 +23,7 @@
 mod address;
 mod cache;
 mod dependents;
+mod endpoints;
 mod instance;
 mod inventory;
 mod json;
@@ -32,6 +33,7 @@ mod names;
 mod plan;
 mod select;
 mod subjects;
+mod summary;
 
 #[cfg(test)]
 mod tests;
@@ -52,6 +54,7 @@ use curia_state::{
 };
 use curia_syntax::filter::{FilterError, Shape, shapes};
 pub use dependents::Elsewhere;
+pub use endpoints::EndpointsQuery;
 pub use inventory::{FailingCheck, Health, InventoryQuery, InventoryRow};
 pub(crate) use json::{ShownCheck, ShownNode, ShownService};
 pub(crate) use plan::{Order, Plan, Planned};
@@ -61,6 +64,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use subjects::{
     everything, touched_check, touched_index, touched_node, touched_services,
 };
+pub use summary::{ServiceSummary, SummaryNode, Totals};
 use wire::Index;
 
 use crate::{
@@ -239,8 +243,12 @@ impl About {
     ) -> Box<dyn Slices> {
         let mut key = Key::default();
         let within = owner.map_or(&[][..], |node| key.lower(node).as_bytes());
-        if let Some(inventory) = narrowed.inventory {
-            return inventory.list(tables, narrowed, within);
+        match narrowed.inventory {
+            Some(InventoryQuery::ServiceSummaries { is_brief }) => {
+                return summary::list(tables, narrowed, is_brief, owner);
+            }
+            Some(inventory) => return inventory.list(tables, narrowed, within),
+            None => {}
         }
         match self {
             Self::Nodes => lookup::nodes(tables, narrowed, within),

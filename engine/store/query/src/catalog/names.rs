@@ -112,7 +112,7 @@ fn is_named(
     let mut passes = || {
         let node = nodes::get(tables, &service.node);
         node.is_some_and(|node| {
-            *looked_at += narrowed.looked_at(node.bytes().len() + service.bytes().len());
+            *looked_at += narrowed.looked_at(node.encoded_bytes() + service.encoded_bytes());
             narrowed.passes(&ShownInstance::new(node, service))
         })
     };

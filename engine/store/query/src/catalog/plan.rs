@@ -29,6 +29,8 @@ pub(crate) struct Plan {
     pub(crate) prepared: Option<ServiceQuery>,
     /// Replaces the row of each node with its rows of the inventory.
     pub(crate) inventory: Option<InventoryQuery>,
+    /// Whether the rows of a health result have only what DNS needs.
+    pub(crate) is_endpoints: bool,
     pub(crate) order: Order,
     pub(crate) head: Bytes,
     pub(crate) tail: Bytes,
@@ -46,6 +48,19 @@ pub(crate) struct Order {
 }
 
 impl Plan {
+    /// The plan of a plain list in the order of its keys.
+    pub(crate) fn plain(query: CatalogQuery) -> Self {
+        Self {
+            query,
+            prepared: None,
+            inventory: None,
+            is_endpoints: false,
+            order: Order::default(),
+            head: Bytes::new(),
+            tail: Bytes::new(),
+        }
+    }
+
     pub(crate) fn of(mut query: CatalogQuery, tables: &Tables) -> Planned {
         let mut near = std::mem::take(&mut query.narrow.near);
         let (mut head, mut tail) = (Vec::new(), "");
@@ -70,15 +85,13 @@ impl Plan {
             _ => {}
         }
         Ok(Self {
-            query,
-            prepared: None,
-            inventory: None,
             order: Order {
                 near,
                 ..Order::default()
             },
             head: head.into(),
             tail: tail.into(),
+            ..Self::plain(query)
         })
     }
 
@@ -110,6 +123,7 @@ impl Plan {
             node_meta: narrow.node_meta.clone(),
             prepared: self.prepared.clone(),
             inventory: self.inventory,
+            is_endpoints: self.is_endpoints,
             order,
             layout: RefCell::new(layout),
         }))

@@ -58,6 +58,7 @@ pub(super) struct Narrowed {
     pub(super) address: Option<String>,
     pub(super) prepared: Option<ServiceQuery>,
     pub(super) inventory: Option<InventoryQuery>,
+    pub(super) is_endpoints: bool,
     pub(super) order: Order,
     pub(super) filter: Filter,
     /// See [`Narrow::rereads`].

@@ -75,6 +75,7 @@ pub(crate) fn outcome(tables: &Tables, definition: Definition, how: &Execution) 
         },
         prepared: Some(query),
         inventory: None,
+        is_endpoints: false,
         head: head.into(),
         tail: tail.into(),
     }

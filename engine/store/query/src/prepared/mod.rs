@@ -183,7 +183,7 @@ fn resolved(
     asked: &str,
 ) -> Option<Result<(RecordRow<PreparedQuery>, Definition), String>> {
     let row = queries::resolve(tables, asked)?;
-    work::rendered(row.bytes().len());
+    work::rendered(row.encoded_bytes());
     let rendered = read(&row).and_then(|query| {
         match (row.is_template(), row.id.eq_ignore_ascii_case(asked)) {
             (false, _) => Ok(query),

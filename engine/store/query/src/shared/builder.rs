@@ -5,40 +5,15 @@ use std::{
     ops::Range,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
+use bytes::Bytes;
+use curia_budget::{Budget, Charge, Kind};
+
 use super::{CHUNK_BYTES_MAX, Chunk, Chunks, Ends, Row, SharedRows};
 use crate::work;
-
-/// The memory of all rows that were built with it and still exist.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Memory(Arc<AtomicUsize>);
-
-impl Memory {
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.load(Relaxed)
-    }
-
-    fn charge(&self, bytes: usize) -> Charge {
-        self.0.fetch_add(bytes, Relaxed);
-        let memory = self.clone();
-        Charge { memory, bytes }
-    }
-}
-
-/// A part of a [`Memory`], until it is dropped.
-pub(super) struct Charge {
-    memory: Memory,
-    pub(super) bytes: usize,
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.memory.0.fetch_sub(self.bytes, Relaxed);
-    }
-}
 
 /// Builds [`SharedRows`] in order.
 pub struct RowsBuilder {
@@ -53,19 +28,19 @@ pub struct RowsBuilder {
 }
 
 impl RowsBuilder {
-    /// An empty list with these brackets.
+    /// An empty list with these brackets, which draws on the budget of the process.
     pub fn new(brackets: [u8; 2]) -> Self {
-        Self::counted(brackets, &Memory::default())
+        Self::counted(brackets, Budget::process())
     }
 
-    pub(crate) fn counted(brackets: [u8; 2], memory: &Memory) -> Self {
+    pub(crate) fn counted(brackets: [u8; 2], budget: &Budget) -> Self {
         Self {
             brackets,
             chunks: Vec::new(),
             text: Vec::new(),
             names: String::new(),
             ends: Vec::new(),
-            charge: memory.charge(0),
+            charge: budget.charge(Kind::Views, 0),
         }
     }
 
@@ -76,9 +51,9 @@ impl RowsBuilder {
 
     /// Counts its memory so far, bytes.
     pub fn count_bytes(&mut self) -> usize {
-        self.charge = self.charge.memory.charge(self.open_bytes());
-        let sealed = self.chunks.iter().map(|(_, chunk)| chunk.charge.bytes);
-        self.charge.bytes + sealed.sum::<usize>()
+        self.charge.set(self.text.capacity() + self.index_bytes());
+        let sealed = self.chunks.iter().map(|(_, chunk)| chunk.bytes());
+        self.charge.bytes() + sealed.sum::<usize>()
     }
 
     /// Appends a row.
@@ -114,7 +89,8 @@ impl RowsBuilder {
     pub fn finish(&mut self) -> SharedRows {
         static IDS: AtomicU64 = AtomicU64::new(0);
         self.seal();
-        self.charge = self.charge.memory.charge(0);
+        self.text = Vec::new();
+        self.charge.set(0);
         SharedRows(Arc::new(Chunks {
             id: IDS.fetch_add(1, Relaxed),
             brackets: self.brackets,
@@ -147,17 +123,23 @@ impl RowsBuilder {
         (self.chunks.last()).map_or(0, |(first, chunk)| first + chunk.ends.len())
     }
 
-    fn open_bytes(&self) -> usize {
-        let per_row = size_of::<Ends>() + size_of::<u128>();
-        self.text.len() + self.names.len() + self.ends.len() * per_row
+    /// The memory of the open chunk beside its text, bytes.
+    fn index_bytes(&self) -> usize {
+        self.names.len() + self.ends.len() * (size_of::<Ends>() + size_of::<u128>())
     }
 
     fn seal(&mut self) {
         while !self.ends.is_empty() {
             self.text.push(self.brackets[1]);
+            let charge = |bytes| self.charge.budget().charge(Kind::Views, bytes);
+            // A copy, because shrinking a buffer seldom frees any of it.
+            let text = Bytes::copy_from_slice(&self.text);
+            self.text.clear();
             let chunk = Chunk {
-                charge: self.charge.memory.charge(self.open_bytes()),
-                text: mem::take(&mut self.text).into_boxed_slice().into(),
+                charge: charge(self.index_bytes()),
+                // Readers keep the text after the chunk has gone.
+                text: charge(text.len()).attach(text),
+                compressed: OnceLock::new(),
                 names: mem::take(&mut self.names).into(),
                 ends: mem::take(&mut self.ends).into(),
                 digests: OnceLock::new(),

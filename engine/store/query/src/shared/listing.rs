@@ -3,13 +3,14 @@
 //! Filtering, shuffling and limiting work on positions. Text is copied only for the rows that are sent, and not at
 //! all for a complete list in its own order.
 
-use std::{fmt, mem};
+use std::{fmt, mem, sync::Arc};
 
 use bytes::Bytes;
+use curia_budget::Kind;
 use wire::limits::REPLY_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Row, SharedRows, digest};
+use super::{Row, SharedRows, SharedText, digest};
 use crate::work;
 
 /// Text that is copied for one piece of a long selection, bytes; its last row may go beyond.
@@ -115,12 +116,13 @@ impl Listing {
         Version { digest: sum, tiers }
     }
 
-    /// Bytes that are equal only for listings with equal texts. `None` if the text is random, or shared anyway.
-    pub fn identity(&self) -> Option<Vec<u8>> {
-        let picks = (self.picks.as_ref()).filter(|_| self.seed.is_none() && self.is_bare())?;
-        let positions = picks.iter().flat_map(|(_, at)| at.to_le_bytes());
-        let id = self.rows.0.id.to_le_bytes();
-        Some(id.into_iter().chain(positions).collect())
+    /// Its text, if that is a single buffer which all readers share.
+    pub fn shared_text(&self) -> Option<SharedText> {
+        let is_complete = self.is_bare() && self.picks.is_none() && self.seed.is_none();
+        match &self.rows.0.chunks[..] {
+            [(_, chunk)] if is_complete => Some(SharedText(Arc::clone(chunk))),
+            _ => None,
+        }
     }
 
     /// The length of its text, bytes.
@@ -134,15 +136,15 @@ impl Listing {
 
     /// Its text, in one step.
     pub fn into_text(self) -> Bytes {
-        match &self.rows.0.chunks[..] {
-            [(_, chunk)] if self.is_bare() && self.picks.is_none() && self.seed.is_none() => {
-                chunk.text.clone()
-            }
-            _ => {
-                let bytes = self.text_bytes();
-                ListingText::new(self).copy(bytes, bytes).0
-            }
+        if let Some(shared) = self.shared_text() {
+            return shared.text().clone();
         }
+        let bytes = self.text_bytes();
+        ListingText::new(self).copy(bytes, bytes).0
+    }
+
+    pub(super) fn brackets(&self) -> [u8; 2] {
+        self.rows.0.brackets
     }
 
     fn is_bare(&self) -> bool {
@@ -189,9 +191,12 @@ impl ListingText {
         Self { listing, sent: 0 }
     }
 
-    /// The first piece, which is all of a text that fits into a reply, and what remains.
+    /// The first piece, and what remains. That is all of a text that fits into a reply, unless it would be a copy for
+    /// which the budget has no room.
     pub(crate) fn begin(listing: Listing) -> (Bytes, Option<Self>) {
-        if listing.text_bytes() <= REPLY_BYTES_MAX {
+        let has_room = |chunk: &super::Chunk| chunk.charge.budget().has_room(Kind::Responses);
+        let may_copy = listing.rows.chunks().take(1).all(has_room);
+        if listing.shared_text().is_some() || may_copy && listing.text_bytes() <= REPLY_BYTES_MAX {
             return (listing.into_text(), None);
         }
         let mut text = Self::new(listing);

@@ -6,6 +6,7 @@
 //! Invariant: no two adjacent chunks fit into one. So a list that fits into a reply is a single buffer.
 
 mod builder;
+mod delta;
 mod listing;
 #[cfg(test)]
 mod tests;
@@ -15,10 +16,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use builder::Charge;
-pub(crate) use builder::Memory;
 pub use builder::RowsBuilder;
 use bytes::Bytes;
+use curia_budget::{Charge, Kind};
+pub use delta::{Outline, apply_delta};
 pub(crate) use listing::ListingText;
 pub use listing::{Listing, Version};
 use xxhash_rust::xxh3::xxh3_128;
@@ -28,9 +29,6 @@ const CHUNK_BYTES_MAX: usize = match cfg!(test) {
     true => 2048,
     false => wire::limits::REPLY_BYTES_MAX,
 };
-/// Most memory of the rows of one result, bytes. A longer list is streamed.
-pub const RESULT_BYTES_MAX: usize = 32 * 1024 * 1024;
-
 /// The brackets of a JSON array.
 pub const ARRAY: [u8; 2] = *b"[]";
 /// The brackets of a JSON object, whose rows are its members.
@@ -66,10 +64,39 @@ struct Chunk {
     names: Box<str>,
     ends: Box<[Ends]>,
     digests: OnceLock<Box<[u128]>>,
+    /// See [`SharedText::compressed`].
+    compressed: OnceLock<Bytes>,
+    /// For all but the two texts, which have their own.
     charge: Charge,
 }
 
+/// The text of a result that is one chunk, with what its readers derive from it.
+#[derive(Clone)]
+pub struct SharedText(Arc<Chunk>);
+
+impl SharedText {
+    /// The JSON.
+    pub fn text(&self) -> &Bytes {
+        &self.0.text
+    }
+
+    /// The compressed text, if a reader has kept it.
+    pub fn compressed(&self) -> Option<&Bytes> {
+        self.0.compressed.get()
+    }
+
+    /// Keeps the compressed text for as long as this version of the result exists, and returns it.
+    pub fn keep_compressed(&self, text: Bytes) -> &Bytes {
+        let budget = self.0.charge.budget();
+        (self.0.compressed).get_or_init(|| budget.charge(Kind::Views, text.len()).attach(text))
+    }
+}
+
 impl Chunk {
+    fn bytes(&self) -> usize {
+        self.charge.bytes() + self.text.len()
+    }
+
     fn row(&self, at: usize) -> Row<'_> {
         let before = at
             .checked_sub(1)
@@ -118,7 +145,7 @@ impl SharedRows {
 
     /// Its memory, bytes.
     pub fn bytes(&self) -> usize {
-        self.chunks().map(|chunk| chunk.charge.bytes).sum()
+        self.chunks().map(Chunk::bytes).sum()
     }
 
     /// Whether both are the same version.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use curia_budget::Budget;
 use proptest::prelude::*;
 
 use super::*;
 use crate::Document;
 
-fn rows(texts: &[String], memory: &Memory) -> SharedRows {
+fn rows(texts: &[String], memory: &Budget) -> SharedRows {
     let mut builder = RowsBuilder::counted(ARRAY, memory);
     for text in texts {
         let (node, service, text) = (&text[..1], "", text.as_bytes());
@@ -32,7 +33,7 @@ fn text(listing: Listing) -> String {
     text
 }
 
-fn without(old: &SharedRows, gap: std::ops::Range<usize>, memory: &Memory) -> SharedRows {
+fn without(old: &SharedRows, gap: std::ops::Range<usize>, memory: &Budget) -> SharedRows {
     let mut builder = RowsBuilder::counted(ARRAY, memory);
     for mut range in [0..gap.start, gap.end..old.len()] {
         while !range.is_empty() {
@@ -50,7 +51,7 @@ proptest! {
     ) {
         let numbered = lengths.iter().enumerate();
         let mut texts: Vec<_> = numbered.map(|(at, bytes)| (at % 10).to_string().repeat(*bytes)).collect();
-        let memory = Memory::default();
+        let memory = Budget::default();
         let mut shared = rows(&texts, &memory);
         for (start, count) in gaps {
             let gap = start.min(texts.len())..(start + count).min(texts.len());
@@ -61,24 +62,24 @@ proptest! {
             prop_assert!(texts.is_empty() || chunks.concat() == expected.as_bytes()[..expected.len() - 1]);
             prop_assert!(chunks.windows(2).all(|two| two[0].len() + two[1].len() >= CHUNK_BYTES_MAX));
             prop_assert_eq!(text(shared.clone().into()), expected);
-            prop_assert_eq!(memory.bytes(), shared.bytes());
+            prop_assert_eq!(memory.used_bytes(Kind::Views), shared.bytes());
         }
     }
 }
 
 #[test]
 fn a_new_version_shares_the_chunks_without_a_change() {
-    let memory = Memory::default();
+    let memory = Budget::default();
     let old = rows(&digits(1000, 100), &memory);
     let new = without(&old, 510..511, &memory);
     assert_eq!(new.len(), 999);
-    assert!(memory.bytes() < old.bytes() + 2 * CHUNK_BYTES_MAX);
+    assert!(memory.used_bytes(Kind::Views) < old.bytes() + 2 * CHUNK_BYTES_MAX);
 }
 
 #[test]
 fn a_text_beyond_a_reply_is_complete_in_every_form() {
     let mut texts = digits(3000, 500);
-    let mut listing = Listing::from(rows(&texts, &Memory::default()));
+    let mut listing = Listing::from(rows(&texts, &Budget::default()));
     assert!(text(listing.clone()) == format!("[{}]", texts.join(",")));
     (listing.head, listing.tail) = ("<".into(), ">".into());
     assert!(text(listing.clone()) == format!("<[{}]>", texts.join(",")));
@@ -89,7 +90,7 @@ fn a_text_beyond_a_reply_is_complete_in_every_form() {
 
 #[test]
 fn rows_are_filtered_then_shuffled_within_their_rank_then_limited() {
-    let shared = rows(&digits(6, 1), &Memory::default());
+    let shared = rows(&digits(6, 1), &Budget::default());
     let drawn = (0..200).map(|seed| {
         let picks = vec![(0, 4), (0, 5), (7, 0), (7, 1), (7, 2), (9, 3)];
         let mut listing = Listing::new(shared.clone(), Some(picks), Some(seed));
@@ -104,7 +105,7 @@ fn rows_are_filtered_then_shuffled_within_their_rank_then_limited() {
 #[test]
 fn a_version_depends_on_the_visible_rows_and_their_ranks_only() {
     let listing = |count, picks| {
-        let shared = rows(&digits(count, 1), &Memory::default());
+        let shared = rows(&digits(count, 1), &Budget::default());
         Listing::new(shared, picks, Some(count as u64))
     };
     let mut filtered = listing(3, None);

@@ -3,19 +3,31 @@
 //! Such a field is stored and returned as the JSON text that was received. It is validated once, on
 //! input.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 /// JSON as text; the empty text means no value.
 ///
 /// The text is not parsed again when it is read from a snapshot: it was validated before it was stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct JsonText(String);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JsonText(Option<Box<str>>);
+
+impl Serialize for JsonText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for JsonText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = Box::<str>::deserialize(deserializer)?;
+        Ok(Self(Some(text).filter(|it| !it.is_empty())))
+    }
+}
 
 impl JsonText {
     /// No value.
-    pub const NONE: Self = Self(String::new());
+    pub const NONE: Self = Self(None);
 
     /// Validates JSON text and drops surrounding whitespace; `null` becomes [`Self::NONE`].
     pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
@@ -26,23 +38,23 @@ impl JsonText {
     pub fn from_raw(raw: &RawValue) -> Self {
         match raw.get() {
             "null" => Self::NONE,
-            text => Self(text.to_owned()),
+            text => Self(Some(text.into())),
         }
     }
 
     /// Whether there is no value.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 
     /// The text; empty for no value.
     pub fn as_str(&self) -> &str {
-        &self.0
+        self.0.as_deref().unwrap_or_default()
     }
 
     /// The value, for embedding in other JSON; `None` if there is none.
     pub fn raw(&self) -> Option<&RawValue> {
-        serde_json::from_str(&self.0).ok()
+        serde_json::from_str(self.as_str()).ok()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Records: the rows of all tables except `kvs`, and their canonical encoding.
 //!
 //! Records are ordinary structs with Consul's field names. They are small and few compared with KV
-//! rows, so they share one row type, [`RecordRow`]: primary key, canonical bytes and decoded struct,
-//! built once and shared.
+//! rows, so they share one row type, [`RecordRow`]: primary key, digest and decoded struct, built once
+//! and shared. The canonical bytes are not kept; a snapshot encodes them again.
 //!
 //! The canonical bytes are MessagePack maps with Go's field names, the form in which Consul's own log
 //! and snapshots store these objects. They are a format, version [`RECORDS_VERSION`]:
@@ -36,7 +36,7 @@ mod json;
 mod session;
 mod system;
 
-use std::{fmt, ops::Deref, rc::Rc};
+use std::{cell::OnceCell, fmt, ops::Deref, rc::Rc};
 
 pub use acl::{
     AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink,
@@ -104,16 +104,28 @@ pub enum RecordError {
     },
 }
 
-/// A record with its primary key and its canonical bytes; `Clone` is one reference count.
+/// A record with its primary key and its digest; `Clone` is one reference count.
 pub struct RecordRow<T>(Rc<Parts<T>>);
 
+// The allocator's next size after 384 bytes is 448.
+const _: () = assert!(RC_HEADER_BYTES + size_of::<Parts<Check>>() <= 384);
+
 struct Parts<T> {
-    key: Key,
-    bytes: Vec<u8>,
-    /// Digest of `bytes`, cached because a tree leaf sums its rows' digests on each change.
+    key: Box<[u8]>,
+    /// Filled only by [`RecordRow::bytes`]. The second box makes the pointer thin.
+    bytes: OnceCell<Box<Box<[u8]>>>,
+    /// Digest of the canonical bytes, cached because a tree leaf sums its rows' digests on each change.
     digest: u64,
-    heap_bytes: usize,
+    encoded_bytes: u32,
+    heap_bytes: u32,
     record: T,
+}
+
+/// Room that the canonical bytes of most records fit into, bytes.
+const USUAL_RECORD_BYTES: usize = 512;
+
+fn encode(record: &impl Record, out: &mut Vec<u8>) {
+    rmp_serde::encode::write_named(out, record).expect("records are plain data in memory");
 }
 
 impl<T> Clone for RecordRow<T> {
@@ -139,41 +151,55 @@ impl<T: Record> RecordRow<T> {
     /// A row of this record.
     #[inline(never)]
     pub fn new(record: T) -> Result<Self, RecordError> {
+        Self::encoded(record, &mut Vec::with_capacity(USUAL_RECORD_BYTES))
+    }
+
+    /// As [`Self::new`]. The empty buffer `bytes` receives the canonical bytes.
+    fn encoded(record: T, bytes: &mut Vec<u8>) -> Result<Self, RecordError> {
         let mut key = Key::default();
         record.primary_key(&mut key);
         if key.len() > RECORD_KEY_BYTES_MAX {
             return Err(RecordError::Key { bytes: key.len() });
         }
-        let bytes = rmp_serde::to_vec_named(&record).expect("records are plain data in memory");
+        encode(&record, bytes);
         if bytes.len() > RECORD_BYTES_MAX {
             return Err(RecordError::Size { bytes: bytes.len() });
         }
-        let digest = xxh3_64(&bytes);
         // The record's strings are no longer than its canonical bytes.
         let blocks = [
             RC_HEADER_BYTES + size_of::<Parts<T>>(),
             key.len(),
-            bytes.capacity(),
             bytes.len(),
         ];
+        let heap_bytes = blocks.map(block_bytes).iter().sum::<usize>() + record.collections_bytes();
         Ok(Self(Rc::new(Parts {
-            heap_bytes: blocks.map(block_bytes).iter().sum::<usize>() + record.collections_bytes(),
-            key,
-            bytes,
-            digest,
+            key: key.as_bytes().into(),
+            bytes: OnceCell::new(),
+            digest: xxh3_64(bytes),
+            encoded_bytes: bytes.len() as u32,
+            heap_bytes: heap_bytes as u32,
             record,
         })))
     }
 
-    /// The canonical bytes.
+    /// The canonical bytes. The row keeps them from the first call on, so a server uses [`Row::encode`] instead.
     pub fn bytes(&self) -> &[u8] {
-        &self.0.bytes
+        self.0.bytes.get_or_init(|| {
+            let mut bytes = Vec::with_capacity(self.encoded_bytes());
+            self.encode(&mut bytes);
+            Box::new(bytes.into())
+        })
+    }
+
+    /// The length of the canonical bytes.
+    pub fn encoded_bytes(&self) -> usize {
+        self.0.encoded_bytes as usize
     }
 }
 
 impl<T: Record> Keyed for RecordRow<T> {
     fn key(&self) -> &[u8] {
-        self.0.key.as_bytes()
+        &self.0.key
     }
     fn stamp(&self) -> u64 {
         self.modify_index().0
@@ -182,21 +208,24 @@ impl<T: Record> Keyed for RecordRow<T> {
         self.0.digest
     }
     fn heap_bytes(&self) -> usize {
-        self.0.heap_bytes
+        self.0.heap_bytes as usize
     }
 }
 
 impl<T: Record> Row for RecordRow<T> {
+    #[inline(never)]
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0.bytes);
+        encode(&self.0.record, out);
     }
 
     #[inline(never)]
     fn decode(bytes: &[u8]) -> Result<Self, RowError> {
         let record: T = rmp_serde::from_slice(bytes)
             .map_err(|_| RowError("not MessagePack of this table's fields"))?;
-        let row = Self::new(record).map_err(|_| RowError("longer than a record may be"))?;
-        if row.0.bytes != bytes {
+        let mut canonical = Vec::with_capacity(bytes.len());
+        let row = Self::encoded(record, &mut canonical)
+            .map_err(|_| RowError("longer than a record may be"))?;
+        if canonical != bytes {
             return Err(RowError(
                 "not the canonical form, or with fields that this build does not know",
             ));
@@ -209,7 +238,13 @@ impl<T: Record> Row for RecordRow<T> {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        self.0.bytes == other.0.bytes
+        let bytes = |row: &Self| {
+            let mut bytes = Vec::new();
+            row.encode(&mut bytes);
+            bytes
+        };
+        // A record with a NaN does not equal itself.
+        self.0.digest == other.0.digest && (**self == **other || bytes(self) == bytes(other))
     }
 }
 

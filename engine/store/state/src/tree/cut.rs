@@ -40,7 +40,7 @@ impl<T: Keyed> Tree<T> {
             );
             self.trim_root();
         }
-        self.versions.count_write(bytes - self.live_bytes());
+        self.versions.count_write(bytes - self.live_bytes(), 0);
         Some((count, before))
     }
 }

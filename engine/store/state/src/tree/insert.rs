@@ -48,7 +48,8 @@ impl<T: Keyed> Tree<T> {
         };
         let came = Summary::of(&row);
         let placed = place(root, row, came, None, None);
-        self.versions.count_write(placed.gone.bytes);
+        self.versions
+            .count_write(placed.gone.bytes, placed.gone.stamp);
         if let Some(split) = placed.split {
             let left = root.clone();
             let summaries = [left.summary(), split.right.summary()];

@@ -82,7 +82,7 @@ impl<T: Keyed> Tree<T> {
         self.begin_write();
         let root = self.root.as_mut().expect("a row is there");
         let gone = replace(root, position, Summary::of(&row), row);
-        self.versions.count_write(gone.bytes);
+        self.versions.count_write(gone.bytes, gone.stamp);
     }
 }
 

@@ -20,7 +20,8 @@ impl<T: Keyed> Tree<T> {
         self.get(key)?;
         self.begin_write();
         let removed = take(self.root.as_mut()?, key, None, None);
-        self.versions.count_write(removed.heap_bytes() as u64);
+        self.versions
+            .count_write(removed.heap_bytes() as u64, removed.stamp());
         self.len -= 1;
         self.trim_root();
         Some(removed)

@@ -1,7 +1,7 @@
 //! Bounds the memory that views keep alive after the tree has changed.
 //!
 //! The first write after a view was opened notes the root as a version. Beyond the next version, a version holds
-//! at most the rows that left the tree between the two, a leaf for each write, and never more than its own size.
+//! at most the rows that it had and that left the tree between the two, a leaf for each write, and never more than its own size.
 //! So a write costs two additions, and opening or dropping a view costs nothing.
 
 use std::rc::{Rc, Weak};
@@ -36,6 +36,8 @@ struct Version<T> {
     root: Root<T>,
     rows: u64,
     bytes: u64,
+    /// The greatest stamp of its rows. It has no row with a greater one.
+    stamp: u64,
     before: Written,
 }
 
@@ -63,12 +65,14 @@ impl<T> Versions<T> {
         }
     }
 
-    /// Counts a write that replaced or removed rows of this size.
+    /// Counts a write that replaced or removed rows of this size, none of which had a stamp below `stamp`.
     #[inline]
-    pub(super) fn count_write(&mut self, removed_bytes: u64) {
+    pub(super) fn count_write(&mut self, removed_bytes: u64, stamp: u64) {
         let written = &mut self.written;
         written.writes = written.writes.wrapping_add(1);
-        written.removed_bytes = written.removed_bytes.wrapping_add(removed_bytes);
+        if self.noted.last().is_some_and(|it| stamp <= it.stamp) {
+            written.removed_bytes = written.removed_bytes.wrapping_add(removed_bytes);
+        }
     }
 
     /// Whether the next write frees rows from the graveyard.
@@ -129,6 +133,10 @@ impl<T: Keyed> Tree<T> {
             },
             rows: self.len as u64,
             bytes: self.live_bytes(),
+            // Never below that of an earlier version, so that the last one decides for all.
+            stamp: (self.root.iter().map(|root| root.summary().stamp))
+                .chain(self.versions.noted.last().map(|it| it.stamp))
+                .fold(0, u64::max),
             before: self.versions.written,
         };
         let noted = &mut self.versions.noted;

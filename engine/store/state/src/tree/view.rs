@@ -94,6 +94,21 @@ impl<T: Keyed> View<T> {
             .map_or(0, |root| fold.over(root, Some(prefix), end.as_deref()))
     }
 
+    /// A row with the greatest stamp of all; one walk from the root.
+    #[doc(hidden)]
+    pub fn greatest(&self) -> Option<&T> {
+        let mut link = self.root.as_ref()?;
+        loop {
+            match link {
+                Link::Leaf(leaf) => return leaf.rows.iter().max_by_key(|row| row.stamp()),
+                Link::Inner(inner) => {
+                    let children = inner.children.iter().zip(&inner.summaries);
+                    link = children.max_by_key(|(_, summary)| summary.stamp)?.0;
+                }
+            }
+        }
+    }
+
     /// How many keys start with `prefix`; a walk from the root, however many they are.
     pub fn count_prefix(&self, prefix: &[u8]) -> usize {
         if prefix.is_empty() {

@@ -174,14 +174,12 @@ impl ClusterRequests for Fake {
             _ => &inside.here,
         };
         let tables = state.fsm.store().tables();
-        let json = RecordQuery::decode(&question)
-            .expect("a question")
-            .answer(tables);
+        let question = curia_query::ShardQuery::decode(&question).expect("a question");
         Ok(Answer {
             index: Index(1),
             known_leader: true,
             last_contact_ms: 0,
-            body: AnswerBody::Document(Bytes::from(json.expect("short")).into()),
+            body: AnswerBody::Document(question.begin(tables).expect("short").into()),
         })
     }
 

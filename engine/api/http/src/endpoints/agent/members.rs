@@ -1,26 +1,31 @@
 //! `/v1/agent/members`: the servers and client agents, in the shape of Consul's gossip members.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use curia_acl::{Access, Resource};
 use curia_config::BootstrapMode;
-use curia_gateway::{Answer, AnswerBody, Gateway, ServerInfo, ServerRequests};
+use curia_gateway::{
+    Answer, AnswerBody, Gateway, ServerInfo, ServerRequests, auth::Principal,
+    json_stream::JsonStream,
+};
 use curia_membership::{
+    clients::ClientNode,
     operator::{ClusterState, Operation},
     wan::WanStatus,
 };
 use curia_query::{AgentQuery, NodeHealth, RecordQuery};
+use curia_runtime::pacing::slice_turn;
 use curia_state::records::catalog::{CONSUL_VERSION, SERF_HEALTH};
 use curia_syntax::filter::Filter;
+use futures_lite::stream;
 use serde::Serialize;
-use wire::{ClusterStatus, Member, PeerSet, QueryBody, ReadMode};
+use wire::{ClusterStatus, Member, NodeId, PeerSet, QueryBody, ReadMode};
 
-use super::info::document;
 use crate::{
     endpoints::raft::RAFT_PROTOCOL,
     handler::context::Context,
     request::{params::Freshness, reads},
-    response::json::Style,
 };
 
 /// Serf's numbers for the status of a member.
@@ -32,6 +37,9 @@ const FAILED: u8 = 4;
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often to check whether the scan for client agents has caught up with the catalog.
 const SCAN_POLL: Duration = Duration::from_millis(10);
+
+/// Client agents that are rendered between two yields.
+const SLICE_ROWS: usize = 256;
 
 /// An agent as Consul's gossip would show it.
 #[derive(Debug, Serialize)]
@@ -121,6 +129,21 @@ impl MemberRow {
         row
     }
 
+    /// Makes the row of one client agent that of another.
+    fn fill(&mut self, id: NodeId, node: &ClientNode) -> &Self {
+        self.name.clone_from(&node.name);
+        node.address
+            .trim_matches(['[', ']'])
+            .clone_into(&mut self.addr);
+        self.tags.insert("id", id.to_string());
+        self.status = if node.is_alive { ALIVE } else { FAILED };
+        self
+    }
+
+    fn matches(&self, filter: &Filter) -> bool {
+        filter.is_empty() || serde_json::to_value(self).is_ok_and(|row| filter.matches(&row))
+    }
+
     /// This agent, also before a cluster lists it and after its removal.
     pub(super) fn own(info: &ServerInfo, status: &ClusterStatus, peer_set: &PeerSet) -> Self {
         if info.is_client {
@@ -141,12 +164,14 @@ impl MemberRow {
 
 /// One row per node: the members, the servers that have left, and the clients. A member's health is that in the
 /// catalog, unless this server's own contact overrides it. With `wan`, the servers of all datacenters.
+///
+/// Also returns whether ACLs have hidden any.
 pub(super) async fn list<G: Gateway>(
     context: &Context<G>,
     wan: bool,
-    filter: &Filter,
-    style: Style,
-) -> Bytes {
+    filter: Filter,
+    principal: Principal,
+) -> (JsonStream, bool) {
     let info = &context.info;
     if !wan {
         await_pending_scan(&context.gateway).await;
@@ -186,23 +211,73 @@ pub(super) async fn list<G: Gateway>(
         let discovered = contacts.discovered.iter();
         rows.extend(discovered.map(|server| MemberRow::of(info, server, ALIVE)));
     }
-    for (id, node) in context.gateway.client_nodes().iter() {
-        let (id, status) = (id.to_string(), if node.is_alive { ALIVE } else { FAILED });
-        rows.push(MemberRow::client(
-            info,
-            &id,
-            &node.name,
-            &node.address,
-            status,
-        ));
-    }
+    let mut clients = context.gateway.client_nodes();
     if wan {
         widen_to_wan(context, &mut rows);
+        clients = Arc::default();
     }
-    rows.retain(|row| {
-        filter.is_empty() || serde_json::to_value(row).is_ok_and(|row| filter.matches(&row))
+    let sees_all = principal.may_read_all(Resource::Node);
+    let sees =
+        move |name: &str| sees_all || principal.may(Resource::Node, name.as_bytes(), Access::Read);
+    let mut template = MemberRow::client(info, "", "", "", ALIVE);
+    let mut is_filtered = rows
+        .iter()
+        .any(|row| !sees(&row.name) && row.matches(&filter));
+    for (at, (id, node)) in clients.iter().enumerate() {
+        if is_filtered || sees_all {
+            break;
+        }
+        if at % SLICE_ROWS == SLICE_ROWS - 1 {
+            slice_turn().await;
+        }
+        is_filtered = !sees(&node.name) && template.fill(id, node).matches(&filter);
+    }
+    let mut text = MemberText {
+        filter,
+        out: b"[".to_vec(),
+        has_rows: false,
+    };
+    rows.iter()
+        .filter(|row| sees(&row.name))
+        .for_each(|row| text.push(row));
+    // The list of a fleet is long, so its clients are rendered in slices as they are sent.
+    let slices = stream::unfold(Some((text, template, sees, None)), move |state| {
+        let clients = Arc::clone(&clients);
+        async move {
+            let (mut text, mut row, sees, mut last) = state?;
+            if last.is_some() {
+                slice_turn().await;
+            }
+            for (id, node) in clients.after(last).take(SLICE_ROWS) {
+                last = Some(id);
+                if sees(&node.name) {
+                    text.push(row.fill(id, node));
+                }
+            }
+            let goes_on = clients.after(last).next().is_some();
+            text.out.extend((!goes_on).then_some(b']'));
+            let piece = Bytes::from(mem::take(&mut text.out));
+            Some((Ok(piece), goes_on.then_some((text, row, sees, last))))
+        }
     });
-    document(&rows, style)
+    (JsonStream::made(slices), is_filtered)
+}
+
+/// The unsent text of the list.
+struct MemberText {
+    filter: Filter,
+    out: Vec<u8>,
+    has_rows: bool,
+}
+
+impl MemberText {
+    fn push(&mut self, row: &MemberRow) {
+        if row.matches(&self.filter) {
+            self.out
+                .extend(mem::replace(&mut self.has_rows, true).then_some(b','));
+            serde_json::to_writer(&mut self.out, row).expect("strings and numbers into memory");
+        }
+    }
 }
 
 /// Waits for one scan if the catalog's nodes have just changed, so that a client is listed when its join returns.

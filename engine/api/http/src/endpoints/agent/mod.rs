@@ -505,7 +505,7 @@ async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
 }
 
 /// The endpoints that describe this agent.
-async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
+async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     call.acquire(false)?;
     let context = call.context;
     let style = context.style(call.params.pretty);
@@ -540,7 +540,11 @@ async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
             let filter = Filter::parse(filter, &shapes::MEMBER)
                 .map_err(|error| HttpError::internal(error.to_string()))?;
             let wan = call.params.get("wan").is_some() && !call.params.denies("wan");
-            members::list(context, wan, &filter, style).await
+            let principal = call.principal().await?;
+            let (text, is_filtered) = members::list(context, wan, filter, principal.clone()).await;
+            call.acl_filtered
+                .set(Some(is_filtered && principal.reports_filtering()));
+            return Ok(Reply::json(call.content(text).await?));
         }
         "version" => info::version(&context.info, style),
         "host" => info::host(&context.info, style),

@@ -47,7 +47,7 @@ pub(super) fn server_fields(state: &ClusterState, server: &ServerState) -> Value
         .map_or(SILENCE_NS_MAX, |ms| ms.saturating_mul(1_000_000));
     let stable_since = SystemTime::UNIX_EPOCH
         + unix_time().saturating_sub(Duration::from_millis(server.stable_ms));
-    json!({
+    let mut fields = json!({
         "ID": server.node_id,
         "Name": server.name,
         "Address": server.address,
@@ -57,7 +57,11 @@ pub(super) fn server_fields(state: &ClusterState, server: &ServerState) -> Value
         "LastIndex": server.last_index,
         "Healthy": server.healthy,
         "StableSince": humantime::format_rfc3339_seconds(stable_since).to_string(),
-    })
+    });
+    if !server.no_vote_reason.is_empty() {
+        fields["NoVoteReason"] = server.no_vote_reason.clone().into();
+    }
+    fields
 }
 
 pub(super) fn node_status(server: &ServerState) -> &'static str {

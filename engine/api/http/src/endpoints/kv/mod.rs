@@ -127,7 +127,7 @@ async fn get<G: Gateway>(
     let many = params.keys || params.recurse;
     check_key(&key, many)?;
     let page = Page::parse(params, &key)?;
-    let mut principal = context.principal(parts, params).await?;
+    let mut principal = request.caller(params).await?;
     must_read(context, &principal, &key, many)?;
     let mut hides = many && !principal.may_read_prefix(&key);
     let prefix_length = key.len();
@@ -257,7 +257,7 @@ async fn watch<G: Gateway>(
 ) -> Outcome<G> {
     let (context, parts) = (request.context, request.parts);
     check_key(&prefix, true)?;
-    let principal = context.principal(parts, params).await?;
+    let principal = request.caller(params).await?;
     must_read(context, &principal, &prefix, true)?;
     let rights = context.rights(parts, params);
     watch::watch(

@@ -23,6 +23,7 @@ use curia_archive::{
     ConvertError, Target,
     container::{Configuration, Meta, Server},
 };
+use curia_budget::Budget;
 use curia_fsm::{Feature, restore::piecewise::RESTORED_INDEX_MAX};
 use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, auth::unix_time_ns, json_stream::JsonStream,
@@ -51,7 +52,7 @@ use crate::{
     },
 };
 
-/// Memory that a server needs for each byte of records, and below feature level 3 for each byte of keys too.
+/// Memory that a server below feature level 3 needs for each byte of rows.
 const MEMORY_PER_BYTE: u64 = 6;
 /// Memory that a key takes in the state beside its row, bytes.
 const KEY_OVERHEAD_BYTES: u64 = 64;
@@ -342,8 +343,15 @@ fn unpacked(
     target: Target,
 ) -> Result<Staged, HttpError> {
     let available_bytes = || curia_runtime::memory::available_bytes().min(memory_bytes_max);
-    let at_first = available_bytes();
-    let staged = spool.unpack(bytes_max, at_first / MEMORY_PER_BYTE, target);
+    // The budget leaves a quarter to the allocator, which the estimate of a state includes.
+    let budget = Budget::process();
+    let spare = |bytes: usize| {
+        (bytes / 3 * 4)
+            .saturating_sub(budget.pinned_bytes())
+            .max(bytes / 8) as u64
+    };
+    let at_first = available_bytes().min(budget.bytes().map_or(u64::MAX, spare));
+    let staged = spool.unpack(bytes_max, at_first, target);
     let staged = staged.map_err(|error| match error {
         ConvertError::Archive(error) => HttpError::internal(error.to_string()),
         ConvertError::NoMemory => no_memory(&format!("more than {at_first}"), at_first),
@@ -356,11 +364,10 @@ fn unpacked(
     }
     // Checked again: the size of the keys is known only now, and available memory may have changed.
     let keys_bytes = staged.bytes_left().iter().sum::<u64>() - staged.records_bytes;
-    let for_keys = match Feature::StagedRestore.is_on(target.feature_level) {
-        true => (keys_bytes + staged.keys * KEY_OVERHEAD_BYTES) * 3 / 2,
-        false => keys_bytes * MEMORY_PER_BYTE,
+    let needed = match Feature::StagedRestore.is_on(target.feature_level) {
+        true => keys_bytes + staged.keys * KEY_OVERHEAD_BYTES + staged.records_memory_bytes,
+        false => (keys_bytes + staged.records_bytes) * MEMORY_PER_BYTE,
     };
-    let needed = for_keys + staged.records_bytes * MEMORY_PER_BYTE;
     let available = available_bytes();
     match needed <= available {
         true => Ok(staged),

@@ -25,7 +25,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_archive::{ConvertError, GossipSessions, Target, container, container::Meta};
+use curia_archive::{ConvertError, GossipSessions, Held, Target, container, container::Meta};
+use curia_budget::{Budget, Kind};
+use curia_fsm::restore::piecewise::Rehearsal;
 use curia_io::large_files;
 use curia_runtime::{affinity, worker_thread::WorkerThread};
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -268,14 +270,14 @@ impl Spool {
     }
 
     /// Reads an archive to its end, and converts it into the rows of each shard. `unpacked_bytes_max` limits its
-    /// rows, and `records_bytes_max` the converted records, which are held in memory.
+    /// rows. Its records are held in memory while they are converted and rehearsed, within `memory_bytes_max`.
     ///
     /// # Errors
     /// If the archive is invalid or too large, or on an I/O error.
     pub fn unpack(
         self,
         unpacked_bytes_max: u64,
-        records_bytes_max: u64,
+        memory_bytes_max: u64,
         target: Target,
     ) -> Result<Staged, ConvertError> {
         let packed = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
@@ -291,15 +293,25 @@ impl Spool {
             keys += 1;
             spools[usize::from(shard_of(key, target.shards).0)].take(row)
         };
-        let converted = curia_archive::convert_for(state, each_key, records_bytes_max, target)?;
-        let mut records = converted.records.staged;
-        let records_bytes = records.len() as u64;
+        let mut charge = Budget::process().charge(Kind::SecondCopy, 0);
+        let mut may_hold = |bytes: u64| {
+            charge.follow(bytes as usize);
+            bytes <= memory_bytes_max
+        };
+        let mut records = self.place.nameless()?;
+        let within = |held: Held| may_hold(held.memory_bytes);
+        let converted = curia_archive::convert_for(state, each_key, &mut records, within, target)?;
+        let mut records = rewound(records)?;
+        let records_memory_bytes = rehearse(&mut records, may_hold)?;
+        let (records_bytes, mut records) = (records.bytes, Some(records));
         let mut shards = Vec::new();
         for spool in spools {
+            let (keys_bytes, keys) = (spool.bytes, rewound(spool.file)?);
             // The records go to the first shard.
-            let records = std::mem::take(&mut records);
-            let bytes = records.len() as u64 + spool.bytes;
-            let rows = io::Cursor::new(records).chain(rewound(spool.file)?);
+            let (rows, bytes): (Box<dyn Read + Send>, _) = match records.take() {
+                Some(records) => (Box::new(records.chain(keys)), records_bytes + keys_bytes),
+                None => (Box::new(keys), keys_bytes),
+            };
             shards.push(rows.take(bytes));
         }
         let logins =
@@ -307,12 +319,32 @@ impl Spool {
         Ok(Staged {
             last_index: converted.last_index.max(target.index_for_shard(meta.index)),
             meta,
-            notes: [converted.records.notes, logins].concat(),
+            notes: [converted.notes, logins].concat(),
             sessions: converted.sessions,
             records_bytes,
+            records_memory_bytes,
             keys,
             shards,
         })
+    }
+}
+
+/// Loads converted records into a state of their own, and rewinds their file. Returns the memory of that state.
+fn rehearse(
+    records: &mut SpoolFile,
+    mut may_hold: impl FnMut(u64) -> bool,
+) -> Result<u64, ConvertError> {
+    let (mut rehearsal, mut bytes) = (Rehearsal::default(), 0);
+    loop {
+        let piece = read_on(records)?;
+        if piece.is_empty() {
+            records.file.rewind()?;
+            return Ok(bytes);
+        }
+        bytes = rehearsal.load(&piece).map_err(curia_archive::conflict)?;
+        if !may_hold(bytes) {
+            return Err(ConvertError::NoMemory);
+        }
     }
 }
 
@@ -352,10 +384,12 @@ pub struct Staged {
     pub last_index: u64,
     /// Length of its converted records.
     pub records_bytes: u64,
+    /// The memory that they take in the state.
+    pub records_memory_bytes: u64,
     /// Number of its keys.
     pub keys: u64,
     /// The converted rows of each shard.
-    shards: Vec<io::Take<io::Chain<io::Cursor<Vec<u8>>, SpoolFile>>>,
+    shards: Vec<io::Take<Box<dyn Read + Send>>>,
 }
 
 impl Staged {

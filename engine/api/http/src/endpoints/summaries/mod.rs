@@ -1,7 +1,8 @@
 //! `/v1/internal/ui/services` and `nodes`: the catalog with its health, in the form that Consul's web UI reads.
 //!
-//! Both are made from the [inventory](InventoryQuery), a slice at a time, on the executor that serves the request.
-//! Its rows are filtered by the token before anything is counted, so no figure includes a hidden instance or check.
+//! No figure may include a hidden instance or check. A token that may read all nodes sees a service wholly or not at
+//! all, and one that may read all services a node, so these get rows of a shared view. For other tokens the
+//! [inventory](InventoryQuery) is filtered and then counted, a slice at a time, on the executor that serves the request.
 
 mod nodes;
 mod services;
@@ -10,9 +11,8 @@ use curia_acl::{Access, Resource};
 use curia_gateway::{
     AnswerBody, Gateway, auth::Principal, json_elements::Elements, json_stream::JsonStream,
 };
-use curia_query::catalog::{FailingCheck, Health, InventoryQuery, InventoryRow};
+use curia_query::catalog::{InventoryQuery, InventoryRow};
 use http::StatusCode;
-use serde::Serialize;
 use serde_json::value::RawValue;
 use wire::{Failure, FailureKind, QueryBody};
 
@@ -32,11 +32,25 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ));
     }
     let is_brief = call.params.get("brief").is_some() && !call.params.denies("brief");
-    let query = match rest == "services" || is_brief {
-        true => InventoryQuery::Brief,
-        false => InventoryQuery::Full,
+    let mut asked = ReadOptions::parse(&call.params)?;
+    let view = match rest {
+        "services" => Some((
+            InventoryQuery::ServiceSummaries { is_brief },
+            Resource::Node,
+        )),
+        _ => is_brief.then_some((InventoryQuery::NodeSummaries, Resource::Service)),
     };
-    let asked = ReadOptions::parse(&call.params)?;
+    if let Some((query, counted)) = view
+        && call.principal().await?.may_read_all(counted)
+    {
+        let (meta, mut text) = read(&call, asked, query).await?;
+        if select(&mut call, &mut text, counted).await? {
+            let reply = Reply::json(call.content(text).await?);
+            return Ok(reply.meta(meta).level(asked.mode()));
+        }
+        asked = asked.at_once();
+    }
+    let query = view.map_or(InventoryQuery::Full, |_| InventoryQuery::Brief);
     let (meta, mut inventory) = read(&call, asked, query).await?;
     call.listing(&mut inventory).await?;
     // The token may have changed during a wait.
@@ -51,6 +65,36 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     Ok(reply.meta(meta).level(asked.mode()))
 }
 
+/// Removes the summaries that the caller may not read. False if it must count its own: its token has changed during a
+/// wait, or the rows are another server's text.
+async fn select<G: Gateway>(
+    call: &mut Call<'_, G>,
+    text: &mut JsonStream,
+    counted: Resource,
+) -> Result<bool, HttpError> {
+    let listing = call.listing(text).await?;
+    let principal = call.principal_now().await?;
+    let listed = match counted {
+        Resource::Node => Resource::Service,
+        _ => Resource::Node,
+    };
+    let is_filtered = match listing {
+        _ if !principal.may_read_all(counted) => return Ok(false),
+        _ if principal.may_read_all(listed) => false,
+        None => return Ok(false),
+        Some(listing) => listing.retain(|row| {
+            let name = if listed == Resource::Node {
+                row.node
+            } else {
+                row.service
+            };
+            principal.may(listed, name.as_bytes(), Access::Read)
+        }),
+    };
+    (call.acl_filtered).set(Some(is_filtered && principal.reports_filtering()));
+    Ok(true)
+}
+
 async fn read<G: Gateway>(
     call: &Call<'_, G>,
     asked: ReadOptions,
@@ -59,7 +103,7 @@ async fn read<G: Gateway>(
     call.acquire(asked.waits())?;
     let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
     let answer = match reads::read(gateway, call.connection, asked, &body).await {
-        // A leader of release 0.3 does not know the query.
+        // A leader of an earlier release does not know the query.
         Err(error) if error.status == StatusCode::BAD_REQUEST => {
             reads::read(gateway, call.connection, asked.stale(), &body).await?
         }
@@ -124,49 +168,5 @@ impl Visible {
         };
         self.has_hidden_other |= !is_kept;
         is_kept
-    }
-}
-
-/// The instances and checks of a service or node.
-#[derive(Default)]
-struct Totals {
-    /// By the worst of their own checks and their node's.
-    instances: [u64; 3],
-    checks: Health,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ShownTotals<'a> {
-    instance_count: u64,
-    checks_passing: u64,
-    checks_warning: u64,
-    checks_critical: u64,
-    instances_passing: u64,
-    instances_warning: u64,
-    instances_critical: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failing_check: Option<&'a FailingCheck>,
-}
-
-impl Totals {
-    fn add_instance(&mut self, own: &Health, of_node: &Health) {
-        self.instances[own.worst().max(of_node.worst())] += 1;
-        self.checks.merge(own);
-    }
-
-    fn shown(&self) -> ShownTotals<'_> {
-        let ([passing, warning, critical], Health(checks, failing)) =
-            (self.instances, &self.checks);
-        ShownTotals {
-            instance_count: passing + warning + critical,
-            checks_passing: checks[0],
-            checks_warning: checks[1],
-            checks_critical: checks[2],
-            instances_passing: passing,
-            instances_warning: warning,
-            instances_critical: critical,
-            failing_check: failing.as_deref(),
-        }
     }
 }

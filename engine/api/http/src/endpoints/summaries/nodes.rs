@@ -5,10 +5,10 @@
 use std::{cell::Cell, rc::Rc};
 
 use curia_gateway::{Gateway, json_elements::Elements, json_stream::JsonStream};
-use curia_query::{catalog::Health, json};
+use curia_query::catalog::{Health, Totals};
 use futures_lite::stream;
 
-use super::{Row, Totals, Visible};
+use super::{Row, Visible};
 use crate::{error::HttpError, handler::call::Call};
 
 /// What is open in the text of the last node.
@@ -41,7 +41,7 @@ impl Writer {
                 out.pop();
                 if self.is_brief {
                     let mut totals = Totals::default();
-                    totals.checks.merge(&health);
+                    totals.add_node(&health);
                     self.open = Open::Totals(totals, health);
                 } else {
                     out.extend_from_slice(br#","Services":["#);
@@ -72,10 +72,7 @@ impl Writer {
     fn close(&self, out: &mut Vec<u8>) {
         match &self.open {
             Open::Nothing => {}
-            Open::Totals(totals, _) => {
-                out.push(b',');
-                out.extend_from_slice(&json(&totals.shown())[1..]);
-            }
+            Open::Totals(totals, _) => totals.close_object(out),
             Open::Services => out.extend_from_slice(br#"],"Checks":[]}"#),
             Open::Checks => out.extend_from_slice(b"]}"),
         }

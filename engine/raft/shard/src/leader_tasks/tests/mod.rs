@@ -6,9 +6,9 @@ use curia_fsm::{
     sessions::{SessionRequest, SessionVerb, get},
 };
 use curia_state::{
-    IndexRow, Store,
+    Store,
     records::{Node, RecordRow, Session},
-    schema::{Nodes, Tombstones},
+    schema::Nodes,
 };
 use proptest::prelude::*;
 use wire::{Index, Term};
@@ -104,9 +104,7 @@ impl Cluster {
             let Some(leader) = self.leader else { continue };
             let replica = &mut self.replicas[leader];
             let tables = replica.fsm.store().tables();
-            let due = replica
-                .leader_tasks
-                .due(self.now_ns, self.log.len() as u64, tables, || true);
+            let due = replica.leader_tasks.due(self.now_ns, tables, || true);
             for bytes in due {
                 self.commit(bytes, took_ms);
             }
@@ -228,7 +226,7 @@ fn the_lease_clock_stands_still_while_nothing_needs_it() {
     assert!(
         replica
             .leader_tasks
-            .due(cluster.now_ns, 1, tables, || true)
+            .due(cluster.now_ns, tables, || true)
             .is_empty()
     );
     assert_eq!(replica.leader_tasks.next_ns(), None);
@@ -259,7 +257,7 @@ fn what_one_tick_leaves_the_next_ends_at_once() {
         cluster.now_ns += 20 * MS;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables, || true) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, tables, || true) {
             cluster.commit(bytes, 0);
         }
         turns += usize::from(left(&cluster) < all);
@@ -291,7 +289,7 @@ fn what_one_move_does_not_begin_the_next_begins_at_once() {
         cluster.now_ns += 20 * MS;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables, || true) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, tables, || true) {
             cluster.commit(bytes, 0);
             assert!(moves == 0 || cluster.now_ns - last_ns <= 20 * MS);
             (moves, last_ns) = (moves + 1, cluster.now_ns);
@@ -332,7 +330,7 @@ fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
         cluster.now_ns += ns;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables, || true) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, tables, || true) {
             cluster.commit(bytes, 0);
         }
         let tables = cluster.replicas[0].fsm.store().tables();
@@ -355,42 +353,4 @@ fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
     }
     assert_eq!(left_after(&mut cluster, RESTORE_SILENCE_NS_MAX - 1), 4);
     assert_eq!(left_after(&mut cluster, 1), 0);
-}
-
-/// Consul: 15 minutes, in steps of 30 seconds.
-#[test]
-fn tombstones_are_reaped_through_the_log_when_they_are_old_and_not_before() {
-    let mut store = Store::new();
-    let mut txn = store.begin();
-    for number in 0..2 * REAPED_AT_ONCE_MAX as u64 {
-        let key = format!("{number:08}");
-        txn.put::<Tombstones>(IndexRow::new(key.as_bytes(), Index(number + 1)))
-            .unwrap();
-    }
-    txn.commit();
-    let mut fsm = Fsm::from_parts(store, Index(0), Term(0), 1);
-    let mut reaper = Reaper::default();
-    // All but the last hundred are there when the leader first looks.
-    let noted = 2 * REAPED_AT_ONCE_MAX as u64 - 100;
-    let (mut now_ns, mut reaps) = (1, 0);
-    let mut applied = noted;
-    while fsm.store().tables().tombstones.len() > 100 {
-        if let Some(reap) = reaper.due(now_ns, applied, fsm.store().tables()) {
-            assert!(now_ns > TOMBSTONE_TTL_NS, "reaped after {now_ns} ns");
-            let index = Index(fsm.applied().0.0 + 1);
-            let bytes = RecordOp::Tombstone(reap).encode();
-            fsm.apply_run(&[(index, Term(1), bytes)], &mut Vec::new())
-                .unwrap();
-            reaps += 1;
-        }
-        applied = noted + 100;
-        now_ns += TOMBSTONE_GRANULARITY_NS / 3;
-        assert!(now_ns < TOMBSTONE_TTL_NS + 3 * TOMBSTONE_GRANULARITY_NS);
-    }
-    assert_eq!(reaps, 2, "{REAPED_AT_ONCE_MAX} at once");
-    let left = fsm.store().tables().tombstones.view();
-    assert!(
-        left.get(b"00008191")
-            .is_some_and(|row| row.index() > Index(noted))
-    );
 }

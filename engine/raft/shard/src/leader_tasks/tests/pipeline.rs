@@ -154,9 +154,7 @@ impl Leader {
 
     fn propose(&mut self) {
         let Replica { fsm, leader_tasks } = &mut self.replica;
-        let due = leader_tasks.due(self.now_ns, fsm.applied().0.0, fsm.store().tables(), || {
-            true
-        });
+        let due = leader_tasks.due(self.now_ns, fsm.store().tables(), || true);
         let due = due.into_iter().map(|bytes| (bytes, About::Clock));
         self.on_its_way.extend(due);
     }

@@ -125,7 +125,7 @@ impl World {
         }
         let now_ns = self.clock_ns(self.leader);
         let Replica { fsm, leader_tasks } = &mut self.replicas[self.leader];
-        let due = leader_tasks.due(now_ns, fsm.applied().0.0, fsm.store().tables(), || true);
+        let due = leader_tasks.due(now_ns, fsm.store().tables(), || true);
         for bytes in due {
             self.propose(bytes, None);
         }

@@ -34,6 +34,7 @@ fn park(shard: &mut Shard, ticket: u64) {
         },
     };
     let waiter = Waiter {
+        client: Default::default(),
         ticket: Ticket(ticket),
         query,
         deadline_ns: u64::MAX,

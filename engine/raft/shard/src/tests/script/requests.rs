@@ -42,6 +42,10 @@ pub fn parse(words: &[&str]) -> (ShardId, Request) {
         ["get", key] => read(key, ReadMode::Default),
         ["get", key, "consistent"] => read(key, ReadMode::Consistent),
         ["get", key, "stale"] => read(key, ReadMode::Stale),
+        ["watch", key] => {
+            let query = get(key, ReadMode::Default, u64::MAX / 2, 60_000);
+            (shard_of(key), Request::Read(query))
+        }
         ["put", key, value] => kv(KvVerb::Set, key, value, ""),
         ["create", key, value] => kv(KvVerb::Cas, key, value, ""),
         ["lock", key, id] => kv(KvVerb::Lock, key, id, id),
@@ -87,6 +91,7 @@ impl Cluster {
         let ticket = Ticket(self.world.next_ticket);
         self.world.nodes[at].events.push(Event::Request {
             ticket,
+            client: Default::default(),
             shard,
             request,
         });

@@ -25,8 +25,7 @@ use wire::{Index, KvRowRef};
 
 use crate::{
     rules,
-    sessions::{self, shards::inbox},
-    system::LastHolder,
+    sessions::{self, delays, shards::inbox},
 };
 
 /// The locks and lock-delays of the state that a restore replaces.
@@ -63,31 +62,29 @@ impl Locks {
             lock_index: row.lock_index(),
             holder: Some(Rc::new(holder)),
         }));
-        let mut delays = tables.lock_delays.view().cursor();
-        while delays.scan(|delay| {
-            let row = tables.kvs.get(&delay.key);
+        delays::each_key(tables, |key| {
+            let row = tables.kvs.get(key);
             let is_free = row.is_none_or(|row| row.session().is_empty());
-            if is_free && sessions::is_delayed(tables, &delay.key) {
+            if is_free && sessions::is_delayed(tables, key) {
                 locks.push(Lock {
-                    key: delay.key.clone(),
+                    key: key.to_vec(),
                     lock_index: row.map_or(0, KvRow::lock_index),
                     holder: None,
                 });
             }
-            true
-        }) {}
+        });
         Self { locks, sessions }
     }
 
     /// Applies the rules to the restored state. Keys that change get `index`.
     pub(crate) fn protect(self, txn: &mut Txn<'_>, index: Index) {
-        let mut scratch = Vec::new();
+        let (mut scratch, mut delayer) = (Vec::new(), delays::Delayer::default());
         for lock in &self.locks {
             let restored = txn.get::<Kvs>(&lock.key).cloned();
             let keeps_holder =
                 (restored.as_ref()).is_some_and(|row| self.is_last_holder(txn, lock, row));
             if let Some(holder) = lock.holder.as_ref().filter(|_| !keeps_holder) {
-                sessions::delay_lock(txn, holder, &lock.key);
+                delayer.delay(txn, holder, &lock.key);
             }
             let Some(row) = restored else { continue };
             let wanted = KvRowRef {
@@ -117,13 +114,14 @@ impl Locks {
 
 /// Whether the holder that the archive names is the session for which the key has its lock-delay.
 pub(crate) fn lost_delayed_key(tables: &Tables, restored: &KvRow) -> bool {
-    let last = tables.system(LastHolder(restored.key()));
-    last.is_some_and(|id| sessions::is_same(id.as_bytes(), restored.session()))
+    let last = delays::last_holder(tables, restored.key());
+    last.is_some_and(|id| sessions::is_same(&id, restored.session()))
 }
 
 /// Switches to a restored state under these rules. The entry gets the index `to` instead of `from`.
 pub(crate) fn switch_state(txn: &mut Txn<'_>, restored: Store, from: Index, to: Index) {
-    let locks = Locks::of(txn.tables());
+    let (locks, indexes) = (Locks::of(txn.tables()), txn.tables().indexes.view());
     txn.switch_to(restored, from, to);
+    delays::keep_keys(txn, &indexes);
     locks.protect(txn, to);
 }

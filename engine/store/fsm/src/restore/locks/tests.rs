@@ -4,6 +4,7 @@ use curia_state::{Feature, schema::Sessions};
 use wire::KvVerb;
 
 use super::*;
+use crate::system::LastHolder;
 use crate::{
     Fsm, Outcome, level,
     records::RecordOp,

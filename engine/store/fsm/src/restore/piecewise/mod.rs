@@ -128,6 +128,34 @@ pub(crate) fn raise_max(live: &Tables) -> Option<u64> {
     })
 }
 
+/// Loads the records of an archive into a state of its own, to find conflicts such as duplicate names before a
+/// piece is proposed. An empty live state suffices, because a restore replaces all records.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Rehearsal {
+    staged: Store,
+    live: Tables,
+}
+
+impl Rehearsal {
+    /// Loads the next piece, and returns the memory of the state so far, bytes.
+    ///
+    /// # Errors
+    /// The conflict, with the name of the record.
+    pub fn load(&mut self, piece: &[u8]) -> Result<u64, String> {
+        let progress = Progress {
+            id: String::new(),
+            keeps_indexes: false,
+            index: 1,
+            pieces: 0,
+            rows: 0,
+            recheck_from: None,
+        };
+        load::piece(&mut self.staged, &self.live, &progress, piece)?;
+        Ok(self.staged.memory().live)
+    }
+}
+
 /// Longest id of a restore, bytes.
 const ID_BYTES_MAX: usize = 256;
 

@@ -15,7 +15,7 @@ use wire::{Index, KvRowRef};
 
 use super::{Cursor, Holder, Message};
 use crate::{
-    sessions::{found, keys_of, let_go, search},
+    sessions::{delays::Delayer, found, release, release_all, search},
     system::{KnownSession, SessionCursor, SystemRow},
 };
 
@@ -127,9 +127,11 @@ pub(super) fn take_page(
 /// Releases the keys of unknown holders. An archive may spell a holder in another case than its session does, and
 /// locks are looked up by the session's spelling.
 fn settle_locks(txn: &mut Txn<'_>, index: Index) {
+    let mut delayer = Delayer::default();
     for (row, holder) in locks(txn.tables()) {
         if known(txn.tables(), &holder.id).is_none() {
-            let_go(txn, index, &holder, &row);
+            release(txn, index, &holder, &row);
+            delayer.delay(txn, &holder, row.key());
         } else if row.session() != holder.id.as_bytes() {
             let respelled = KvRowRef {
                 session: holder.id.as_bytes(),
@@ -151,10 +153,7 @@ fn learn(txn: &mut Txn<'_>, index: Index, holder: &Holder) {
 
 fn end(txn: &mut Txn<'_>, index: Index, holder: Holder) {
     txn.remove_system(KnownSession(&holder.id));
-    let session = holder.into_session();
-    for row in keys_of(txn.tables(), &session) {
-        let_go(txn, index, &session, &row);
-    }
+    release_all(txn, index, &holder.into_session());
 }
 
 pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {

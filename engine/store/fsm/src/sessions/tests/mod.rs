@@ -13,6 +13,7 @@ use super::*;
 use crate::{Fsm, Outcome, records::RecordOp};
 
 mod level_2;
+mod level_7;
 
 const NODES: [&str; 2] = ["alpha", "Beta"];
 const CHECKS: [&str; 2] = ["serfHealth", "disk"];

@@ -1,31 +1,47 @@
-//! Remembers the latest changes of the catalog, and tells which rows of a result they may concern.
+//! The logs of changed rows, one for each subject that has a view.
 //!
-//! A result is ordered by *owner*, and a row depends on the records of its owner only. In the list of service names
-//! the owner is the name; in every other list it is the node.
+//! A result is ordered by *owner*, and a row depends on the records of its owner only. In a list of service names the
+//! owner is the name; in every other list it is the node. A change adds its owners to the logs of the subjects that it
+//! touches, and costs other subjects nothing.
+//!
+//! Invariant: after [`Logs::applied`], the log of a subject names every owner whose rows have changed.
 
-use std::{cell::OnceCell, cmp::Ordering, collections::VecDeque, rc::Rc};
-
-use curia_state::{
-    RecordRow, Tables,
-    index::{Arg, Key},
-    records::Record,
-    schema::{Change, RowChange, SERVICES_NODE},
+use std::{
+    cell::RefCell,
+    cmp::Ordering,
+    collections::VecDeque,
+    rc::{Rc, Weak},
 };
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::job::STEP_WORK;
+use ahash::AHashMap;
+use curia_budget::{Budget, Charge, Kind};
+use curia_fsm::catalog::services;
+use curia_state::{
+    Tables,
+    index::Arg,
+    records::Service,
+    schema::{CHECKS_NODE, Change, Checks},
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::{
-    CatalogQuery,
-    catalog::{About, Plan},
+    catalog::{
+        About, Elsewhere, InventoryQuery, Plan,
+        dependents::{Noted, services_on},
+        lookup::found,
+        subjects::keeps_names,
+    },
     shared::Row,
     subjects::rows_of,
     work,
 };
 
-/// Most changes of one table that are remembered. A result that is older is rendered again.
-pub(super) const CHANGES_MAX: usize = 4096;
-/// Most services of a changed node whose names are remembered. A node with more may concern any service.
-pub(super) const NODE_SERVICES_MAX: usize = 128;
+/// Changes that a log keeps at least.
+pub(super) const CHANGES_MIN: usize = 256;
+/// A log keeps one change for so many rows of its subject. After more, rendering all rows costs about the same.
+const ROWS_PER_CHANGE: usize = 4;
+/// The memory of a change in a log, with its share of the name, bytes.
+const CHANGE_BYTES: usize = 48;
 
 /// What the rows of a result belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +51,9 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    pub(super) fn of(query: &CatalogQuery) -> Self {
-        match query.about {
-            About::Services => Self::Name,
+    pub(super) fn of(plan: &Plan) -> Self {
+        match Scope::of(plan).0 {
+            Scope::Names | Scope::Instances | Scope::Summaries => Self::Name,
             _ => Self::Node,
         }
     }
@@ -65,176 +81,267 @@ impl Owner {
     }
 }
 
-/// The owner of a changed row.
-#[derive(Debug)]
-struct Changed {
-    number: u64,
-    owner: Rc<str>,
-    /// For a node: the digests of its services' names, as the first reader found them.
-    services: OnceCell<Vec<u64>>,
+/// The kind of a subject. The first four have a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    /// The instances of a service, their nodes, and the checks of both.
+    Service,
+    /// The same for its mesh endpoints.
+    Connect,
+    /// The checks of a service, and their nodes.
+    ChecksOfService,
+    /// A node, and all that is registered on it.
+    Node,
+    Nodes,
+    /// All checks and nodes.
+    Checks,
+    /// All nodes, instances and checks.
+    Everything,
+    /// The names and tags of services.
+    Names,
+    /// All instances and their nodes, by name.
+    Instances,
+    /// The same with the checks of both.
+    Summaries,
 }
 
-impl Changed {
-    /// Whether the node had no instance of a service at one time since this change. An instance that it had at
-    /// another time has a change of its own. No node is looked up after `work_end`.
-    fn lacks(&self, service: u64, tables: &Tables, work_end: u64) -> bool {
-        if self.services.get().is_none() && work::spent() >= work_end {
-            return false;
+impl Scope {
+    fn of(plan: &Plan) -> (Self, &str) {
+        let narrow = &plan.query.narrow;
+        match (plan.inventory, &plan.query.about) {
+            (Some(InventoryQuery::ServiceSummaries { .. }), _) => (Self::Summaries, ""),
+            (Some(_), _) => (Self::Everything, ""),
+            (_, About::Services) if narrow.filter.is_empty() && narrow.node_meta.is_empty() => {
+                (Self::Names, "")
+            }
+            (_, About::Services) => (Self::Instances, ""),
+            (_, About::Nodes) => (Self::Nodes, ""),
+            (_, About::Service(asked) | About::Health(asked)) => match asked.connect {
+                true => (Self::Connect, &asked.service),
+                false => (Self::Service, &asked.service),
+            },
+            (
+                _,
+                About::Node { node } | About::NodeServices { node } | About::ChecksOfNode { node },
+            ) => (Self::Node, node),
+            (_, About::ChecksOfService { service }) => (Self::ChecksOfService, service),
+            (_, About::ChecksInState { .. }) => (Self::Checks, ""),
         }
-        let services = self.services.get_or_init(|| {
-            let mut names = Vec::new();
-            let found = tables
-                .services
-                .find(&SERVICES_NODE, &[Arg::Text(&self.owner)], |it| {
-                    names.push(name_digest(&it.service));
-                    names.len() <= NODE_SERVICES_MAX
-                });
-            found.expect("the query fits the index");
-            work::visited(names.len());
-            names
-        });
-        services.len() <= NODE_SERVICES_MAX && !services.contains(&service)
+    }
+
+    /// The rows of its subject, if the tables tell them.
+    fn rows(self, tables: &Tables) -> usize {
+        match self {
+            Self::Service | Self::Connect | Self::ChecksOfService | Self::Node => 0,
+            Self::Nodes => tables.nodes.len(),
+            Self::Checks => tables.checks.len(),
+            Self::Everything => tables.nodes.len() + tables.services.len(),
+            Self::Names | Self::Instances | Self::Summaries => tables.services.len(),
+        }
+    }
+
+    /// Identifies a subject. Two subjects of one scope that collide share a log, which only adds changes to it.
+    fn key(self, name: &str) -> (u8, u64) {
+        let hash = |name: &str| xxh3_64_with_seed(name.as_bytes(), 0);
+        let is_lower = name
+            .bytes()
+            .all(|it| it.is_ascii() && !it.is_ascii_uppercase());
+        let lower = || String::from_iter(name.chars().flat_map(char::to_lowercase));
+        (
+            self as u8,
+            if is_lower { hash(name) } else { hash(&lower()) },
+        )
     }
 }
 
-fn name_digest(service: &str) -> u64 {
-    xxh3_64(Key::default().lower(service).as_bytes())
-}
+/// The latest changes of one subject, numbered from 1.
+#[derive(Debug)]
+pub(super) struct Log(RefCell<Latest>);
 
-/// The latest changes of one kind.
-#[derive(Debug, Default)]
-struct Log {
-    latest: VecDeque<Changed>,
+#[derive(Debug)]
+struct Latest {
+    owners: VecDeque<(u64, Rc<str>)>,
+    len_max: usize,
     /// The number of the newest change that was dropped.
     forgotten: u64,
+    charge: Charge,
 }
 
 impl Log {
-    fn add<T: Record>(
-        &mut self,
-        number: u64,
-        change: &RowChange<RecordRow<T>>,
-        owner: fn(&T) -> &str,
-    ) {
-        rows_of(change, |row| {
-            let is_known = |last: &Changed| last.number == number && *last.owner == *owner(row);
-            if self.latest.back().is_some_and(is_known) {
-                return;
-            }
-            if self.latest.len() == CHANGES_MAX {
-                self.forgotten = self.latest.pop_front().expect("it is full").number;
-            }
-            self.latest.push_back(Changed {
-                number,
-                owner: owner(row).into(),
-                services: OnceCell::new(),
-            });
-        });
-    }
-
-    /// The owners after the first `seen` changes; `None` if some are forgotten.
-    fn since(&self, seen: u64) -> Option<impl Iterator<Item = &Changed>> {
-        let unseen = (self.latest.iter().rev()).take_while(move |it| it.number > seen);
-        (self.forgotten <= seen).then_some(unseen)
-    }
-}
-
-/// The latest changes of the catalog, numbered from 1.
-#[derive(Debug, Default)]
-pub(super) struct ChangeLog {
-    nodes: Log,
-    services: Log,
-    checks: Log,
-    /// As `services`, by name.
-    instances: Log,
-    /// Those of `instances` that may add or remove a name or a tag.
-    names: Log,
-    count: u64,
-}
-
-impl ChangeLog {
-    /// Adds a change, if it is one of the catalog.
-    pub(super) fn add(&mut self, change: &Change) {
-        let number = self.count + 1;
-        match change {
-            Change::Nodes(change) => self.nodes.add(number, change, |it| &it.node),
-            Change::Checks(change) => self.checks.add(number, change, |it| &it.node),
-            Change::Services(change) => {
-                self.services.add(number, change, |it| &it.node);
-                self.instances.add(number, change, |it| &it.service);
-                if !crate::catalog::subjects::keeps_names(change) {
-                    self.names.add(number, change, |it| &it.service);
-                }
-            }
-            _ => return,
-        }
-        self.count = number;
-    }
-
     /// The number of changes so far.
     pub(super) fn count(&self) -> u64 {
-        self.count
+        self.0.borrow().owners.back().map_or(0, |last| last.0)
+    }
+
+    /// Makes it long enough for a subject with so many rows.
+    pub(super) fn widen(&self, rows: usize) {
+        let len_max = &mut self.0.borrow_mut().len_max;
+        *len_max = (*len_max).max(rows / ROWS_PER_CHANGE);
     }
 
     /// Whether any change after the first `seen` is forgotten.
     pub(super) fn has_passed(&self, seen: u64) -> bool {
-        let logs = [&self.nodes, &self.services, &self.checks];
-        logs.iter().any(|log| log.forgotten > seen)
+        self.0.borrow().forgotten > seen
     }
 
-    /// The owners whose rows in a result may have changed after the first `seen` changes, in order. `None` if they
-    /// are unknown, or if finding their rows would cost more than `rows_max` rows.
-    pub(super) fn owners(
-        &self,
-        plan: &Plan,
-        seen: u64,
-        rows_max: usize,
-        tables: &Tables,
-    ) -> Option<Vec<Rc<str>>> {
-        let query @ CatalogQuery { about, narrow } = &plan.query;
-        let (logs, only): (&[&Log], _) = match about {
-            _ if plan.inventory.is_some() => (&[&self.nodes, &self.services, &self.checks], None),
-            About::Services if narrow.filter.is_empty() && narrow.node_meta.is_empty() => {
-                (&[&self.names], None)
+    /// The owners of the changes after the first `seen`, in order; `None` if they are unknown.
+    pub(super) fn owners(&self, seen: u64, kind: Owner) -> Option<Vec<Rc<str>>> {
+        if self.has_passed(seen) {
+            return None;
+        }
+        let latest = self.0.borrow();
+        let unseen = latest.owners.iter().rev().take_while(|it| it.0 > seen);
+        let mut owners = Vec::from_iter(unseen.map(|it| Rc::clone(&it.1)));
+        work::visited(owners.len() / 8);
+        owners.sort_unstable_by(|a, b| kind.compare(a, b));
+        owners.dedup_by(|a, b| kind.compare(a, b).is_eq());
+        // No index has the empty name.
+        (owners.first().is_none_or(|it| !it.is_empty())).then_some(owners)
+    }
+
+    fn add(&self, owner: &str) {
+        let number = self.count() + 1;
+        let latest = &mut *self.0.borrow_mut();
+        match latest.owners.back_mut() {
+            Some(last) if *last.1 == *owner => last.0 = number,
+            _ => latest.owners.push_back((number, owner.into())),
+        }
+        if latest.owners.len() > latest.len_max {
+            latest.forgotten = latest.owners.pop_front().map_or(0, |it| it.0);
+        }
+        latest.charge.follow(latest.owners.len() * CHANGE_BYTES);
+    }
+}
+
+/// The logs of one shard. The views of a subject own its log.
+#[derive(Debug, Default)]
+pub(super) struct Logs {
+    by_subject: AHashMap<(u8, u64), Weak<Log>>,
+    /// A bit for each scope that may have a log.
+    scopes: u16,
+    /// The rows of the current run whose subjects only the state tells.
+    elsewhere: Elsewhere,
+}
+
+impl Logs {
+    /// The log of a plan's subject.
+    pub(super) fn of(&mut self, plan: &Plan, tables: &Tables, budget: &Budget) -> Rc<Log> {
+        let (scope, name) = Scope::of(plan);
+        let key = scope.key(name);
+        let log = self.by_subject.get(&key).and_then(Weak::upgrade);
+        let log = log.unwrap_or_else(|| {
+            let log = Rc::new(Log(RefCell::new(Latest {
+                owners: VecDeque::new(),
+                len_max: CHANGES_MIN,
+                forgotten: 0,
+                charge: budget.charge(Kind::Views, 0),
+            })));
+            if self.by_subject.len() == self.by_subject.capacity() {
+                self.by_subject.retain(|_, it| it.strong_count() > 0);
+                let live = self.by_subject.len();
+                self.by_subject.reserve(live);
             }
-            About::Services if self.nodes.since(seen)?.next().is_some() => return None,
-            About::Services => (&[&self.instances], None),
-            About::Nodes => (&[&self.nodes], None),
-            About::Service(_) => (&[&self.nodes, &self.services], None),
-            About::Health(_) => (&[&self.nodes, &self.services, &self.checks], None),
-            About::Node { node } | About::NodeServices { node } => (&[&self.services], Some(node)),
-            About::ChecksOfNode { node } => (&[&self.nodes, &self.checks], Some(node)),
-            About::ChecksOfService { .. } | About::ChecksInState { .. } => {
-                (&[&self.nodes, &self.checks], None)
-            }
-        };
-        let (kind, mut owners) = (Owner::of(query), Vec::<Rc<str>>::new());
-        // In a large catalog, most changes are on nodes without an instance of the service.
-        let service = match about {
-            About::Service(asked) | About::Health(asked) if !asked.connect && seen < self.count => {
-                Some(name_digest(&asked.service))
-            }
-            _ => None,
-        };
-        let work_end = work::spent() + STEP_WORK;
-        for log in logs {
-            let service = service.filter(|_| !std::ptr::eq(*log, &self.services));
-            for (at, changed @ Changed { owner, .. }) in log.since(seen)?.enumerate() {
-                work::visited(usize::from(at % 4 == 0));
-                if only.is_some_and(|only| kind.compare(only, owner).is_ne())
-                    || service.is_some_and(|it| changed.lacks(it, tables, work_end))
-                {
-                    continue;
-                }
-                if let Err(place) = owners.binary_search_by(|it| kind.compare(it, owner)) {
-                    // No index has the empty name.
-                    if owners.len() == rows_max || owner.is_empty() {
-                        return None;
+            self.by_subject.insert(key, Rc::downgrade(&log));
+            self.scopes |= 1 << key.0;
+            log
+        });
+        log.widen(scope.rows(tables));
+        log
+    }
+
+    fn has(&self, scope: Scope) -> bool {
+        self.scopes & 1 << scope as u8 != 0
+    }
+
+    fn mark(&self, scope: Scope, name: &str, owner: &str) {
+        if self.has(scope)
+            && let Some(log) = self
+                .by_subject
+                .get(&scope.key(name))
+                .and_then(Weak::upgrade)
+        {
+            log.add(owner);
+        }
+    }
+
+    /// Marks the subjects that show an instance with its health.
+    fn mark_health(&self, service: &Service) {
+        self.mark(Scope::Service, &service.service, &service.node);
+        self.mark(Scope::Summaries, "", &service.service);
+        if self.has(Scope::Connect) {
+            self.mark(Scope::Connect, &service.connect_name(), &service.node);
+        }
+    }
+
+    fn mark_node(&self, node: &str) {
+        self.mark(Scope::Node, node, node);
+        self.mark(Scope::Everything, "", node);
+    }
+
+    /// Adds a change, if it is one of the catalog.
+    #[inline]
+    pub(super) fn changed(&mut self, change: &Change) {
+        let is_catalog = matches!(
+            change,
+            Change::Nodes(_) | Change::Services(_) | Change::Checks(_)
+        );
+        if is_catalog && self.scopes != 0 {
+            self.add(change);
+        }
+    }
+
+    fn add(&mut self, change: &Change) {
+        match change {
+            Change::Nodes(change) => rows_of(change, |it| {
+                self.mark_node(&it.node);
+                self.mark(Scope::Nodes, "", &it.node);
+                self.mark(Scope::Checks, "", &it.node);
+            }),
+            Change::Checks(change) => rows_of(change, |it| {
+                self.mark_node(&it.node);
+                self.mark(Scope::Checks, "", &it.node);
+                self.mark(Scope::ChecksOfService, &it.service_name, &it.node);
+            }),
+            Change::Services(change) => {
+                return rows_of(change, |it| {
+                    self.mark_node(&it.node);
+                    self.mark_health(it);
+                    self.mark(Scope::Instances, "", &it.service);
+                    if !keeps_names(change) {
+                        self.mark(Scope::Names, "", &it.service);
                     }
-                    owners.insert(place, Rc::clone(owner));
+                });
+            }
+            _ => return,
+        }
+        self.elsewhere.note(change);
+    }
+
+    /// Marks the subjects that include the changed nodes and checks. `tables` is the state after the run.
+    pub(super) fn applied(&mut self, tables: &Tables) {
+        for (node, noted) in self.elsewhere.take() {
+            match noted {
+                Noted::Node => {
+                    for service in services_on(tables, &node) {
+                        self.mark_health(&service);
+                        self.mark(Scope::Instances, "", &service.service);
+                    }
+                    if self.has(Scope::ChecksOfService) {
+                        let query = [Arg::Text(&node)];
+                        for check in found::<Checks, _, _>(tables, &CHECKS_NODE, &query) {
+                            self.mark(Scope::ChecksOfService, &check.service_name, &node);
+                        }
+                    }
                 }
+                Noted::Check(id) if id.is_empty() => {
+                    (services_on(tables, &node).iter()).for_each(|it| self.mark_health(it));
+                }
+                Noted::Check(id) => {
+                    let service = services::get(tables, &node, &id);
+                    service.into_iter().for_each(|it| self.mark_health(it));
+                }
+                Noted::Service => {}
             }
         }
-        Some(owners)
     }
 }

@@ -4,6 +4,7 @@
 
 use std::{collections::VecDeque, ops::Range, rc::Rc, vec};
 
+use curia_budget::Budget;
 use curia_state::Tables;
 
 use super::changes::Owner;
@@ -15,7 +16,7 @@ use crate::{
         select::Narrowed,
     },
     list::Slices,
-    shared::{Memory, RowsBuilder, SharedRows},
+    shared::{RowsBuilder, SharedRows},
     work,
 };
 
@@ -51,14 +52,14 @@ impl Job {
         plan: &Plan,
         owners: Option<Vec<Rc<str>>>,
         tables: &Tables,
-        memory: &Memory,
+        budget: &Budget,
     ) -> Option<Self> {
         let narrowed = plan.narrowed(Order::default(), Some(Layout::default()))?;
         let about = plan.query.about.clone();
         Some(Self {
             list: (owners.is_none()).then(|| about.list(tables, Rc::clone(&narrowed), None)),
-            owner: Owner::of(&plan.query),
-            builder: RowsBuilder::counted(about.brackets(), memory),
+            owner: Owner::of(plan),
+            builder: RowsBuilder::counted(about.brackets(), budget),
             owners: owners.unwrap_or_default().into_iter(),
             edits: Vec::new(),
             runs: None,

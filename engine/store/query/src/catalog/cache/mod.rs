@@ -1,16 +1,17 @@
-//! Caches the rendered rows of catalog queries, health queries and prepared queries.
+//! Keeps the *views* of the catalog: the rendered rows of a query, with the log of its subject's changes.
 //!
-//! The cache replaces only the rendering. The shard checks the read mode and computes the index for each
-//! request, and ACLs filter the rows afterwards, so an entry does not depend on who asks.
+//! A view replaces only the rendering. The shard checks the read mode and computes the index for each request, and
+//! ACLs filter the rows afterwards, so a view does not depend on who asks.
 //!
-//! A write only appends to a [log](changes); it does no work per entry. A read applies the changes since the entry
-//! was last used ([`job`]). Consul's index of a result plays no part in this.
+//! A write only appends to the [logs](changes) of the subjects that it touches. A read renders the rows that have
+//! changed since the view was last used ([`job`]). Consul's index of a result plays no part in this. Views draw on the
+//! memory budget, which is their only limit.
 //!
-//! Invariant: a result from the cache has the same rows as one rendered from the current state. For this, every
-//! applied change must reach [`CatalogCache::changed`], and a replaced state [`CatalogCache::replaced`].
+//! Invariant: a result from a view has the same rows as one rendered from the current state. For this, every applied
+//! change must reach [`CatalogCache::changed`], the end of its run [`CatalogCache::applied`], and a replaced state
+//! [`CatalogCache::replaced`].
 
 mod changes;
-mod entries;
 mod job;
 mod reader;
 mod rendering;
@@ -19,13 +20,14 @@ mod tests;
 
 use std::{
     cell::{Cell, RefCell},
-    rc::Rc,
+    collections::BTreeMap,
+    rc::{Rc, Weak},
 };
 
 use bytes::Bytes;
-use changes::ChangeLog;
+use changes::{Log, Logs, Owner};
+use curia_budget::{Budget, Kind, Lru};
 use curia_state::{Tables, schema::Change};
-use entries::{Entries, Entry};
 use job::{Job, Rendered};
 use reader::Found;
 pub(crate) use reader::Reader;
@@ -34,22 +36,55 @@ use rendering::{Rendering, Slot};
 use super::{InventoryQuery, plan::Plan};
 use crate::{
     Document, PreparedQueryRead, RecordQuery, ShardQuery, TooLong, list::Made, prepared,
-    shared::Memory, wan::WanQuery,
+    wan::WanQuery,
 };
 
-/// Most changed owners for which a short list is updated; rendering it again costs less. For a longer list the
-/// limit is its number of rows.
-const UPDATE_OWNERS_MAX: usize = 64;
-/// The cache may take this fraction of the server's memory limit.
-const MEMORY_DIVISOR: u64 = 32;
+/// A view that nobody has read for this long is dropped, ns. The longest blocking query is shorter.
+const IDLE_NS_MAX: u64 = 15 * 60 * 1_000_000_000;
+/// The memory of a view beside its rows, its query and its changes, bytes.
+const VIEW_BYTES: usize = 512;
 
-/// The cached results of one shard.
-#[derive(Debug, Default)]
+/// The views of one shard.
+#[derive(Debug)]
 pub struct CatalogCache {
-    entries: Rc<RefCell<Entries>>,
-    changes: ChangeLog,
+    views: Rc<RefCell<Views>>,
+    logs: RefCell<Logs>,
     stats: Cell<CacheStats>,
-    memory: Memory,
+    first_trim_ns: Option<u64>,
+}
+
+/// The views, by encoded query. No query is in both maps.
+#[derive(Debug)]
+struct Views {
+    complete: Lru<Bytes, View>,
+    /// Owned by their readers, so that they release the state when those have all gone.
+    in_progress: BTreeMap<Bytes, Weak<RefCell<Rendering>>>,
+    /// The time from the first [`CatalogCache::trim`] to the last, ns.
+    now_ns: u64,
+}
+
+#[derive(Debug)]
+struct View {
+    /// `None` if they did not fit into the budget. Readers then stream the result, until the log has passed.
+    rows: Option<Rendered>,
+    log: Rc<Log>,
+    /// The number of the log's changes that the rows include.
+    seen: u64,
+    used_ns: u64,
+}
+
+impl Views {
+    fn insert(&mut self, key: Bytes, rows: Option<Rendered>, log: Rc<Log>, seen: u64) {
+        log.widen(rows.as_ref().map_or(0, |it| it.visited));
+        let (used_ns, bytes) = (self.now_ns, VIEW_BYTES + key.len());
+        let view = View {
+            rows,
+            log,
+            seen,
+            used_ns,
+        };
+        self.complete.insert(key, view, bytes);
+    }
 }
 
 /// Counters and gauges of a [`CatalogCache`].
@@ -61,9 +96,9 @@ pub struct CacheStats {
     pub updates: u64,
     /// Reads that rendered the whole result.
     pub misses: u64,
-    /// Cached results.
+    /// Complete views.
     pub entries: usize,
-    /// Their memory, bytes.
+    /// The memory of all views, with the former versions that readers hold; bytes.
     pub bytes: usize,
 }
 
@@ -75,40 +110,72 @@ enum Outcome {
     Miss,
 }
 
+impl Default for CatalogCache {
+    fn default() -> Self {
+        Self::new(&Budget::default())
+    }
+}
+
 impl CatalogCache {
-    /// Forgets all results, because the state was replaced.
-    pub fn replaced(&mut self) {
-        let bytes_max = self.entries.borrow().bytes_max();
-        self.entries = Rc::new(Entries::new(bytes_max).into());
+    /// A cache without views, which draws on `budget`.
+    pub fn new(budget: &Budget) -> Self {
+        Self {
+            views: Rc::new(RefCell::new(Views {
+                complete: Lru::new(budget, Kind::Views),
+                in_progress: BTreeMap::new(),
+                now_ns: 0,
+            })),
+            logs: RefCell::default(),
+            stats: Cell::default(),
+            first_trim_ns: None,
+        }
     }
 
-    /// Forgets all results, and takes its size from the server's memory limit.
-    pub fn size_for(&mut self, limit_bytes: u64) {
-        self.entries = Rc::new(Entries::new((limit_bytes / MEMORY_DIVISOR) as usize).into());
+    fn budget(&self) -> Budget {
+        self.views.borrow().complete.budget().clone()
+    }
+
+    /// Forgets all views, because the state was replaced.
+    pub fn replaced(&mut self) {
+        let stats = self.stats.get();
+        *self = Self::new(&self.budget());
+        self.stats.set(stats);
     }
 
     /// Notes applied changes.
     pub fn changed(&mut self, changes: &[Change]) {
         for change in changes {
-            self.changes.add(change);
+            self.logs.get_mut().changed(change);
             if curia_state::is_switch(change) {
                 self.replaced();
             }
         }
     }
 
-    /// [`CacheStats::bytes`], counted again from the results.
-    #[inline]
-    pub fn recount_bytes(&self) -> usize {
-        self.entries.borrow().recount_bytes()
+    /// Ends a run of changes. `tables` is the state after it.
+    pub fn applied(&mut self, tables: &Tables) {
+        self.logs.get_mut().applied(tables);
+    }
+
+    /// At intervals: drops the views that are idle, and those for which the budget no longer has room.
+    pub fn trim(&mut self, now_ns: u64) {
+        let views = &mut *self.views.borrow_mut();
+        // Views from before the first call count as used at that call.
+        let now_ns = now_ns - *self.first_trim_ns.get_or_insert(now_ns);
+        views.now_ns = now_ns;
+        let is_idle = |(_, view): (&Bytes, &View)| view.used_ns + IDLE_NS_MAX <= now_ns;
+        while views.complete.oldest().is_some_and(is_idle) {
+            views.complete.pop();
+        }
+        views.complete.trim();
     }
 
     /// The counters since the start, and the current size.
     pub fn stats(&self) -> CacheStats {
-        let entries = self.entries.borrow();
+        let complete = &self.views.borrow().complete;
         CacheStats {
-            entries: entries.len(),
-            bytes: entries.bytes(),
+            entries: complete.len(),
+            bytes: complete.budget().used_bytes(Kind::Views),
             ..self.stats.get()
         }
     }
@@ -128,7 +195,8 @@ impl CatalogCache {
             ShardQuery::Wan(WanQuery::Execute(asked)) => {
                 Ok(prepared::outcome(tables, asked.0, &asked.1))
             }
-            ShardQuery::Inventory(query @ InventoryQuery::Brief) => Ok(query.plan()),
+            ShardQuery::Inventory(query) if query != InventoryQuery::Full => Ok(query.plan()),
+            ShardQuery::Endpoints(query) => Ok(query.plan()),
             other => return other.begin(tables),
         };
         let plan = match planned {
@@ -154,36 +222,28 @@ impl CatalogCache {
 
     /// The rows of a plan; `None` if they are to be streamed.
     fn rows(&self, key: &[u8], plan: &Plan, tables: &Tables) -> Option<(Found, Outcome)> {
-        let Some((key, entry)) = self.entries.borrow_mut().take(key) else {
-            // A copy, because the key may be part of a much longer frame.
-            return self.start(Bytes::copy_from_slice(key), plan, None, tables);
-        };
-        let owners = |seen, rows_max| self.changes.owners(plan, seen, rows_max, tables);
-        let (entry, found) = match entry {
-            Entry::Complete(old, seen) => match owners(seen, old.visited.max(UPDATE_OWNERS_MAX)) {
-                Some(owners) if owners.is_empty() => {
-                    let found = (Found::Complete(old.rows.clone()), Outcome::Hit);
-                    (Entry::Complete(old, self.changes.count()), Some(found))
+        let mut views = self.views.borrow_mut();
+        let now_ns = views.now_ns;
+        if let Some(view) = views.complete.get(key) {
+            view.used_ns = now_ns;
+            match &view.rows {
+                Some(it) if view.seen == view.log.count() => {
+                    return Some((Found::Complete(it.rows.clone()), Outcome::Hit));
                 }
-                owners => return self.start(key, plan, owners.map(|it| (old, it)), tables),
-            },
-            Entry::InProgress(ref rendering) => {
-                match rendering
-                    .upgrade()
-                    .and_then(|it| self.join(it, plan, tables))
-                {
-                    None => return self.start(key, plan, None, tables),
-                    joined => (entry, joined),
-                }
+                None if !view.log.has_passed(view.seen) => return None,
+                _ => {}
             }
-            // It may have become shorter by now.
-            Entry::TooLong(seen) if self.changes.has_passed(seen) => {
-                return self.start(key, plan, None, tables);
-            }
-            Entry::TooLong(_) => (entry, None),
-        };
-        self.entries.borrow_mut().put(key, entry);
-        found
+        }
+        let outdated = views.complete.remove(key);
+        let in_progress = views.in_progress.get(key).and_then(Weak::upgrade);
+        drop(views);
+        if let Some((key, view)) = outdated {
+            let owners = view.log.owners(view.seen, Owner::of(plan));
+            return self.start(key, plan, view.rows.zip(owners), tables);
+        }
+        let joined = in_progress.and_then(|it| self.join(it, plan, tables));
+        // A copy, because the key may be part of a much longer frame.
+        joined.or_else(|| self.start(Bytes::copy_from_slice(key), plan, None, tables))
     }
 
     /// Takes the first step of a job that renders a result, or updates the rows of some owners in an old version.
@@ -194,39 +254,42 @@ impl CatalogCache {
         update: Option<(Rendered, Vec<Rc<str>>)>,
         tables: &Tables,
     ) -> Option<(Found, Outcome)> {
-        let (old, owners) = update.unzip();
-        let mut job = Job::new(plan, owners, tables, &self.memory)?;
-        let (mut entries, seen) = (self.entries.borrow_mut(), self.changes.count());
+        let ((old, owners), budget) = (update.unzip(), self.budget());
+        let mut job = Job::new(plan, owners, tables, &budget)?;
         let result = job.step(tables, old.as_ref());
         let outcome = match (&old, &result) {
             (Some(old), Some(new)) if old.rows.is(&new.rows) => Outcome::Hit,
             (Some(_), _) => Outcome::Update,
-            (None, _) => {
-                // Otherwise the results for names that have come and gone would fill the cache.
-                entries.evict_outdated(&self.changes);
-                Outcome::Miss
-            }
+            (None, _) => Outcome::Miss,
         };
+        let log = || self.logs.borrow_mut().of(plan, tables, &budget);
         if let Some(result) = result {
-            let found = Found::Complete(result.rows.clone());
-            entries.put(key, Entry::Complete(result, seen));
+            let (found, mut views) = (
+                Found::Complete(result.rows.clone()),
+                self.views.borrow_mut(),
+            );
+            // Any rendering of this query is of an earlier state.
+            views.in_progress.remove(&key);
+            // Anyone can ask for countless names that do not exist, and each costs only a lookup.
+            if result.visited > 0 || Owner::of(plan) == Owner::Name {
+                let log = log();
+                let seen = log.count();
+                views.insert(key, Some(result), log, seen);
+            }
             return Some((found, outcome));
         }
+        let (slot, log) = (Slot::default(), log());
         job.count_bytes();
-        if self.memory.bytes() > entries.rows_bytes_max() {
-            return None;
-        }
-        let slot = Slot::default();
         let rendering = Rc::new(RefCell::new(Rendering {
             key: key.clone(),
             old,
             jobs: [(job, tables.frozen(), Rc::clone(&slot))].into(),
-            seen,
-            entries: Rc::downgrade(&self.entries),
-            memory: self.memory.clone(),
-            rows_bytes_max: entries.rows_bytes_max(),
+            seen: log.count(),
+            log,
+            views: Rc::downgrade(&self.views),
+            budget,
         }));
-        entries.put(key, Entry::InProgress(Rc::downgrade(&rendering)));
+        (self.views.borrow_mut().in_progress).insert(key, Rc::downgrade(&rendering));
         Some((Found::InProgress(rendering, slot), outcome))
     }
 
@@ -238,14 +301,14 @@ impl CatalogCache {
         tables: &Tables,
     ) -> Option<(Found, Outcome)> {
         let mut rendering = shared.borrow_mut();
-        let owners = (self.changes).owners(plan, rendering.seen, usize::MAX, tables)?;
+        let owners = rendering.log.owners(rendering.seen, Owner::of(plan))?;
         let (mut slot, mut outcome) = (Rc::clone(&rendering.jobs.back()?.2), Outcome::Hit);
         if !owners.is_empty() {
-            let job = Job::new(plan, Some(owners), tables, &self.memory)?;
+            let job = Job::new(plan, Some(owners), tables, &rendering.budget)?;
             (slot, outcome) = (Slot::default(), Outcome::Update);
             (rendering.jobs).push_back((job, tables.frozen(), Rc::clone(&slot)));
         }
-        rendering.seen = self.changes.count();
+        rendering.seen = rendering.log.count();
         drop(rendering);
         Some((Found::InProgress(shared, slot), outcome))
     }

@@ -48,7 +48,11 @@ impl Reader {
             let reader = Self(Box::new(reading), Rc::new(tables.frozen()));
             return Document::new(Bytes::new(), Some(Source::Pending(reader)));
         };
-        match reading.plan.prepared.is_none() && listing.text_bytes() <= COPIED_BYTES_MAX {
+        // These have no ACL filter for their text.
+        let needs_rows = reading.plan.prepared.is_some()
+            || reading.plan.is_endpoints
+            || reading.plan.inventory.is_some();
+        match !needs_rows && listing.text_bytes() <= COPIED_BYTES_MAX {
             true => Document::new(listing.into_text(), None),
             false => listing.into(),
         }

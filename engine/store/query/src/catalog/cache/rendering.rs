@@ -2,7 +2,9 @@
 //!
 //! Whichever reader is polled takes the next step. A reader that arrives after a further change queues a job that
 //! updates the version before it, so a result that changes faster than it is rendered is still rendered only once.
-//! If the rows outgrow their limits, each reader streams its list alone.
+//!
+//! A rendering evicts other views as it grows. The largest may go beyond the share of views, as far as the whole
+//! budget has room, and is then not kept. One that does not fit is given up, and each reader streams its list alone.
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -11,13 +13,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_budget::{Budget, Kind};
 use curia_state::Tables;
 
 use super::{
-    entries::{Entries, Entry},
+    Views,
+    changes::Log,
     job::{Job, Rendered},
 };
-use crate::shared::{Memory, RESULT_BYTES_MAX, SharedRows};
+use crate::shared::SharedRows;
 
 /// Receives the rows of a job.
 pub(super) type Slot = Rc<OnceCell<SharedRows>>;
@@ -29,12 +33,12 @@ pub(super) struct Rendering {
     pub(super) old: Option<Rendered>,
     /// Each with the state that it reads. Empty once all are complete or given up.
     pub(super) jobs: VecDeque<(Job, Tables, Slot)>,
-    /// The number of changes that the last job includes.
+    pub(super) log: Rc<Log>,
+    /// The number of the log's changes that the last job includes.
     pub(super) seen: u64,
     /// Where the result goes, unless the state was replaced meanwhile.
-    pub(super) entries: Weak<RefCell<Entries>>,
-    pub(super) memory: Memory,
-    pub(super) rows_bytes_max: usize,
+    pub(super) views: Weak<RefCell<Views>>,
+    pub(super) budget: Budget,
 }
 
 impl Rendering {
@@ -44,7 +48,9 @@ impl Rendering {
         let Some((job, tables, slot)) = this.jobs.front_mut() else {
             return false;
         };
-        let entry = match job.step(tables, this.old.as_ref()) {
+        let views = this.views.upgrade();
+        // `None` if nothing is to be remembered.
+        let rows = match job.step(tables, this.old.as_ref()) {
             Some(result) => {
                 slot.get_or_init(|| result.rows.clone());
                 this.jobs.pop_front();
@@ -52,24 +58,44 @@ impl Rendering {
                     this.old = Some(result);
                     return true;
                 }
-                Some(Entry::Complete(result, this.seen))
+                Some(Some(result))
             }
-            None if job.count_bytes() > RESULT_BYTES_MAX => Some(Entry::TooLong(this.seen)),
-            None if this.memory.bytes() > this.rows_bytes_max => None,
-            None => return true,
+            None => {
+                let (bytes, budget) = (job.count_bytes(), &this.budget);
+                views.iter().for_each(|it| it.borrow_mut().complete.trim());
+                let used = budget.used_bytes(Kind::Views);
+                let is_largest = 2 * bytes >= used;
+                let fits = |all| used + budget.pinned_bytes() <= all;
+                if budget.has_room(Kind::Views) || is_largest && budget.bytes().is_none_or(fits) {
+                    return true;
+                }
+                is_largest.then_some(None)
+            }
         };
         this.jobs.clear();
         this.old = None;
-        if let Some(entries) = this.entries.upgrade() {
-            let mut entries = entries.borrow_mut();
-            // Any other entry is from a later state.
-            let other = entries.take(&this.key).filter(|(_, entry)| {
-                !matches!(entry, Entry::InProgress(it) if it.as_ptr() == Rc::as_ptr(shared))
-            });
-            if let Some(entry) = other.map(|(_, other)| other).or(entry) {
-                entries.put(this.key.clone(), entry);
+        if let Some(views) = views {
+            let mut views = views.borrow_mut();
+            // Any other is of a later state.
+            let is_own = |it: &Weak<_>| it.as_ptr() == Rc::as_ptr(shared);
+            if views.in_progress.get(&this.key).is_some_and(is_own) {
+                views.in_progress.remove(&this.key);
+                if let Some(rows) = rows {
+                    views.insert(this.key.clone(), rows, Rc::clone(&this.log), this.seen);
+                }
             }
         }
         true
+    }
+}
+
+impl Drop for Rendering {
+    fn drop(&mut self) {
+        if let Some(views) = self.views.upgrade() {
+            let in_progress = &mut views.borrow_mut().in_progress;
+            if (in_progress.get(&self.key)).is_some_and(|it| it.strong_count() == 0) {
+                in_progress.remove(&self.key);
+            }
+        }
     }
 }

@@ -13,12 +13,7 @@ use curia_state::{
 use proptest::prelude::*;
 use wire::{Index, Term};
 
-use super::{
-    changes::{CHANGES_MAX, NODE_SERVICES_MAX},
-    entries::{CACHE_BYTES_MAX, CACHE_ENTRIES_MAX},
-    job::STEP_WORK,
-    *,
-};
+use super::{changes::CHANGES_MIN, job::STEP_WORK, *};
 use crate::{
     CatalogQuery,
     catalog::tests::{
@@ -26,9 +21,9 @@ use crate::{
         properties::{command, questions},
         service, with_check, with_service,
     },
-    catalog::{About, InventoryRow, address_filter, inventory::EXCERPT_BYTES_MAX},
+    catalog::{About, EndpointsQuery, InventoryRow, address_filter, inventory::EXCERPT_BYTES_MAX},
     prepared::{Definition, Execution},
-    shared::{Listing, RESULT_BYTES_MAX},
+    shared::Listing,
     work,
 };
 
@@ -58,6 +53,7 @@ impl Cached {
         self.fsm
             .apply_run_watched(&run, &mut Vec::new(), Some(&mut changed))
             .unwrap();
+        self.cache.applied(self.fsm.store().tables());
     }
 
     fn register(&mut self, request: RegisterRequest) {
@@ -167,8 +163,10 @@ proptest! {
     #[test]
     fn cached_results_are_the_uncached_ones(
         steps in prop::collection::vec((varied_command(), any::<u64>(), any::<u64>()), 1..40),
+        budget_bytes in prop::sample::select(&[usize::MAX, 64 << 10, 2 << 10][..]),
     ) {
         let mut cached = Cached::new();
+        cached.cache = CatalogCache::new(&Budget::new(budget_bytes));
         let questions = all_questions();
         let mut readers = Vec::new();
         for (op, reads, finishes) in steps {
@@ -185,25 +183,46 @@ proptest! {
     }
 
     #[test]
-    fn the_cached_inventory_is_the_uncached_one(
-        steps in prop::collection::vec((varied_command(), any::<bool>()), 1..40),
+    fn the_views_for_summaries_and_dns_are_the_uncached_results(
+        steps in prop::collection::vec((varied_command(), any::<u8>()), 1..40),
     ) {
         let mut cached = Cached::new();
         for (op, reads) in steps {
             cached.apply(&op);
-            if reads {
-                let uncached = InventoryQuery::Brief.begin(cached.fsm.store().tables());
-                prop_assert!(inventory(&cached) == uncached.unwrap().whole());
+            for (_, encoded) in internal_queries().iter().enumerate().filter(|(at, _)| reads >> at & 1 == 1) {
+                let uncached = ShardQuery::decode(encoded).unwrap().begin(cached.fsm.store().tables());
+                prop_assert!(read_encoded(&cached, encoded) == uncached.unwrap().whole(), "{:?}", encoded);
             }
         }
     }
 }
 
+/// The queries with views that only servers send.
+fn internal_queries() -> Vec<Bytes> {
+    let summaries = [true, false].map(|is_brief| InventoryQuery::ServiceSummaries { is_brief });
+    let inventories = [InventoryQuery::Brief, InventoryQuery::NodeSummaries];
+    let service = || "web".to_owned();
+    let endpoints = [true, false].map(|connect| {
+        EndpointsQuery {
+            service: service(),
+            connect,
+        }
+        .encode()
+    });
+    let lists = summaries.into_iter().chain(inventories);
+    lists.map(InventoryQuery::encode).chain(endpoints).collect()
+}
+
+fn read_encoded(cached: &Cached, encoded: &[u8]) -> Vec<u8> {
+    let (query, tables) = (
+        ShardQuery::decode(encoded).unwrap(),
+        cached.fsm.store().tables(),
+    );
+    cached.cache.begin(encoded, query, tables).unwrap().whole()
+}
+
 fn inventory(cached: &Cached) -> Vec<u8> {
-    let (encoded, tables) = (InventoryQuery::Brief.encode(), cached.fsm.store().tables());
-    let query = ShardQuery::decode(&encoded).unwrap();
-    let document = cached.cache.begin(&encoded, query, tables);
-    document.unwrap().whole()
+    read_encoded(cached, &InventoryQuery::Brief.encode())
 }
 
 #[test]
@@ -271,7 +290,8 @@ fn no_step_of_any_query_grows_with_the_catalog() {
     let all: Vec<_> = questions
         .map(|it| it.encode())
         .chain([execution(0, 0)])
-        .chain([InventoryQuery::Brief, InventoryQuery::Full].map(InventoryQuery::encode))
+        .chain([InventoryQuery::Full.encode()])
+        .chain(internal_queries())
         .collect();
     for output_bytes in 1..3 {
         (0..50).for_each(|number| cached.register(instance(number, "web", output_bytes)));
@@ -408,6 +428,7 @@ fn a_moved_node_changes_the_order_by_distance() {
         txn.put_record::<Coordinates, _>(place).unwrap();
         cache.changed(txn.changes());
         txn.commit();
+        cache.applied(store.tables());
         texts.push(begin(&cache, &question, store.tables()).whole());
         assert_eq!(texts.last(), Some(&question.answer(store.tables())));
     }
@@ -422,7 +443,7 @@ fn only_the_names_that_may_have_changed_are_rendered() {
         cached.register(with_service(node("long"), name, name, &[&long]));
     }
     assert_eq!(cached.read(&names), "miss");
-    for number in 0..=CHANGES_MAX {
+    for number in 0..=CHANGES_MIN {
         let mut request = instance(0, "web", number);
         request.service.as_mut().unwrap().port = number as u64;
         cached.register(request);
@@ -439,108 +460,100 @@ fn only_the_names_that_may_have_changed_are_rendered() {
 }
 
 #[test]
-fn a_result_is_rendered_again_beyond_the_limits_of_an_update() {
-    let after = |requests: &mut dyn Iterator<Item = RegisterRequest>| {
-        let mut cached = Cached::web(1, 0);
-        cached.read(&health());
-        requests.for_each(|request| cached.register(request));
-        cached.read(&health())
-    };
+fn a_view_is_rendered_again_once_its_log_has_passed() {
     for (over, outcome) in [(0, "update"), (1, "miss")] {
-        let mut changes = (0..CHANGES_MAX + over).map(|n| instance(0, "web", n + 1));
-        assert_eq!(after(&mut changes), outcome);
-        let mut nodes = (0..UPDATE_OWNERS_MAX + over).map(|n| instance(n, "web", 1));
-        assert_eq!(after(&mut nodes), outcome);
+        let mut cached = Cached::web(2, 0);
+        cached.read(&health());
+        // The request's service and check are in one run, and count as one change.
+        (0..CHANGES_MIN + over).for_each(|n| cached.register(instance(n % 2, "web", n + 1)));
+        assert_eq!(cached.read(&health()), outcome);
     }
 }
 
-const LONG_OUTPUT_BYTES: usize = 256 * 1024 - 2048;
+#[test]
+fn other_services_and_missing_names_cost_a_view_nothing() {
+    let mut cached = Cached::web(3, 0);
+    cached.read(&health());
+    for number in 0..2 * CHANGES_MIN {
+        cached.register(instance(number % 5, "db", number + 1));
+        cached.read(&ask(About::Health(service(&format!("gone-{number}")))));
+    }
+    assert_eq!(cached.cache.stats().entries, 1);
+    assert_eq!(work_of(|| cached.begin(&health())), 0);
+}
 
 #[test]
-fn a_result_beyond_result_bytes_max_is_streamed() {
-    let fitting = RESULT_BYTES_MAX / (256 * 1024);
-    let mut cached = Cached::web(fitting, LONG_OUTPUT_BYTES);
-    let first = address_of(cached.begin(&health()));
-    assert_eq!(address_of(cached.begin(&health())), first);
-    (fitting..fitting + 3).for_each(|n| cached.register(instance(n, "web", LONG_OUTPUT_BYTES)));
-    cached.cache.replaced();
+fn a_filtered_list_of_names_and_a_summary_follow_the_changed_services() {
+    let mut cached = Cached::new();
+    (0..400).for_each(|n| cached.register(instance(n, &format!("s{}", n % 40), 0)));
+    let mut filtered = ask(About::Services);
+    filtered.narrow.filter = "Address != nowhere".into();
+    let summaries = InventoryQuery::ServiceSummaries { is_brief: true };
+    for (round, encoded) in [RecordQuery::Catalog(filtered).encode(), summaries.encode()]
+        .iter()
+        .enumerate()
+    {
+        let whole = work_of(|| read_encoded(&cached, encoded));
+        let mut moved = instance(7, "s7", round + 1);
+        moved.address = format!("10.0.0.{}", round + 7);
+        cached.register(moved);
+        let update = work_of(|| read_encoded(&cached, encoded));
+        assert!((1..whole / 10).contains(&update), "{update} of {whole}");
+    }
+}
+
+const OUTPUT_BYTES: usize = 10_000;
+
+/// The service `web` with about 100 KB of rows, under a budget of which views may take half.
+fn limited(budget_bytes: usize) -> (Cached, Budget) {
+    let (mut cached, budget) = (Cached::web(10, OUTPUT_BYTES), Budget::new(budget_bytes));
+    cached.cache = CatalogCache::new(&budget);
+    (cached, budget)
+}
+
+#[test]
+fn a_view_beyond_its_share_is_rendered_once_for_those_who_wait_together() {
+    let (cached, budget) = limited(16 * OUTPUT_BYTES);
+    let [first, second] = [(); 2].map(|()| cached.begin(&health()));
+    let first = listing(first).unwrap();
+    assert_eq!(address_of(second), first.row(0).text.as_ptr());
+    drop(first);
+    assert_eq!(
+        (cached.cache.stats().entries, budget.used_bytes(Kind::Views)),
+        (0, 0)
+    );
+}
+
+#[test]
+fn a_result_beyond_the_budget_is_streamed() {
+    let (cached, budget) = limited(6 * OUTPUT_BYTES);
     let [first, second] = [(); 2].map(|()| cached.begin(&health()));
     assert!(listing(first).is_none());
     assert!(second.whole() == cached.uncached(&health()));
-    assert_eq!(cached.cache.memory.bytes(), 0);
+    assert!(budget.used_bytes(Kind::Views) < OUTPUT_BYTES);
     // Later readers get the first slice at once.
     assert!(!cached.begin(&health()).text.is_empty());
 }
 
 #[test]
-fn long_results_are_streamed_while_readers_hold_rows_bytes_max() {
-    let cached = Cached::web(9, 0);
-    let begun = cached.begin(&health());
-    let mut held = crate::shared::RowsBuilder::counted(*b"[]", &cached.cache.memory);
-    held.push(crate::shared::Row {
-        node: "",
-        service: "",
-        text: &vec![0; 2 * CACHE_BYTES_MAX],
-    });
-    held.count_bytes();
-    assert_eq!(begun.whole(), cached.uncached(&health()));
-    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "miss"]);
-    drop(held);
-    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "hit"]);
-}
-
-#[test]
-fn the_least_recently_used_results_are_evicted_at_both_limits() {
+fn the_least_recently_used_view_is_evicted_and_an_idle_one_dropped() {
     let numbered = |number: usize| {
         let mut question = health();
         question.narrow.filter = format!("Service.Port != {}", number + 1);
         question
     };
-    let by_bytes = (Cached::web(16, LONG_OUTPUT_BYTES), CACHE_BYTES_MAX >> 22);
-    for (cached, fitting) in [(Cached::new(), CACHE_ENTRIES_MAX), by_bytes] {
-        (0..fitting).for_each(|number| drop(cached.begin(&numbered(number)).whole()));
-        assert_eq!(cached.read(&numbered(0)), "hit");
-        assert_eq!(cached.read(&numbered(fitting)), "miss");
-        let stats = cached.cache.stats();
-        assert!(stats.entries == fitting && stats.bytes <= CACHE_BYTES_MAX);
-        assert_eq!([0, 1].map(|n| cached.read(&numbered(n))), ["hit", "miss"]);
-    }
-}
+    let (mut cached, budget) = limited(80 * OUTPUT_BYTES);
+    let outcomes = [0, 1, 2, 0, 3, 0, 1].map(|n| cached.read(&numbered(n)));
+    assert_eq!(
+        outcomes,
+        ["miss", "miss", "miss", "hit", "miss", "hit", "miss"]
+    );
 
-#[test]
-fn a_new_result_replaces_one_that_the_change_log_has_passed() {
-    for (over, entries) in [(0, 2), (1, 1)] {
-        let mut cached = Cached::web(1, 0);
-        cached.read(&health());
-        (0..CHANGES_MAX + over).for_each(|n| cached.register(instance(0, "web", n + 1)));
-        cached.read(&ask(About::Health(service("db"))));
-        assert_eq!(cached.cache.stats().entries, entries);
-    }
-}
-
-#[test]
-fn nodes_without_the_service_do_not_count_towards_update_owners_max() {
-    let mut cached = Cached::web(1, 0);
-    for (output_bytes, outcome) in [(0, "miss"), (1, "update")] {
-        (1..=UPDATE_OWNERS_MAX + 1).for_each(|n| cached.register(instance(n, "db", output_bytes)));
-        assert_eq!(cached.read(&health()), outcome);
-    }
-    // The names of this node are not all remembered.
-    for number in 0..=NODE_SERVICES_MAX {
-        let name = format!("a{number}");
-        cached.register(with_service(node("n00000"), &name, &name, &[]));
-    }
-    cached.read(&health());
-    cached.register(instance(0, "web", 1));
-    assert_eq!(cached.read(&health()), "update");
-}
-
-#[test]
-fn the_size_follows_the_memory_limit_and_outlasts_a_restore() {
-    let mut cache = CatalogCache::default();
-    for (limit, size) in [(0, CACHE_BYTES_MAX), (16 << 30, 512 << 20)] {
-        cache.size_for(limit);
-        cache.replaced();
-        assert_eq!(cache.entries.borrow().bytes_max(), size);
-    }
+    cached.cache.trim(0);
+    let second_copy = budget.charge(Kind::SecondCopy, 65 * OUTPUT_BYTES);
+    cached.cache.trim(IDLE_NS_MAX - 1);
+    assert_eq!(cached.cache.stats().entries, 1);
+    drop(second_copy);
+    cached.cache.trim(IDLE_NS_MAX);
+    assert_eq!(budget.used_bytes(Kind::Views), 0);
 }

@@ -1,0 +1,124 @@
+//! The map behind every cache: it evicts the least recently used entries while its kind has no room.
+
+use std::{borrow::Borrow, collections::BTreeMap};
+
+use crate::{Budget, Charge, Kind};
+
+/// The nodes of both maps for one entry, beside its key and value, bytes.
+const ENTRY_BYTES: usize = 64;
+
+/// A map whose entries draw on a [`Budget`].
+#[derive(Debug)]
+pub struct Lru<K, V> {
+    entries: BTreeMap<K, Entry<V>>,
+    /// The keys, by the number of their last use.
+    by_use: BTreeMap<u64, K>,
+    uses: u64,
+    charge: Charge,
+}
+
+#[derive(Debug)]
+struct Entry<V> {
+    value: V,
+    last_use: u64,
+    bytes: usize,
+}
+
+impl<K: Ord + Clone, V> Lru<K, V> {
+    /// An empty map.
+    pub fn new(budget: &Budget, kind: Kind) -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+            uses: 0,
+            charge: budget.charge(kind, 0),
+        }
+    }
+
+    /// The budget that it draws on.
+    pub fn budget(&self) -> &Budget {
+        self.charge.budget()
+    }
+
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether it has no entries.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The entries, in the order of their keys.
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.entries.iter().map(|(key, entry)| (key, &entry.value))
+    }
+
+    /// The entry that is evicted next.
+    pub fn oldest(&self) -> Option<(&K, &V)> {
+        let key = self.by_use.values().next()?;
+        Some((key, &self.entries[key].value))
+    }
+
+    /// A value, which becomes the most recently used.
+    pub fn get<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        let entry = self.entries.get_mut(key)?;
+        if entry.last_use != self.uses {
+            let key = self.by_use.remove(&entry.last_use);
+            self.uses += 1;
+            entry.last_use = self.uses;
+            self.by_use.extend(key.map(|key| (self.uses, key)));
+        }
+        Some(&mut entry.value)
+    }
+
+    /// Inserts or replaces an entry, and [trims](Self::trim) the map. `heap_bytes` is what key and value hold that
+    /// has no charge of its own.
+    pub fn insert(&mut self, key: K, value: V, heap_bytes: usize) {
+        self.remove(&key);
+        let bytes = heap_bytes + ENTRY_BYTES + 2 * (2 * size_of::<K>() + size_of::<V>());
+        self.charge.set(self.charge.bytes() + bytes);
+        self.uses += 1;
+        self.by_use.insert(self.uses, key.clone());
+        let entry = Entry {
+            value,
+            last_use: self.uses,
+            bytes,
+        };
+        self.entries.insert(key, entry);
+        self.trim();
+    }
+
+    /// Removes an entry, and returns it with its key.
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
+    where
+        K: Borrow<Q>,
+    {
+        let (key, entry) = self.entries.remove_entry(key)?;
+        self.by_use.remove(&entry.last_use);
+        self.charge.set(self.charge.bytes() - entry.bytes);
+        Some((key, entry.value))
+    }
+
+    /// Removes the least recently used entry.
+    pub fn pop(&mut self) -> Option<(K, V)> {
+        let (_, key) = self.by_use.pop_first()?;
+        self.remove(&key)
+    }
+
+    /// Evicts entries until its kind has room. Call it at intervals too: other kinds may have grown.
+    pub fn trim(&mut self) {
+        while !self.charge.has_room() && self.pop().is_some() {}
+    }
+
+    /// Removes all entries.
+    pub fn clear(&mut self) {
+        self.entries.clear();
+        self.by_use.clear();
+        self.charge.set(0);
+    }
+}

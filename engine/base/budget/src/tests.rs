@@ -1,0 +1,70 @@
+//! Tests of the budget's rules and of the map.
+
+use super::*;
+
+const KIB: usize = 1024;
+
+#[test]
+fn a_kind_takes_its_share_and_exceeds_it_by_one_charge() {
+    let budget = Budget::new(1024 * KIB);
+    let charges: Vec<_> =
+        std::iter::from_fn(|| budget.try_charge(Kind::Requests, 100 * KIB)).collect();
+    assert_eq!(charges.len(), 3);
+    assert_eq!(budget.room_bytes(Kind::Requests), -44 * KIB as isize);
+    assert_eq!(budget.room_bytes(Kind::Responses), 256 * KIB as isize);
+    drop(charges);
+    assert_eq!(budget.used_bytes(Kind::Requests), 0);
+}
+
+#[test]
+fn caches_yield_to_other_kinds_and_every_kind_keeps_a_minimum() {
+    let budget = Budget::new(1024 * KIB);
+    let _views = budget.charge(Kind::Views, 512 * KIB);
+    let mut copy = budget.charge(Kind::SecondCopy, 600 * KIB);
+    assert_eq!(budget.room_bytes(Kind::Connections), 424 * KIB as isize);
+    assert_eq!(budget.room_bytes(Kind::Views), -88 * KIB as isize);
+    copy.set(2048 * KIB);
+    assert_eq!(budget.room_bytes(Kind::Connections), 64 * KIB as isize);
+    assert_eq!(budget.room_bytes(Kind::Views), -448 * KIB as isize);
+}
+
+#[test]
+fn a_buffer_counts_until_its_last_part_is_dropped() {
+    let budget = Budget::default();
+    let held = budget.hold(Kind::Responses, vec![7; HELD_BYTES_MIN].into());
+    let part = held.slice(..1);
+    drop(held);
+    assert_eq!(budget.used_bytes(Kind::Responses), HELD_BYTES_MIN);
+    assert_eq!(part, [7][..]);
+    drop(part);
+    assert_eq!((budget.pinned_bytes(), budget.bytes()), (0, None));
+}
+
+#[test]
+fn a_followed_figure_is_refused_only_when_it_grows_without_room() {
+    let budget = Budget::new(4 * STEP_BYTES);
+    let mut charge = budget.charge(Kind::Requests, 0);
+    assert!(charge.try_follow(STEP_BYTES - 1) && charge.bytes() == 0);
+    assert!(charge.try_follow(3 * STEP_BYTES));
+    assert!(!charge.try_follow(4 * STEP_BYTES));
+    assert!(charge.try_follow(2 * STEP_BYTES));
+    assert_eq!(budget.used_bytes(Kind::Requests), 2 * STEP_BYTES);
+}
+
+#[test]
+fn the_least_recently_used_entry_is_evicted() {
+    let budget = Budget::new(700 * KIB);
+    let mut map = Lru::new(&budget, Kind::Views);
+    for key in [1, 2, 3] {
+        map.insert(key, (), 100 * KIB);
+    }
+    assert!(map.get(&1).is_some());
+    map.insert(4, (), 100 * KIB);
+    assert_eq!(Vec::from_iter(map.iter().map(|it| *it.0)), [1, 3, 4]);
+
+    let _others = budget.charge(Kind::SecondCopy, 550 * KIB);
+    map.trim();
+    assert_eq!(map.oldest(), Some((&4, &())));
+    map.clear();
+    assert_eq!(budget.used_bytes(Kind::Views), 0);
+}

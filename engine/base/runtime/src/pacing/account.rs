@@ -1,0 +1,134 @@
+//! The account of a client, to which a paced task charges its time and what it sends.
+
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use curia_budget::ClientId;
+
+use super::{PACER, current};
+
+/// What one client has caused on one executor. Only that executor writes to it.
+#[derive(Debug, Default)]
+pub struct Account {
+    id: ClientId,
+    /// Its address, if it stands for all requests from there without a known token.
+    tokenless: Option<Option<IpAddr>>,
+    work_ns: AtomicU64,
+    bytes: AtomicU64,
+    watchers: AtomicU64,
+    /// The number of requests for each route that was used.
+    requests: Mutex<Vec<(&'static str, u64)>>,
+}
+
+/// The sums of an [`Account`] since it was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// The time of its tasks.
+    pub work_ns: u64,
+    /// The bytes of the bodies that it was sent.
+    pub bytes: u64,
+}
+
+/// Adds without an atomic read-modify-write.
+fn add(cell: &AtomicU64, more: u64) {
+    cell.store(cell.load(Relaxed) + more, Relaxed);
+}
+
+impl Account {
+    /// An empty account. One without a token has its address in `tokenless`.
+    pub fn new(id: ClientId, tokenless: Option<Option<IpAddr>>) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            tokenless,
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn id(&self) -> ClientId {
+        self.id
+    }
+
+    pub(super) fn charge(&self, took_ns: u64) {
+        add(&self.work_ns, took_ns);
+    }
+
+    /// Its sums.
+    pub fn totals(&self) -> Totals {
+        Totals {
+            work_ns: self.work_ns.load(Relaxed),
+            bytes: self.bytes.load(Relaxed),
+        }
+    }
+
+    /// The number of its blocking queries and watches.
+    pub fn watchers(&self) -> u64 {
+        self.watchers.load(Relaxed)
+    }
+
+    /// Reads or takes the counts of its requests, by route.
+    pub fn with_requests<T>(&self, act: impl FnOnce(&mut Vec<(&'static str, u64)>) -> T) -> T {
+        act(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Counts one blocking query or watch of the running task's client, until it is dropped.
+#[derive(Debug)]
+pub struct Watcher(Arc<Account>);
+
+impl Watcher {
+    /// `None` if the task has no account.
+    pub fn begin() -> Option<Self> {
+        let account = with_account(Arc::clone)?;
+        account.watchers.fetch_add(1, Relaxed);
+        Some(Self(account))
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.0.watchers.fetch_sub(1, Relaxed);
+    }
+}
+
+pub(super) fn with_account<T>(act: impl FnOnce(&Arc<Account>) -> T) -> Option<T> {
+    PACER.with(|pacer| pacer.account.borrow().as_ref().map(act))
+}
+
+/// Changes the account of the running task, if it is paced, and returns the former one. Tasks that it spawns inherit it.
+pub fn set_account(account: Option<Arc<Account>>) -> Option<Arc<Account>> {
+    current().and_then(|_| PACER.with(|pacer| pacer.account.replace(account)))
+}
+
+/// Changes the running task's account if it has no token, to that which `find` gives for its address.
+pub fn identify(find: impl FnOnce(Option<IpAddr>) -> Arc<Account>) {
+    if let Some(address) = with_account(|account| account.tokenless).flatten() {
+        set_account(Some(find(address)));
+    }
+}
+
+/// The client for which the running task works.
+pub fn client() -> ClientId {
+    with_account(|account| account.id).unwrap_or_default()
+}
+
+/// Counts a request of the running task's client.
+pub fn count_request(route: &'static str) {
+    with_account(|account| {
+        account.with_requests(|counts| {
+            match counts.iter_mut().find(|it| std::ptr::eq(it.0, route)) {
+                Some((_, count)) => *count += 1,
+                None => counts.push((route, 1)),
+            }
+        });
+    });
+}
+
+/// Counts bytes that are sent to the running task's client.
+pub fn count_sent(bytes: usize) {
+    with_account(|account| add(&account.bytes, bytes as u64));
+}

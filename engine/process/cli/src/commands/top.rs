@@ -1,0 +1,88 @@
+//! `curia operator top`: lists the clients that load the cluster most.
+
+use clap::Args;
+use curia_membership::survey::ClientLoad;
+use curia_runtime::monitor::line::escape_controls;
+use serde::Deserialize;
+
+use crate::{
+    client::{Client, flags::ClientFlags},
+    error::CliError,
+    format::{
+        go_json::none,
+        output::{Format, columns, indented, say},
+    },
+};
+
+/// Lists the clients that have loaded the servers most in the last minute.
+///
+///   curia operator top
+///   curia operator top -format=json
+///
+/// A client is a token at an address. Requests that come through a client agent have that agent's address.
+/// It needs operator:read, and acl:read to show accessors. No leader is needed.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct TopFlags {
+    #[command(flatten)]
+    format: Format,
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listing {
+    clients: Vec<ClientLoad>,
+    unreachable: Vec<String>,
+}
+
+pub(crate) fn run(flags: &TopFlags) -> Result<(), CliError> {
+    none(&flags.args)?;
+    let is_json = flags.format.json()?;
+    let getting = |why: String| CliError(format!("Error getting the heaviest clients: {why}"));
+    let body = Client::new(&flags.client)?
+        .get("/v1/operator/top", &[])
+        .and_then(|reply| reply.success())
+        .map_err(|CliError(why)| getting(why))?;
+    let listing: Listing = serde_json::from_slice(&body)
+        .map_err(|error| getting(format!("unexpected response from the server: {error}")))?;
+    if !listing.unreachable.is_empty() {
+        let names = escape_controls(&listing.unreachable.join(", "));
+        eprintln!(
+            "Warning: the clients of these servers are missing, because they did not answer or are older than 0.5: {names}"
+        );
+    }
+    match is_json {
+        true => say(indented(&String::from_utf8_lossy(&body), "    ")),
+        false => say(table(&listing.clients).trim_end()),
+    }
+}
+
+fn table(clients: &[ClientLoad]) -> String {
+    let heading = [
+        "Address",
+        "AccessorID",
+        "Work",
+        "Requests",
+        "Sent",
+        "Watchers",
+        "Route",
+    ];
+    let mut rows = vec![heading.map(String::from).to_vec()];
+    let text = |text: &str| escape_controls(if text.is_empty() { "-" } else { text });
+    rows.extend(clients.iter().map(|client| {
+        vec![
+            text(&client.address),
+            text(&client.accessor_id),
+            format!("{:.1} ms", client.work_ms),
+            client.requests.to_string(),
+            format!("{:.1} MB", client.sent_bytes as f64 / 1e6),
+            client.watchers.to_string(),
+            text(&client.route),
+        ]
+    }));
+    columns(&rows)
+}

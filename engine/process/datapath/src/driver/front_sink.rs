@@ -1,0 +1,86 @@
+//! Sends the pieces of a long answer to the executor that serves its client, within the memory budget.
+
+use std::{mem, rc::Rc, time::Duration};
+
+use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
+use curia_gateway::flow_control::Window;
+use curia_runtime::{reactor::let_others_run, sync::Semaphore, timer::sleep};
+use curia_shard::crossing::CallId;
+use wire::{Reply, ReplyBody};
+
+use crate::{
+    reply::forwarded::ReplySink,
+    transport::cross_core::{CoreChannels, CoreMessage},
+};
+
+/// The time between two pieces of an executor while the budget has no room. They cannot all wait for room: a listing
+/// across shards frees none of its pieces before it has one of each shard.
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// The way of one answer to its front.
+pub(super) struct FrontSink {
+    pub(super) channels: Rc<CoreChannels>,
+    /// Has one permit. Pieces queue for it while the budget has no room.
+    pub(super) queue: Rc<Semaphore>,
+    pub(super) front: u16,
+    pub(super) id: CallId,
+    pub(super) window: Window<(u16, CallId)>,
+}
+
+impl ReplySink for FrontSink {
+    fn is_wanted(&self) -> bool {
+        self.window.is_wanted()
+    }
+
+    async fn ready(&self, bytes: usize) -> bool {
+        self.window.ready().await;
+        let must_wait = || self.is_wanted() && !Budget::process().has_room(Kind::Forwarded);
+        if bytes >= HELD_BYTES_MIN && must_wait() {
+            let _first = self.queue.acquire_permit(1).await;
+            if must_wait() {
+                sleep(PAUSE).await;
+            }
+        }
+        self.is_wanted()
+    }
+
+    async fn reply(&self, mut reply: Reply) -> bool {
+        charge(&mut reply.body);
+        if !self.window.take().await {
+            return false;
+        }
+        let more = reply.more;
+        let piece = CoreMessage::Piece(self.channels.index(), self.id, Box::new(reply));
+        self.channels.send(self.front, piece);
+        if more {
+            let_others_run().await;
+        }
+        true
+    }
+}
+
+/// Counts a piece until its reader has dropped its last part.
+fn charge(body: &mut ReplyBody) {
+    let (bytes, last) = match body {
+        ReplyBody::Rows(rows) => (
+            rows.iter()
+                .map(|row| size_of_val(row) + row.key.len() + row.value.len())
+                .sum(),
+            rows.last_mut().map(|row| &mut row.key),
+        ),
+        ReplyBody::Keys(names) => (
+            names
+                .iter()
+                .map(|name| size_of_val(name) + name.len())
+                .sum(),
+            names.last_mut(),
+        ),
+        ReplyBody::Document(text) => (text.len(), Some(text)),
+        _ => return,
+    };
+    if let Some(last) = last.filter(|_| bytes >= HELD_BYTES_MIN) {
+        *last = Budget::process()
+            .charge(Kind::Forwarded, bytes)
+            .attach(mem::take(last));
+    }
+}

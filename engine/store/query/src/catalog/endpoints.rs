@@ -1,0 +1,84 @@
+//! The endpoints of a service: of each instance only what DNS records are made from.
+//!
+//! One view serves all record types and tags. A row has the fields of a health result by position, so one decoder
+//! reads both:
+//!
+//! ```text
+//!   [ [node, address, tagged addresses, meta], [address, tagged addresses, port, weights, tags], [[status], …] ]
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use curia_fsm::records::packed;
+use curia_state::{
+    RecordRow, locality,
+    records::{Check, Node, Service},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{About, CatalogQuery, Instances, Narrow, Plan};
+use crate::QueryFamily;
+
+/// A query for the endpoints of a service, which only servers send. A server of release 0.4 refuses it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointsQuery {
+    /// The service's name.
+    pub service: String,
+    /// Whether to return its mesh endpoints instead of its instances.
+    pub connect: bool,
+}
+
+impl EndpointsQuery {
+    /// The body of a record query.
+    pub fn encode(&self) -> Bytes {
+        QueryFamily::Endpoints.tagged(&packed(self))
+    }
+
+    /// The query with the same instances, index and subject.
+    pub fn health(&self) -> CatalogQuery {
+        CatalogQuery {
+            about: About::Health(Instances {
+                service: self.service.clone(),
+                connect: self.connect,
+                ..Instances::default()
+            }),
+            narrow: Narrow::default(),
+        }
+    }
+
+    pub(crate) fn plan(&self) -> Plan {
+        Plan {
+            is_endpoints: true,
+            ..Plan::plain(self.health())
+        }
+    }
+}
+
+/// Appends the row of an instance. Of its checks only the statuses other than `passing` count.
+pub(super) fn append(
+    node: &Node,
+    service: &Service,
+    checks: &[RecordRow<Check>],
+    out: &mut Vec<u8>,
+) {
+    let meta = node.meta.iter().filter(|(key, _)| !locality::is_key(key));
+    let statuses = checks.iter().map(|it| [&*it.status]);
+    let row = (
+        (
+            &node.node,
+            &node.address,
+            &node.tagged_addresses,
+            BTreeMap::from_iter(meta),
+        ),
+        (
+            &service.address,
+            &service.tagged_addresses,
+            service.port,
+            [service.weights.passing, service.weights.warning],
+            &service.tags,
+        ),
+        BTreeSet::from_iter(statuses.filter(|it| *it != ["passing"])),
+    );
+    serde_json::to_writer(out, &row).expect("plain data into memory");
+}

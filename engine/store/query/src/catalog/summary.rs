@@ -1,0 +1,270 @@
+//! The summaries of `/v1/internal/ui`: a service or a node with the counts of its instances and checks.
+//!
+//! For a token that may read all nodes, the summary of a service is a row of a view, which only changes of that
+//! service render again. Other tokens count the [inventory](super::inventory) with the same types.
+
+use std::{collections::BTreeSet, mem, rc::Rc};
+
+use curia_state::{
+    Tables,
+    index::Arg,
+    schema::{SERVICES_SERVICE, Services},
+};
+use serde::Serialize;
+
+use super::{FailingCheck, Health, instance::Instance, select::Narrowed};
+use crate::{
+    append, json,
+    list::{Rows, SLICE_ROWS, SLICE_WORK, Slices},
+    work,
+};
+
+/// The instances and checks of a service or node.
+#[derive(Debug, Default)]
+pub struct Totals {
+    /// By the worst of their own checks and their node's.
+    instances: [u64; 3],
+    checks: Health,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownTotals<'a> {
+    instance_count: u64,
+    checks_passing: u64,
+    checks_warning: u64,
+    checks_critical: u64,
+    instances_passing: u64,
+    instances_warning: u64,
+    instances_critical: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_check: Option<&'a FailingCheck>,
+}
+
+impl Totals {
+    /// Adds the checks of a node.
+    pub fn add_node(&mut self, own: &Health) {
+        self.checks.merge(own);
+    }
+
+    /// Adds an instance with its own checks.
+    pub fn add_instance(&mut self, own: &Health, of_node: &Health) {
+        self.instances[own.worst().max(of_node.worst())] += 1;
+        self.checks.merge(own);
+    }
+
+    /// Adds other totals. Of equally bad checks, this one's is shown.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.checks.merge(&other.checks);
+        for (count, added) in self.instances.iter_mut().zip(other.instances) {
+            *count += added;
+        }
+    }
+
+    /// Appends its fields to a JSON object that lacks its closing brace, and closes it.
+    pub fn close_object(&self, out: &mut Vec<u8>) {
+        out.push(b',');
+        out.extend_from_slice(&json(&self.shown())[1..]);
+    }
+
+    fn shown(&self) -> ShownTotals<'_> {
+        let ([passing, warning, critical], Health(checks, failing)) =
+            (self.instances, &self.checks);
+        ShownTotals {
+            instance_count: passing + warning + critical,
+            checks_passing: checks[0],
+            checks_warning: checks[1],
+            checks_critical: checks[2],
+            instances_passing: passing,
+            instances_warning: warning,
+            instances_critical: critical,
+            failing_check: failing.as_deref(),
+        }
+    }
+}
+
+/// The node of an instance.
+#[derive(Debug, Default)]
+pub struct SummaryNode {
+    /// Its name.
+    pub name: String,
+    /// Its datacenter.
+    pub datacenter: String,
+    /// Its own checks.
+    pub health: Health,
+}
+
+/// The summary of one service. Its instances are added in the order of their nodes.
+#[derive(Debug, Default)]
+pub struct ServiceSummary {
+    kind: String,
+    datacenter: String,
+    tags: BTreeSet<String>,
+    sources: BTreeSet<String>,
+    /// The node of each instance, as JSON strings with commas between them.
+    nodes: Vec<u8>,
+    last_node: Option<String>,
+    totals: Totals,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownService<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    kind: &'a str,
+    name: &'a str,
+    datacenter: &'a str,
+    tags: Option<&'a BTreeSet<String>>,
+    external_sources: Option<&'a BTreeSet<String>>,
+    #[serde(flatten)]
+    totals: ShownTotals<'a>,
+}
+
+impl ServiceSummary {
+    /// Takes an instance's kind, `external-source` and tags.
+    pub fn describe(&mut self, kind: &str, source: &str, tags: &[impl AsRef<str>]) {
+        let add = |set: &mut BTreeSet<String>, name: &str| {
+            if !set.contains(name) {
+                set.insert(name.to_owned());
+            }
+        };
+        kind.clone_into(&mut self.kind);
+        if !source.is_empty() {
+            add(&mut self.sources, source);
+        }
+        tags.iter().for_each(|it| add(&mut self.tags, it.as_ref()));
+    }
+
+    /// Counts an instance with its own checks. A brief summary does not name the nodes.
+    pub fn count(&mut self, health: &Health, node: &SummaryNode, is_brief: bool) {
+        // A node's checks count once, however many instances it has.
+        if self.last_node.as_ref() != Some(&node.name) {
+            self.last_node
+                .get_or_insert_default()
+                .clone_from(&node.name);
+            self.totals.add_node(&node.health);
+            self.datacenter.clone_from(&node.datacenter);
+        }
+        self.totals.add_instance(health, &node.health);
+        if !is_brief {
+            self.nodes.extend((!self.nodes.is_empty()).then_some(b','));
+            append(&node.name, &mut self.nodes);
+        }
+    }
+
+    /// Appends its JSON.
+    pub fn write(&self, name: &str, is_brief: bool, out: &mut Vec<u8>) {
+        let shown = ShownService {
+            kind: &self.kind,
+            name,
+            datacenter: &self.datacenter,
+            tags: Some(&self.tags).filter(|it| !it.is_empty()),
+            external_sources: Some(&self.sources).filter(|it| !it.is_empty()),
+            totals: self.totals.shown(),
+        };
+        serde_json::to_writer(&mut *out, &shown).expect("plain data into memory");
+        if !is_brief {
+            out.pop();
+            for part in [&br#","Nodes":["#[..], &self.nodes, b"]}"] {
+                out.extend_from_slice(part);
+            }
+        }
+    }
+}
+
+/// The summaries of all services, or `only` of this one.
+pub(super) fn list(
+    tables: &Tables,
+    narrowed: Rc<Narrowed>,
+    is_brief: bool,
+    only: Option<&str>,
+) -> Box<dyn Slices> {
+    Box::new(Summaries {
+        narrowed,
+        is_brief,
+        unnamed: only.is_none().then(|| Rows::all(tables)),
+        names: only.into_iter().map(str::to_owned).collect(),
+        current: None,
+        is_empty: true,
+    })
+}
+
+struct Summaries {
+    narrowed: Rc<Narrowed>,
+    is_brief: bool,
+    /// The instances whose names are still to be collected.
+    unnamed: Option<Rows<Services>>,
+    /// The services that are not counted yet.
+    names: BTreeSet<String>,
+    current: Option<(String, Rows<Services>, ServiceSummary)>,
+    is_empty: bool,
+}
+
+impl Summaries {
+    /// Looks at one instance, or writes a summary. Returns false if nothing is left.
+    fn step(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
+        if let Some(rows) = &mut self.unnamed {
+            match rows.next_row(tables) {
+                Some(it) if it.service.is_empty() || self.names.contains(&it.service) => {}
+                Some(it) => drop(self.names.insert(it.service.clone())),
+                None => self.unnamed = None,
+            }
+            return true;
+        }
+        let Some((name, rows, summary)) = &mut self.current else {
+            self.current = self.names.pop_first().map(|name| {
+                let rows = Rows::under(tables, &SERVICES_SERVICE, &[Arg::Text(&name)]);
+                (name, rows, ServiceSummary::default())
+            });
+            return self.current.is_some();
+        };
+        let Some(service) = rows.next_row(tables) else {
+            if summary.last_node.is_some() {
+                let is_first = mem::take(&mut self.is_empty);
+                out.push(if is_first { b'[' } else { b',' });
+                let start = out.len();
+                summary.write(name, self.is_brief, out);
+                self.narrowed.record(("", name), start..out.len());
+                work::rendered(out.len() - start);
+            }
+            self.current = None;
+            return true;
+        };
+        let instance = Instance::new(tables, &service);
+        // The index ignores case, and this list does not.
+        if let Some(node) = instance.node().filter(|_| service.service == *name) {
+            let mut own = Health::default();
+            let mut node = SummaryNode {
+                name: node.node.clone(),
+                datacenter: node.datacenter.clone(),
+                health: Health::default(),
+            };
+            for check in instance.checks() {
+                match check.service_id.is_empty() {
+                    true => node.health.add(check),
+                    false => own.add(check),
+                }
+            }
+            let source = service.meta.get("external-source").map_or("", |it| it);
+            summary.describe(&service.kind, source, &service.tags);
+            summary.count(&own, &node, self.is_brief);
+            work::visited(service.tags.len() / 8);
+        }
+        true
+    }
+}
+
+impl Slices for Summaries {
+    fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
+        let end = work::spent() + SLICE_WORK;
+        for _ in (0..SLICE_ROWS).take_while(|_| work::spent() < end) {
+            work::visited(1);
+            if !self.step(tables, out) {
+                out.extend(self.is_empty.then_some(b'['));
+                out.push(b']');
+                return false;
+            }
+        }
+        true
+    }
+}
