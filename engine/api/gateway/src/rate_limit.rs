@@ -1,7 +1,7 @@
 //! Token buckets for Consul's `limits.request_limits`: one for reads and one for writes.
 //!
 //! A bucket is one number, the time at which it is full again. Taking a token advances that time,
-//! never further ahead than `BURST_NS`. No task refills it, and executors share it without a lock.
+//! never further ahead than `BURST_NS` plus any overdraft. No task refills it, and executors share it without a lock.
 //!
 //! The client that asks most is refused first: one that has asked little may overdraw the bucket, by at most its
 //! capacity, and the others wait until that is repaid.
