@@ -53,12 +53,12 @@ impl Keyed for IndexEntry {
 
 /// A cursor over the primary keys under one index key, at one point in time.
 #[derive(Debug)]
-pub struct Found {
+pub(crate) struct Entries {
     entries: Cursor<IndexEntry>,
     key_bytes: usize,
 }
 
-impl Found {
+impl Entries {
     /// Calls `each` with the next primary keys until it returns false. Returns false at the end.
     pub(crate) fn scan(&mut self, mut each: impl FnMut(&[u8]) -> bool) -> bool {
         let key_bytes = self.key_bytes;
@@ -179,8 +179,8 @@ impl<R> Secondary<R> {
     }
 
     /// The primary keys under an index key. `prefix` is that key, `key_bytes` long, and then their prefix.
-    pub(crate) fn found(&self, prefix: &[u8], key_bytes: usize) -> Found {
-        Found {
+    pub(crate) fn found(&self, prefix: &[u8], key_bytes: usize) -> Entries {
+        Entries {
             entries: self.entries.view().prefix(prefix),
             key_bytes,
         }

@@ -18,13 +18,12 @@
 
 use std::collections::VecDeque;
 
-pub use crate::secondary::Found;
 use crate::{
     index::{IndexDef, IndexError, Key, Keys, Lookup},
     memory::StateMemory,
     point::{DiscardedPart, POINT_BYTES_PER_ROW, PROBED_TOGETHER, PointIndex},
     row::Row,
-    secondary::Secondary,
+    secondary::{Entries, Secondary},
     tree::{Cursor, Graveyard, Keyed, Tree, TreeBuilder, View},
     work,
 };
@@ -43,6 +42,10 @@ pub trait TableDef: 'static {
     fn primary() -> IndexDef<Self::Row>;
     /// All other indexes.
     fn secondaries() -> Vec<IndexDef<Self::Row>>;
+    /// An index by the first fields of the primary key. The rows are in its order already, so it has no entries.
+    fn leading() -> Option<IndexDef<Self::Row>> {
+        None
+    }
     /// Whether a row is known to have no key in any of the other indexes, so that a write may skip them.
     fn is_unindexed(_row: &Self::Row) -> bool {
         false
@@ -65,6 +68,20 @@ struct Cut<R: Row> {
     prefix: Box<[u8]>,
     /// The rows that are not swept yet, in a view of the tree before the cut.
     rows: Cursor<R>,
+}
+
+/// A cursor over the rows under one key of an index, at one point in time.
+#[derive(Debug)]
+pub struct Found(Under);
+
+#[derive(Debug)]
+enum Under {
+    Entries(Entries),
+    /// For the [leading](TableDef::leading) index: the start of the primary keys, and the least that is left.
+    Prefix {
+        prefix: Vec<u8>,
+        from: Vec<u8>,
+    },
 }
 
 /// One table.
@@ -129,7 +146,10 @@ impl<D: TableDef> Table<D> {
 
     /// Number of rows in a secondary index that has at most one key per row.
     pub fn len_of<L: Lookup<D::Row>>(&self, index: &L) -> usize {
-        self.secondary(&index.def()).len()
+        match Self::is_leading(&index.def()) {
+            true => self.len(),
+            false => self.secondary(&index.def()).len(),
+        }
     }
 
     /// Whether the table is empty.
@@ -177,7 +197,13 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Inserts a row; returns the row it replaced. On an error nothing is changed.
+    #[inline(never)]
     pub fn put(&mut self, row: D::Row) -> Result<Option<D::Row>, IndexError> {
+        // With no index that needs the old row, one search of the tree is enough.
+        if self.point.is_none() && self.secondaries.is_empty() {
+            Self::count_work(&row);
+            return Ok(self.rows.insert(row).inspect(Self::count_work));
+        }
         let old = self.get(row.key()).cloned();
         self.put_over(old.as_ref(), row)?;
         Ok(old)
@@ -337,6 +363,10 @@ impl<D: TableDef> Table<D> {
             self.get(key.as_bytes()).map(each);
             return Ok(());
         }
+        if Self::is_leading(&index.def()) {
+            self.each_within(key.as_bytes(), &mut each);
+            return Ok(());
+        }
         self.secondary(&index.def())
             .find(key.as_bytes(), |primary| each(self.indexed(primary)));
         Ok(())
@@ -360,15 +390,38 @@ impl<D: TableDef> Table<D> {
     ) -> Result<Found, IndexError> {
         let mut key = Key::default();
         index.read(query, &mut key)?;
+        if Self::is_leading(&index.def()) {
+            let key = key.as_bytes();
+            let (prefix, from) = match (key.starts_with(prefix), prefix.starts_with(key)) {
+                (true, _) => (key.to_vec(), Vec::new()),
+                (_, true) => (prefix.to_vec(), Vec::new()),
+                // No row has both.
+                _ => (key.to_vec(), [key, &[u8::MAX]].concat()),
+            };
+            return Ok(Found(Under::Prefix { prefix, from }));
+        }
         let key_bytes = key.len();
         let prefix = key.raw(prefix).as_bytes();
-        Ok(self.secondary(&index.def()).found(prefix, key_bytes))
+        let entries = self.secondary(&index.def()).found(prefix, key_bytes);
+        Ok(Found(Under::Entries(entries)))
     }
 
     /// Calls `each` with the next rows of `found` until it returns false. Returns false at the end. The table
     /// must be unchanged since [`Self::found`], or be a frozen copy from that time.
     pub fn scan(&self, found: &mut Found, mut each: impl FnMut(&D::Row) -> bool) -> bool {
-        found.scan(|primary| each(self.indexed(primary)))
+        let (prefix, from) = match &mut found.0 {
+            Under::Entries(entries) => return entries.scan(|primary| each(self.indexed(primary))),
+            Under::Prefix { prefix, from } => (prefix, from),
+        };
+        let mut rows = self.rows.view().prefix(prefix);
+        if !from.is_empty() {
+            rows.seek(from);
+        }
+        rows.scan(|row| {
+            from.clear();
+            from.extend(row.key().iter().chain(&[0]));
+            each(row)
+        })
     }
 
     /// Calls `each` with the rows whose keys in an index start with the query's, in order of these
@@ -385,18 +438,29 @@ impl<D: TableDef> Table<D> {
         }
         let mut key = Key::default();
         index.read_prefix(query, &mut key)?;
-        if def.name != D::primary().name {
+        if def.name != D::primary().name && !Self::is_leading(&def) {
             self.secondary(&def)
                 .find_prefix(key.as_bytes(), |primary| each(self.indexed(primary)));
             return Ok(());
         }
-        let mut cursor = self.rows.view().prefix(key.as_bytes());
+        self.each_within(key.as_bytes(), &mut each);
+        Ok(())
+    }
+
+    /// Calls `each` with the rows whose primary keys start with `prefix`, until it returns false.
+    #[inline(never)]
+    fn each_within(&self, prefix: &[u8], each: &mut dyn FnMut(&D::Row) -> bool) {
+        let mut cursor = self.rows.view().prefix(prefix);
         loop {
             let rows = cursor.take(usize::MAX);
-            if rows.is_empty() || !rows.iter().all(&mut each) {
-                return Ok(());
+            if rows.is_empty() || !rows.iter().all(&mut *each) {
+                return;
             }
         }
+    }
+
+    fn is_leading(def: &IndexDef<D::Row>) -> bool {
+        D::leading().is_some_and(|leading| leading.name == def.name)
     }
 
     /// Primary keys under one key, as bytes, of the index of this name.

@@ -17,7 +17,6 @@ use crate::{
     records::{Record, RecordError, RecordRow},
     row::{IndexRow, KvRow},
     schema::{Change, InSchema, Indexes, RowChange, Tables},
-    tree::Keyed,
     work,
 };
 
@@ -35,6 +34,7 @@ type Named = (Box<str>, Option<Index>);
 /// A moment within a transaction that can be returned to.
 #[derive(Clone, Debug)]
 pub struct Savepoint {
+    forgotten: usize,
     changes: usize,
     touched: Touched,
     named: usize,
@@ -60,6 +60,8 @@ pub struct Txn<'s> {
     named: Vec<Named>,
     /// See [`Self::begin_group`]: each group, its index, and where its rows start in `named`.
     groups: Vec<(String, Index, usize)>,
+    /// The calls of [`Self::forget_changes`].
+    forgotten: usize,
 }
 
 impl<'s> Txn<'s> {
@@ -71,6 +73,7 @@ impl<'s> Txn<'s> {
             touched: Touched::new(),
             named: Vec::new(),
             groups: Vec::new(),
+            forgotten: 0,
         }
     }
 
@@ -104,8 +107,11 @@ impl<'s> Txn<'s> {
 
     /// Inserts or replaces a row. On an error nothing is changed.
     pub fn put<D: InSchema>(&mut self, row: D::Row) -> Result<(), IndexError> {
-        let old = self.get::<D>(row.key()).cloned();
-        self.put_over::<D>(old, row)
+        let old = D::of_mut(&mut self.store.tables).put(row.clone())?;
+        self.store
+            .changes
+            .push(D::change(RowChange::Put { old, new: row }));
+        Ok(())
     }
 
     /// [`Self::put`] without the lookup: `old` must be what [`Self::get`] returns for the row's key.
@@ -215,6 +221,7 @@ impl<'s> Txn<'s> {
     /// The current position, for [`Self::rollback_to`].
     pub fn savepoint(&self) -> Savepoint {
         Savepoint {
+            forgotten: self.forgotten,
             changes: self.store.changes.len(),
             touched: self.touched.clone(),
             named: self.named.len(),
@@ -224,6 +231,7 @@ impl<'s> Txn<'s> {
     /// Undoes everything since `savepoint`, newest first. [`Self::settle`] must not have been called since
     /// then: index updates from before the savepoint would be lost.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
+        assert_eq!(self.forgotten, savepoint.forgotten, "the undo log is whole");
         debug_assert!(self.named.len() >= savepoint.named);
         self.undo(savepoint.changes);
         self.touched = savepoint.touched;
@@ -238,6 +246,14 @@ impl<'s> Txn<'s> {
             self.store.tables.undo(change);
             work::visited(UNDONE_UNITS);
         }
+    }
+
+    /// Makes the changes so far final, and frees the rows that they replaced. No earlier savepoint can be returned to.
+    #[doc(hidden)]
+    #[inline]
+    pub fn forget_changes(&mut self) {
+        self.forgotten += 1;
+        self.store.changes.clear();
     }
 
     /// Makes all changes final.

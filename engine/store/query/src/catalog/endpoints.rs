@@ -55,15 +55,14 @@ impl EndpointsQuery {
     }
 }
 
-/// Appends the row of an instance. Of its checks only the statuses other than `passing` count.
+/// Appends the row of an instance. `failing` are its checks that are not passing.
 pub(super) fn append(
     node: &Node,
     service: &Service,
-    checks: &[RecordRow<Check>],
+    failing: &[RecordRow<Check>],
     out: &mut Vec<u8>,
 ) {
     let meta = node.meta.iter().filter(|(key, _)| !locality::is_key(key));
-    let statuses = checks.iter().map(|it| [&*it.status]);
     let row = (
         (
             &node.node,
@@ -78,7 +77,7 @@ pub(super) fn append(
             [service.weights.passing, service.weights.warning],
             &service.tags,
         ),
-        BTreeSet::from_iter(statuses.filter(|it| *it != ["passing"])),
+        BTreeSet::from_iter(failing.iter().map(|it| [&*it.status])),
     );
     serde_json::to_writer(out, &row).expect("plain data into memory");
 }

@@ -7,9 +7,9 @@ use std::cell::OnceCell;
 use curia_fsm::catalog::nodes;
 use curia_state::{
     RecordRow, Tables,
-    index::Arg,
+    index::{Arg, DeclaredIndex},
     records::{Check, Node, Service},
-    schema::{CHECKS_NODE_SERVICE, Checks},
+    schema::{CHECKS_FAILING, CHECKS_NODE_SERVICE, Checks},
 };
 use curia_syntax::filter::{Selectable, Selector};
 
@@ -41,16 +41,23 @@ impl<'t> Instance<'t> {
 
     /// The checks of the node, then those of the instance.
     pub(super) fn checks(&self) -> &[RecordRow<Check>] {
-        self.checks.get_or_init(|| {
-            let checks_of = |id: &str| -> Vec<RecordRow<Check>> {
-                let query = [Arg::Text(&self.service.node), Arg::Text(id)];
-                found::<Checks, _, _>(self.tables, &CHECKS_NODE_SERVICE, &query)
-            };
-            let mut checks = checks_of("");
-            checks.extend(checks_of(&self.service.id));
-            crate::work::visited(checks.len());
-            checks
-        })
+        (self.checks).get_or_init(|| self.checks_in(&CHECKS_NODE_SERVICE))
+    }
+
+    /// Those of [`Self::checks`] that are not passing.
+    pub(super) fn failing_checks(&self) -> Vec<RecordRow<Check>> {
+        self.checks_in(&CHECKS_FAILING)
+    }
+
+    fn checks_in(&self, index: &DeclaredIndex<RecordRow<Check>>) -> Vec<RecordRow<Check>> {
+        let checks_of = |id: &str| -> Vec<RecordRow<Check>> {
+            let query = [Arg::Text(&self.service.node), Arg::Text(id)];
+            found::<Checks, _, _>(self.tables, index, &query)
+        };
+        let mut checks = checks_of("");
+        checks.extend(checks_of(&self.service.id));
+        crate::work::visited(checks.len());
+        checks
     }
 
     pub(super) fn is_passing(&self) -> bool {

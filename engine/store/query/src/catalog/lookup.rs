@@ -164,7 +164,9 @@ pub(super) fn health(
                 && let Some(node) = instance.node()
             {
                 match narrowed.is_endpoints {
-                    true => super::endpoints::append(node, service, instance.checks(), out),
+                    true => {
+                        super::endpoints::append(node, service, &instance.failing_checks(), out)
+                    }
                     false => append(&ShownHealth::new(node, service, instance.checks()), out),
                 }
             }

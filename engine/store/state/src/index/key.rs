@@ -2,6 +2,9 @@
 
 use wire::Uuid;
 
+/// Room that a key gets beyond its first name, bytes.
+const SPARE_BYTES: usize = 16;
+
 /// An index key being built.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(Vec<u8>);
@@ -68,6 +71,9 @@ impl Key {
     /// A string prefix in lower case, without the terminating NUL.
     pub fn lower_prefix(&mut self, text: &str) -> &mut Self {
         let start = self.0.len();
+        // Most keys then need one allocation, with their NULs and a second name.
+        self.0
+            .reserve(text.len() + if start == 0 { SPARE_BYTES } else { 1 });
         if text.is_ascii() {
             self.0
                 .extend(text.bytes().map(|byte| byte.to_ascii_lowercase()));

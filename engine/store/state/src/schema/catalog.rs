@@ -70,7 +70,7 @@ fn address_key(address: &str, key: &mut Key) -> bool {
 
 record_table! {
     /// Services on nodes. Consul: `services`.
-    Services: Service = 5 "services", by SERVICES_ID, and [SERVICES_NODE, SERVICES_SERVICE, SERVICES_CONNECT, SERVICES_KIND, SERVICES_ADDRESS]
+    Services: Service = 5 "services", by SERVICES_ID and its start SERVICES_NODE, and [SERVICES_SERVICE, SERVICES_CONNECT, SERVICES_KIND, SERVICES_ADDRESS]
 }
 
 /// `services.id`: node and service id.
@@ -131,7 +131,7 @@ pub const SERVICES_ADDRESS: FunctionalIndex<RecordRow<Service>, str> = Functiona
 
 record_table! {
     /// Checks of nodes and services. Consul: `checks`.
-    Checks: Check = 6 "checks", by CHECKS_ID, and [CHECKS_STATUS, CHECKS_SERVICE, CHECKS_NODE, CHECKS_NODE_SERVICE, CHECKS_SESSION]
+    Checks: Check = 6 "checks", by CHECKS_ID and its start CHECKS_NODE, and [CHECKS_STATUS, CHECKS_SERVICE, CHECKS_NODE_SERVICE, CHECKS_FAILING, CHECKS_SESSION]
 }
 
 /// `checks.id`: node and check id.
@@ -171,6 +171,20 @@ pub const CHECKS_NODE_SERVICE: DeclaredIndex<RecordRow<Check>> = DeclaredIndex {
     attributes: SOME,
     fields: &[
         Field::Lower(|check| &check.node),
+        Field::LowerOrEmpty(|check| &check.service_id),
+    ],
+};
+
+/// `checks.failing`: as `node_service`, for the checks that are not passing. Few are, so a search stays in the CPU's cache.
+#[doc(hidden)]
+pub const CHECKS_FAILING: DeclaredIndex<RecordRow<Check>> = DeclaredIndex {
+    name: "failing",
+    attributes: SOME,
+    fields: &[
+        Field::Lower(|check| match &*check.status {
+            "passing" => "",
+            _ => &check.node,
+        }),
         Field::LowerOrEmpty(|check| &check.service_id),
     ],
 };

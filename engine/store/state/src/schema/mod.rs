@@ -19,7 +19,7 @@ use crate::{
 
 /// Declares a table of records: its number, name, primary index and further indexes.
 macro_rules! record_table {
-    ($(#[$doc:meta])* $Def:ident: $Record:ident = $id:literal $name:literal, by $primary:ident, and [$($index:ident),*]) => {
+    ($(#[$doc:meta])* $Def:ident: $Record:ident = $id:literal $name:literal, by $primary:ident $(and its start $leading:ident)?, and [$($index:ident),*]) => {
         $(#[$doc])*
         #[derive(Debug)]
         pub struct $Def;
@@ -35,6 +35,9 @@ macro_rules! record_table {
             fn secondaries() -> Vec<crate::index::IndexDef<Self::Row>> {
                 vec![$(crate::index::Lookup::def(&$index)),*]
             }
+            $(fn leading() -> Option<crate::index::IndexDef<Self::Row>> {
+                Some(crate::index::Lookup::def(&$leading))
+            })?
         }
     };
 }
