@@ -29,6 +29,7 @@ pub mod level;
 pub mod login;
 mod lookahead;
 pub mod migration;
+mod observers;
 pub mod prefix_part;
 pub mod queries;
 pub mod records;
@@ -56,6 +57,7 @@ use curia_state::{Store, TableViews, Tables, Txn, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
+use observers::{CHANGES_KEPT_MAX, Observers};
 pub use refusal::Refusal;
 use restore::piecewise::{self, Staged};
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
@@ -80,7 +82,7 @@ pub enum Outcome {
     Mixed(Box<TxnOutcome>),
 }
 
-/// Callback that receives the client index and the changes of each entry.
+/// Callback that receives the client index and the changes of each entry. Many changes may come in several calls.
 pub type Watch<'w> = &'w mut dyn FnMut(Index, &[Change]);
 
 /// A fatal error: the server must stop, or it would serve a state that differs from the cluster's.
@@ -141,24 +143,6 @@ pub struct Fsm {
     digests: DigestHistory,
     /// Buffer in which rows are built before they get their own allocation.
     scratch: Vec<u8>,
-}
-
-/// Changes in one state transaction after which another is begun, within a run of entries.
-const CHANGES_KEPT_MAX: usize = 64;
-
-/// Reports the changes from position `reported` on to `watch`, and commits.
-fn finish(mut txn: Txn<'_>, applied: Index, reported: usize, watch: &mut Option<Watch<'_>>) {
-    if let Some(watch) = watch {
-        // A blocking query on a service waits for the service's row in the index table.
-        txn.settle();
-        if txn.changes().len() > reported {
-            watch(
-                Index(applied.0 + txn.index_offset()),
-                &txn.changes()[reported..],
-            );
-        }
-    }
-    txn.commit();
 }
 
 impl Default for Fsm {
@@ -236,7 +220,7 @@ impl Fsm {
         &mut self,
         commands: impl Iterator<Item = Decoded<'a>>,
         outcomes: &mut Vec<Outcome>,
-        mut watch: Option<Watch<'_>>,
+        watch: Option<Watch<'_>>,
         mut goes_on: impl FnMut(&[Outcome]) -> bool,
     ) -> Result<(), FsmError> {
         let Self {
@@ -252,8 +236,7 @@ impl Fsm {
         earlier_offsets.clear();
         let mut txn = store.begin();
         let mut result = Ok(());
-        // Number of this transaction's changes already reported to `watch`.
-        let mut reported = 0;
+        let mut observers = Observers::new(staged, watch, *applied);
         let mut commands = Lookahead::new(commands);
         while let Some((index, term, command)) = commands.next(&txn) {
             assert_eq!(
@@ -261,8 +244,8 @@ impl Fsm {
                 applied.0 + 1,
                 "entries are applied once, in order, without a gap"
             );
-            let (offset, first) = (txn.index_offset(), txn.changes().len());
-            let is_restoring = staged.is_some();
+            let offset = txn.index_offset();
+            observers.begin(&txn, index);
             let outcome = command
                 .map_err(|source| FsmError::UnknownCommand { index, source })
                 .and_then(|command| match command {
@@ -271,7 +254,9 @@ impl Fsm {
                     Some(Command::Kv(kv)) => {
                         Ok(kv::apply(&mut txn, Index(index.0 + offset), &kv, scratch))
                     }
-                    Some(command) => apply(&mut txn, staged, index, command, digests, scratch),
+                    Some(command) => {
+                        apply(&mut txn, &mut observers, index, command, digests, scratch)
+                    }
                 });
             match outcome {
                 Ok(outcome) => outcomes.push(outcome),
@@ -284,40 +269,23 @@ impl Fsm {
             if txn.index_offset() != offset {
                 earlier_offsets.push((index, offset));
             }
-            if is_restoring {
-                if txn.switch_index().0 >= index.0 + offset {
-                    reported = 0;
-                } else {
-                    piecewise::follow(&mut txn, staged, first);
-                }
-            }
-            if let Some(watch) = &mut watch
-                && txn.changes().len() > reported
-            {
-                watch(
-                    Index(index.0 + txn.index_offset()),
-                    &txn.changes()[reported..],
-                );
-                reported = txn.changes().len();
-            }
+            observers.notify(&mut txn);
             if DigestHistory::wants(index) {
                 if !mutant!(DigestBeforeSettled) {
                     txn.settle();
                 }
-                digests.note(index, digest(txn.tables(), staged.as_ref()));
+                digests.note(index, digest(txn.tables(), observers.staged.as_ref()));
             }
             if !goes_on(outcomes) {
                 break;
             }
-            // Committing early is safe: a later entry never undoes an earlier one. A transaction keeps every
-            // row it replaced, and freeing those takes twice as long once they have left the CPU caches.
+            // Committing early is safe: a later entry never undoes an earlier one.
             if txn.changes().len() >= CHANGES_KEPT_MAX {
-                finish(txn, *applied, reported, &mut watch);
+                observers.commit(txn, *applied);
                 txn = store.begin();
-                reported = 0;
             }
         }
-        finish(txn, *applied, reported, &mut watch);
+        observers.commit(txn, *applied);
         result
     }
 
@@ -413,7 +381,7 @@ fn digest(live: &Tables, staged: Option<&Staged>) -> u64 {
 
 fn apply(
     txn: &mut Txn<'_>,
-    staged: &mut Option<Staged>,
+    observers: &mut Observers<'_, '_>,
     log_index: Index,
     command: Command<'_>,
     digests: &DigestHistory,
@@ -431,22 +399,23 @@ fn apply(
     {
         return Ok(Refusal::BelowLevel(feature).into());
     }
+    let flush = &mut |txn: &mut Txn<'_>| observers.flush(txn);
     Ok(match command {
         LogCommand::Kv(kv) => kv::apply(txn, index, &kv, scratch),
         LogCommand::KvTxn(ops) => Outcome::Txn(Box::new(txn::apply(txn, index, &ops, scratch))),
-        LogCommand::Record(ref op) => records::apply(txn, index, op),
+        LogCommand::Record(ref op) => records::apply(txn, index, op, flush),
         LogCommand::RaiseLevel(level) => level::apply(txn, index, level).map_err(unknown)?,
         LogCommand::Replication(command) => replication::apply(txn, index, command),
-        LogCommand::Outbox(step) => sessions::shards::apply(txn, index, step),
+        LogCommand::Outbox(step) => sessions::shards::apply(txn, index, step, flush),
         LogCommand::Login(command) => login::apply(txn, index, command),
         LogCommand::RaiseIndex(raise) => raise.apply(txn, index),
-        LogCommand::Migration(step) => step.apply(txn, staged, index),
+        LogCommand::Migration(step) => step.apply(txn, observers.staged, index),
         LogCommand::ReapEarly(reap) => {
             tombstones::reap_early(txn, &reap);
             Outcome::Done { ok: true }
         }
         LogCommand::Fact(fact) => fact.apply(txn, index),
-        LogCommand::StagedRestore(step) => piecewise::apply(txn, staged, index, step),
+        LogCommand::StagedRestore(step) => piecewise::apply(txn, observers.staged, index, step),
         LogCommand::DigestCheck {
             index,
             digest: theirs,

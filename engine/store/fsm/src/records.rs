@@ -21,7 +21,9 @@ use crate::{
     command::{LogCommand, Sender},
     config,
     config::ConfigRequest,
-    legacy, queries,
+    legacy,
+    observers::Flush,
+    queries,
     queries::QueryRequest,
     replication,
     restore::RestoreStep,
@@ -217,7 +219,7 @@ fn leaders_own(what: &str) -> WireError {
 }
 
 /// Applies a command at `index`. A refused command changes nothing.
-pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp, flush: Flush<'_>) -> Outcome {
     if let Some(why) = replication::refusal(txn, op) {
         return Outcome::Refused(why);
     }
@@ -226,7 +228,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
         // roll back the index updates of earlier commands in the run, and runs differ between servers.
         txn.settle();
     }
-    let before = txn.savepoint();
+    let (before, first) = (txn.savepoint(), txn.changes().len());
     let done = match op {
         RecordOp::Register(request) => catalog::register(txn, index, request).map(|()| true),
         RecordOp::Deregister(request) => catalog::deregister(txn, index, request).map(|()| true),
@@ -244,13 +246,21 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
         RecordOp::ConfigEntry(request) => config::apply(txn, index, request),
         RecordOp::PreparedQuery(request) => queries::apply(txn, index, request),
         RecordOp::Txn(ops) => {
-            return Outcome::Mixed(Box::new(txn_catalog::apply(txn, index, ops)));
+            return Outcome::Mixed(Box::new(txn_catalog::apply(txn, index, ops, flush)));
         }
-        RecordOp::LeaseClock(tick) => Ok(sessions::tick(txn, index, *tick)),
+        RecordOp::LeaseClock(tick) => {
+            sessions::tick(txn, index, *tick, flush);
+            return Outcome::Done { ok: true };
+        }
         RecordOp::Restore(step) => legacy::restore::apply(txn, index, step),
     };
     match done {
-        Ok(ok) => Outcome::Done { ok },
+        // A restore replaces sessions without ending them.
+        Ok(ok) if matches!(op, RecordOp::Restore(_)) => Outcome::Done { ok },
+        Ok(ok) => {
+            sessions::locks::release_ended(txn, index, first, flush);
+            Outcome::Done { ok }
+        }
         Err(why) => {
             txn.rollback_to(before);
             Outcome::Refused(why)

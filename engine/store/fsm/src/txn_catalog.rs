@@ -14,6 +14,8 @@ use wire::{Index, TxnOp, TxnVerb, limits};
 use crate::{
     catalog,
     catalog::CatalogVerb,
+    observers::Flush,
+    sessions::locks::release_ended,
     txn,
     txn::{Row, TxnOutcome},
 };
@@ -143,11 +145,21 @@ impl MixedTxn {
 }
 
 /// Applies a transaction atomically at `index`.
-pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, ops: &MixedTxn) -> TxnOutcome {
-    let before = txn.savepoint();
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    index: Index,
+    ops: &MixedTxn,
+    flush: Flush<'_>,
+) -> TxnOutcome {
+    let (before, mut unreleased) = (txn.savepoint(), txn.changes().len());
     let mut outcome = TxnOutcome::as_json();
     let mut scratch = Vec::new();
     for (at, op) in ops.ops.iter().enumerate() {
+        if let MixedOp::Kv(_) = op {
+            // It must find the keys of the sessions that earlier operations have ended.
+            release_ended(txn, index, unreleased, &mut |_| ());
+            unreleased = txn.changes().len();
+        }
         // A failed operation may leave partial changes; they are rolled back before the next one runs.
         let ours = txn.savepoint();
         let done = carry_out(txn, index, op, &mut scratch, &mut outcome);
@@ -156,8 +168,9 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, ops: &MixedTxn) -> TxnOutco
         }
         outcome.note(at, done);
     }
-    if !outcome.errors.is_empty() {
-        txn.rollback_to(before);
+    match outcome.errors.is_empty() {
+        true => release_ended(txn, index, unreleased, flush),
+        false => txn.rollback_to(before),
     }
     outcome.finish()
 }

@@ -227,13 +227,18 @@ impl History {
         self.changes.is_empty()
     }
 
-    /// Records an entry's changes. Entries come in order; those without changes may be omitted. The switch to a
-    /// restored state clears the history.
+    /// Records an entry's changes, or its next ones. Entries come in order; those without changes may be omitted. The
+    /// switch to a restored state clears the history.
     pub fn record(&mut self, index: Index, changes: &[Change]) {
         if !self.is_on() {
             return;
         }
-        let mut position = 0;
+        let last = self.changes.back().map_or(self.begin, |kept| kept.at);
+        let mut position = if last.index == index {
+            last.position
+        } else {
+            0
+        };
         for change in changes {
             if let Change::Kvs(change) = change {
                 position += 1;

@@ -372,3 +372,30 @@ fn histories_of_other_shards_and_clusters_have_other_origins() {
     assert_ne!(origin(1, 0), origin(1, 1));
     assert_ne!(origin(1, 0), origin(2, 0));
 }
+
+#[test]
+fn the_positions_of_an_entry_continue_when_its_changes_come_in_several_calls() {
+    let put = |key: &'static [u8]| {
+        let row = KvRowRef {
+            key,
+            value: b"",
+            flags: 0,
+            create_index: Index(1),
+            modify_index: Index(1),
+            lock_index: 0,
+            session: b"",
+        };
+        let (old, new) = (None, KvRow::new(row, &mut Vec::new()));
+        [Change::Kvs(RowChange::Put { old, new })]
+    };
+    // The second keeps no change, and must count them all the same.
+    for bytes_max in [1 << 20, 1] {
+        let mut history = History::new(CLUSTER, ShardId(0), Index(0), bytes_max);
+        for (index, position) in [(1, 1), (1, 2), (1, 3), (2, 1)] {
+            let index = Index(index);
+            history.record(index, &put(b"k"));
+            let last = history.changes.back().map_or(history.begin, |it| it.at);
+            assert_eq!(last, Cursor { index, position });
+        }
+    }
+}

@@ -22,8 +22,9 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{delays, end, keys_of, put, search};
+use super::{delays, invalidate, keys_of, locks, put, search};
 use crate::{
+    observers::Flush,
     rules,
     system::{LastHolder, LeaseClock},
 };
@@ -152,13 +153,15 @@ pub(crate) fn restart_ttl(tables: &Tables, session: &mut Session) {
 
 /// Advances the lease clock: invalidates expired sessions, the longest overdue first, removes expired
 /// lock-delays, and starts pending TTLs and lock-delays.
-pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
+pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick, flush: Flush<'_>) {
     let moved = lease_clock_moved(txn.tables());
     let now_ms = lease_clock_ms(txn.tables())
         .saturating_add(tick.elapsed_ms)
         .min(NOT_BEGUN - 1);
     let over = expired(txn.tables(), now_ms, rules::released_per_tick_max(txn));
-    end(txn, index, over.iter().map(|session| &session.id));
+    let unreleased = txn.changes().len();
+    invalidate(txn, index, over.iter().map(|session| &session.id));
+    locks::release_ended(txn, index, unreleased, flush);
     let over = first(EXPIRED_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;
         search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &0, |row| {
@@ -173,7 +176,6 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     begin_delays(txn, moved, now_ms);
     txn.set_system(LeaseClock, &now_ms, index);
     delays::remove_free_keys(txn);
-    true
 }
 
 /// The longest overdue sessions, as many as one tick ends. The last is the one that reaches `locks_max`.

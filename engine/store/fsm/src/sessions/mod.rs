@@ -13,6 +13,7 @@
 pub(crate) mod clock;
 pub mod delays;
 pub(crate) mod health;
+pub(crate) mod locks;
 pub mod shards;
 
 use std::collections::VecDeque;
@@ -23,25 +24,24 @@ pub use clock::{
     lease_clock_ms, needs_lease_clock, next_end_ms, oldest_awaited_index, sessions_are_to_begin,
     shortest_ttl_ms, with_ttl,
 };
-use curia_fault::mutant;
 use curia_state::{
-    KvRow, Tables, Txn,
+    Tables, Txn,
     index::{Arg, IndexError, Key},
     records::{NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
     schema::{
-        CHECKS_ID, KVS_SESSION, Kvs, PREPARED_QUERIES_SESSION, PreparedQueries,
-        SESSION_CHECKS_NODE_CHECK, SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
+        CHECKS_ID, PREPARED_QUERIES_SESSION, PreparedQueries, SESSION_CHECKS_NODE_CHECK,
+        SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
     },
     tree::Keyed,
     work,
 };
-use delays::Delayer;
 pub use delays::is_delayed;
 use health::FailedChecks;
+pub(crate) use locks::keys_of;
 use serde::{Deserialize, Serialize};
-use wire::{Index, KvRowRef, limits, texts};
+use wire::{Index, limits, texts};
 
-use crate::{kv, rules};
+use crate::rules;
 
 /// Longest lock-delay, ns; longer ones are capped (Consul `MaxLockDelay`).
 pub const LOCK_DELAY_NS_MAX: u64 = 60 * 1_000_000_000;
@@ -78,7 +78,7 @@ pub(crate) fn apply(
     match request.op {
         SessionVerb::Create => create(txn, index, request.session.clone()).map(|()| true),
         SessionVerb::Destroy => {
-            end(txn, index, [id]);
+            invalidate(txn, index, [id]);
             Ok(true)
         }
         SessionVerb::Renew => Ok(renew(txn, id)),
@@ -194,8 +194,16 @@ pub(crate) fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
     Ok(())
 }
 
-/// Invalidates those of these sessions that exist, and the sessions that are bound to the checks that follow them.
+/// [Invalidates](invalidate) sessions and releases their keys, in a command that may still be rolled back.
 pub(crate) fn end<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<Item = &'a String>) {
+    let first = txn.changes().len();
+    invalidate(txn, index, ids);
+    locks::release_ended(txn, index, first, &mut |_| ());
+}
+
+/// Removes those of these sessions that exist, and the sessions that are bound to the checks that follow them.
+/// The command must then [release their keys](locks::release_ended).
+fn invalidate<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<Item = &'a String>) {
     let mut failed = FailedChecks::default();
     let mut end_one = |txn: &mut Txn<'_>, id: &str| {
         let Some(session) = get(txn.tables(), id).cloned() else {
@@ -216,7 +224,7 @@ pub(crate) fn end<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<It
     failed.write(txn, index);
 }
 
-/// Removes a session, releases or deletes its keys, and gives them its lock-delay.
+/// Removes a session with its bindings and prepared queries.
 fn remove(txn: &mut Txn<'_>, index: Index, session: &RecordRow<Session>) {
     txn.remove::<Sessions>(session.key());
     shards::outbox::ended(txn, index, session);
@@ -233,18 +241,10 @@ fn remove(txn: &mut Txn<'_>, index: Index, session: &RecordRow<Session>) {
         txn.remove::<SessionChecks>(bound.key());
         txn.touch::<SessionChecks>(index);
     }
-    if !mutant!(SessionKeepsLocks) {
-        release_all(txn, index, session);
-    }
     for query in queries_of(txn.tables(), &session.id) {
         txn.remove::<PreparedQueries>(query.key());
         txn.touch::<PreparedQueries>(index);
     }
-}
-
-/// The keys that a session holds.
-pub(crate) fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
-    found(|each| search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each)))
 }
 
 /// The prepared queries that are bound to a session.
@@ -264,37 +264,11 @@ pub(crate) fn search(found: Result<(), IndexError>) {
     found.expect("a query of its index's type");
 }
 
-/// Releases or deletes the keys of a session that has ended, and gives them its lock-delay.
-fn release_all(txn: &mut Txn<'_>, index: Index, session: &Session) {
-    let mut delayer = Delayer::for_distinct_keys(txn.tables());
-    for row in keys_of(txn.tables(), session) {
-        release(txn, index, session, &row);
-        delayer.delay(txn, session, row.key());
-    }
-}
-
-/// Releases or deletes one key. `row` is its current row.
-fn release(txn: &mut Txn<'_>, index: Index, session: &Session, row: &KvRow) {
-    if session.behavior == "delete" {
-        kv::delete(txn, index, row.key());
-        return;
-    }
-    let released = KvRowRef {
-        session: b"",
-        modify_index: index,
-        ..row.as_ref()
-    };
-    let released = KvRow::new(released, &mut Vec::with_capacity(row.bytes()));
-    txn.put_over::<Kvs>(Some(row.clone()), released)
-        .expect("no index of kvs can refuse a row");
-    txn.touch::<Kvs>(index);
-}
-
 /// Invalidates the sessions that are bound to a check that was removed or became critical.
 pub(crate) fn invalidate_for_check(txn: &mut Txn<'_>, index: Index, node: &str, check: &str) {
     let bound = bound_to(txn.tables(), node, check);
     if !bound.is_empty() {
-        end(txn, index, bound.iter().map(|it| &it.session));
+        invalidate(txn, index, bound.iter().map(|it| &it.session));
     }
 }
 
@@ -313,7 +287,7 @@ pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
         let query: &[Arg<'_>] = &[Arg::Text(node)];
         search(txn.tables().sessions.find(&SESSIONS_NODE, query, each));
     });
-    end(txn, index, sessions.iter().map(|session| &session.id));
+    invalidate(txn, index, sessions.iter().map(|session| &session.id));
 }
 
 /// All rows that a search finds.

@@ -15,7 +15,13 @@ use wire::{Index, KvRowRef};
 
 use super::{Cursor, Holder, Message};
 use crate::{
-    sessions::{delays::Delayer, found, release, release_all, search},
+    observers::Flush,
+    sessions::{
+        delays::Delayer,
+        found,
+        locks::{release, release_all},
+        search,
+    },
     system::{KnownSession, SessionCursor, SystemRow},
 };
 
@@ -61,6 +67,7 @@ pub(super) fn take_messages(
     index: Index,
     (epoch, first): (u64, u64),
     mut messages: Vec<Message>,
+    flush: Flush<'_>,
 ) -> bool {
     let mut cursor = cursor(txn.tables());
     // A faulty peer may have set any number.
@@ -79,7 +86,7 @@ pub(super) fn take_messages(
     for message in messages {
         match message {
             Message::Created(holder) => learn(txn, index, &holder),
-            Message::Ended(holder) => end(txn, index, holder),
+            Message::Ended(holder) => end(txn, index, holder, flush),
         }
     }
     if new > 0 {
@@ -96,6 +103,7 @@ pub(super) fn take_page(
     to: &Cursor,
     after: Option<&str>,
     sessions: Vec<Holder>,
+    flush: Flush<'_>,
 ) {
     let known_key = |id: &str| KnownSession(id).primary_key();
     let live: BTreeSet<_> = sessions.iter().map(|it| known_key(&it.id)).collect();
@@ -112,7 +120,7 @@ pub(super) fn take_page(
             break;
         }
         if !live.contains(&key) {
-            end(txn, index, holder);
+            end(txn, index, holder, flush);
         }
     }
     for holder in &sessions {
@@ -120,17 +128,17 @@ pub(super) fn take_page(
     }
     txn.set_system(SessionCursor, to, index);
     if to.set_after.is_none() && to.restore.is_none() {
-        settle_locks(txn, index);
+        settle_locks(txn, index, flush);
     }
 }
 
 /// Releases the keys of unknown holders. An archive may spell a holder in another case than its session does, and
 /// locks are looked up by the session's spelling.
-fn settle_locks(txn: &mut Txn<'_>, index: Index) {
-    let mut delayer = Delayer::default();
+fn settle_locks(txn: &mut Txn<'_>, index: Index, flush: Flush<'_>) {
+    let (mut delayer, mut scratch) = (Delayer::default(), Vec::new());
     for (row, holder) in locks(txn.tables()) {
         if known(txn.tables(), &holder.id).is_none() {
-            release(txn, index, &holder, &row);
+            release(txn, index, &holder, &row, &mut scratch);
             delayer.delay(txn, &holder, row.key());
         } else if row.session() != holder.id.as_bytes() {
             let respelled = KvRowRef {
@@ -138,10 +146,11 @@ fn settle_locks(txn: &mut Txn<'_>, index: Index) {
                 modify_index: index,
                 ..row.as_ref()
             };
-            txn.put::<Kvs>(KvRow::new(respelled, &mut Vec::new()))
+            txn.put::<Kvs>(KvRow::new(respelled, &mut scratch))
                 .expect("no index of kvs can refuse a row");
             txn.touch::<Kvs>(index);
         }
+        flush(txn);
     }
 }
 
@@ -151,9 +160,9 @@ fn learn(txn: &mut Txn<'_>, index: Index, holder: &Holder) {
     }
 }
 
-fn end(txn: &mut Txn<'_>, index: Index, holder: Holder) {
+fn end(txn: &mut Txn<'_>, index: Index, holder: Holder, flush: Flush<'_>) {
     txn.remove_system(KnownSession(&holder.id));
-    release_all(txn, index, &holder.into_session());
+    release_all(txn, index, &holder.into_session(), flush);
 }
 
 pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {

@@ -23,7 +23,7 @@ use curia_state::{Txn, records::Session};
 use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
-use crate::{LogCommand, Outcome, command};
+use crate::{LogCommand, Outcome, command, observers::Flush};
 
 /// What a shard needs to know of a session to release its locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,12 @@ impl OutboxStep {
 }
 
 /// Applies a step at `index`.
-pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: OutboxStep) -> Outcome {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    index: Index,
+    step: OutboxStep,
+    flush: Flush<'_>,
+) -> Outcome {
     let ok = match step {
         OutboxStep::Open { epoch } => outbox::open(txn, index, epoch),
         OutboxStep::Trim { epoch, through } => outbox::trim(txn, index, epoch, through),
@@ -149,7 +154,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: OutboxStep) -> Outcom
             epoch,
             first,
             messages,
-        } => inbox::take_messages(txn, index, (epoch, first), messages),
+        } => inbox::take_messages(txn, index, (epoch, first), messages, flush),
         OutboxStep::Set {
             from,
             to,
@@ -158,7 +163,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: OutboxStep) -> Outcom
         } => {
             let is_expected = inbox::cursor(txn.tables()) == from;
             if is_expected {
-                inbox::take_page(txn, index, &to, after.as_deref(), sessions);
+                inbox::take_page(txn, index, &to, after.as_deref(), sessions, flush);
             }
             is_expected
         }

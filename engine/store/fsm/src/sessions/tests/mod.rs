@@ -568,12 +568,14 @@ fn take(fsm: &mut Fsm, step: &SessionAction) -> Option<bool> {
         SessionAction::CheckGone { node, check } => {
             let mut txn = fsm.store.begin();
             invalidate_for_check(&mut txn, Index(1_000_000), NODES[node], CHECKS[check]);
+            locks::release_ended(&mut txn, Index(1_000_000), 0, &mut |_| ());
             txn.commit();
             YES
         }
         SessionAction::NodeGone(node) => {
             let mut txn = fsm.store.begin();
             invalidate_for_node(&mut txn, Index(1_000_000), NODES[node]);
+            locks::release_ended(&mut txn, Index(1_000_000), 0, &mut |_| ());
             txn.commit();
             YES
         }
