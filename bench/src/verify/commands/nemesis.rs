@@ -95,6 +95,9 @@ pub struct Options {
     /// After the faults, gives each server a real limit of so many MiB, and fills it with each kind of data.
     #[arg(long, value_parser = value_parser!(u64).range(128..), conflicts_with_all = ["production", "shards", "previous"])]
     memory_mb: Option<u64>,
+    /// Only these kinds of data, separated by commas.
+    #[arg(long, value_delimiter = ',', requires = "memory_mb")]
+    fill: Vec<fill::Data>,
     /// The executable of the previous release, for every second server and one client agent.
     #[arg(long, value_name = "BINARY", conflicts_with = "shards")]
     previous: Option<PathBuf>,
@@ -226,6 +229,7 @@ pub fn run(options: &Options) -> Result<()> {
             previous: options.previous.clone(),
             plant: options.plant,
             memory_mb: options.memory_mb,
+            fill: options.fill.clone(),
             faults,
         };
         let mut home = Scratch::create(site.data_dir(), "nemesis", false)?;
@@ -348,6 +352,7 @@ struct Run {
     previous: Option<PathBuf>,
     plant: Option<Planted>,
     memory_mb: Option<u64>,
+    fill: Vec<fill::Data>,
 }
 
 impl Run {
@@ -421,7 +426,7 @@ impl Run {
                 ));
             }
             if let Some(memory_mb) = self.memory_mb {
-                filled = fill::run(&mut servers, memory_mb, |it| {
+                filled = fill::run(&mut servers, memory_mb, &self.fill, |it| {
                     let (peak_mb, seconds) = (it.peak_bytes >> 20, began.elapsed().as_secs());
                     progress.line(format!(
                         "full of {:?}: {} rows, at most {peak_mb} of {memory_mb} MiB resident, {seconds} s",

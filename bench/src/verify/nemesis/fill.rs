@@ -1,8 +1,8 @@
 //! Clients that fill servers with a real memory limit, and the check that no server dies of it.
 //!
 //! The limit is that of a cgroup. Each kind of data fills the cluster in turn, and then all together. A follower is down
-//! meanwhile, and catches up. The full cluster then gets readers that never read, a restore, the end of all sessions,
-//! and a restart of all servers.
+//! meanwhile, catches up, and is replaced by a new server. The full cluster then gets readers that never read, a restore,
+//! the end of all sessions, and a restart of all servers.
 
 use std::{
     io::Write,
@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use clap::ValueEnum;
 use curia_harness::http::Http;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ const NODES: usize = 256;
 const INSUFFICIENT_STORAGE: u16 = 507;
 
 /// What fills the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 pub enum Data {
     /// Keys with values of 100 KB.
     LongKeys,
@@ -105,8 +106,14 @@ fn node(number: usize) -> String {
     format!("fill-{number}")
 }
 
-/// Restarts the servers with a limit of `memory_mb`, and fills them. The cluster must have one shard, and no ACLs.
-pub fn run(servers: &mut Servers, memory_mb: u64, say: impl Fn(&Filled)) -> Result<Vec<Filled>> {
+/// Restarts the servers with a limit of `memory_mb`, and fills them with each of `kinds`, or with every kind if that is
+/// empty. The cluster must have one shard, and no ACLs.
+pub fn run(
+    servers: &mut Servers,
+    memory_mb: u64,
+    kinds: &[Data],
+    say: impl Fn(&Filled),
+) -> Result<Vec<Filled>> {
     if !Quota::is_possible_for_memory() {
         println!("SKIPPED: nemesis fault memory: impossible on this host");
         return Ok(Vec::new());
@@ -116,7 +123,8 @@ pub fn run(servers: &mut Servers, memory_mb: u64, say: impl Fn(&Filled)) -> Resu
     }
     restart_all(servers)?;
     let one = |data| fill_and_empty(servers, data).inspect(&say);
-    Data::ALL.into_iter().map(one).collect()
+    let kinds = if kinds.is_empty() { &Data::ALL } else { kinds };
+    kinds.iter().copied().map(one).collect()
 }
 
 fn fill_and_empty(servers: &mut Servers, data: Data) -> Result<Filled> {
@@ -142,6 +150,12 @@ fn fill_and_empty(servers: &mut Servers, data: Data) -> Result<Filled> {
     let rows = rows?;
     servers.start(follower)?;
     wait_current(servers)?;
+    let caught_up = peak_bytes(servers)?;
+    servers.kill(&[follower])?;
+    servers.erase(follower)?;
+    servers.start(follower)?;
+    servers.wait_agreed(PATIENCE)?;
+    wait_current(servers)?;
 
     let stalled = stall_readers(&servers.http())?;
     let archive = send(servers, "GET", "/v1/snapshot", b"")?;
@@ -161,7 +175,7 @@ fn fill_and_empty(servers: &mut Servers, data: Data) -> Result<Filled> {
         b"",
     )?;
     wait_current(servers)?;
-    let before = peak_bytes(servers)?;
+    let before = caught_up.max(peak_bytes(servers)?);
     restart_all(servers)?;
 
     send(servers, "DELETE", "/v1/kv/fill/?recurse", b"")?;

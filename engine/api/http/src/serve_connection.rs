@@ -55,6 +55,11 @@ const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
     Content-Length: 63\r\n\r\n\
     Too many connections to this server, try again or elsewhere now";
 
+const NO_MEMORY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
+    Content-Type: text/plain; charset=utf-8\r\nRetry-After: 1\r\nConnection: close\r\n\
+    Content-Length: 84\r\n\r\n\
+    Too many connections to this server for its memory limit, try again or elsewhere now";
+
 /// In the words of Consul's connection limit.
 const TOO_MANY_OF_CLIENT: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
     Content-Type: text/plain\r\nConnection: close\r\nContent-Length: 81\r\n\r\n\
@@ -131,10 +136,14 @@ async fn serve<G: Gateway>(
 ) -> Option<Detached> {
     let _registered = context.connections.register(&connection)?;
     let (budget, own_bytes) = (Budget::process(), connection.memory_bytes());
-    let is_full = !budget.has_room(Kind::Connections)
-        || context.load.connections.get() > context.limits().connections_max;
-    if is_full && !context.connections.make_room_for(connection.client_ip()) {
-        Box::pin(refuse(&context, &connection, FULL)).await;
+    let refusal = match context.load.connections.get() > context.limits().connections_max {
+        true => Some(FULL),
+        false => (!budget.has_room(Kind::Connections)).then_some(NO_MEMORY),
+    };
+    if let Some(refusal) = refusal
+        && !context.connections.make_room_for(connection.client_ip())
+    {
+        Box::pin(refuse(&context, &connection, refusal)).await;
         return None;
     }
     if context.auditor.get().is_some() {
@@ -161,7 +170,7 @@ async fn serve<G: Gateway>(
                 Input::Other => {}
             }
             if !charge.has_room() {
-                Box::pin(refuse(&context, &connection, FULL)).await;
+                Box::pin(refuse(&context, &connection, NO_MEMORY)).await;
                 return None;
             }
             charge.set(own_bytes + HYPER_BYTES);

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use curia_budget::Budget;
+use curia_budget::{Budget, Charge, Kind};
 use curia_config::{audit::AuditOptions, log_file::LogFile};
 use curia_runtime::log_throttle::LogThrottle;
 
@@ -54,11 +54,28 @@ struct Shared {
 }
 
 /// Aligned, so that executors share no cache line.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 #[repr(align(128))]
 struct Queue {
     lines: Vec<u8>,
     events: u64,
+    charge: Charge,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self {
+            lines: Vec::new(),
+            events: 0,
+            charge: Budget::process().charge(Kind::Log, 0),
+        }
+    }
+}
+
+impl Queue {
+    fn count_memory(&mut self) {
+        self.charge.follow(self.lines.capacity());
+    }
 }
 
 fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
@@ -112,6 +129,7 @@ impl AuditLog {
             return false;
         }
         event(&mut queue.lines);
+        queue.count_memory();
         queue.events += 1;
         if queue.events == 1 {
             drop(queue);
@@ -182,6 +200,7 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
             (shared.written).fetch_add(mem::take(&mut taken.events) - lost, Ordering::Relaxed);
             taken.lines.clear();
             taken.lines.shrink_to(QUEUE_BYTES_KEPT);
+            taken.count_memory();
         }
         let dropped = shared.dropped.load(Ordering::Relaxed);
         if dropped > reported && (is_last || drops.admit(Instant::now()).is_some()) {

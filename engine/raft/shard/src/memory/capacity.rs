@@ -9,10 +9,12 @@
 
 use super::need::Need;
 
-/// The program, its threads and the buffers of its log, bytes.
-const PROCESS_BYTES: u64 = 48 << 20;
-/// The same without the executors, bytes.
+/// The program and the buffers of its log, bytes.
 const PROGRAM_BYTES: u64 = 32 << 20;
+/// The executors count as at least this, so that servers with a few cores more or less have one capacity; bytes.
+const EXECUTORS_BYTES_MIN: u64 = 16 << 20;
+/// What many executors still leave to caches and connections, unless the least fraction is less; bytes.
+const CACHES_BYTES_MIN: u64 = 32 << 20;
 /// Caches and connections get at least this fraction of the limit, and so does the state.
 const LEAST_DIVISOR: u64 = 8;
 /// One reserve is this fraction of the capacity.
@@ -21,11 +23,12 @@ const RESERVE_DIVISOR: i64 = 48;
 const BYTES_MAX: u64 = 1 << 56;
 
 /// What the state may take of `limit`, if entry caches and watch histories take `caches`; bytes.
-pub fn capacity_bytes(limit: u64, caches: u64) -> u64 {
+pub fn capacity_bytes(limit: u64, caches: u64, executors_bytes: u64) -> u64 {
     let least = limit / LEAST_DIVISOR;
-    let copies = limit
-        .saturating_sub(PROCESS_BYTES)
-        .saturating_sub(caches.max(least));
+    let caches = caches.max(least.min(CACHES_BYTES_MIN));
+    let executors_bytes = executors_bytes.max(EXECUTORS_BYTES_MIN);
+    let beside = (EXECUTORS_BYTES_MIN + least).max(caches.saturating_add(executors_bytes));
+    let copies = limit.saturating_sub(PROGRAM_BYTES).saturating_sub(beside);
     (copies / 2).max(least)
 }
 
@@ -88,11 +91,18 @@ mod tests {
 
     #[test]
     fn a_third_of_two_gibibytes_holds_values_of_the_worst_size() {
-        let capacity = capacity_bytes(2 << 30, 32 << 20);
+        let capacity = capacity_bytes(2 << 30, 32 << 20, 120 << 20);
         assert_eq!(capacity >> 20, 872);
         assert!(capacity / 5 * 4 > (2 << 30) / 3);
-        assert_eq!(capacity_bytes(2 << 30, 1 << 30) >> 20, 488);
-        assert_eq!(capacity_bytes(64 << 20, u64::MAX) >> 20, 8);
+        assert_eq!(capacity_bytes(2 << 30, 1 << 30, 0) >> 20, 488);
+        assert_eq!(capacity_bytes(64 << 20, u64::MAX, 0) >> 20, 8);
+    }
+
+    #[test]
+    fn many_executors_lower_the_capacity_of_a_small_limit() {
+        let with =
+            |executors: u64| capacity_bytes(200 << 20, 13 << 20, executors * (2 << 20)) >> 20;
+        assert_eq!([with(2), with(16), with(32)], [63, 55, 39]);
     }
 
     #[test]

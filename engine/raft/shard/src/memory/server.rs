@@ -92,7 +92,7 @@ impl ServerMemory {
 
     /// What the state may take; 0 without a limit.
     pub fn capacity_bytes(&self) -> u64 {
-        capacity_bytes(self.limit_bytes(), self.caches_bytes)
+        capacity_bytes(self.limit_bytes(), self.caches_bytes, self.executors_bytes)
     }
 
     /// Whether the next start must be with [`Enforcement::Never`].

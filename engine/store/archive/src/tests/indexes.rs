@@ -16,7 +16,7 @@ fn state(commands: &Drawn) -> Fsm {
 }
 
 /// The same restore as piecewise steps, and as the steps of the lower levels. `cluster_index` is as in `Open`.
-fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
+pub(super) fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
     let (converted, rows) = converted(state, Feature::StagedRestore.level(), 1).unwrap();
     let (id, last_index) = (|| "r".to_owned(), converted.last_index);
     let open = StagedStep::Open {
