@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use wire::Failure;
 
 use super::{
-    filter::AclFilter,
+    filter::{AclFilter, Rule},
     resolver::{AclResolver, Principal, internal},
 };
 use crate::{Cluster, json_elements::Elements, json_stream::JsonStream};
@@ -127,8 +127,9 @@ pub async fn executed<G: Cluster>(
     let principal = resolve(&envelope).await?;
     let sees_all = AclFilter::Executed.hides_nothing(&principal, false);
     let (mut filtered, mut visible) = (false, 0);
+    let mut rule = Rule::new(AclFilter::Executed, &principal);
     let collecting = elements.collect(|instance| {
-        let is_visible = sees_all || AclFilter::Executed.keeps(&principal, instance)?;
+        let is_visible = sees_all || rule.shows_text(instance)?;
         filtered |= !is_visible;
         visible += u64::from(is_visible);
         Ok(is_visible && (limit == 0 || visible <= limit))
