@@ -144,7 +144,9 @@ impl Readers {
                 }
                 None => (WatchFrom::Rows, Wait::default()),
             };
-            (ReadMode::Stale, wait, QueryBody::KvWatch { prefix, from })
+            // The Rust client's watches have the default mode.
+            let mode = [ReadMode::Stale, ReadMode::Default][at % 2];
+            (mode, wait, QueryBody::KvWatch { prefix, from })
         } else {
             let seen = match reader.asks {
                 true => reader.seen,

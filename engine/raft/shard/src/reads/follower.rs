@@ -43,15 +43,16 @@ const ARCHIVE: &[u8] = b"\xa7Archive";
 /// Whether a follower may answer this `default` or `consistent` read itself. False for a `stale` read, which needs
 /// no leader.
 ///
-/// A watch continues in the leader's history, and the status and an archive are the leader's own.
+/// The status and an archive are the leader's own.
 pub fn follower_may_answer(query: &Query) -> bool {
     let reads_state = match &query.body {
         QueryBody::KvGet { .. }
         | QueryBody::KvList { .. }
         | QueryBody::KvKeys { .. }
+        | QueryBody::KvWatch { .. }
         | QueryBody::Txn(_) => true,
         QueryBody::Record(question) => question != ARCHIVE,
-        QueryBody::Status | QueryBody::KvWatch { .. } => false,
+        QueryBody::Status => false,
     };
     reads_state && query.mode != ReadMode::Stale
 }
@@ -196,7 +197,8 @@ impl FollowerReads {
     pub fn take(&mut self, asked: Asked, read_context: ReadContext<'_>, effects: &mut Effects) {
         let replica = read_context.replica;
         assert!(!replica.is_leader(), "a leader needs no read index");
-        if replica.leader().is_none() {
+        let is_watch = matches!(asked.query.body, QueryBody::KvWatch { .. });
+        if replica.leader().is_none() || is_watch && !read_context.history.is_on() {
             return effects.fail(asked.ticket, not_leader(replica));
         }
         let queue = &mut self.queues[asked.query.mode as usize];

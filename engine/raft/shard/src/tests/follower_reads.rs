@@ -244,24 +244,35 @@ fn what_only_the_leader_answers_is_refused() {
     let record = |query: RecordQuery| with(QueryBody::Record(query.encode()));
     assert!(follower_may_answer(&plain) && follower_may_answer(&record(RecordQuery::Autopilot)));
     assert!(!follower_may_answer(&get("k", ReadMode::Stale, 0, 0)));
-    let watch = QueryBody::KvWatch {
-        prefix: Bytes::new(),
-        from: WatchFrom::Now,
-    };
     let ahead = Query {
         min_index: Index(applied.0 + 1000),
         ..plain.clone()
     };
-    for query in [
-        with(QueryBody::Status),
-        with(watch),
-        record(RecordQuery::Archive),
-        ahead,
-    ] {
+    for query in [with(QueryBody::Status), record(RecordQuery::Archive), ahead] {
         let ticket = world.ask(follower, Request::Read(query));
         let refusal = world.answer(ticket).unwrap_err();
         assert_eq!(refusal.kind, FailureKind::NotLeader);
         assert_eq!(refusal.leader, format!("10.0.0.{leader}:8300"));
+    }
+}
+
+#[test]
+fn a_watch_waits_on_the_follower_until_a_key_changes() {
+    for mode in MODES {
+        let (mut world, leader, follower, _) = cluster();
+        let first = world.written(leader, "k", b"1");
+        let watch = Query {
+            body: QueryBody::KvWatch {
+                prefix: Bytes::new(),
+                from: WatchFrom::Cursor(wire::Cursor::behind(Index(first))),
+            },
+            ..get("k", mode, first, 60_000)
+        };
+        let ticket = world.ask(follower, Request::Read(watch));
+        world.steps(2000);
+        assert_eq!((world.waiters(follower), world.waiters(leader)), (1, 0));
+        world.written(leader, "k", b"2");
+        assert!(world.answer(ticket).is_ok() && world.waiters(follower) == 0);
     }
 }
 
