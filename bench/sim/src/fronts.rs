@@ -112,10 +112,7 @@ impl Fronts {
 
 /// Spreads requests over a few tokens and addresses, so that queues take turns.
 fn client_of(ticket: Ticket) -> curia_shard::ClientId {
-    curia_shard::ClientId {
-        token: (ticket.0 % 2) as u32,
-        address: (ticket.0 % 3) as u32,
-    }
+    curia_shard::ClientId::new((ticket.0 % 2) as u32, (ticket.0 % 3) as u32, 0)
 }
 
 impl World {

@@ -1,5 +1,6 @@
 //! Tests of client agents and datacenters.
 
+mod cached_results;
 mod client_access;
 pub mod client_agents;
 mod client_cached;

@@ -57,7 +57,7 @@ impl Default for Bucket {
 impl Bucket {
     /// Counts a client's request, and returns its demand before that: at most [`BURST_NS`].
     fn demand_ns(&self, client: ClientId, token_ns: u64, now_ns: u64) -> u64 {
-        let slot = &self.demands[(client.token ^ client.address) as usize % CLIENT_SLOTS];
+        let slot = &self.demands[client.digest() as usize % CLIENT_SLOTS];
         let now_ns = now_ns / DEMAND_SLOWDOWN;
         let demand_ns = slot.load(Relaxed).saturating_sub(now_ns).min(BURST_NS);
         slot.store(now_ns + BURST_NS.min(demand_ns + token_ns), Relaxed);
@@ -146,7 +146,7 @@ mod tests {
         };
         let buckets = Buckets::default();
         let granted = |address, asked, now_s: u64| {
-            let client = ClientId { token: 0, address };
+            let client = ClientId::new(0, address, 0);
             let take = || buckets.take(&limits, Rated::Read, client, now_s * 1_000_000_000);
             (0..asked).filter(|_| take()).count()
         };

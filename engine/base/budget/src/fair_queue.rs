@@ -1,19 +1,75 @@
-//! A queue that takes turns between tokens, and within a token between addresses.
+//! A queue that takes turns between tokens, within a token between addresses, and within an address between the
+//! applications behind a client agent.
 //!
 //! This is start-time fair queuing. An item's tag is that of its client's last item, or else of the last item served,
-//! plus the number of addresses with which its token waits. Items leave in the order of their tags.
+//! plus the inverse of the client's part of its token's share. Items leave in the order of their tags.
 //!
 //! Invariant: the items of one client leave in the order of their arrival.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-/// Whose work something is: digests of its token and of its address. The default is the server's own work.
+/// Whose work something is. The default is the server's own work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId {
-    /// The same for all clients without a valid token.
-    pub token: u32,
-    /// Behind a link, that of the client agent.
-    pub address: u32,
+    token: u32,
+    address: [u8; 3],
+    application: u8,
+}
+
+impl ClientId {
+    /// A client with these digests. That of the token is the same for all without a valid one. Behind a link, the
+    /// address is that of the client agent, and `application` stands for the address from which that was called.
+    pub fn new(token: u32, address: u32, application: u8) -> Self {
+        let [address @ .., _] = address.to_le_bytes();
+        Self {
+            token,
+            address,
+            application,
+        }
+    }
+
+    /// See [`Self::new`].
+    pub fn application(self) -> u8 {
+        self.application
+    }
+
+    /// A digest of its token and address. It leaves out the application, which the caller of a link chooses.
+    pub fn digest(self) -> u32 {
+        let [a, b, c] = self.address;
+        self.token ^ u32::from_le_bytes([a, b, c, 0])
+    }
+
+    /// Its form in a forwarded request.
+    pub fn to_bytes(self) -> [u8; 8] {
+        let ([a, b, c, d], [e, f, g]) = (self.token.to_le_bytes(), self.address);
+        [a, b, c, d, e, f, g, self.application]
+    }
+
+    /// The inverse of [`Self::to_bytes`].
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let [a, b, c, d, address @ .., application] = <[u8; 8]>::try_from(bytes).ok()?;
+        Some(Self {
+            token: u32::from_le_bytes([a, b, c, d]),
+            address,
+            application,
+        })
+    }
+
+    fn host(self) -> Host {
+        (self.token, self.address)
+    }
+}
+
+/// A token at an address.
+type Host = (u32, [u8; 3]);
+
+/// Lowers a count, and removes it at 0. Returns whether it did that.
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) -> bool {
+    let Entry::Occupied(mut count) = counts.entry(key) else {
+        return false;
+    };
+    *count.get_mut() -= 1;
+    *count.get() == 0 && count.remove() == 0
 }
 
 /// An item's place in its queue. Earlier places are less.
@@ -29,7 +85,9 @@ pub struct FairQueue<T> {
     items: BTreeMap<Turn, (ClientId, T)>,
     /// For each client that waits: its last tag, and the number of its items.
     clients: BTreeMap<ClientId, (u64, usize)>,
-    /// For each token that waits: the number of its clients.
+    /// For each host that waits: the number of its clients.
+    hosts: BTreeMap<Host, u64>,
+    /// For each token that waits: the number of its hosts.
     tokens: BTreeMap<u32, u64>,
     /// The greatest tag that was served.
     served: u64,
@@ -48,6 +106,7 @@ impl<T> FairQueue<T> {
         Self {
             items: BTreeMap::new(),
             clients: BTreeMap::new(),
+            hosts: BTreeMap::new(),
             tokens: BTreeMap::new(),
             served: 0,
             arrivals: 0,
@@ -73,8 +132,10 @@ impl<T> FairQueue<T> {
     pub fn push(&mut self, client: ClientId, item: T) -> Turn {
         let (last_tag, count) = self.clients.entry(client).or_default();
         let addresses = self.tokens.entry(client.token).or_default();
-        *addresses += u64::from(*count == 0);
-        *last_tag = self.served.max(*last_tag) + *addresses;
+        let applications = self.hosts.entry(client.host()).or_default();
+        *addresses += u64::from(*applications == 0);
+        *applications += u64::from(*count == 0);
+        *last_tag = self.served.max(*last_tag) + *addresses * *applications;
         *count += 1;
         self.arrivals += 1;
         let turn = Turn {
@@ -106,13 +167,10 @@ impl<T> FairQueue<T> {
         let (client, item) = self.items.remove(&turn)?;
         if let Entry::Occupied(mut waiting) = self.clients.entry(client) {
             waiting.get_mut().1 -= 1;
-            if waiting.get().1 == 0
-                && let Entry::Occupied(mut addresses) = self.tokens.entry(client.token)
-            {
+            if waiting.get().1 == 0 {
                 waiting.remove();
-                *addresses.get_mut() -= 1;
-                if *addresses.get() == 0 {
-                    addresses.remove();
+                if count_down(&mut self.hosts, client.host()) {
+                    count_down(&mut self.tokens, client.token);
                 }
             }
         }
@@ -132,11 +190,14 @@ impl<T> FairQueue<T> {
 mod tests {
     use super::*;
 
-    /// Queues items for clients named by a token and an address, and returns them in the order in which they leave.
+    /// Queues items for clients named by a token, an address and perhaps `/` and an application, and returns them in the order in which they leave.
     fn order(queue: &mut FairQueue<&'static str>, names: &[&'static str]) -> String {
         for name in names {
             let [token, address] = [0, 1].map(|at| name.as_bytes()[at].into());
-            queue.push(ClientId { token, address }, name);
+            let application = name.split_once('/').map_or(0, |it| it.1.as_bytes()[0]);
+            let client = ClientId::new(token, address, application);
+            assert_eq!(ClientId::from_bytes(&client.to_bytes()), Some(client));
+            queue.push(client, name);
         }
         Vec::from_iter(std::iter::from_fn(|| queue.pop())).join(" ")
     }
@@ -153,7 +214,20 @@ mod tests {
             order(queue, &["a1", "a1", "a1", "a1", "a2"]),
             "a1 a1 a2 a1 a1"
         );
-        assert!(queue.clients.is_empty() && queue.tokens.is_empty());
+        assert!(queue.clients.is_empty() && queue.hosts.is_empty() && queue.tokens.is_empty());
+    }
+
+    #[test]
+    fn the_applications_of_an_address_take_turns_within_its_share() {
+        let queue = &mut FairQueue::new();
+        assert_eq!(
+            order(queue, &["a1/x", "a1/x", "a1/x", "a1/x", "a1/y"]),
+            "a1/x a1/x a1/y a1/x a1/x"
+        );
+        assert_eq!(
+            order(queue, &["a1/x", "a1/y", "a1/z", "b1", "b1"]),
+            "a1/x b1 a1/y b1 a1/z"
+        );
     }
 
     #[test]
@@ -161,13 +235,7 @@ mod tests {
         let mut queue = FairQueue::new();
         (0..10).for_each(|_| _ = queue.push(ClientId::default(), true));
         let served = (1..=30).filter(|token| {
-            queue.push(
-                ClientId {
-                    token: *token,
-                    address: 0,
-                },
-                false,
-            );
+            queue.push(ClientId::new(*token, 0, 0), false);
             queue.pop().unwrap()
         });
         assert!(served.count() >= 6);

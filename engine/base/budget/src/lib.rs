@@ -25,7 +25,7 @@ use std::sync::{
 
 use bytes::Bytes;
 pub use fair_queue::{ClientId, FairQueue, Turn};
-pub use lru::Lru;
+pub use lru::{Lru, RECENT_ENTRIES_MAX};
 
 /// The size of a budget without a limit, bytes. No sum of charges overflows with it.
 const UNLIMITED_BYTES: usize = 1 << 56;
@@ -55,7 +55,7 @@ pub enum Kind {
     Responses,
     /// Pieces of long results that have come from another executor or server, and wait for their readers.
     Forwarded,
-    /// Log entries in memory, and on their way to other servers.
+    /// Log entries in memory and on their way to other servers, and audit events that wait for their file.
     Log,
     /// The changes that are kept for watches.
     History,

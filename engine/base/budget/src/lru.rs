@@ -7,6 +7,9 @@ use crate::{Budget, Charge, Kind};
 /// The nodes of both maps for one entry, beside its key and value, bytes.
 const ENTRY_BYTES: usize = 64;
 
+/// Most entries of a map that is [bounded](Lru::bounded).
+pub const RECENT_ENTRIES_MAX: usize = 4096;
+
 /// A map whose entries draw on a [`Budget`].
 #[derive(Debug)]
 pub struct Lru<K, V> {
@@ -14,6 +17,7 @@ pub struct Lru<K, V> {
     /// The keys, by the number of their last use.
     by_use: BTreeMap<u64, K>,
     uses: u64,
+    len_max: usize,
     charge: Charge,
 }
 
@@ -31,7 +35,17 @@ impl<K: Ord + Clone, V> Lru<K, V> {
             entries: BTreeMap::new(),
             by_use: BTreeMap::new(),
             uses: 0,
+            len_max: usize::MAX,
             charge: budget.charge(kind, 0),
+        }
+    }
+
+    /// An empty map for entries that become useless without notice, such as those of former versions. They would fill
+    /// the budget, so it has at most [`RECENT_ENTRIES_MAX`].
+    pub fn bounded(budget: &Budget, kind: Kind) -> Self {
+        Self {
+            len_max: RECENT_ENTRIES_MAX,
+            ..Self::new(budget, kind)
         }
     }
 
@@ -112,7 +126,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
 
     /// Evicts entries until its kind has room. Call it at intervals too: other kinds may have grown.
     pub fn trim(&mut self) {
-        while !self.charge.has_room() && self.pop().is_some() {}
+        while (self.len() > self.len_max || !self.charge.has_room()) && self.pop().is_some() {}
     }
 
     /// Removes all entries.

@@ -68,3 +68,13 @@ fn the_least_recently_used_entry_is_evicted() {
     map.clear();
     assert_eq!(budget.used_bytes(Kind::Views), 0);
 }
+
+#[test]
+fn beyond_recent_entries_max_a_bounded_map_evicts_the_entry_used_longest_ago() {
+    let mut map = Lru::bounded(&Budget::default(), Kind::Views);
+    (0..RECENT_ENTRIES_MAX).for_each(|key| map.insert(key, (), 0));
+    map.get(&0);
+    map.insert(RECENT_ENTRIES_MAX, (), 0);
+    assert_eq!(map.len(), RECENT_ENTRIES_MAX);
+    assert!(map.get(&0).is_some() && map.get(&1).is_none());
+}

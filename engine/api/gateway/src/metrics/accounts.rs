@@ -80,8 +80,8 @@ pub(super) struct Accounts(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
-    /// By the digest of the accessor, and the address.
-    entries: AHashMap<(u64, Option<IpAddr>), Entry>,
+    /// By the digest of the accessor, the address and the application.
+    entries: AHashMap<(u64, Option<IpAddr>, u8), Entry>,
     /// Accounts that were opened since the last sweep.
     opened: usize,
 }
@@ -115,7 +115,11 @@ impl Accounts {
         let table = self.table();
         let all = table.entries.iter();
         let mut all = Vec::from_iter(all.map(|(key, entry)| (entry.work_ns(), key.1, entry)));
-        all.sort_unstable_by_key(|(work_ns, ..)| std::cmp::Reverse(*work_ns));
+        if all.len() > TOP_CLIENTS_MAX {
+            all.select_nth_unstable_by_key(TOP_CLIENTS_MAX, |(work_ns, ..)| {
+                std::cmp::Reverse(*work_ns)
+            });
+        }
         let heaviest = all.into_iter().take(TOP_CLIENTS_MAX);
         heaviest
             .map(|(_, address, entry)| entry.load(address))
@@ -126,18 +130,25 @@ impl Accounts {
 impl Meter {
     /// The account of a client on this executor. `accessor` is empty without a valid token.
     pub fn account(&self, accessor: &str, address: Option<IpAddr>) -> Arc<Account> {
+        self.account_of_application(accessor, address, 0)
+    }
+
+    /// The same for one of the [applications](ClientId::new) behind a client agent.
+    pub fn account_of_application(
+        &self,
+        accessor: &str,
+        address: Option<IpAddr>,
+        application: u8,
+    ) -> Arc<Account> {
         let (mut table, token) = (self.block().accounts.table(), HASHER.hash_one(accessor));
-        if let Some(entry) = table.entries.get(&(token, address)) {
+        if let Some(entry) = table.entries.get(&(token, address, application)) {
             return Arc::clone(&entry.account);
         }
         table.opened += 1;
         if table.opened == IDLE_ACCOUNTS_MAX / 2 {
             table.sweep();
         }
-        let id = ClientId {
-            token: token as u32,
-            address: HASHER.hash_one(address) as u32,
-        };
+        let id = ClientId::new(token as u32, HASHER.hash_one(address) as u32, application);
         let account = Account::new(id, accessor.is_empty().then_some(address));
         let entry = Entry {
             account: Arc::clone(&account),
@@ -145,7 +156,7 @@ impl Meter {
             intervals: VecDeque::new(),
             before: Totals::default(),
         };
-        table.entries.insert((token, address), entry);
+        table.entries.insert((token, address, application), entry);
         account
     }
 }

@@ -1,31 +1,66 @@
 //! Finds the account of a request's client, which decides its turn in all queues.
 //!
 //! A client is a token at an address. A request counts by its address alone until its token is known to be valid.
+//! Behind a link the address is that of the client agent, which tells its applications apart by [`X_CURIA_APPLICATION`].
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use curia_gateway::Gateway;
 use curia_query::shared::digest;
 use curia_runtime::pacing::Account;
-use http::request::Parts;
+use http::{HeaderName, HeaderValue, request::Parts};
 
 use super::context::Context;
 use crate::{auth, connection::socket::Connection, request::params::Params};
 
+/// In a request on a link: a number from 1 to 255 that stands for the address of the application, unless that is a
+/// loopback address. It only decides turns within the caller's own share.
+pub(super) const X_CURIA_APPLICATION: HeaderName = HeaderName::from_static("x-curia-application");
+
+/// The value of [`X_CURIA_APPLICATION`] for a request from this address.
+pub(super) fn application_at(address: Option<IpAddr>) -> Option<HeaderValue> {
+    let digest = match address.filter(|it| !it.is_loopback())? {
+        IpAddr::V4(ip) => ip.to_bits().into(),
+        IpAddr::V6(ip) => ip.to_bits(),
+    };
+    // Neighbouring addresses, such as those of a bridge, get different numbers.
+    Some((1 + (digest % 255) as u16).into())
+}
+
 impl<G: Gateway> Context<G> {
     /// The account for an HTTP request.
     pub(crate) fn account_of_http(&self, connection: &Connection, parts: &Parts) -> Arc<Account> {
+        let named = connection
+            .origin()
+            .and_then(|_| parts.headers.get(X_CURIA_APPLICATION));
+        let application = named
+            .and_then(|it| it.to_str().ok()?.parse().ok())
+            .unwrap_or(0);
         if self.acl_resolver.is_none() {
-            return self.account_of(connection, None);
+            return self.account(connection, None, application);
         }
         let query = parts.uri.query().filter(|it| it.contains("token="));
         let params = query.and_then(|query| Params::parse(Some(query)).ok());
         let param = params.as_ref().and_then(|it| it.get("token"));
-        self.account_of(connection, auth::presented_token(&parts.headers, param))
+        self.account(
+            connection,
+            auth::presented_token(&parts.headers, param),
+            application,
+        )
     }
 
     /// The account for a request with this token.
     pub(crate) fn account_of(&self, connection: &Connection, token: Option<&str>) -> Arc<Account> {
+        self.account(connection, token, 0)
+    }
+
+    /// A connection has one `application`, since each HTTP request of a link has its own connection.
+    fn account(
+        &self,
+        connection: &Connection,
+        token: Option<&str>,
+        application: u8,
+    ) -> Arc<Account> {
         let token_digest = token.map_or(0, |token| digest(token.as_bytes()) as u64);
         let mut last = connection.account.borrow_mut();
         if let Some((_, account)) = last.as_ref().filter(|(known, _)| *known == token_digest) {
@@ -34,10 +69,23 @@ impl<G: Gateway> Context<G> {
         let secret = (self.acl_resolver.as_ref()).map(|resolver| resolver.token_of(token));
         let principal = self.known_principal_of(secret.as_deref().unwrap_or_default());
         let accessor = principal.as_ref().map_or("", |it| it.accessor());
-        let account = self.meter.account(accessor, connection.client_ip());
+        let account =
+            (self.meter).account_of_application(accessor, connection.client_ip(), application);
         *last = principal
             .is_some()
             .then(|| (token_digest, Arc::clone(&account)));
         account
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn applications_on_a_bridge_differ_and_those_on_loopback_have_no_number() {
+        let at = |address: &str| application_at(address.parse().ok());
+        assert_ne!(at("172.17.0.2").unwrap(), at("172.17.0.3").unwrap());
+        assert_eq!([at("127.0.0.1"), at("::1"), at("unix")], [None, None, None]);
     }
 }

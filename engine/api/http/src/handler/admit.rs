@@ -256,7 +256,10 @@ impl<G: Gateway> Context<G> {
         };
         let secret = resolver.token_of(token);
         let principal = resolver.bearer_of(&self.gateway, &secret).await?;
-        pacing::identify(|address| self.meter.account(principal.accessor(), address));
+        let application = pacing::client().application();
+        pacing::identify(|address| {
+            (self.meter).account_of_application(principal.accessor(), address, application)
+        });
         Ok(principal)
     }
 

@@ -28,10 +28,10 @@ use http::{
 use wire::KvRow;
 
 use super::{
+    account::{X_CURIA_APPLICATION, application_at},
     audit,
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
-    deltas::HeldLists,
     last_results::{CachedRead, LastResults},
     request::{Outcome, Request},
     shared_queries::SharedQueries,
@@ -72,10 +72,8 @@ const FORWARDED_HEADERS: [&str; 7] = [
 pub(crate) struct Destination {
     links: Rc<dyn Links>,
     shared: SharedQueries,
-    /// Used on client agents only.
-    last_results: LastResults,
     /// `None` for another datacenter.
-    lists: Option<Rc<HeldLists>>,
+    last_results: Option<Rc<LastResults>>,
 }
 
 impl Destination {
@@ -83,15 +81,14 @@ impl Destination {
         Self {
             links,
             shared: SharedQueries::default(),
-            last_results: LastResults::default(),
-            lists: None,
+            last_results: None,
         }
     }
 
     /// The servers of a client agent.
     pub(crate) fn upstream(links: Rc<dyn Links>) -> Self {
         Self {
-            lists: Some(Rc::default()),
+            last_results: Some(Rc::default()),
             ..Self::new(links)
         }
     }
@@ -102,7 +99,7 @@ impl Destination {
         request: &LinkRequest,
         hold: Duration,
     ) -> Result<Response<LinkBody>, LinkError> {
-        HeldLists::relay(self.lists.as_deref(), &*self.links, request, hold).await
+        LastResults::relay(self.last_results.as_deref(), &*self.links, request, hold).await
     }
 
     /// Whether a request for `/v1/agent/members` is forwarded. A client agent answers it itself if it has no server,
@@ -256,13 +253,15 @@ impl Relay<'_> {
             Kind::Read => received.acquire_for(Demand::Request(0))?,
         }
 
-        let (is_client, hold) = (context.upstream.get().is_some(), self.info.hold);
-        let is_cached = is_client && params.cached && request.is_read && !params.watch;
-        let answer = if is_cached {
-            Answer::Response(Box::pin(self.read_cached(context, &request, &params)).await?)
+        let (last_results, hold) = (self.destination.last_results.as_deref(), self.info.hold);
+        let is_cached = params.cached && request.is_read && !params.watch;
+        let answer = if let Some(last_results) = last_results.filter(|_| is_cached) {
+            Answer::Response(
+                Box::pin(self.read_cached(context, last_results, &request, &params)).await?,
+            )
         } else if request.wait_until.is_some() {
             Answer::Response(Box::pin(self.wait(&request, &params, hold)).await?)
-        } else if HeldLists::covers(&request) {
+        } else if LastResults::takes_delta(&request) {
             Answer::Response(Box::pin(self.destination.relay(&request, hold)).await?)
         } else {
             let command = op.and_then(|op| kv_request(op, parts, &params, &request));
@@ -271,10 +270,10 @@ impl Relay<'_> {
         };
 
         if let Answer::Response(response) = &answer
-            && is_client
+            && let Some(last_results) = last_results
             && context.acl_resolver.is_none()
         {
-            (self.destination.last_results).note_response(&request, response.status());
+            last_results.note_response(&request, response.status());
         }
         Ok(answer)
     }
@@ -283,6 +282,7 @@ impl Relay<'_> {
     async fn read_cached<G: Gateway>(
         &self,
         context: &Context<G>,
+        last_results: &LastResults,
         request: &LinkRequest,
         params: &Params<'_>,
     ) -> Result<Response<LinkBody>, HttpError> {
@@ -297,7 +297,7 @@ impl Relay<'_> {
             Some(_) => Box::pin(self.wait(request, params, hold)).await,
             None => self.destination.relay(request, hold).await,
         };
-        (self.destination.last_results.read(context, read, forward)).await
+        last_results.read(context, read, forward).await
     }
 
     /// The request that is sent, without its body.
@@ -306,6 +306,9 @@ impl Relay<'_> {
         let mut request =
             LinkRequest::new(parts.method.clone(), self.target(parts, params)).with_node(node);
         copy_headers(&parts.headers, &mut request.headers);
+        if let Some(application) = application_at(self.connection.client_ip()) {
+            request.headers.insert(X_CURIA_APPLICATION, application);
+        }
         // `?near=_ip` of a prepared query means the address of the application.
         if matches!(route, Route::Family(Family::Query, _))
             && let Some(ip) = self.connection.client_ip().as_ref().map(IpAddr::to_string)
@@ -351,8 +354,7 @@ impl Relay<'_> {
         let Destination {
             links,
             shared,
-            lists,
-            ..
+            last_results,
         } = self.destination;
         // A shared result may have been read just before this request arrived.
         let is_consistent =
@@ -360,7 +362,7 @@ impl Relay<'_> {
         let answered = async {
             Some(match is_consistent {
                 true => self.destination.relay(request, hold).await,
-                false => shared.exchange(links, lists, request, hold).await,
+                false => shared.exchange(links, last_results, request, hold).await,
             })
         };
         let gone = async {

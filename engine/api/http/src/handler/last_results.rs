@@ -1,4 +1,5 @@
-//! A client agent's last results of `?cached` reads, which answer them while no server does.
+//! A client agent's last results. They are the bases of [deltas](super::deltas), and answer `?cached` reads while no
+//! server does.
 //!
 //! Every read still goes to a server, so a result is never stale while there is one, and nothing is refreshed in
 //! the background. The server marks the results of the endpoints that Consul caches with `X-Cache`.
@@ -22,6 +23,7 @@ use futures_lite::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::{
+    account::X_CURIA_APPLICATION,
     cached::{AgeLimits, X_CACHE},
     context::Context,
 };
@@ -31,10 +33,8 @@ use crate::{
     response::head::{INDEX, KNOWN_LEADER, LAST_CONTACT},
 };
 
-/// Most results. The one that was read longest ago is evicted first, also when the memory budget has no room.
-const LAST_RESULTS_MAX: usize = 4096;
-/// Bytes charged for a result besides its key and body.
-const ENTRY_BYTES: usize = 2048;
+/// Bytes charged for the headers of a result.
+const HEADERS_BYTES: usize = 2048;
 /// How long a read that a kept result can answer waits for a server. A move between servers takes less.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -43,14 +43,22 @@ pub(crate) struct LastResults(RefCell<Lru<Rc<[u8]>, Entry>>);
 
 impl Default for LastResults {
     fn default() -> Self {
-        Self(Lru::new(Budget::process(), Kind::Views).into())
+        Self(Lru::bounded(Budget::process(), Kind::Views).into())
     }
 }
 
 struct Entry {
+    /// It has its own charge, because slow readers keep it after it is replaced.
+    body: Bytes,
+    /// The server's name for the body, or 0.
+    name: u128,
+    /// `None` unless it may answer a `?cached` read.
+    fallback: Option<Fallback>,
+}
+
+struct Fallback {
     permissions: Permissions,
     headers: HeaderMap,
-    body: Bytes,
     received: Instant,
 }
 
@@ -119,12 +127,13 @@ impl LastResults {
         let (key, token) = (key(request), token(request));
         let kept = |age_ms_max: u64| {
             let mut table = self.0.borrow_mut();
-            let entry = table.get(&*key)?;
+            let Entry { body, fallback, .. } = table.get(&*key)?;
+            let entry = fallback.as_ref()?;
             if !entry.permissions.are_current(context, token) {
                 table.remove(&*key);
                 return None;
             }
-            (age_ms_max > 0 && entry.age_ms() <= age_ms_max).then(|| entry.response())
+            (age_ms_max > 0 && entry.age_ms() <= age_ms_max).then(|| entry.response(body))
         };
         loop {
             let permissions = Permissions::before_read(context, links, token).await;
@@ -186,35 +195,66 @@ impl LastResults {
                 LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
             })?;
         }
-        let mut table = self.0.borrow_mut();
-        let old = table.remove(key).map(|(_, old)| old);
-        if let (Some(permissions), Some(body)) = (permissions, response.body().complete()) {
-            // Copies, because both are parts of larger buffers.
-            let body = match old {
-                Some(old) if old.body == body => old.body,
-                _ => Bytes::copy_from_slice(&body),
-            };
-            let copy = |(name, value): (&HeaderName, &HeaderValue)| {
-                Some((
-                    name.clone(),
-                    HeaderValue::from_bytes(value.as_bytes()).ok()?,
-                ))
-            };
-            let headers = response.headers().iter().filter_map(copy).collect();
-            *response.body_mut() = body.clone().into();
-            if table.len() == LAST_RESULTS_MAX {
-                table.pop();
+        let (Some(permissions), Some(body)) = (permissions, response.body().complete()) else {
+            let mut table = self.0.borrow_mut();
+            match table.get(key).filter(|it| is_result && it.name != 0) {
+                Some(list) => list.fallback = None,
+                None => drop(table.remove(key)),
             }
-            let bytes = ENTRY_BYTES + key.len() + body.len();
-            let entry = Entry {
-                permissions,
-                headers,
-                body,
-                received: Instant::now(),
-            };
-            table.insert(key.into(), entry, bytes);
-        }
+            return Ok(response);
+        };
+        // Copies, because both are parts of larger buffers.
+        let (name, body) = (self.last(key).filter(|(_, last)| *last == body))
+            .unwrap_or_else(|| (0, self.counted(body.to_vec())));
+        let copy = |(name, value): (&HeaderName, &HeaderValue)| {
+            Some((
+                name.clone(),
+                HeaderValue::from_bytes(value.as_bytes()).ok()?,
+            ))
+        };
+        let fallback = Fallback {
+            permissions,
+            headers: response.headers().iter().filter_map(copy).collect(),
+            received: Instant::now(),
+        };
+        *response.body_mut() = body.clone().into();
+        self.insert(key, name, body, Some(fallback));
         Ok(response)
+    }
+
+    /// The name and the body of a request's last result.
+    pub(super) fn last(&self, key: &[u8]) -> Option<(u128, Bytes)> {
+        let mut table = self.0.borrow_mut();
+        table.get(key).map(|it| (it.name, it.body.clone()))
+    }
+
+    /// Replaces a request's result with a list that a server has named, and returns its body.
+    pub(super) fn keep_list(&self, key: &[u8], name: u128, text: Vec<u8>) -> Bytes {
+        let body = self.counted(text);
+        self.insert(key, name, body.clone(), None);
+        body
+    }
+
+    /// Keeps a request's result from being the base of a delta.
+    pub(super) fn forget_name(&self, key: &[u8]) {
+        if let Some(entry) = self.0.borrow_mut().get(key) {
+            entry.name = 0;
+        }
+    }
+
+    fn counted(&self, body: Vec<u8>) -> Bytes {
+        let charge = self.0.borrow().budget().charge(Kind::Views, body.len());
+        charge.attach(body.into())
+    }
+
+    fn insert(&self, key: &[u8], name: u128, body: Bytes, fallback: Option<Fallback>) {
+        let bytes = key.len() + fallback.as_ref().map_or(0, |_| HEADERS_BYTES);
+        let entry = Entry {
+            body,
+            name,
+            fallback,
+        };
+        self.0.borrow_mut().insert(key.into(), entry, bytes);
     }
 
     /// Drops results after the response to a forwarded request, on an agent that resolves no tokens. The next
@@ -238,14 +278,14 @@ impl LastResults {
     }
 }
 
-impl Entry {
+impl Fallback {
     /// Includes the age that the result had on the server.
     fn age_ms(&self) -> u64 {
         let at_server = number(&self.headers, &header::AGE).saturating_mul(1_000);
         at_server.saturating_add(self.received.elapsed().as_millis() as u64)
     }
 
-    fn response(&self) -> Response<LinkBody> {
+    fn response(&self, body: &Bytes) -> Response<LinkBody> {
         let (mut headers, age_ms) = (self.headers.clone(), self.age_ms());
         headers.insert(X_CACHE, HeaderValue::from_static("HIT"));
         headers.insert(header::AGE, HeaderValue::from(age_ms / 1_000));
@@ -253,7 +293,7 @@ impl Entry {
             headers.insert(&KNOWN_LEADER.0, HeaderValue::from_static("false"));
             headers.insert(&LAST_CONTACT.0, HeaderValue::from(age_ms));
         }
-        let mut response = Response::new(self.body.clone().into());
+        let mut response = Response::new(body.clone().into());
         *response.headers_mut() = headers;
         response
     }
@@ -283,7 +323,7 @@ pub(super) fn key(request: &LinkRequest) -> Vec<u8> {
         }
     }
     for (name, value) in &request.headers {
-        if name != header::CACHE_CONTROL {
+        if name != header::CACHE_CONTROL && name != X_CURIA_APPLICATION {
             for part in [b"\n", name.as_str().as_bytes(), b":", value.as_bytes()] {
                 key.extend_from_slice(part);
             }

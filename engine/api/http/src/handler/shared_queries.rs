@@ -20,7 +20,7 @@ use curia_runtime::{
 };
 use http::Response;
 
-use super::deltas::HeldLists;
+use super::{account::X_CURIA_APPLICATION, last_results::LastResults};
 
 type Outcome = Result<Response<LinkBody>, LinkError>;
 type Flights = RefCell<AHashMap<Vec<u8>, Weak<Flight>>>;
@@ -47,7 +47,7 @@ impl SharedQueries {
     pub(crate) async fn exchange(
         &self,
         links: &Rc<dyn Links>,
-        lists: &Option<Rc<HeldLists>>,
+        lists: &Option<Rc<LastResults>>,
         request: &LinkRequest,
         hold: Duration,
     ) -> Outcome {
@@ -73,7 +73,7 @@ impl SharedQueries {
         &self,
         key: Vec<u8>,
         links: Rc<dyn Links>,
-        lists: Option<Rc<HeldLists>>,
+        lists: Option<Rc<LastResults>>,
         request: LinkRequest,
         hold: Duration,
     ) -> Rc<Flight> {
@@ -89,7 +89,7 @@ impl SharedQueries {
             _request: OwnedTask::spawn(
                 Paced::new(Work::BlockingQuery, async move {
                     let mut answered =
-                        HeldLists::relay(lists.as_deref(), &*links, &request, hold).await;
+                        LastResults::relay(lists.as_deref(), &*links, &request, hold).await;
                     is_closed.set(true);
                     let is_broken = match &mut answered {
                         Ok(response) if is_shared.get() => {
@@ -141,7 +141,7 @@ impl Drop for Flight {
 /// The request's target and headers, one per line. None of them can contain a line feed.
 fn key(request: &LinkRequest) -> Vec<u8> {
     let mut key = request.target.clone().into_bytes();
-    for (name, value) in &request.headers {
+    for (name, value) in (request.headers.iter()).filter(|(name, _)| *name != X_CURIA_APPLICATION) {
         for part in [b"\n", name.as_str().as_bytes(), b":", value.as_bytes()] {
             key.extend_from_slice(part);
         }

@@ -24,8 +24,6 @@ use super::reply::{Content, Reply};
 pub const GZIP_BYTES_MIN: usize = 1400;
 /// Bytes that are compressed between two yields, which takes under a millisecond.
 const SLICE_BYTES: usize = 32 * 1024;
-/// Most bodies that one executor remembers. Those of former values are never asked for again.
-const RECENT_MAX: usize = 1024;
 /// RFC 1952: deflate, no name, no time, fastest, made on Unix.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
 
@@ -45,7 +43,7 @@ impl Default for Gzip {
         Self {
             idle: Cell::default(),
             made: Cell::default(),
-            recent: Lru::new(Budget::process(), Kind::Compression).into(),
+            recent: Lru::bounded(Budget::process(), Kind::Compression).into(),
         }
     }
 }
@@ -126,9 +124,6 @@ impl Gzip {
         let text = self.compressed(body).await?;
         let text = (Budget::process().charge(Kind::Compression, text.len())).attach(text);
         let mut recent = self.recent.borrow_mut();
-        if recent.len() == RECENT_MAX {
-            recent.pop();
-        }
         // A copy, because the body may be part of a much larger buffer.
         recent.insert(digest, (body.into(), text.clone()), body.len());
         Some(text)

@@ -140,7 +140,18 @@ impl EventLoop {
     /// Sends a request to this server's replica. `responder` is answered exactly once, unless the request is
     /// [cancelled](Self::cancel).
     pub fn ask(&self, shard: ShardId, request: Request, responder: Responder) -> CallHandle {
-        let (to, client) = (self.executor_of(shard), pacing::client());
+        self.ask_for(pacing::client(), shard, request, responder)
+    }
+
+    /// As [`Self::ask`], in the turn of another client than the running task's.
+    pub fn ask_for(
+        &self,
+        client: curia_budget::ClientId,
+        shard: ShardId,
+        request: Request,
+        responder: Responder,
+    ) -> CallHandle {
+        let to = self.executor_of(shard);
         if to == self.channels.index() {
             let origin = Origin::Local(responder);
             let (ticket, event) = self

@@ -51,7 +51,7 @@ struct Count {
     requests_max: usize,
     bytes_max: usize,
     used: Used,
-    /// For all clients: the memory of those that this executor has admitted, and its charge.
+    /// For all clients, or for a peer: the memory of those that this executor has admitted, and its charge.
     memory: Option<RefCell<(usize, Charge)>>,
 }
 
@@ -107,6 +107,9 @@ impl Count {
             Some(Bound::Requests)
         } else if used_bytes + bytes > self.bytes_max {
             Some(Bound::Bytes)
+        } else if let Used::Own(_) = self.used {
+            // A peer has admitted its requests by its own budget.
+            None
         } else {
             let (memory, charge) = &mut *self.memory.as_ref()?.borrow_mut();
             (!charge.try_follow(*memory + memory_of(bytes))).then_some(Bound::Bytes)
@@ -171,20 +174,35 @@ impl Counts {
 impl Admission {
     /// Admission control with these limits.
     pub fn new(limits: AdmissionLimits) -> Self {
-        Self::counting(limits, [0, 0].map(|used| Used::Own(Cell::new(used))))
+        Self::own(limits, None)
+    }
+
+    fn own(limits: AdmissionLimits, budget: Option<&Budget>) -> Self {
+        Self::counting(
+            limits,
+            [0, 0].map(|used| Used::Own(Cell::new(used))),
+            budget,
+        )
     }
 
     /// Admission control whose limits hold for all executors that have these `counts`.
     pub fn shared(limits: AdmissionLimits, counts: &SharedCounts) -> Self {
-        Self::counting(limits, counts.0.clone().map(Used::Shared))
+        Self::counting(
+            limits,
+            counts.0.clone().map(Used::Shared),
+            Some(Budget::process()),
+        )
     }
 
-    fn counting(limits: AdmissionLimits, [passing, waiting]: [Used; 2]) -> Self {
+    fn counting(
+        limits: AdmissionLimits,
+        [passing, waiting]: [Used; 2],
+        budget: Option<&Budget>,
+    ) -> Self {
         let count = |requests_max, bytes_max, used, kind| Count {
             requests_max,
             bytes_max,
-            memory: matches!(used, Used::Shared(_))
-                .then(|| (0, Budget::process().charge(kind, 0)).into()),
+            memory: budget.map(|budget| (0, budget.charge(kind, 0)).into()),
             used,
         };
         Self(Rc::new(Counts {
@@ -270,6 +288,11 @@ impl Share {
         Self(Admission::new(limits))
     }
 
+    /// The same for a peer, whose requests no other [`Admission`] charges to the budget.
+    pub fn of_peer(limits: AdmissionLimits, budget: &Budget) -> Self {
+        Self(Admission::own(limits, Some(budget)))
+    }
+
     /// As [`Admission::enter`]. `clients` is absent for a peer, which has admitted its requests itself.
     pub fn enter(
         &self,
@@ -311,6 +334,16 @@ impl Permits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn forwarded_requests_take_room_from_clients_and_are_not_refused_for_it() {
+        let budget = Budget::new(1 << 20);
+        let peer = Share::of_peer(AdmissionLimits::default(), &budget);
+        let held = Vec::from_iter((0..4).map(|_| peer.enter(None, 1 << 20).unwrap()));
+        assert!(budget.used_bytes(Kind::Requests) >= 4 << 20);
+        drop(held);
+        assert_eq!(budget.used_bytes(Kind::Requests), 0);
+    }
 
     #[test]
     fn a_connection_has_half_of_the_limits_and_leaves_others_a_reserve() {

@@ -7,6 +7,7 @@
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
+use curia_budget::{Budget, ClientId};
 use curia_fsm::{command::ClassifiedCommand, records, records::RecordOp};
 use curia_gateway::{
     audit::Audited,
@@ -81,12 +82,16 @@ pub struct Dispatcher {
 impl Dispatcher {
     /// The dispatcher of a new connection.
     pub fn new(write_buffer: Rc<WriteBuffer>, sender: Sender, address: Option<SocketAddr>) -> Self {
+        let share = match sender {
+            Sender::Peer(_) => Share::of_peer(AdmissionLimits::default(), Budget::process()),
+            Sender::Client(_) => Share::new(AdmissionLimits::default()),
+        };
         Self {
             write_buffer,
             waiting: Cancels::default(),
             sender,
             address,
-            share: Share::new(AdmissionLimits::default()),
+            share,
             lookup: Cell::new(None),
             record_reads: Cell::new(None),
         }
@@ -345,9 +350,12 @@ impl Dispatcher {
                 sink,
                 _waiting: waiting,
             };
-            let call = serving
-                .event_loop
-                .ask(shard, request, Responder::Native(responder));
+            let client = match is_client {
+                true => curia_runtime::pacing::client(),
+                false => ClientId::from_bytes(&frame.blob).unwrap_or_default(),
+            };
+            let responder = Responder::Native(responder);
+            let call = (serving.event_loop).ask_for(client, shard, request, responder);
             if waits {
                 let event_loop = Rc::clone(&serving.event_loop);
                 let cancel = move || event_loop.cancel(call);

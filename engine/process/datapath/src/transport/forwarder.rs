@@ -16,7 +16,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
-use curia_runtime::{latch::Latch, timer::sleep, write_buffer::WriteBuffer};
+use curia_runtime::{latch::Latch, pacing, timer::sleep, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
 use wire::{
     Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameKind, Index, Reply, ReplyBody, RequestId,
@@ -131,7 +131,11 @@ impl Forwarder {
                 _ => FLAG_NO_FORWARD,
             },
             payload,
-            blob: Bytes::new(),
+            // The leader's shard takes turns between the clients of reads. Release 0.4 ignores a peer's blob.
+            blob: match kind {
+                FrameKind::Query => Bytes::copy_from_slice(&pacing::client().to_bytes()),
+                _ => Bytes::new(),
+            },
         };
         write_buffer.push(|out| frame.encode(out));
         let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(&self), request);

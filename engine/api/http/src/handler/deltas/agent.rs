@@ -1,39 +1,20 @@
-//! A client agent's side: the last text of each list, from which it rebuilds the next.
+//! A client agent's side: it rebuilds each list from its last result.
 //!
 //! Invariant: a text is used only for the token that it was read with, and only as a server's response directs.
 
-use std::{
-    cell::RefCell,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use curia_budget::{Budget, Kind, Lru};
 use curia_link::{LinkBody, LinkError, LinkRequest, Links, relay};
 use curia_query::shared::{apply_delta, digest};
 use http::{HeaderValue, Response};
 
 use super::{LIST_BYTES_MAX, X_CURIA_DELTA, numbers};
-use crate::handler::last_results::key;
+use crate::handler::last_results::{LastResults, key};
 
-/// Most lists of one executor. Filters and tokens that are used once must not fill the budget.
-const LISTS_MAX: usize = 1024;
-
-/// The name and the text of each list, by request.
-pub(crate) struct HeldLists(RefCell<Lru<Rc<[u8]>, Held>>);
-
-type Held = (u128, Bytes);
-
-impl Default for HeldLists {
-    fn default() -> Self {
-        Self(Lru::new(Budget::process(), Kind::Views).into())
-    }
-}
-
-impl HeldLists {
+impl LastResults {
     /// Whether the result of a request may come as a delta.
-    pub(crate) fn covers(request: &LinkRequest) -> bool {
+    pub(crate) fn takes_delta(request: &LinkRequest) -> bool {
         let mut families = ["/v1/health/", "/v1/catalog/"].into_iter();
         request.is_read && families.any(|prefix| request.target.starts_with(prefix))
     }
@@ -46,12 +27,12 @@ impl HeldLists {
         request: &LinkRequest,
         hold: Duration,
     ) -> Result<Response<LinkBody>, LinkError> {
-        let Some(lists) = lists.filter(|_| Self::covers(request)) else {
+        let Some(lists) = lists.filter(|_| Self::takes_delta(request)) else {
             return relay(links, request, hold).await;
         };
         // Only the name is kept during the wait, so that a waiting query holds no evicted text.
         let key = key(request);
-        let base = lists.0.borrow_mut().get(&*key).map_or(0, |(name, _)| *name);
+        let base = lists.last(&key).map_or(0, |(name, _)| name);
         let mut asked = request.clone();
         let name = HeaderValue::try_from(format!("{base:x}")).expect("digits are header text");
         asked.headers.insert(X_CURIA_DELTA, name);
@@ -66,7 +47,7 @@ impl HeldLists {
             *response.body_mut() = text.into();
             return Ok(response);
         }
-        lists.0.borrow_mut().remove(&*key);
+        lists.forget_name(&key);
         asked.headers.remove(X_CURIA_DELTA);
         asked.wait_until = asked.wait_until.map(|_| Instant::now());
         relay(links, &asked, hold).await
@@ -74,22 +55,16 @@ impl HeldLists {
 
     /// Keeps and returns the text of a response; `None` if its base is gone, or its digest differs.
     fn take(&self, key: &[u8], numbers: &[u128], body: &[u8]) -> Option<Bytes> {
-        let mut lists = self.0.borrow_mut();
-        let text = match (numbers, lists.get(key)) {
-            ([name, ..], Some((held, text))) if name == held => return Some(text.clone()),
+        let text = match (numbers, self.last(key)) {
+            ([0, ..], _) => return None,
+            ([name, ..], Some((held, text))) if *name == held => return Some(text),
             ([_], _) => body.to_vec(),
-            ([_, base, expected], Some((held, text))) if base == held => {
-                apply_delta(text, body, LIST_BYTES_MAX).filter(|it| digest(it) == *expected)?
+            ([_, base, expected], Some((held, text))) if *base == held => {
+                apply_delta(&text, body, LIST_BYTES_MAX).filter(|it| digest(it) == *expected)?
             }
             _ => return None,
         };
-        if lists.len() == LISTS_MAX {
-            lists.pop();
-        }
-        // Slow readers keep the text after it is replaced.
-        let text = (lists.budget().charge(Kind::Views, text.len())).attach(text.into());
-        lists.insert(key.into(), (numbers[0], text.clone()), key.len());
-        Some(text)
+        Some(self.keep_list(key, numbers[0], text))
     }
 }
 
@@ -99,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_delta_counts_only_with_its_base_its_digest_and_its_token() {
-        let (lists, delta) = (HeldLists::default(), b"\0\x01\0\0\0\x02\0\0\0");
+        let (lists, delta) = (LastResults::default(), b"\0\x01\0\0\0\x02\0\0\0");
         let expected = digest(b"bc");
         assert_eq!(lists.take(b"token", &[1], b"abcd").unwrap(), "abcd");
         assert_eq!(lists.take(b"other", &[2, 1, expected], delta), None);
@@ -111,13 +86,5 @@ mod tests {
                 "bc"
             );
         }
-    }
-
-    #[test]
-    fn beyond_lists_max_the_list_read_longest_ago_is_evicted() {
-        let lists = HeldLists::default();
-        (0..=LISTS_MAX).for_each(|number| drop(lists.take(&number.to_le_bytes(), &[1], b"[]")));
-        let mut held = lists.0.borrow_mut();
-        assert!(held.len() == LISTS_MAX && held.get(&0_usize.to_le_bytes()[..]).is_none());
     }
 }

@@ -15,7 +15,6 @@
 mod agent;
 mod server;
 
-pub(crate) use agent::HeldLists;
 use curia_link::BUFFERED_BYTES_MAX;
 use http::{HeaderMap, HeaderName};
 pub(crate) use server::{Offer, SentLists};

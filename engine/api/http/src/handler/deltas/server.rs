@@ -15,9 +15,6 @@ use http::{HeaderMap, HeaderValue};
 use super::{LIST_BYTES_MAX, LIST_BYTES_MIN, X_CURIA_DELTA, numbers};
 use crate::response::reply::{Content, Reply};
 
-/// Most outlines of one executor. Those of former versions are soon not asked for any more.
-const OUTLINES_MAX: usize = 4096;
-
 /// The lists that one executor has sent.
 pub(crate) struct SentLists {
     /// By name.
@@ -35,7 +32,7 @@ struct Sent {
 impl Default for SentLists {
     fn default() -> Self {
         Self {
-            lists: Lru::new(Budget::process(), Kind::Views).into(),
+            lists: Lru::bounded(Budget::process(), Kind::Views).into(),
             namer: RandomState::new(),
         }
     }
@@ -92,9 +89,6 @@ impl SentLists {
                 )
             }
         };
-        if lists.len() == OUTLINES_MAX {
-            lists.pop();
-        }
         let bytes = sent.outline.bytes() + sent.delta.as_ref().map_or(0, |(_, it)| it.len());
         lists.insert(name, sent, bytes);
         let header = header.try_into().ok()?;
