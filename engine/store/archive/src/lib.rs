@@ -33,7 +33,7 @@ mod write;
 use std::io;
 
 use curia_state::Tables;
-pub use losses::GossipSessions;
+pub use losses::{GossipSessions, is_routine};
 pub use merge::merge;
 pub use read::{ConvertError, Converted, Held, Records, Target, conflict, convert, convert_for};
 use wire::Index;

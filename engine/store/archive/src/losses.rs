@@ -10,6 +10,21 @@ use super::values::Int;
 /// Most ACL policies that cannot be parsed and are noted by name.
 pub(super) const NOTED_POLICIES_MAX: usize = 100;
 
+/// The kinds of rows that Consul writes by itself, and that serve only a mesh.
+const ROUTINE_KINDS: [&str; 6] = [
+    "ConnectCA",
+    "ConnectCAProviderState",
+    "ConnectCAConfig",
+    "FederationState",
+    "ServiceVirtualIP",
+    "FreeVirtualIP",
+];
+
+/// Whether a Consul without a mesh may have rows of this kind, which no program has written and none needs.
+pub fn is_routine(kind: &str) -> bool {
+    ROUTINE_KINDS.contains(&kind)
+}
+
 /// A kind of loss, in the order of the notes. The text in a variant is a kind of row or a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Loss {
@@ -86,6 +101,10 @@ impl fmt::Display for Loss {
     }
 }
 
+fn note((loss, count): (&Loss, &u64)) -> String {
+    format!("{loss} ({count})")
+}
+
 /// The losses of one archive.
 #[derive(Default)]
 pub(super) struct Losses {
@@ -119,9 +138,16 @@ impl Losses {
         }
     }
 
+    /// The notes on [routine](is_routine) rows.
+    pub(super) fn routine_notes(&self) -> Vec<String> {
+        let all = self.counts.iter();
+        all.filter(|(loss, _)| matches!(loss, Loss::Unsupported(kind) if is_routine(kind)))
+            .map(note)
+            .collect()
+    }
+
     pub(super) fn notes(&self) -> Vec<String> {
-        let (counts, policies) = (self.counts.iter(), self.policies.iter());
-        let counts = counts.map(|(loss, count)| format!("{loss} ({count})"));
+        let (counts, policies) = (self.counts.iter().map(note), self.policies.iter());
         let policies =
             policies.map(|(name, why)| format!("cannot parse ACL policy {name:?}: {why}"));
         counts.chain(policies).collect()
@@ -191,5 +217,21 @@ impl GossipSessions {
         counts
             .map(|(text, count)| format!("{text} ({count})"))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rows_that_consul_writes_by_itself_are_routine() {
+        let mut losses = Losses::default();
+        for kind in ["FederationState", "Peering"] {
+            losses.add(Loss::Unsupported(kind));
+        }
+        assert_eq!(losses.routine_notes(), losses.notes()[..1]);
+        let is_known = |name: &&str| (0..64).any(|it| crate::consul::kind_name(it) == Some(name));
+        assert!(ROUTINE_KINDS.iter().all(is_known));
     }
 }

@@ -156,6 +156,8 @@ impl Target {
 pub struct Converted {
     /// See [`Records::notes`].
     pub notes: Vec<String>,
+    /// Those of the notes that are about [routine](crate::is_routine) rows.
+    pub routine_notes: Vec<String>,
     /// The sessions that the restore may end.
     pub sessions: GossipSessions,
     /// The auth methods, for the caller to warn of those that will not work.
@@ -270,6 +272,7 @@ pub fn convert_for(
     }
     Ok(Converted {
         notes: found.losses.notes(),
+        routine_notes: found.losses.routine_notes(),
         sessions: found.gossip_sessions,
         auth_methods: found.auth_methods,
         binding_rules: found.binding_rules,

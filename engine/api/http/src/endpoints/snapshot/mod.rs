@@ -271,6 +271,9 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
         staged.meta.id,
         staged.meta.size
     );
+    if purpose != Purpose::Restore {
+        (staged.notes).retain(|note| !staged.routine_notes.contains(note));
+    }
     let notes = warnings::logged(&staged.notes);
     let sessions = mem::take(&mut staged.sessions);
     let gateway = call.context.gateway.clone();

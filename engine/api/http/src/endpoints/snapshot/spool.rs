@@ -320,6 +320,7 @@ impl Spool {
             last_index: converted.last_index.max(target.index_for_shard(meta.index)),
             meta,
             notes: [converted.notes, logins].concat(),
+            routine_notes: converted.routine_notes,
             sessions: converted.sessions,
             records_bytes,
             records_memory_bytes,
@@ -378,6 +379,8 @@ pub struct Staged {
     pub meta: Meta,
     /// Warnings about content that is dropped or will not work.
     pub notes: Vec<String>,
+    /// Those of them that a migration leaves out, because a Consul without data has them too.
+    pub routine_notes: Vec<String>,
     /// Its sessions that the restore may end.
     pub sessions: GossipSessions,
     /// The index that each shard must exceed after the restore.
