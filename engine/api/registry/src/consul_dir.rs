@@ -4,7 +4,9 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -16,8 +18,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     local::{
-        CheckDefinition, CheckKind, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE,
-        ServiceDefinition, Status,
+        CheckDefinition, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE, ServiceDefinition, Status,
     },
     tokens::{self, TokenKind},
 };
@@ -59,8 +60,6 @@ pub struct Imported {
     pub services: BTreeSet<String>,
     /// The ids of the checks.
     pub checks: BTreeSet<String>,
-    /// The shortest TTL among them.
-    pub shortest_ttl: Option<Duration>,
     /// The checks whose status neither Consul has stored nor [`Self::add_status`] has added.
     pub polled: Vec<String>,
     /// The node that the checks name.
@@ -206,12 +205,7 @@ impl Imported {
         if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
             check["Type"] = "maintenance".into();
         } else {
-            let parsed = CheckDefinition::from_value(&check)
-                .map_err(|why| format!("check {id:?}: {why}"))?;
-            if let CheckKind::Ttl { ttl_ns } = parsed.kind {
-                let ttl = Duration::from_nanos(ttl_ns);
-                self.shortest_ttl = Some(self.shortest_ttl.map_or(ttl, |it| it.min(ttl)));
-            }
+            CheckDefinition::from_value(&check).map_err(|why| format!("check {id:?}: {why}"))?;
             self.polled
                 .extend(check["TTL"].is_null().then(|| id.clone()));
         }
@@ -297,9 +291,89 @@ impl Imported {
         Dir::open(to)?.remove(UNFINISHED)
     }
 
-    /// Writes the files that `to` lacks.
+    /// As [`Self::write`], but touches only the files that differ, so that a standby can repeat it while it holds
+    /// requests. The caller owns `to`, and starts no agent there unless this has succeeded.
+    pub fn update(&self, to: &Path) -> io::Result<()> {
+        let mut present = vec![to.join(NODE_ID), to.join(tokens::FILE)];
+        for folder in Place::FOLDERS.map(|it| to.join(it)) {
+            private::create_dir(&folder)?;
+            for entry in fs::read_dir(folder)? {
+                present.push(entry?.path());
+            }
+        }
+        // Release 0.4 marks the imports of a standby.
+        present.push(to.join(UNFINISHED));
+        let wanted = BTreeSet::from_iter(self.files.keys().map(|path| to.join(path)));
+        for path in present {
+            if !wanted.contains(&path) && path.is_file() {
+                fs::remove_file(path)?;
+            }
+        }
+        for (path, bytes) in &self.files {
+            if fs::read(to.join(path)).ok().as_ref() != Some(bytes) {
+                replace_own(to, path, bytes)?;
+            }
+        }
+        let [services, checks, _] = Place::FOLDERS;
+        [services, checks, ""]
+            .iter()
+            .try_for_each(|folder| File::open(to.join(folder))?.sync_all())
+    }
+
+    /// Writes the statuses that `to` lacks, after [`Self::update`].
     pub fn complete(&self, to: &Path) -> io::Result<()> {
+        private::create_dir(&to.join(Place::FOLDERS[2]))?;
         let mut missing = (self.files.iter()).filter(|(path, _)| !to.join(path).exists());
-        missing.try_for_each(|(path, bytes)| replace_file(to, path, bytes))
+        missing.try_for_each(|(path, bytes)| replace_own(to, path, bytes))
+    }
+}
+
+/// Replaces a file, and leaves its folder to be flushed. A status is not flushed, as the agent does not flush it.
+fn replace_own(to: &Path, path: &str, bytes: &[u8]) -> io::Result<()> {
+    let temporary = to.join(format!("{path}.tmp"));
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true);
+    let mut file = options.mode(private::FILE_MODE).open(&temporary)?;
+    file.write_all(bytes)?;
+    if !path.starts_with(Place::FOLDERS[2]) {
+        file.sync_all()?;
+    }
+    fs::rename(temporary, to.join(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    fn services(ports: &[(&str, u16)]) -> Imported {
+        let mut imported = Imported::default();
+        for (id, port) in ports {
+            let stored = json!({"Service": {"ID": id, "Service": id, "Port": port}});
+            imported.service(&stored).unwrap();
+        }
+        imported
+    }
+
+    #[test]
+    fn an_update_touches_only_what_has_changed() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |id: &str| dir.path().join(Place::Service(id.into()).path());
+        let inode = |id| fs::metadata(file(id)).map(|it| it.ino()).ok();
+        let first = services(&[("kept", 1), ("changed", 1), ("gone", 1)]);
+        first.update(dir.path()).unwrap();
+        fs::write(dir.path().join(UNFINISHED), "").unwrap();
+        // The link keeps the number of the inode from being used again.
+        fs::hard_link(file("kept"), dir.path().join("link")).unwrap();
+        let kept = inode("kept").unwrap();
+
+        let second = services(&[("kept", 1), ("changed", 2), ("new", 1)]);
+        second.update(dir.path()).unwrap();
+        assert_eq!((inode("kept"), inode("gone")), (Some(kept), None));
+        for (path, bytes) in &second.files {
+            assert_eq!(fs::read(dir.path().join(path)).unwrap(), *bytes);
+        }
+        assert!(!dir.path().join(UNFINISHED).exists());
     }
 }

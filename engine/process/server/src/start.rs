@@ -82,8 +82,11 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let mut ports = None;
     if let Some(record) = standby::record(&config, &path)? {
         https::serve_watches(&mut config, &path);
-        let (listeners, _) = ports.insert(listen(&mut config)?);
         let _pid_file = PidFile::write(config.pid_file.as_deref())?;
+        if !standby::await_ports(&config, &signals.stop) {
+            return Ok(());
+        }
+        let (listeners, _) = ports.insert(listen(&mut config)?);
         let setup = standby::Setup::new(&config, &path, listeners, &signals, &source)?;
         let Some(switched) = setup.run(record, executor_options(0, true, backend))? else {
             return Ok(());

@@ -6,7 +6,11 @@
 //!      └─────────────────┴───────────────────────────────┘
 //! ```
 //!
-//! Invariant: once its record says `Holding`, a standby sends no write until it has seen the decision.
+//! Invariant: once its record says `Holding`, a standby sends no write until it has seen the decision. It
+//! passes renewals on, but none later than [`CONFIRMATION_LASTS`] after a switch: otherwise a standby that is cut off
+//! would keep a lock alive in Consul that curia gives to another.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +19,10 @@ use crate::{Attempt, Phase, Report};
 /// The file of the [`Record`] in the data directory.
 pub const RECORD_FILE: &str = "standby.json";
 const FORMAT_VERSION: u32 = 1;
+/// How long after it was asked for a confirmation lets renewals pass. The shortest session lasts ten times as long.
+pub const CONFIRMATION_LASTS: Duration = Duration::from_secs(1);
+/// The [`Report::shortest_ttl_ms`] of a standby that passes renewals on, so that no TTL limits its hold.
+pub const PASSES_RENEWALS: u64 = u64::MAX;
 
 /// How far a standby has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +81,9 @@ impl Record {
 pub enum Kind {
     /// It may change something, so it is sent only once.
     Write,
+    /// It renews a session or updates a TTL check. It may be sent again, and the archive need not have it: a restored
+    /// session starts with a whole TTL, and a check's status is imported at the switch.
+    Renewal,
     /// It must see all acknowledged writes.
     Read,
     /// Its result may be out of date.
@@ -98,9 +109,9 @@ pub enum Step {
     Prepare,
     /// The attempt was aborted: stores its record, and observes the attempt again.
     Release,
-    /// Completes the data directory, and stores and adopts the record [`Standby::switched`].
+    /// Imports once more, and stores and adopts the record [`Standby::switched`].
     Switch {
-        /// Whether it has taken part in the attempt. If not, it drains and imports first.
+        /// Whether it has taken part in the attempt. If not, it drains first.
         is_prepared: bool,
     },
     /// It holds for another cluster than the one that has answered, and goes on holding.
@@ -115,15 +126,24 @@ pub struct Standby {
     is_draining: bool,
     /// The writes that Consul has not answered yet.
     writes: usize,
+    /// Whether it holds requests because the fleet may have switched while it was down.
+    is_starting: bool,
+    has_seen_switch: bool,
+    /// Until when renewals pass during a hold.
+    confirmed_until: Duration,
 }
 
 impl Standby {
-    /// A standby that starts with its stored record.
+    /// A standby that starts with its stored record. It holds until it has [observed](Self::observe) an attempt, or
+    /// [gives that up](Self::start_alone).
     pub fn new(record: Record) -> Self {
         Self {
             record,
             is_draining: false,
             writes: 0,
+            is_starting: true,
+            has_seen_switch: false,
+            confirmed_until: Duration::ZERO,
         }
     }
 
@@ -132,13 +152,53 @@ impl Standby {
         &self.record
     }
 
-    /// Where a request goes now; `None` if it is held. A read is sent again whenever its route changes.
-    pub fn route(&self, kind: Kind) -> Option<Route> {
-        let holds = self.is_draining || self.record.stand == Stand::Holding;
+    /// Whether it still waits for curia's first answer.
+    pub fn is_starting(&self) -> bool {
+        self.is_starting
+    }
+
+    /// Goes on by its record, because curia's servers are out of reach.
+    pub fn start_alone(&mut self) {
+        self.is_starting = false;
+    }
+
+    /// Whether it holds writes.
+    pub fn holds(&self) -> bool {
         match self.record.stand {
-            Stand::Switched => Some(Route::Curia),
-            _ => (!holds || kind == Kind::StaleRead).then_some(Route::Consul),
+            Stand::Passing => self.is_starting || self.is_draining,
+            Stand::Holding => true,
+            Stand::Switched => false,
         }
+    }
+
+    /// Where a request goes at `now`, by a monotonic clock; `None` if it is held. A read is sent again whenever its
+    /// route changes.
+    pub fn route(&self, kind: Kind, now: Duration) -> Option<Route> {
+        let passes = match kind {
+            _ if self.record.stand == Stand::Switched => return Some(Route::Curia),
+            _ if !self.holds() => true,
+            Kind::Write | Kind::Read => false,
+            Kind::Renewal => now < self.confirmed_until && !self.has_seen_switch,
+            // The fence follows the decision. A standby that has missed the attempt may never complete its import.
+            Kind::StaleRead => !(self.has_seen_switch && self.record.stand == Stand::Holding),
+        };
+        passes.then_some(Route::Consul)
+    }
+
+    /// Whether a read or a renewal is sent again instead of getting the answer that Consul has given at `now`.
+    /// The import may have missed a late renewal, and the fence may have caused a failure.
+    pub fn repeats(&self, kind: Kind, has_failed: bool, now: Duration) -> bool {
+        self.route(kind, now) != Some(Route::Consul) || has_failed && self.holds()
+    }
+
+    /// Takes the result of a consistent read of the attempt that was sent at `asked_at`. Returns whether it confirms
+    /// that the fleet has not switched.
+    pub fn confirm(&mut self, cluster: &str, attempt: &Attempt, asked_at: Duration) -> bool {
+        let confirms = self.record.cluster == cluster && attempt.phase != Phase::Switched;
+        if confirms {
+            self.confirmed_until = asked_at + CONFIRMATION_LASTS;
+        }
+        confirms
     }
 
     /// Counts a write that goes to Consul.
@@ -153,11 +213,12 @@ impl Standby {
 
     /// Whether Consul will acknowledge no further write.
     pub fn is_drained(&self) -> bool {
-        self.route(Kind::Write).is_none() && self.writes == 0
+        self.holds() && self.writes == 0
     }
 
     /// Takes the last attempt of a cluster, which may be out of date.
     pub fn observe(&mut self, cluster: &str, attempt: &Attempt) -> Step {
+        self.is_starting = false;
         let record = &mut self.record;
         let is_holding = record.stand == Stand::Holding;
         if record.cluster != cluster {
@@ -172,7 +233,7 @@ impl Standby {
             || (attempt.number, attempt.phase) == (answered, Phase::Aborted);
         match attempt.phase {
             Phase::Switched => {
-                self.is_draining = true;
+                (self.is_draining, self.has_seen_switch) = (true, true);
                 let is_prepared = is_holding && attempt.number == answered;
                 Step::Switch { is_prepared }
             }
@@ -241,9 +302,66 @@ mod tests {
         };
         assert_eq!(standby.observe("other", &aborted(9)), Step::OtherCluster);
         assert_eq!(standby.observe(&cluster, &aborted(2)), Step::Stay);
-        let routes = [Kind::Write, Kind::Read, Kind::StaleRead].map(|it| standby.route(it));
-        assert_eq!(routes, [None, None, Some(Route::Consul)]);
+        assert_eq!(routes(&standby, 0), "--- C");
         assert_eq!(standby.observe(&cluster, &aborted(3)), Step::Release);
-        assert_eq!(standby.route(Kind::Write), Some(Route::Consul));
+        assert_eq!(routes(&standby, 0), "CCC C");
+    }
+
+    /// The routes of a write, a renewal, a read and a stale read: `C` for Consul, `c` for curia, `-` for none.
+    fn routes(standby: &Standby, now_ms: u64) -> String {
+        let letter = |kind| match standby.route(kind, Duration::from_millis(now_ms)) {
+            Some(Route::Consul) => 'C',
+            Some(Route::Curia) => 'c',
+            None => '-',
+        };
+        let [write, renewal, read, stale] =
+            [Kind::Write, Kind::Renewal, Kind::Read, Kind::StaleRead].map(letter);
+        format!("{write}{renewal}{read} {stale}")
+    }
+
+    fn attempt(phase: Phase) -> Attempt {
+        Attempt {
+            number: 1,
+            phase,
+            ..Attempt::default()
+        }
+    }
+
+    #[test]
+    fn a_standby_that_starts_asks_curia_before_it_passes_a_write() {
+        let [mut alone, mut early, mut late] = [(); 3].map(|()| Standby::new(Record::default()));
+        assert_eq!(routes(&alone, 0), "--- C");
+        alone.start_alone();
+        assert_eq!(routes(&alone, 0), "CCC C");
+        early.observe("c", &Attempt::default());
+        assert_eq!(routes(&early, 0), "CCC C");
+        late.observe("c", &attempt(Phase::Switched));
+        late.start_alone();
+        assert_eq!(routes(&late, 0), "--- C");
+    }
+
+    #[test]
+    fn renewals_pass_only_while_a_confirmation_lasts_and_no_switch_is_seen() {
+        let (mut standby, open) = (Standby::new(Record::default()), attempt(Phase::Open));
+        let ms = Duration::from_millis;
+        assert_eq!(standby.observe("c", &open), Step::Prepare);
+        standby.adopt(standby.answer(&open, Report::default()));
+        assert!(!standby.confirm("other", &open, ms(100)));
+        assert!(!standby.confirm("c", &attempt(Phase::Switched), ms(100)));
+        assert_eq!(routes(&standby, 100), "--- C");
+
+        assert!(standby.confirm("c", &open, ms(100)));
+        let last_ms = 99 + CONFIRMATION_LASTS.as_millis() as u64;
+        assert_eq!(routes(&standby, last_ms), "-C- C");
+        assert_eq!(routes(&standby, last_ms + 1), "--- C");
+        assert!(!standby.repeats(Kind::Renewal, false, ms(last_ms)));
+        assert!(standby.repeats(Kind::Renewal, true, ms(last_ms)));
+        assert!(standby.repeats(Kind::Renewal, false, ms(last_ms + 1)));
+
+        standby.observe("c", &attempt(Phase::Switched));
+        standby.confirm("c", &open, ms(200));
+        assert_eq!(routes(&standby, 200), "--- -");
+        standby.adopt(standby.switched());
+        assert_eq!(routes(&standby, 200), "ccc c");
     }
 }

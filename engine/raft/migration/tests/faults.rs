@@ -16,7 +16,7 @@ use curia_migration::{
     Attempt, Phase, Report,
     command::{self, Clusters, Decision},
     obstacles::{Client, Status},
-    standby::{Kind, Record, Route, Stand, Standby, Step},
+    standby::{CONFIRMATION_LASTS, Kind, Record, Route, Stand, Standby, Step},
 };
 use curia_state::schema::Kvs;
 use wire::{Command, Index, KvCommand, KvVerb, Term};
@@ -100,6 +100,8 @@ struct Machine {
     task: Option<(Step, Attempt, Option<Record>)>,
     reported: Option<Report>,
     sent: Option<Sent>,
+    /// The result of a consistent read that is on its way to the standby, and when it was asked for.
+    confirmation: Option<(Attempt, Duration)>,
     holds_lock: bool,
     cut_until: u64,
 }
@@ -153,6 +155,7 @@ impl World {
                 task: None,
                 reported: None,
                 sent: None,
+                confirmation: None,
                 holds_lock: false,
                 cut_until: 0,
             }
@@ -175,6 +178,10 @@ impl World {
             archive: Vec::new(),
             acknowledged: Vec::new(),
         }
+    }
+
+    fn time(&self) -> Duration {
+        STEP * self.step as u32
     }
 
     fn has_leader(&self) -> bool {
@@ -209,6 +216,14 @@ impl World {
                 _ => {}
             }
             assert!(!self.machines.iter().all(|it| it.holds_lock), "two holders");
+            let since_decision = STEP * (self.step - self.opened_at) as u32;
+            if since_decision > CONFIRMATION_LASTS && self.curia.attempt().phase == Phase::Switched
+            {
+                for Machine { standby, .. } in &self.machines {
+                    let route = standby.route(Kind::Renewal, self.time());
+                    assert_ne!(route, Some(Route::Consul), "a session lives on in Consul");
+                }
+            }
         }
     }
 
@@ -254,9 +269,15 @@ impl World {
 
     fn step_standby(&mut self, at: usize) {
         let (is_cut, seen) = (self.step < self.machines[at].cut_until, self.read_attempt());
-        let has_leader = self.has_leader();
+        let (has_leader, now) = (self.has_leader(), self.time());
         let machine = &mut self.machines[at];
         let standby = &mut machine.standby;
+        if !is_cut {
+            let asked = seen.filter(|_| has_leader).map(|attempt| (attempt, now));
+            if let Some((attempt, asked_at)) = std::mem::replace(&mut machine.confirmation, asked) {
+                standby.confirm("cluster", &attempt, asked_at);
+            }
+        }
         let report = standby.record().report.clone();
         match (machine.task.take(), seen) {
             (Some((_, _, Some(stored))), _) => standby.adopt(stored),
@@ -285,10 +306,10 @@ impl World {
 
     fn step_application(&mut self, at: usize) {
         let (key, is_slow) = (format!("k{}", self.step), self.random.bool());
-        let has_leader = self.has_leader();
+        let (has_leader, now) = (self.has_leader(), self.time());
         let machine = &mut self.machines[at];
         machine.sent = match machine.sent.take() {
-            None => machine.standby.route(Kind::Write).map(|route| {
+            None => machine.standby.route(Kind::Write, now).map(|route| {
                 if route == Route::Consul {
                     machine.standby.write_sent();
                 }
@@ -368,7 +389,7 @@ impl World {
             last.phase != Phase::Open
                 && world.proposed.is_empty()
                 && world.step > (world.fault.1 + world.fault.2)
-                && machines.all(|it| it.standby.route(Kind::Write) == route)
+                && machines.all(|it| it.standby.route(Kind::Write, world.time()) == route)
         };
         while !is_settled(self) {
             assert!(
@@ -449,7 +470,7 @@ impl Clusters for World {
 
     fn now(&self) -> Duration {
         // A dead command need not wait for its deadlines.
-        STEP * self.step as u32 * if self.is_command_dead { 1000 } else { 1 }
+        self.time() * if self.is_command_dead { 1000 } else { 1 }
     }
 
     fn show_progress(&mut self, _: &str) {}

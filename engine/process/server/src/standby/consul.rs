@@ -1,4 +1,5 @@
-//! What a standby takes from the machine's Consul client: its data directory, and its answers in a rehearsal.
+//! What a standby takes from the machine's Consul client: its data directory, and its answers at the start and in a
+//! rehearsal.
 
 use std::{collections::BTreeSet, error::Error, path::Path, time::Duration};
 
@@ -6,48 +7,55 @@ use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
 use curia_config::{
     AgentConfig, HttpAddress,
     acl::{AclOptions, AclTokens, Secret},
-    definitions::CheckKind,
 };
 use curia_registry::{consul_dir::Imported, tokens::Tokens};
-use curia_runtime::{clock::unix_time, read_capability, timer};
+use curia_runtime::{read_capability, timer};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Either, Full, Limited};
 use serde_json::{Value, json};
 use wire::limits::DOCUMENT_BYTES_MAX;
 
-use super::proxy::Onward;
+use super::{TARGET, proxy::Onward};
 
 /// How long Consul's client may take to answer a question of the standby.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Converts Consul's data directory, and writes the result `to` a directory if one is given. Blocks.
-pub(super) fn import(from: &Path, to: Option<&Path>) -> Result<Imported, String> {
-    let from = from.to_owned();
-    let mut imported = read_capability::with(move || Imported::read(&from))?;
-    if let Some(first) = imported.invalid.first() {
-        let count = imported.invalid.len();
-        return Err(format!(
-            "curia cannot take {count} of its registrations; deregister or change them, first {first}"
-        ));
+/// How long a standby that starts keeps requests for Consul's client.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+/// Between two questions to that client meanwhile.
+const RESTART_POLL: Duration = Duration::from_millis(10);
+
+/// Waits until Consul's client reaches its servers. It serves HTTP before that, with errors.
+pub(super) async fn await_client(address: &HttpAddress) {
+    let answering = async {
+        while !matches!(ask(address, "/v1/status/leader", "", None).await, Ok((status, _)) if !status.is_server_error())
+        {
+            timer::sleep(RESTART_POLL).await;
+        }
+    };
+    if timer::timeout(RESTART_TIMEOUT, answering).await.is_none() {
+        log::warn!(
+            target: TARGET,
+            "Consul's client at {address} has not reached its servers within {RESTART_TIMEOUT:?}, so requests are no \
+             longer kept for it; start it, or correct standby.consul_http_addr"
+        );
     }
-    // Updates of TTL checks are held from now on.
-    imported.restart_ttls(unix_time());
-    if let Some(to) = to {
-        (imported.write(to)).map_err(|error| format!("{}: {error}", to.display()))?;
-    }
-    Ok(imported)
 }
 
-/// The shortest TTL among the registered and the configured checks.
-pub(super) fn shortest_ttl(config: &AgentConfig, imported: &Imported) -> Option<Duration> {
-    let of_services = config.services.iter().flat_map(|service| &service.checks);
-    let ttls = of_services
-        .chain(&config.checks)
-        .filter_map(|check| match check.kind {
-            CheckKind::Ttl { ttl } => Some(ttl),
-            _ => None,
-        });
-    ttls.chain(imported.shortest_ttl).min()
+/// Converts Consul's data directory, and brings the directory `to` up to date with it. A TTL check that had not expired
+/// at `renewed_until`, since 1970, gets a whole TTL. Blocks.
+pub(super) fn import(from: &Path, to: &Path, renewed_until: Duration) -> Result<Imported, String> {
+    let from = from.to_owned();
+    let mut imported = read_capability::with(move || Imported::read(&from))?;
+    if !imported.invalid.is_empty() {
+        let (count, all) = (imported.invalid.len(), imported.invalid.join("; "));
+        return Err(format!(
+            "curia cannot take {count} of its registrations; deregister or change them: {all}"
+        ));
+    }
+    imported.restart_ttls(renewed_until);
+    (imported.update(to)).map_err(|error| format!("{}: {error}", to.display()))?;
+    Ok(imported)
 }
 
 /// The tokens that the agent will have after the switch. Blocks.
@@ -82,7 +90,22 @@ impl Client<'_> {
         &self,
         import: impl Future<Output = Result<Imported, String>>,
     ) -> Result<Imported, String> {
-        self.compare_acls().await?;
+        let (acls, imported) = (
+            self.compare_acls().await?,
+            self.compare_registrations(import).await,
+        );
+        match imported {
+            Ok(imported) if acls.is_empty() => Ok(imported),
+            imported => {
+                Err(Vec::from_iter(acls.into_iter().chain(imported.err())).join("; also, "))
+            }
+        }
+    }
+
+    async fn compare_registrations(
+        &self,
+        import: impl Future<Output = Result<Imported, String>>,
+    ) -> Result<Imported, String> {
         // What comes or goes during the import is in only one of the two lists.
         let (before, imported) = (self.registrations().await?, import.await?);
         let (after, config) = (self.registrations().await?, self.config);
@@ -106,18 +129,23 @@ impl Client<'_> {
         }
     }
 
-    async fn compare_acls(&self) -> Result<(), String> {
+    /// The remedy for each difference.
+    async fn compare_acls(&self) -> Result<Vec<String>, String> {
         let wanted =
             json!([{"Resource": "node", "Segment": self.config.node_name, "Access": "write"}]);
         let route = "/v1/internal/acl/authorize";
-        let (status, verdict) = self
-            .ask(route, agent_token(&self.tokens), Some(wanted))
-            .await?;
+        let (status, verdict) = ask(
+            &self.address,
+            route,
+            agent_token(&self.tokens),
+            Some(wanted),
+        )
+        .await?;
         let has_acls = match status {
             StatusCode::OK | StatusCode::FORBIDDEN => true,
             StatusCode::UNAUTHORIZED => false,
             // It lacks the route, as Consul does before 1.7.
-            StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => return Ok(()),
+            StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => return Ok(Vec::new()),
             _ => {
                 return Err(format!(
                     "Consul's client at {} answers {status}; read its log",
@@ -126,12 +154,13 @@ impl Client<'_> {
             }
         };
         if has_acls != self.config.acl.enabled {
-            return Err(format!(
+            return Ok(vec![format!(
                 "set acl.enabled = {has_acls}, as Consul's client has it"
-            ));
+            )]);
         }
+        let mut found = Vec::new();
         if has_acls && verdict[0]["Allow"] != true {
-            return Err(
+            found.push(
                 "set acl.tokens.agent to a token of Consul's with node:write on this node"
                     .to_owned(),
             );
@@ -144,15 +173,15 @@ impl Client<'_> {
         // Without a token, Consul may refuse the route instead of showing the anonymous token.
         let anonymous = json!(ANONYMOUS_ACCESSOR);
         let accessor = async |token| {
-            let own = self.ask("/v1/acl/token/self", token, None).await;
+            let own = ask(&self.address, "/v1/acl/token/self", token, None).await;
             own.map(|(_, own)| own.get("AccessorID").unwrap_or(&anonymous).clone())
         };
-        match accessor("").await? == accessor(default).await? {
-            true => Ok(()),
-            false => Err(
+        if accessor("").await? != accessor(default).await? {
+            found.push(
                 "set acl.tokens.default to the default token that Consul's client has".to_owned(),
-            ),
+            );
         }
+        Ok(found)
     }
 
     /// The ids of the services, and of the node's own checks, that the agent token or the default token may read.
@@ -160,7 +189,7 @@ impl Client<'_> {
         let mut ids = BTreeSet::new();
         for route in ["/v1/agent/services", "/v1/agent/checks"] {
             for token in [agent_token(&self.tokens), ""] {
-                let all = self.ask(route, token, None).await?.1;
+                let all = ask(&self.address, route, token, None).await?.1;
                 let all = all.as_object().into_iter().flatten();
                 let own = all.filter(|(_, it)| it["ServiceID"].as_str().is_none_or(str::is_empty));
                 ids.extend(own.map(|(id, _)| id.clone()));
@@ -168,43 +197,43 @@ impl Client<'_> {
         }
         Ok(ids)
     }
+}
 
-    /// Sends a `GET`, or a `POST` with `body`. An answer that is not JSON is `null`.
-    async fn ask(
-        &self,
-        route: &str,
-        token: &str,
-        body: Option<Value>,
-    ) -> Result<(StatusCode, Value), String> {
-        let asked = async {
-            let request = Request::builder()
-                .method(if body.is_some() {
-                    Method::POST
-                } else {
-                    Method::GET
-                })
-                .uri(route)
-                .header(header::HOST, "localhost")
-                .header(curia_link::X_CONSUL_TOKEN, token)
-                .body(Either::Right(
-                    body.map(|it| Full::from(it.to_string()))
-                        .unwrap_or_default(),
-                ))?;
-            let mut onward = Onward::to_consul(&self.address, None).await?;
-            let (head, body) = onward.sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, DOCUMENT_BYTES_MAX)
-                .collect()
-                .await?
-                .to_bytes();
-            Ok((
-                head.status,
-                serde_json::from_slice(&body).unwrap_or_default(),
-            ))
-        };
-        let late = || Err(format!("no answer within {ANSWER_TIMEOUT:?}").into());
-        let answer: Result<_, Box<dyn Error + Send + Sync>> = timer::timeout(ANSWER_TIMEOUT, asked)
-            .await
-            .unwrap_or_else(late);
-        answer.map_err(|why| format!("Consul's client at {}: {why}", self.address))
-    }
+/// Sends a `GET`, or a `POST` with `body`. An answer that is not JSON is `null`.
+async fn ask(
+    address: &HttpAddress,
+    route: &str,
+    token: &str,
+    body: Option<Value>,
+) -> Result<(StatusCode, Value), String> {
+    let asked = async {
+        let request = Request::builder()
+            .method(if body.is_some() {
+                Method::POST
+            } else {
+                Method::GET
+            })
+            .uri(route)
+            .header(header::HOST, "localhost")
+            .header(curia_link::X_CONSUL_TOKEN, token)
+            .body(Either::Right(
+                body.map(|it| Full::from(it.to_string()))
+                    .unwrap_or_default(),
+            ))?;
+        let mut onward = Onward::to_consul(address, None).await?;
+        let (head, body) = onward.sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, DOCUMENT_BYTES_MAX)
+            .collect()
+            .await?
+            .to_bytes();
+        Ok((
+            head.status,
+            serde_json::from_slice(&body).unwrap_or_default(),
+        ))
+    };
+    let late = || Err(format!("no answer within {ANSWER_TIMEOUT:?}").into());
+    let answer: Result<_, Box<dyn Error + Send + Sync>> = timer::timeout(ANSWER_TIMEOUT, asked)
+        .await
+        .unwrap_or_else(late);
+    answer.map_err(|why| format!("Consul's client at {address}: {why}"))
 }

@@ -2,11 +2,11 @@
 
 use std::{
     cell::{Cell, RefCell},
-    io,
+    fs, io,
     path::PathBuf,
     rc::Rc,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
@@ -22,11 +22,12 @@ use curia_link::{Link, LinkRequest, open};
 use curia_membership::Directory;
 use curia_migration::{
     Attempt, Report,
-    standby::{Record, Step},
+    standby::{PASSES_RENEWALS, RECORD_FILE, Record, Stand, Standby, Step},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_registry::{consul_dir::Imported, tokens::Tokens};
 use curia_runtime::{
+    clock::unix_time,
     log_throttle::LogThrottle,
     security::Security,
     timer::{self, sleep},
@@ -45,6 +46,10 @@ const ROUTES: &str = "/v1/operator/migration";
 const WAIT: Duration = Duration::from_secs(2);
 /// How much longer a server may take to answer before another one is tried.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a standby that starts holds requests for curia's first answer.
+pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Between two confirmations during a hold, each of which lasts a second.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 /// Between two searches for a server.
 const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 /// Between two log lines about the same problem.
@@ -60,6 +65,8 @@ pub(super) struct Control {
     /// Has the token with which `auto_encrypt` asks for a certificate.
     enrolment_tokens: Arc<Tokens>,
     files: Rc<WorkerThread>,
+    /// When updates of TTL checks have last reached Consul during the hold, since 1970.
+    renewed_until: Cell<Duration>,
     last_complaint: Cell<String>,
     log_throttle: LogThrottle,
 }
@@ -88,7 +95,11 @@ impl Control {
             Arc::clone(&enrolment_tokens),
             config.rpc_hold_timeout,
         ));
+        // A standby that starts during a hold knows only when that has begun.
+        let stored_at = fs::metadata(data_dir.join(RECORD_FILE)).and_then(|it| it.modified());
+        let stored_at = (stored_at.ok()).and_then(|it| it.duration_since(UNIX_EPOCH).ok());
         Self {
+            renewed_until: Cell::new(stored_at.unwrap_or_else(unix_time)),
             config: RefCell::new(Rc::new(config.clone())),
             data_dir,
             gate,
@@ -146,9 +157,9 @@ impl Control {
                             answer.members,
                             true,
                         );
-                        let followed = self
-                            .follow(&link, &answer.incarnation.cluster.to_string())
-                            .await;
+                        let cluster = answer.incarnation.cluster.to_string();
+                        let following = self.follow(&link, &cluster);
+                        let followed = following.or(self.confirm(&link, &cluster)).await;
                         link.close();
                         match followed {
                             Ok(()) => return,
@@ -157,6 +168,10 @@ impl Control {
                     }
                     Err(why) => {
                         has_own_token = !has_own_token;
+                        // It has tried the tokens of both clusters.
+                        if has_own_token {
+                            self.start_alone();
+                        }
                         why
                     }
                 };
@@ -164,18 +179,55 @@ impl Control {
                 sleep(SEARCH_PAUSE).await;
             }
         };
-        following.or(self.search.renew_certificate()).await;
+        let beside = async {
+            timer::timeout(FIRST_ANSWER_TIMEOUT, self.gate.started()).await;
+            self.start_alone();
+            self.import_early().await;
+            self.search.renew_certificate().await;
+        };
+        following.or(beside).await;
+    }
+
+    fn start_alone(&self) {
+        if self.gate.standby().is_starting() {
+            log::warn!(target: TARGET, "curia's servers have not told whether the fleet has switched; going on as before");
+            self.gate.change(Standby::start_alone);
+        }
+    }
+
+    /// Leaves only what changes from now on to a rehearsal or a hold.
+    async fn import_early(&self) {
+        self.gate.consul_is_up.wait().await;
+        let is_passing = {
+            let standby = self.gate.standby();
+            standby.record().stand == Stand::Passing && !standby.holds()
+        };
+        if is_passing && let Err(why) = self.import(unix_time()).await {
+            log::warn!(target: TARGET, "not ready for a switch: {why}");
+        }
+    }
+
+    /// Asks the leader during a hold whether the fleet has switched, so that renewals pass. It never returns.
+    async fn confirm(&self, link: &Link, cluster: &str) -> Result<(), String> {
+        loop {
+            self.gate.holding().await;
+            let asked_at = self.gate.now();
+            // `follow` notices a link that has failed.
+            if let Ok((_, attempt)) = attempt(link, "consistent", Duration::ZERO).await
+                && (self.gate).change(|standby| standby.confirm(cluster, &attempt, asked_at))
+            {
+                self.renewed_until.set(unix_time());
+            }
+            sleep(CONFIRM_PAUSE).await;
+        }
     }
 
     /// Follows one server until the switch, or until something fails.
     async fn follow(&self, link: &Link, cluster: &str) -> Result<(), String> {
         let (mut index, mut reported) = (0, None);
         loop {
-            let target = format!("{ROUTES}/attempt?index={index}&wait={}s", WAIT.as_secs());
-            let response = ask(link, &LinkRequest::new(Method::GET, target), WAIT).await?;
-            let (seen, body) = success(response)?;
-            let attempt: Attempt =
-                serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            let query = format!("index={index}&wait={}s", WAIT.as_secs());
+            let (seen, attempt) = attempt(link, &query, WAIT).await?;
             index = seen;
             loop {
                 match self
@@ -262,17 +314,17 @@ impl Control {
                 address,
                 tokens,
             };
-            client.compare(self.import(false)).await?
+            client.compare(self.import(unix_time())).await?
         } else {
             log::info!(target: TARGET, "holding requests: attempt={}", attempt.number);
+            self.renewed_until.set(unix_time());
             self.drain(attempt).await?;
-            self.import(true).await?
+            self.import(self.renewed_until.get()).await?
         };
         let configured_id = config.node_id.map(|id| id.to_string());
-        let shortest_ttl = consul::shortest_ttl(&config, &imported);
         Ok(Report {
             node_id: configured_id.or(imported.node_id()).unwrap_or_default(),
-            shortest_ttl_ms: shortest_ttl.map_or(0, |ttl| ttl.as_millis() as u64),
+            shortest_ttl_ms: PASSES_RENEWALS,
             ..Report::default()
         })
     }
@@ -288,9 +340,9 @@ impl Control {
         })
     }
 
-    async fn import(&self, writes: bool) -> Result<Imported, String> {
+    async fn import(&self, renewed_until: Duration) -> Result<Imported, String> {
         let (from, to) = (self.options().data_dir, self.data_dir.clone());
-        let import = move || consul::import(&from, writes.then_some(&to));
+        let import = move || consul::import(&from, &to, renewed_until);
         self.files
             .run(import)
             .await
@@ -320,7 +372,9 @@ impl Control {
                 "the fleet has switched without this agent: what Consul has acknowledged through it since then is lost"
             );
             self.gate.drained().await;
-            self.import(true).await?;
+            self.import(unix_time()).await?;
+        } else if let Err(why) = self.import(self.renewed_until.get()).await {
+            log::warn!(target: TARGET, "TTL checks keep the status that they had when the hold began: {why}");
         }
         match self.statuses(link).await {
             Ok(statuses) => {
@@ -372,6 +426,14 @@ impl Control {
             log::warn!(target: TARGET, "{text}");
         }
     }
+}
+
+/// The last attempt, and its index.
+async fn attempt(link: &Link, query: &str, wait: Duration) -> Result<(u64, Attempt), String> {
+    let request = LinkRequest::new(Method::GET, format!("{ROUTES}/attempt?{query}"));
+    let (index, body) = success(ask(link, &request, wait).await?)?;
+    let attempt = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+    Ok((index, attempt))
 }
 
 /// The whole response to a request. `wait` is that of a blocking query.

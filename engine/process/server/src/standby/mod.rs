@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! gate     the rules of `curia_migration::standby`, for the tasks of this thread
+//! ports    waits until Consul's client has freed the ports
+//! request  what a request is to the rules
 //! proxy    passes HTTP requests on, or holds them
 //! consul   reads Consul's data directory, and asks its client
 //! control  follows the attempts in curia's log
@@ -14,10 +16,12 @@
 mod consul;
 mod control;
 mod gate;
+mod ports;
 mod proxy;
+mod request;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     fs::{self, File},
     io::{self, Read},
     os::fd::{AsRawFd, OwnedFd},
@@ -43,6 +47,7 @@ use curia_runtime::{
 use futures_lite::FutureExt;
 use socket2::Socket;
 
+pub(crate) use self::ports::await_ports;
 use self::{control::Control, gate::Gate, proxy::Proxy};
 use crate::{
     executor::{Listeners, Relayed},
@@ -195,6 +200,7 @@ impl Setup {
             security: Security::new(&config.security.settings),
             rules: RefCell::new(config.http_rules.clone()),
             grace: config.rpc_hold_timeout,
+            sources: Cell::default(),
             _counted: Rc::clone(connections),
         });
         for (listener, is_tls) in self.http {
@@ -208,19 +214,42 @@ impl Setup {
                 |_| false,
                 |_| {},
             );
+            let gate = Rc::clone(&gate);
+            let accepting = async move {
+                // With `auto_encrypt`, the certificate comes from curia's servers.
+                if is_tls {
+                    gate.started().await;
+                }
+                accepting.await
+            };
             curia_runtime::spawn_local(ended.wait().or(accepting)).detach();
-        }
-        for (listener, server) in self.dns.into_iter().zip(options.dns.iter().cycle()) {
-            curia_dns::relay(listener, *server, &ended)?;
         }
         log::info!(
             target: TARGET,
             "curia {}: standing by in front of Consul's client: node={} consul={}",
             env!("CARGO_PKG_VERSION"), config.node_name, options.http
         );
-        systemd::report_ready(|| true, || false).await;
+        systemd::report_started();
 
-        let control = Control::new(config, self.data_dir, gate, Rc::clone(&proxy.security));
+        let dns_ended = Latch::default();
+        let consul = async {
+            consul::await_client(&options.http).await;
+            gate.consul_is_up.set();
+            // Until now, lookups have waited in the sockets.
+            for (listener, server) in self.dns.into_iter().zip(options.dns.iter().cycle()) {
+                curia_dns::relay(listener, *server, &dns_ended)?;
+            }
+            // From then on they wait there for the agent, because the fence would make them fail.
+            gate.consul_is_left().await;
+            dns_ended.set();
+            std::future::pending().await
+        };
+        let control = Control::new(
+            config,
+            self.data_dir,
+            Rc::clone(&gate),
+            Rc::clone(&proxy.security),
+        );
         let reloaded = RefCell::new(None);
         let reloads = async {
             let mut readable = Readiness::new(reactor::ring()?, Interest::Read);
@@ -247,8 +276,9 @@ impl Setup {
             control.until_switched().await;
             Ok(true)
         };
-        let has_switched = stopped.or(switched).or(reloads).await?;
+        let has_switched = stopped.or(switched).or(reloads).or(consul).await?;
         ended.set();
+        dns_ended.set();
         let reloaded = reloaded.take();
         Ok(has_switched.then_some(Switched { relayed, reloaded }))
     }

@@ -3,6 +3,10 @@
 //! Each client connection has one connection onwards, so Consul sees the requests as it would without the standby.
 //! Bodies are streamed.
 //!
+//! Consul limits the connections of one address, by default to 200. Over HTTPS its clients have shared connections by
+//! HTTP/2, and remote clients have had an address each. So the reads of both come from many loopback addresses.
+//! Writes keep their address, which `allow_write_http_from` judges.
+//!
 //! Invariant: a write is sent once. It is held before its body is read.
 
 use std::{
@@ -28,26 +32,30 @@ use curia_migration::standby::{Kind, Route};
 use curia_runtime::{
     dial::connect, owned_task::OwnedTask, security::Security, stream::Stream, timer,
 };
-use curia_syntax::durations::parse_duration;
 use futures_lite::{AsyncReadExt, FutureExt, future::poll_fn};
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header, request::Parts};
-use http_body_util::{Either, Full};
+use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
+use http_body_util::{BodyExt, Either, Full};
 use hyper::{
-    body::Incoming,
+    body::{Body as _, Incoming},
     client::conn::http1::{Builder, SendRequest},
     server::conn::http1,
     service::service_fn,
 };
-use percent_encoding::percent_decode_str;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::gate::Gate;
+use super::{
+    control::FIRST_ANSWER_TIMEOUT,
+    gate::Gate,
+    request::{blocks, parameter, read_kind, renewed, with_wait_left},
+};
 use crate::executor::Relayed;
 
 /// The most bytes of the first read of a connection.
 const READ_BYTES_MAX: usize = 16 * 1024;
-/// The wait of a blocking query that names none.
-const WAIT_DEFAULT: Duration = Duration::from_secs(300);
+/// Before a request that Consul has failed during a hold is sent again.
+const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+/// The loopback addresses that reads are spread over, apart from their last byte.
+const SOURCES: [u8; 3] = [127, 88, 0];
 
 /// A body that is passed on, or one of the standby's own.
 pub(super) type Body = Either<Incoming, Full<Bytes>>;
@@ -61,6 +69,8 @@ pub(super) struct Proxy {
     pub(super) rules: RefCell<HttpRules>,
     /// How much longer than the attempt's timeout a request is held.
     pub(super) grace: Duration,
+    /// The last byte of the last of the [`SOURCES`] that was used.
+    pub(super) sources: Cell<u8>,
     pub(super) _counted: Rc<()>,
 }
 
@@ -71,8 +81,20 @@ struct Client {
     address: Option<SocketAddr>,
     /// The address of this machine that a remote client has connected to.
     reached_at: Option<IpAddr>,
-    onward: Cell<Option<(Route, Onward)>>,
+    /// Whether its reads come from one of the [`SOURCES`].
+    is_spread: bool,
+    onward: Cell<Option<(Way, Onward)>>,
 }
+
+/// Where a connection leads, and from where.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Direct(Route),
+    /// To Consul's client, from one of the [`SOURCES`].
+    Spread,
+}
+
+type Answer = Result<Response<Body>, String>;
 
 /// A connection to Consul's client or to the agent. Dropping it cancels its request.
 pub(super) struct Onward {
@@ -135,6 +157,7 @@ impl Proxy {
             proxy: self,
             address,
             reached_at: own.filter(|_| is_remote).map(|it| it.ip()),
+            is_spread: is_tls || is_remote,
             onward: Cell::new(None),
         };
         let service =
@@ -180,26 +203,58 @@ impl Client {
                 .unwrap_or_else(|why| refusal(StatusCode::INTERNAL_SERVER_ERROR, why)),
         };
         // The client's next connection goes to the agent itself.
-        if self.proxy.gate.standby().route(Kind::Write) == Some(Route::Curia) {
+        if self.proxy.gate.route(Kind::Write) == Some(Route::Curia) {
             (response.headers_mut()).insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response
     }
 
-    async fn pass_on(&self, mut parts: Parts, body: Incoming) -> Result<Response<Body>, String> {
-        let (gate, kind, begun) = (&self.proxy.gate, kind_of(&parts), Instant::now());
-        if kind == Kind::Write {
-            let route = self.route(kind).await?;
-            let _counted = (route == Route::Consul).then(|| gate.send_write());
-            let sent = self.send(route, Request::from_parts(parts, Either::Left(body)));
-            return sent.await;
+    async fn pass_on(&self, parts: Parts, body: Incoming) -> Answer {
+        let gate = &self.proxy.gate;
+        if let Some(kind) = read_kind(&parts.method, &parts.uri) {
+            return self.read(kind, parts).await;
         }
+        let subject = renewed(&parts.method, &parts.uri, body.size_hint().exact());
+        if let Some(subject) = subject.filter(|it| gate.needs_turn(it)) {
+            return self.renew(&subject, parts, body).await;
+        }
+        let route = self.route(Kind::Write).await?;
+        let _counted = (route == Route::Consul).then(|| gate.send_write());
+        let sent = self.send(route, Request::from_parts(parts, Either::Left(body)));
+        sent.await
+    }
+
+    async fn renew(&self, subject: &str, parts: Parts, body: Incoming) -> Answer {
+        let (gate, kind, begun) = (&self.proxy.gate, Kind::Renewal, Instant::now());
+        let body = body.collect().await;
+        let body = body.map_err(|error| format!("cannot read the request's body: {error}"))?;
+        let (body, _turn) = (body.to_bytes(), gate.turn(subject).await);
+        loop {
+            let route = self.route(kind).await?;
+            let request = Request::from_parts(parts.clone(), Either::Right(body.clone().into()));
+            if route == Route::Curia {
+                return self.send(route, request).await;
+            }
+            // Not at the end of a confirmation: an update that is abandoned could overtake its successor in Consul.
+            let interrupted = async {
+                gate.consul_is_left().await;
+                None
+            };
+            let sent = self.send_repeatable(kind, route, request, begun);
+            if let Some(answer) = interrupted.or(sent).await {
+                return answer;
+            }
+        }
+    }
+
+    async fn read(&self, kind: Kind, mut parts: Parts) -> Answer {
+        let (gate, begun) = (&self.proxy.gate, Instant::now());
         // Consul ignores the body of a read.
         for name in [header::CONTENT_LENGTH, header::TRANSFER_ENCODING] {
             parts.headers.remove(name);
         }
-        let (mut is_late, mut has_left) = (gate.standby().route(kind).is_none(), false);
-        let blocks = with_wait_left(&parts.uri, Duration::ZERO).is_some();
+        let mut is_late = gate.route(kind).is_none() || !gate.consul_is_up.is_set();
+        let (blocks, mut has_left) = (blocks(&parts.uri), false);
         loop {
             let (route, mut parts) = (self.route(kind).await?, parts.clone());
             if std::mem::replace(&mut is_late, true) {
@@ -220,32 +275,73 @@ impl Client {
                     .map(|()| has_left = true),
                 false => Poll::Pending,
             });
-            let rerouted = async { _ = gate.other_route(kind, Some(route)).await };
             let interrupted = async {
-                rerouted.or(left).await;
+                gate.other_route(kind, Some(route)).or(left).await;
                 None
             };
-            let sent = async { Some(self.send(route, request).await) };
+            let sent = self.send_repeatable(kind, route, request, begun);
             if let Some(result) = interrupted.or(sent).await {
                 return result;
             }
         }
     }
 
-    /// Waits while requests of this kind are held.
-    async fn route(&self, kind: Kind) -> Result<Route, String> {
-        let gate = &self.proxy.gate;
-        let limit = Duration::from_millis(gate.standby().record().timeout_ms) + self.proxy.grace;
-        let route = timer::timeout(limit, gate.other_route(kind, None)).await;
-        route.flatten().ok_or_else(|| {
-            format!(
-                "the move from Consul is not decided after {limit:?}, and the request was not applied; \
-                 this agent must reach curia's leader"
-            )
-        })
+    /// The longest time for which a request is held.
+    fn hold_max(&self) -> Duration {
+        let standby = self.proxy.gate.standby();
+        let timeout = Duration::from_millis(standby.record().timeout_ms);
+        match standby.is_starting() {
+            true => timeout.max(FIRST_ANSWER_TIMEOUT) + self.proxy.grace,
+            false => timeout + self.proxy.grace,
+        }
     }
 
-    async fn send(&self, route: Route, request: Request<Body>) -> Result<Response<Body>, String> {
+    /// Waits while requests of this kind are held, or kept for Consul's client.
+    async fn route(&self, kind: Kind) -> Result<Route, String> {
+        let gate = &self.proxy.gate;
+        loop {
+            match gate.route(kind) {
+                route @ Some(Route::Consul) if !gate.consul_is_up.is_set() => {
+                    let rerouted = gate.other_route(kind, route);
+                    gate.consul_is_up.wait().or(rerouted).await;
+                }
+                Some(route) => return Ok(route),
+                None => {
+                    let limit = self.hold_max();
+                    let released = timer::timeout(limit, gate.other_route(kind, None)).await;
+                    released.ok_or_else(|| {
+                        format!(
+                            "the move from Consul is not decided after {limit:?}, and the request was not applied; \
+                             this agent must reach curia's leader"
+                        )
+                    })?;
+                }
+            }
+        }
+    }
+
+    /// Sends a read or a renewal. Returns `None` if it is to be sent again.
+    async fn send_repeatable(
+        &self,
+        kind: Kind,
+        route: Route,
+        request: Request<Body>,
+        begun: Instant,
+    ) -> Option<Answer> {
+        let (gate, answer) = (&self.proxy.gate, self.send(route, request).await);
+        let has_failed = !matches!(&answer, Ok(it) if !it.status().is_server_error());
+        // Otherwise a request that Consul always fails would last as long as a standby is cut off.
+        let is_final = route == Route::Curia || has_failed && begun.elapsed() > self.hold_max();
+        if is_final || !gate.standby().repeats(kind, has_failed, gate.now()) {
+            return Some(answer);
+        }
+        // Its body is unread.
+        self.onward.take();
+        timer::sleep(REPEAT_PAUSE).await;
+        None
+    }
+
+    async fn send(&self, route: Route, request: Request<Body>) -> Answer {
         let failed = |error: &dyn std::fmt::Display| match route {
             Route::Consul => format!(
                 "no answer from Consul's client at {}: {error}",
@@ -253,26 +349,43 @@ impl Client {
             ),
             Route::Curia => format!("no answer from the client agent: {error}"),
         };
-        let mut kept = self.onward.take().filter(|it| it.0 == route).map(|it| it.1);
-        if let Some(onward) = &mut kept
+        let (is_read, direct) = (request.method().is_safe(), Way::Direct(route));
+        let wanted = match route == Route::Consul && self.is_spread && is_read {
+            true => Way::Spread,
+            false => direct,
+        };
+        // A short read is not worth another connection.
+        let fits = |way| way == wanted || way == direct && !blocks(request.uri());
+        let mut kept = self.onward.take().filter(|it| fits(it.0));
+        if let Some((_, onward)) = &mut kept
             && onward.sender.ready().await.is_err()
         {
             kept = None;
         }
-        let mut onward = match kept {
-            Some(onward) => onward,
-            None => self.connect(route).await.map_err(|error| failed(&error))?,
+        let (way, mut onward) = match kept {
+            Some(kept) => kept,
+            None => (
+                wanted,
+                self.connect(wanted).await.map_err(|it| failed(&it))?,
+            ),
         };
         let response = onward.sender.send_request(request).await;
         // Its task goes on with the body.
-        self.onward.set(Some((route, onward)));
+        self.onward.set(Some((way, onward)));
         Ok(response.map_err(|error| failed(&error))?.map(Either::Left))
     }
 
-    async fn connect(&self, route: Route) -> io::Result<Onward> {
-        if route == Route::Consul {
+    async fn connect(&self, way: Way) -> io::Result<Onward> {
+        let (consul, sources) = (&self.proxy.consul, &self.proxy.sources);
+        match way {
             // So that Consul's rules do not take a remote client for a local one.
-            return Onward::to_consul(&self.proxy.consul, self.reached_at).await;
+            Way::Direct(Route::Consul) => return Onward::to_consul(consul, self.reached_at).await,
+            Way::Spread => {
+                sources.set(sources.get().wrapping_add(1));
+                let [a, b, c] = SOURCES;
+                return Onward::to_consul(consul, Some([a, b, c, sources.get()].into())).await;
+            }
+            Way::Direct(Route::Curia) => {}
         }
         let (ours, theirs) = Socket::pair(Domain::UNIX, Type::STREAM, None)?;
         (self.proxy.to_agent.send((theirs, self.address)))
@@ -297,41 +410,6 @@ fn refusal(status: StatusCode, text: String) -> Response<Body> {
     let text = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, text);
     response
-}
-
-fn pairs(uri: &Uri) -> impl Iterator<Item = &str> {
-    uri.query().unwrap_or_default().split('&')
-}
-
-fn parameter<'u>(uri: &'u Uri, name: &str) -> Option<&'u str> {
-    let mut all = pairs(uri).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    all.find(|pair| pair.0 == name).map(|pair| pair.1)
-}
-
-fn kind_of(parts: &Parts) -> Kind {
-    match parts.method.is_safe() {
-        false => Kind::Write,
-        true if parameter(&parts.uri, "stale").is_some() => Kind::StaleRead,
-        true => Kind::Read,
-    }
-}
-
-/// The target of a blocking query that has waited for `waited`, so that it ends before its client gives up.
-fn with_wait_left(uri: &Uri, waited: Duration) -> Option<Uri> {
-    parameter(uri, "index").or(parameter(uri, "hash"))?;
-    let wait = match parameter(uri, "wait").filter(|it| !it.is_empty()) {
-        Some(text) => parse_duration(&percent_decode_str(text).decode_utf8_lossy())?,
-        None => 0,
-    };
-    let wait = u64::try_from(wait)
-        .ok()
-        .filter(|ns| *ns > 0)
-        .map_or(WAIT_DEFAULT, Duration::from_nanos);
-    let left_ms = wait.saturating_sub(waited).as_millis().max(1);
-    let others = Vec::from_iter(pairs(uri).filter(|pair| !pair.starts_with("wait=")));
-    format!("{}?{}&wait={left_ms}ms", uri.path(), others.join("&"))
-        .parse()
-        .ok()
 }
 
 /// A stream that hyper shares with the proxy.
@@ -368,24 +446,5 @@ impl ByteStream for SharedStream {
 
     fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream.borrow_mut().poll_shutdown(cx)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_blocking_query_that_is_sent_again_waits_for_the_rest_of_its_time() {
-        for (target, expected) in [
-            ("/k?wait=1m&index=7", Some("/k?index=7&wait=58000ms")),
-            ("/k?index=7", Some("/k?index=7&wait=298000ms")),
-            ("/k?hash=a&wait=1s", Some("/k?hash=a&wait=1ms")),
-            ("/k?index=7&wait=soon", None),
-            ("/k?wait=1m", None),
-        ] {
-            let uri = with_wait_left(&Uri::from_static(target), Duration::from_secs(2));
-            assert_eq!(uri.map(|it| it.to_string()).as_deref(), expected);
-        }
     }
 }

@@ -47,6 +47,11 @@ pub(crate) async fn report_ready(has_leader: impl Fn() -> bool, is_stopping: imp
     report(NotifyState::Ready);
 }
 
+/// Sends `READY=1` at once.
+pub(crate) fn report_started() {
+    report(NotifyState::Ready);
+}
+
 /// Sends `STOPPING=1`.
 pub(crate) fn report_stopping() {
     report(NotifyState::Stopping);

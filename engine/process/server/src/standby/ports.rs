@@ -1,0 +1,77 @@
+//! Waits for the ports of Consul's client, so that a standby can start first and take them once that client is killed.
+
+use std::{
+    io,
+    net::SocketAddr,
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::net::UnixStream,
+    },
+    time::Duration,
+};
+
+use curia_config::{AgentConfig, HttpAddress};
+use socket2::{Domain, Socket, Type};
+
+use super::TARGET;
+use crate::startup::systemd;
+
+/// Between two looks at a TCP port. A connection that comes between its two owners is refused.
+const TCP_POLL: Duration = Duration::from_millis(1);
+/// Between two looks at a Unix socket, each of which is a connection to Consul's client.
+const UNIX_POLL: Duration = Duration::from_millis(10);
+
+/// Blocks until no other process serves HTTP or HTTPS at the agent's addresses. Returns false if the agent is told
+/// to stop before.
+pub(crate) fn await_ports(config: &AgentConfig, stop: &OwnedFd) -> bool {
+    let https = config.security.https_addresses.iter();
+    let mut addresses = Vec::from_iter(https.copied().map(HttpAddress::Tcp));
+    addresses.extend(config.http_addresses.iter().cloned());
+    addresses.sort_by_key(|it| matches!(it, HttpAddress::Unix(_)));
+    let mut is_first = true;
+    while let Some(address) = addresses.iter().find(|it| is_in_use(it)) {
+        if std::mem::take(&mut is_first) {
+            log::info!(
+                target: TARGET,
+                "waiting for {address}, which is in use; kill Consul's client, and start it on its new ports"
+            );
+            systemd::report_started();
+        }
+        let pause = match address {
+            HttpAddress::Tcp(_) => TCP_POLL,
+            HttpAddress::Unix(_) => UNIX_POLL,
+        };
+        if is_readable_within(stop, pause) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Any other error is left to the real bind, which words it.
+fn is_in_use(address: &HttpAddress) -> bool {
+    match address {
+        HttpAddress::Tcp(address) => {
+            try_bind(*address).is_err_and(|it| it.kind() == io::ErrorKind::AddrInUse)
+        }
+        HttpAddress::Unix(path) => UnixStream::connect(path).is_ok(),
+    }
+}
+
+/// It does not listen, because closing the socket would reset the connections that it had taken.
+fn try_bind(address: SocketAddr) -> io::Result<()> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())
+}
+
+#[expect(unsafe_code, reason = "no executor runs yet")]
+fn is_readable_within(descriptor: &OwnedFd, pause: Duration) -> bool {
+    let mut asked = libc::pollfd {
+        fd: descriptor.as_raw_fd(),
+        events: libc::POLLIN,
+        revents: 0,
+    };
+    // SAFETY: one pollfd, alive across the call.
+    unsafe { libc::poll(&raw mut asked, 1, pause.as_millis() as i32) == 1 }
+}
