@@ -3,8 +3,9 @@
 use std::{
     fs,
     io::{Read, Write},
-    net::{Shutdown, TcpStream},
+    net::{Shutdown, TcpListener, TcpStream},
     thread,
+    time::Duration,
 };
 
 use serde_json::json;
@@ -230,6 +231,130 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
 }
 
 #[test]
+fn a_standby_starts_first_and_keeps_requests_until_consuls_client_answers() {
+    let mut fleet = Fleet::new(&[]);
+    fleet.standby.kill();
+    fleet.old_client.kill();
+    let address = fleet.standby.at(8500);
+    let taken = wait_for("the port", || {
+        TcpListener::bind(address).map_err(|it| it.to_string())
+    });
+    let start_waiting = |standby: &mut Server| {
+        let before = standby.log_text().len();
+        standby.start();
+        wait_for("the standby", || {
+            check(
+                standby.log_text()[before..].contains("waiting for"),
+                String::new,
+            )
+        });
+    };
+    start_waiting(&mut fleet.standby);
+    fleet.standby.stop();
+    start_waiting(&mut fleet.standby);
+    drop(taken);
+    wait_for("its port", || {
+        TcpStream::connect(address).map_err(|it| it.to_string())
+    });
+    let kept = send(&fleet.standby, "PUT /v1/kv/kept", "close");
+    fleet.old_client.start();
+    assert!(kept().ends_with("true"));
+    fleet.old[0].document("/v1/kv/kept").unwrap();
+}
+
+#[test]
+fn renewals_pass_during_a_hold_that_the_leader_confirms_and_reach_curia() {
+    let mut fleet = Fleet::new(&[]);
+    let (http, checks) = (fleet.standby.http(), fleet.old.home().join("consul/checks"));
+    fs::create_dir_all(checks.join("state")).unwrap();
+    // The stand-in for Consul's client does not write Consul's files.
+    let store_status = |id: &str, status: &str| {
+        let stored = json!({"CheckID": id, "Status": status, "Expires": u32::MAX});
+        fs::write(checks.join("state").join(id), stored.to_string()).unwrap();
+    };
+    for id in ["carried", "repeated"] {
+        let given = json!({"Name": id, "TTL": "1h"});
+        (http.send(
+            "PUT",
+            "/v1/agent/check/register",
+            given.to_string().as_bytes(),
+        ))
+        .unwrap();
+        let stored = json!({"Check": {"CheckID": id, "Name": id}, "ChkType": given});
+        fs::write(checks.join(id), stored.to_string()).unwrap();
+        store_status(id, "passing");
+    }
+    let renewal = format!("/v1/session/renew/{}", lock(&fleet.standby, "lock"));
+
+    let number = fleet.hold(300_000);
+    assert_eq!(http.put(&renewal, b"").unwrap().status, 200);
+    fleet.new[0].pause();
+    wait_for("a renewal that is held", || {
+        let mut socket = TcpStream::connect(fleet.standby.at(8500)).unwrap();
+        write!(socket, "PUT {renewal} HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+        (socket.set_read_timeout(Some(Duration::from_secs(1)))).unwrap();
+        check(socket.read(&mut [0]).is_err(), String::new)
+    });
+    fleet.new[0].resume();
+    wait_for("the abort", || {
+        let answer = fleet.new[0].http().delete(&format!("{ATTEMPT}/{number}"));
+        check(answer.is_ok_and(|it| it.status == 200), String::new)
+    });
+
+    let number = fleet.hold(300_000);
+    let archive = fleet.old[0].http().get("/v1/snapshot").unwrap().body;
+    let warned = http.put("/v1/agent/check/warn/carried", b"").unwrap();
+    assert_eq!(warned.status, 200);
+    store_status("carried", "warning");
+    fleet.old_client.pause();
+    let interrupted = send(&fleet.standby, "PUT /v1/agent/check/fail/repeated", "close");
+    let route = format!("/v1/operator/migration/snapshot/{number}?grace=1h");
+    fleet.new[0].http().send("PUT", &route, &archive).unwrap();
+    assert!(interrupted().starts_with("HTTP/1.1 200"));
+    let checks = wait_until(&fleet.standby, "/v1/agent/checks", |_| true);
+    let statuses = ["carried", "repeated"].map(|id| checks[id]["Status"].clone());
+    assert_eq!(statuses, ["warning", "critical"]);
+}
+
+#[test]
+fn the_verdict_names_late_writes_and_a_machine_that_has_died() {
+    let fleet = Fleet::new(&[]);
+    let dead = client(&fleet.old, 5, "dead", 0, &[]);
+    wait_for_serf_health(&fleet.old[0], "dead", "passing");
+    let (new, address) = (fleet.new[0].http(), fleet.old[0].http_address());
+    // Its standby confirms every attempt, and never becomes an agent.
+    let confirm = || {
+        let number = &fleet.new[0].document(ATTEMPT).unwrap()["Number"];
+        let report =
+            json!({"Attempt": number, "NodeID": dead.node_id(), "Address": fleet.old.ip(5)});
+        let route = "/v1/operator/migration/standby/dead";
+        new.put(route, report.to_string().as_bytes()).unwrap();
+    };
+    confirm();
+    let program = curia(&[]).get_program().display().to_string();
+    let fence = |key| format!("-fence={program} kv put -http-addr={address} {key} 1; exit 3");
+    let (is_done, text) = thread::scope(|scope| {
+        let switching = scope.spawn(|| fleet.migrate(&["switch", "-timeout=60s", &fence("late")]));
+        while !switching.is_finished() {
+            confirm();
+            thread::sleep(Duration::from_millis(50));
+        }
+        switching.join().unwrap()
+    });
+    assert!(!is_done, "{text}");
+    for why in [
+        r#"repeat the changes in curia: ["late"]"#,
+        r#"registers again; read their logs: ["dead"]"#,
+    ] {
+        assert!(text.contains(why), "{why}: {text}");
+    }
+    wait_until(&fleet.new[0], "/v1/health/node/dead", |it| *it == json!([]));
+
+    fleet.fails(&["switch", &fence("again")], "was not compared");
+    fleet.old[0].document("/v1/kv/again").unwrap();
+}
+
+#[test]
 fn a_switch_that_would_lose_consuls_tokens_is_refused() {
     let old = acl::guarded(1, json!({}));
     let new = acl::guarded_with(1, json!({}), &["-set=primary_datacenter=dc0"]);
@@ -333,20 +458,22 @@ fn the_check_names_what_stands_in_the_way() {
     fleet.fails(&["switch"], "curia's cluster has keys");
     fleet.new[0].http().delete("/v1/kv/used").unwrap();
 
-    let ttl = json!({"TTL": "10s"});
-    fleet
-        .standby
-        .http()
-        .document("PUT", "/v1/session/create", &ttl)
-        .unwrap();
+    let proxy = json!({"Node": "n", "Address": "192.0.2.1", "Service": {
+        "Service": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "web"},
+    }});
+    let old = fleet.old[0].http();
+    old.document("PUT", "/v1/catalog/register", &proxy).unwrap();
+    lock(&fleet.old[0], "at-server");
     let checks = fleet.old.home().join("consul/checks");
     let udp = json!({"Check": {"CheckID": "u", "Name": "u"}, "ChkType": {"UDP": "h:1", "Interval": 1_000_000_000}});
     fs::create_dir(&checks).unwrap();
     fs::write(checks.join("u"), udp.to_string()).unwrap();
-    let (_, text) = fleet.migrate(&["switch", "-timeout=5s"]);
+    let (_, text) = fleet.migrate(&["switch", "-timeout=61s", "-allow-drops"]);
     for why in [
         r#""app" is not ready: curia cannot take 1"#,
-        "below half of 10s",
+        "service mesh is in use",
+        "would get a second holder",
+        "-timeout must be from",
     ] {
         assert!(text.contains(why), "{why}: {text}");
     }

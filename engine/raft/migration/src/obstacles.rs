@@ -7,9 +7,9 @@ use std::{
 
 use serde::Deserialize;
 
-use crate::{Attempt, Report};
+use crate::{Attempt, Report, inventory::Session, standby::PASSES_RENEWALS};
 
-/// The timeout of a switch, unless a TTL asks for less.
+/// The timeout of a switch, unless [`limiting_ttl`] asks for less.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest timeout of a switch.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -140,6 +140,23 @@ pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<Stri
     found
 }
 
+/// The shortest TTL whose renewals may be held. Only a standby of release 0.4 holds them.
+pub fn limiting_ttl<'s>(
+    standbys: &[Report],
+    sessions: impl Iterator<Item = &'s Session>,
+) -> Option<Duration> {
+    // A standby that has not confirmed has not told.
+    let confirmed = standbys.iter().filter(|it| !it.node_id.is_empty());
+    let holding = Vec::from_iter(confirmed.filter(|it| it.shortest_ttl_ms != PASSES_RENEWALS));
+    let of_checks = (holding.iter()).map(|it| Duration::from_millis(it.shortest_ttl_ms));
+    // Any machine may renew any session.
+    let of_sessions = sessions.filter_map(|it| it.ttl.filter(|_| !holding.is_empty()));
+    of_checks
+        .chain(of_sessions)
+        .filter(|it| !it.is_zero())
+        .min()
+}
+
 /// The timeout of a switch: the one that is `asked` for, or else the default. It stays below half of `shortest_ttl`,
 /// so that no session or check expires because of the hold.
 pub fn timeout(
@@ -153,7 +170,8 @@ pub fn timeout(
             Err(format!("-timeout must be from 1ms to {TIMEOUT_MAX:?}"))
         }
         Some(asked) if asked >= ttl / 2 => Err(format!(
-            "-timeout must be below half of {ttl:?}, the shortest TTL of a session or check; lower it, or raise that TTL"
+            "-timeout must be below half of {ttl:?}, the shortest TTL of a session or check; lower it, or upgrade the \
+             standbys of release 0.4, which hold renewals"
         )),
         Some(asked) => Ok(asked),
     }
@@ -216,6 +234,25 @@ mod tests {
         };
         assert_eq!(of_settings(&guarded, &open).len(), 2);
         assert!(of_settings(&guarded, &guarded).is_empty());
+    }
+
+    #[test]
+    fn a_ttl_limits_the_timeout_only_with_a_standby_that_holds_renewals() {
+        let session = Session {
+            ttl: Some(Duration::from_secs(10)),
+            ..Session::default()
+        };
+        let limit_s = |reported: &[u64]| {
+            let standbys = Vec::from_iter(reported.iter().map(|ms| Report {
+                node_id: "id".into(),
+                shortest_ttl_ms: *ms,
+                ..Report::default()
+            }));
+            limiting_ttl(&standbys, [&session].into_iter()).map(|it| it.as_secs())
+        };
+        assert_eq!(limit_s(&[PASSES_RENEWALS]), None);
+        assert_eq!(limit_s(&[PASSES_RENEWALS, 0]), Some(10));
+        assert_eq!(limit_s(&[5000, PASSES_RENEWALS]), Some(5));
     }
 
     #[test]

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeSet;
 
-/// Most tokens that an obstacle names.
-const NAMED_MAX: usize = 20;
+use crate::names::named;
 
 /// The accessor IDs of global tokens.
 pub type Accessors = BTreeSet<String>;
@@ -74,10 +73,10 @@ pub fn obstacle(
         ),
     };
     let lost = Vec::from_iter(valid.difference(kept).filter(|it| !dropped.contains(it)));
-    let (count, named) = (lost.len(), &lost[..lost.len().min(NAMED_MAX)]);
+    let (count, named) = (lost.len(), named(lost));
     (count > 0).then(|| {
         format!(
-            "{count} of Consul's global tokens would get 403: they are not in {place}; {remedy}: {named:?}"
+            "{count} of Consul's global tokens would get 403: they are not in {place}; {remedy}: {named}"
         )
     })
 }
@@ -116,12 +115,5 @@ mod tests {
         assert_eq!(said(archive(&["a", "b"]), &[]), None);
         assert_eq!(said(primary("dc1", Some(&["a", "b", "x"])), &[]), None);
         assert_eq!(said(primary("dc1", Some(&["a"])), &["b".into()]), None);
-    }
-
-    #[test]
-    fn at_most_named_max_tokens_are_named() {
-        let valid = (0..=NAMED_MAX).map(|no| format!("id{no}")).collect();
-        let said = obstacle("dc1", &valid, &Source::Archive(Some(set(&[]))), &[]).unwrap();
-        assert!(said.starts_with("21 of") && said.matches("\"id").count() == NAMED_MAX);
     }
 }

@@ -1,15 +1,17 @@
-//! The steps of an attempt as HTTP requests.
+//! The steps of an attempt as HTTP requests, and the archives that they save.
 
 use std::{
     fs::File,
-    io::{self, Seek},
+    io::{self, BufReader, BufWriter, Read, Seek, Write},
     thread::sleep,
     time::{Duration, Instant},
 };
 
+use curia_archive::{ArchiveError, container::unpack, decode::Decoder};
 use curia_migration::{
     Attempt,
     command::Clusters,
+    inventory::Inventory,
     obstacles::{self, Status},
 };
 
@@ -37,8 +39,10 @@ pub(super) struct Both {
     begun: Instant,
     /// The last archive, in a file without a name.
     archive: File,
-    /// Consul's index when it was saved.
-    pub(super) archive_index: u64,
+    /// Consul's index when it was saved; `None` unless it is complete.
+    pub(super) archive_index: Option<u64>,
+    /// The last time at which the fleet is known not to have switched, give or take a response.
+    pub(super) undecided_at: Instant,
     /// What the last restore has left out.
     pub(super) warnings: Vec<String>,
 }
@@ -55,7 +59,8 @@ impl Both {
             grace,
             begun: Instant::now(),
             archive: scratch(&std::env::temp_dir())?,
-            archive_index: 0,
+            archive_index: None,
+            undecided_at: Instant::now(),
             warnings: Vec::new(),
         })
     }
@@ -69,6 +74,39 @@ impl Both {
         let reply = self.curia.get(path, &[NOT_FOR_STANDBYS.to_owned()]);
         accepted(reply)?.json().map_err(of_curia)
     }
+
+    /// What the last archive holds.
+    pub(super) fn copy(&mut self) -> Result<Inventory, String> {
+        self.archive.rewind().map_err(unreadable)?;
+        inventory(&self.archive)
+    }
+
+    /// What Consul holds now. Without a leader, only a stale read can tell.
+    pub(super) fn last_state(&self, is_stale: bool) -> Result<Inventory, String> {
+        inventory(self.consul.snapshot(is_stale)?.1)
+    }
+}
+
+fn unreadable(why: impl std::fmt::Display) -> String {
+    format!("cannot read Consul's snapshot: {why}")
+}
+
+fn inventory(archive: impl Read) -> Result<Inventory, String> {
+    let mut state = scratch(&std::env::temp_dir())?;
+    let read = || -> Result<Inventory, ArchiveError> {
+        let mut unpacked = BufWriter::new(&state);
+        unpack(BufReader::new(archive), &mut unpacked)?;
+        unpacked.flush()?;
+        drop(unpacked);
+        state.rewind()?;
+        let (mut state, mut inventory) = (BufReader::new(state), Inventory::default());
+        let mut rows = Decoder::new(&mut state)?;
+        while let Some((kind, row)) = rows.next_row()? {
+            inventory.add(&kind, &row);
+        }
+        Ok(inventory)
+    };
+    read().map_err(unreadable)
 }
 
 fn of_curia(CliError(why): CliError) -> String {
@@ -113,7 +151,8 @@ impl Clusters for Both {
     }
 
     fn save(&mut self) -> Result<(), String> {
-        let (index, mut archive) = self.consul.snapshot()?;
+        self.archive_index = None;
+        let (index, mut archive) = self.consul.snapshot(false)?;
         let mut copy = || {
             self.archive.set_len(0)?;
             self.archive.rewind()?;
@@ -123,7 +162,8 @@ impl Clusters for Both {
         copy().map_err(|error| {
             format!("cannot save Consul's snapshot to a temporary file: {error}")
         })?;
-        self.archive_index = index;
+        self.archive_index = Some(index);
+        self.show_progress(&format!("Saved Consul's state at index {index}"));
         Ok(())
     }
 
@@ -132,7 +172,9 @@ impl Clusters for Both {
             format!("{ROUTES}/snapshot/{number}"),
             format!("grace={}s", self.grace.as_secs()),
         );
+        self.undecided_at = Instant::now();
         self.warnings = accepted(self.curia.upload(&path, &[grace], &mut self.archive))?.warnings;
+        self.undecided_at = Instant::now();
         Ok(())
     }
 

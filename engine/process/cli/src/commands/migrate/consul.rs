@@ -1,14 +1,15 @@
 //! What `curia migrate` reads from Consul.
 
-use std::{io::Read, time::Duration};
+use std::io::Read;
 
-use curia_migration::obstacles::{self, Settings};
+use curia_migration::{
+    bypass::{Log, Servers},
+    names::named,
+    obstacles::{self, Settings},
+};
 use serde_json::Value;
 
-use super::{
-    clusters::{NOT_FOR_STANDBYS, REMEDY},
-    duration,
-};
+use super::clusters::{NOT_FOR_STANDBYS, REMEDY};
 use crate::{
     client::{Client, Reply, flags::ClientFlags, path_of},
     error::CliError,
@@ -16,17 +17,8 @@ use crate::{
 
 /// The status of a live member.
 const ALIVE: u64 = 1;
-/// Most objects of one kind that are named.
-const NAMED_MAX: usize = 20;
-/// The lists that are searched for writes after the archive, with the field that names an object.
-const LISTS: [(&str, &str, &str); 6] = [
-    ("sessions", "/v1/session/list", "ID"),
-    ("tokens", "/v1/acl/tokens", "AccessorID"),
-    ("policies", "/v1/acl/policies", "Name"),
-    ("roles", "/v1/acl/roles", "Name"),
-    ("auth methods", "/v1/acl/auth-methods", "Name"),
-    ("binding rules", "/v1/acl/binding-rules", "ID"),
-];
+/// The status of a member that has stopped answering.
+const FAILED: u64 = 4;
 
 /// One of Consul's servers.
 pub(super) struct Consul(Client);
@@ -37,6 +29,18 @@ fn of_consul(CliError(why): CliError) -> String {
 
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
+}
+
+/// A server's log, from `/v1/agent/self`.
+fn log(own: &Value) -> Result<Log, String> {
+    let number = |name| own["Stats"]["raft"][name].as_str()?.parse().ok();
+    let both = number("last_log_term").zip(number("commit_index"));
+    let (last_term, commit_index) =
+        both.ok_or("-consul-addr is no server; name the HTTP address of Consul's leader")?;
+    Ok(Log {
+        last_term,
+        commit_index,
+    })
 }
 
 impl Consul {
@@ -82,9 +86,9 @@ impl Consul {
         })
     }
 
-    fn members(&self, role: &str) -> Result<Vec<Value>, String> {
+    fn members(&self, role: &str, status: u64) -> Result<Vec<Value>, String> {
         let mut members = self.list("/v1/agent/members")?;
-        members.retain(|it| it["Status"] == ALIVE && it["Tags"]["role"] == role);
+        members.retain(|it| it["Status"] == status && it["Tags"]["role"] == role);
         Ok(members)
     }
 
@@ -94,25 +98,70 @@ impl Consul {
             node_id: text(&member["Tags"]["id"]),
             address: text(&member["Addr"]),
         };
-        Ok(self.members("node")?.iter().map(client).collect())
+        Ok(self.members("node", ALIVE)?.iter().map(client).collect())
     }
 
-    pub(super) fn shortest_session_ttl(&self) -> Result<Option<Duration>, String> {
-        let sessions = self.list("/v1/session/list")?;
-        let ttls = sessions
-            .iter()
-            .filter_map(|it| duration(it["TTL"].as_str()?).ok());
-        Ok(ttls.filter(|ttl| !ttl.is_zero()).min())
+    /// The leader's address, if this server knows one.
+    pub(super) fn leader(&self) -> Result<Option<String>, String> {
+        let leader: String = self.get("/v1/status/leader")?;
+        Ok(Some(leader).filter(|it| !it.is_empty()))
+    }
+
+    pub(super) fn log(&self) -> Result<Log, String> {
+        log(&self.get("/v1/agent/self")?)
+    }
+
+    pub(super) fn servers(&self) -> Result<Servers, String> {
+        let own: Value = self.get("/v1/agent/self")?;
+        let mut other_datacenters: Vec<String> = self.get("/v1/catalog/datacenters")?;
+        other_datacenters.retain(|name| own["Config"]["Datacenter"] != **name);
+        let other_leader = match own["Stats"]["consul"]["leader"] == "true" {
+            true => None,
+            false => Some(self.leader()?.unwrap_or_default()),
+        };
+        let mut followers = self.members("consul", ALIVE)?;
+        followers.retain(|it| it["Name"] != own["Config"]["NodeName"]);
+        let followers = followers.iter().map(|it| text(&it["Name"]).to_lowercase());
+        Ok(Servers {
+            log: log(&own)?,
+            other_leader,
+            followers: followers.collect(),
+            other_datacenters,
+        })
     }
 
     /// What a switch leaves to the operator.
-    pub(super) fn warnings(&self) -> Result<Vec<String>, String> {
+    pub(super) fn warnings(&self, has_fence: bool) -> Result<Vec<String>, String> {
         let mut warnings = Vec::new();
         if self.list("/v1/catalog/datacenters")?.len() > 1 {
             warnings.push("this datacenter loses the others until they have moved too".to_owned());
         }
-        let sessions = self.list("/v1/session/list")?;
-        for server in self.members("consul")? {
+        if self.get::<Value>("/v1/agent/self")?["DebugConfig"]["AutoEncryptAllowTLS"] == true {
+            warnings.push(
+                "with auto_encrypt, curia's agents serve HTTPS with certificates of curia's CA; applications must \
+                 trust the roots in /v1/agent/connect/ca/roots of both clusters"
+                    .to_owned(),
+            );
+        }
+        let failed = self.members("node", FAILED)?;
+        if !failed.is_empty() {
+            warnings.push(format!(
+                "these clients of Consul's are down, and need an agent of curia's before they run applications again: {}",
+                named(failed.iter().map(|it| text(&it["Name"])))
+            ));
+        }
+        let (servers, sessions) = (
+            self.members("consul", ALIVE)?,
+            self.list("/v1/session/list")?,
+        );
+        if has_fence && servers.len() == 1 {
+            warnings.push(
+                "Consul has one server, which no fence leaves readable without commits; the switch will end with \
+                 the exit status 1"
+                    .to_owned(),
+            );
+        }
+        for server in servers {
             let name = text(&server["Name"]);
             let node: Value = self.get(&path_of("/v1/catalog/node", &name))?;
             let mut services = node["Services"].as_object().into_iter().flatten();
@@ -127,50 +176,12 @@ impl Consul {
         Ok(warnings)
     }
 
-    /// A consistent archive, and its index.
-    pub(super) fn snapshot(&self) -> Result<(u64, impl Read + use<>), String> {
-        self.0.download("/v1/snapshot").map_err(of_consul)
-    }
-
-    /// Names the keys, sessions and ACL objects that have changed after `index`.
-    pub(super) fn changes_after(&self, index: u64) -> Result<Vec<String>, String> {
-        let mut changes = Vec::new();
-        // This listing is short, and has the index of all keys.
-        if self.ask("/v1/kv/", &["keys", "separator=/"])?.index > index {
-            changes.extend(self.changes_in(index, ("keys", "/v1/kv/", "Key"))?);
-        }
-        for list in LISTS {
-            changes.extend(self.changes_in(index, list)?);
-        }
-        Ok(changes)
-    }
-
-    fn changes_in(
-        &self,
-        index: u64,
-        (kind, path, name): (&str, &str, &str),
-    ) -> Result<Option<String>, String> {
-        let reply = self.ask(path, &["recurse"])?;
-        // With ACLs off, the lists of ACL objects are refused.
-        if reply.status == 401 || reply.status == 200 && reply.index <= index {
-            return Ok(None);
-        }
-        let all: Option<Vec<Value>> = match reply.status {
-            404 => None,
-            _ => reply.json().map_err(of_consul)?,
+    /// An archive, and its index. It is consistent unless it `is_stale`.
+    pub(super) fn snapshot(&self, is_stale: bool) -> Result<(u64, impl Read + use<>), String> {
+        let target = match is_stale {
+            true => "/v1/snapshot?stale",
+            false => "/v1/snapshot",
         };
-        let changed = all
-            .iter()
-            .flatten()
-            .filter(|it| it["ModifyIndex"].as_u64() > Some(index));
-        let names = Vec::from_iter(changed.map(|it| text(&it[name])));
-        let named = match names.len() {
-            0 => "some were deleted".to_owned(),
-            count => format!("{:?} ({count})", &names[..count.min(NAMED_MAX)]),
-        };
-        Ok(Some(format!(
-            "{kind} have changed in Consul after the copy, and not in curia; a program may use Consul's servers \
-             directly: {named}"
-        )))
+        self.0.download(target).map_err(of_consul)
     }
 }

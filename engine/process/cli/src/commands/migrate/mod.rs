@@ -1,24 +1,15 @@
 //! `curia migrate`: moves a fleet from Consul. The order of its steps is in [`curia_migration::command`].
 
+mod check;
 mod clusters;
 mod consul;
+mod switch;
 mod tokens;
 
-use std::{
-    collections::BTreeSet,
-    process::Command,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use curia_migration::{
-    Phase, Report,
-    command::{self, Clusters, Decision},
-    obstacles,
-};
 use curia_runtime::monitor::line::escape_controls;
-use serde_json::Value;
 
 use self::clusters::{Both, ROUTES};
 use crate::{
@@ -31,11 +22,6 @@ use crate::{
     format::output::say,
 };
 
-/// How long the command waits for the agents to attach to curia's servers after the switch.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two looks at them.
-const RELEASE_POLL: Duration = Duration::from_millis(100);
-
 /// Moves a fleet from Consul, through client agents that stand by.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
@@ -44,7 +30,8 @@ pub(crate) enum MigrateCommand {
     ///   curia migrate check -http-addr=10.0.1.1:8500 -consul-addr=10.0.0.1:8500
     ///
     /// Every standby tries its import, and curia's servers stage Consul's snapshot and discard it. No
-    /// request is held, and no data changes. It needs management tokens of both clusters.
+    /// request is held, and no data changes. It needs management tokens of both clusters. Give it the
+    /// flags of the switch; it does not run -fence.
     #[command(verbatim_doc_comment)]
     Check(Box<CheckFlags>),
     /// Holds the fleet's requests, copies Consul's state, and switches to curia.
@@ -52,6 +39,8 @@ pub(crate) enum MigrateCommand {
     ///   curia migrate switch -http-addr=10.0.1.1:8500 -consul-addr=10.0.0.1:8500
     ///
     /// It runs the check first. If a step fails, the fleet stays on Consul, and the command can be run again.
+    /// After the switch it runs -fence, and exits with 0 only if Consul has no write that curia lacks. If the fleet
+    /// has switched before, it only runs -fence.
     #[command(verbatim_doc_comment)]
     Switch(Box<SwitchFlags>),
     /// Takes the standby of a machine that is gone off the list.
@@ -74,9 +63,12 @@ pub(crate) struct CheckFlags {
     /// With HTTPS: CA certificate of Consul's server, if it is another than -ca-file
     #[arg(long, value_name = "FILE")]
     consul_ca_file: Option<String>,
-    /// Longest hold, after which the switch is aborted [default: 10s, or 45% of the shortest TTL]
+    /// Longest hold, after which the switch is aborted [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
+    /// Shell command that kills Consul's servers except the leader at -consul-addr, run at the moment of the switch
+    #[arg(long, value_name = "COMMAND")]
+    fence: Option<String>,
     /// Accepts that the restore drops the data that the check names
     #[arg(long)]
     allow_drops: bool,
@@ -89,9 +81,6 @@ pub(crate) struct CheckFlags {
 
 #[derive(Args, Debug)]
 pub(crate) struct SwitchFlags {
-    /// Shell command that stops Consul's servers, to be run after the switch
-    #[arg(long, value_name = "COMMAND")]
-    fence: Option<String>,
     /// How long nodes without an agent, such as Consul's servers, stay healthy after the switch
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
     grace: Duration,
@@ -152,9 +141,9 @@ impl CheckFlags {
 pub(crate) fn run(command: &MigrateCommand) -> Result<(), CliError> {
     let done = match command {
         MigrateCommand::Check(flags) => (flags.connect(Duration::ZERO))
-            .and_then(|mut both| check(&mut both, flags, false))
+            .and_then(|mut both| check::check(&mut both, flags))
             .map(|_| "Ready to switch".to_owned()),
-        MigrateCommand::Switch(flags) => switch(flags),
+        MigrateCommand::Switch(flags) => switch::switch(flags),
         MigrateCommand::Remove(flags) => remove(flags).map_err(|CliError(why)| why),
     };
     let lines = |why: String| Vec::from_iter(why.lines().map(escape_controls)).join("\n  ");
@@ -172,156 +161,5 @@ fn remove(RemoveFlags { node, client }: &RemoveFlags) -> Result<String, CliError
 fn warn(lines: impl IntoIterator<Item = String>) {
     for line in lines {
         eprintln!("Warning: {}", escape_controls(&line));
-    }
-}
-
-/// Returns the standbys and the timeout of the switch, or all obstacles.
-fn check(
-    both: &mut Both,
-    flags: &CheckFlags,
-    has_fence: bool,
-) -> Result<(Vec<Report>, Duration), String> {
-    if both.attempt()?.phase == Phase::Switched {
-        return Err("this cluster has already taken over from Consul".to_owned());
-    }
-    let (theirs, ours) = (both.consul.settings()?, both.status()?.settings);
-    let mut found = obstacles::of_settings(&theirs, &ours);
-    if theirs.default_policy.is_some() && ours.default_policy.is_some() {
-        found.extend(tokens::obstacle(both, &flags.drop_token)?);
-        let dependents = tokens::dependents(&both.consul)?;
-        match has_fence {
-            true => found.extend(dependents),
-            false => warn(dependents),
-        }
-    }
-    let session_ttl = both.consul.shortest_session_ttl()?;
-    warn(both.consul.warnings()?);
-    both.show_progress("Asking the standbys");
-    let rehearsal = command::rehearse(both)?;
-    found.extend(rehearsal.obstacles);
-    let drops = std::mem::take(&mut both.warnings);
-    match flags.allow_drops {
-        true => warn(drops),
-        false => found.extend(
-            drops
-                .iter()
-                .map(|it| format!("{it}; to accept that, add -allow-drops")),
-        ),
-    }
-    let check_ttls = rehearsal
-        .standbys
-        .iter()
-        .map(|it| Duration::from_millis(it.shortest_ttl_ms));
-    let shortest_ttl = check_ttls
-        .filter(|it| !it.is_zero())
-        .chain(session_ttl)
-        .min();
-    let timeout = obstacles::timeout(flags.timeout, shortest_ttl).map_err(|why| found.push(why));
-    match timeout {
-        Ok(timeout) if found.is_empty() && rehearsal.pause < timeout => {
-            let (count, pause) = (rehearsal.standbys.len(), rehearsal.pause);
-            both.show_progress(&format!("Standbys: {count}. Expect a pause of about {pause:.1?}; the timeout is {timeout:?}"));
-            return Ok((rehearsal.standbys, timeout));
-        }
-        Ok(timeout) if found.is_empty() => found.push(format!(
-            "the rehearsal took {:.1?}, and the timeout is {timeout:?}; raise -timeout and the TTLs that limit it, \
-             or move by the manual procedure",
-            rehearsal.pause
-        )),
-        _ => {}
-    }
-    Err(format!(
-        "the fleet is not ready, and stays on Consul:\n{}",
-        found.join("\n")
-    ))
-}
-
-fn switch(flags: &SwitchFlags) -> Result<String, String> {
-    let both = &mut flags.check.connect(flags.grace)?;
-    let after = Client::new(&flags.check.after_switch()).map_err(|CliError(why)| why)?;
-    let (standbys, timeout) = check(both, &flags.check, flags.fence.is_some())?;
-    let begun = Instant::now();
-    let decision = command::switch(both, timeout).map_err(|why| {
-        format!("the fleet stays on Consul; if requests are held, the servers end that within {timeout:?}:\n{why}")
-    })?;
-    match decision {
-        Decision::Switched => {
-            both.show_progress(&format!("Switched after {:.1?}", begun.elapsed()))
-        }
-        Decision::Aborted(why) => {
-            return Err(format!(
-                "the switch was aborted, and the fleet stays on Consul:\n{why}"
-            ));
-        }
-        Decision::Unknown(why) => {
-            return Err(format!(
-                "the decision is unknown; `curia migrate check` with the -http-addr of a running server tells it. \
-                 Requests are held only while curia has no leader:\n{why}"
-            ));
-        }
-    }
-    warn(std::mem::take(&mut both.warnings));
-    let mut problems = Vec::from_iter(release(&after, &standbys));
-    let bypassed = both.consul.changes_after(both.archive_index);
-    problems.extend(
-        bypassed.unwrap_or_else(|why| vec![format!("cannot look for later writes: {why}")]),
-    );
-    problems.extend(
-        flags
-            .fence
-            .as_deref()
-            .and_then(|command| fence(both, command)),
-    );
-    match problems.is_empty() {
-        true => Ok("The fleet is on curia. Stop Consul's agents with a signal: `consul leave` now reaches curia.".to_owned()),
-        false => Err(format!(
-            "the fleet is on curia, but:\n{}",
-            problems.join("\n")
-        )),
-    }
-}
-
-/// Waits until every standby has become a client agent, and names those that have not.
-fn release(curia: &Client, standbys: &[Report]) -> Option<String> {
-    let deadline = Instant::now() + RELEASE_TIMEOUT;
-    let mut missing = BTreeSet::from_iter(standbys.iter().map(|it| it.node.to_lowercase()));
-    let (mut shown, mut failure) = (0, String::new());
-    while Instant::now() < deadline {
-        match curia
-            .get("/v1/operator/clients", &[])
-            .and_then(|it| it.json::<Value>())
-        {
-            Ok(all) => {
-                let all = all["Clients"].as_array().into_iter().flatten();
-                for client in all.filter(|it| it["Server"] != "") {
-                    missing.remove(&client["Name"].as_str().unwrap_or_default().to_lowercase());
-                }
-            }
-            Err(CliError(why)) => failure = format!(" ({why})"),
-        }
-        let attached = standbys.len() - missing.len();
-        if std::mem::replace(&mut shown, attached) != attached {
-            eprintln!("Agents on curia: {attached} of {}", standbys.len());
-        }
-        if missing.is_empty() {
-            return None;
-        }
-        sleep(RELEASE_POLL);
-    }
-    Some(format!(
-        "these agents have not attached{failure}; read their logs: {missing:?}"
-    ))
-}
-
-fn fence(both: &mut Both, command: &str) -> Option<String> {
-    both.show_progress("Running the fence command");
-    match Command::new("/bin/sh").args(["-c", command]).status() {
-        Ok(status) if status.success() => None,
-        Ok(status) => Some(format!(
-            "the fence command failed with {status}; stop Consul's servers"
-        )),
-        Err(error) => Some(format!(
-            "cannot run the fence command: {error}; stop Consul's servers"
-        )),
     }
 }

@@ -80,8 +80,8 @@ pub(super) fn dependents(consul: &Consul) -> Result<Option<String>, String> {
     others.retain(|other| other != name && replicates_tokens(consul, other) == Ok(false));
     Ok((!others.is_empty()).then(|| {
         format!(
-            "the datacenters {others:?} do not replicate tokens, and are locked out once Consul's servers here stop, \
-             as by -fence; set acl.enable_token_replication = true on their servers first"
+            "the datacenters {others:?} do not replicate tokens, and are locked out once Consul's servers here stop; \
+             set acl.enable_token_replication = true on their servers first"
         )
     }))
 }
