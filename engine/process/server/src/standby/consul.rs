@@ -134,13 +134,9 @@ impl Client<'_> {
         let wanted =
             json!([{"Resource": "node", "Segment": self.config.node_name, "Access": "write"}]);
         let route = "/v1/internal/acl/authorize";
-        let (status, verdict) = ask(
-            &self.address,
-            route,
-            agent_token(&self.tokens),
-            Some(wanted),
-        )
-        .await?;
+        let (status, verdict) = self
+            .ask(route, agent_token(&self.tokens), Some(wanted))
+            .await?;
         let has_acls = match status {
             StatusCode::OK | StatusCode::FORBIDDEN => true,
             StatusCode::UNAUTHORIZED => false,
@@ -173,7 +169,7 @@ impl Client<'_> {
         // Without a token, Consul may refuse the route instead of showing the anonymous token.
         let anonymous = json!(ANONYMOUS_ACCESSOR);
         let accessor = async |token| {
-            let own = ask(&self.address, "/v1/acl/token/self", token, None).await;
+            let own = self.ask("/v1/acl/token/self", token, None).await;
             own.map(|(_, own)| own.get("AccessorID").unwrap_or(&anonymous).clone())
         };
         if accessor("").await? != accessor(default).await? {
@@ -189,13 +185,30 @@ impl Client<'_> {
         let mut ids = BTreeSet::new();
         for route in ["/v1/agent/services", "/v1/agent/checks"] {
             for token in [agent_token(&self.tokens), ""] {
-                let all = ask(&self.address, route, token, None).await?.1;
+                let all = self.ask(route, token, None).await?.1;
                 let all = all.as_object().into_iter().flatten();
                 let own = all.filter(|(_, it)| it["ServiceID"].as_str().is_none_or(str::is_empty));
                 ids.extend(own.map(|(id, _)| id.clone()));
             }
         }
         Ok(ids)
+    }
+
+    /// A failure of Consul's is no answer, and shows no difference.
+    async fn ask(
+        &self,
+        route: &str,
+        token: &str,
+        body: Option<Value>,
+    ) -> Result<(StatusCode, Value), String> {
+        let (address, answer) = (&self.address, ask(&self.address, route, token, body).await?);
+        match answer.0.is_server_error() && answer.0 != StatusCode::NOT_IMPLEMENTED {
+            true => Err(format!(
+                "Consul's client at {address} answers {route} with {}; read its log, and run the command again",
+                answer.0
+            )),
+            false => Ok(answer),
+        }
     }
 }
 
