@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::names::named;
 
 const KEYS: &str = "keys";
+const NODES: &str = "nodes";
 const SESSIONS: &str = "sessions";
 /// The tags of services with `EnableTagOverride`, which their agents do not sync.
 const TAGS: &str = "tags of services";
@@ -72,6 +73,8 @@ pub struct Inventory {
     rows: BTreeMap<String, BTreeMap<String, Row>>,
     /// By their IDs.
     sessions: BTreeMap<String, Session>,
+    /// The nodes of Consul's agents, which write their own addresses and metadata.
+    agents: Nodes,
     /// The proxies, gateways and native services of a mesh.
     mesh: BTreeSet<String>,
 }
@@ -127,8 +130,12 @@ impl Inventory {
 
     fn register(&mut self, row: &Value) {
         let (node, service, check) = (text(row, "Node"), &row["Service"], &row["Check"]);
-        // Gossip decides `serfHealth`, and a restore skips what peers have sent.
-        if check["CheckID"] == "serfHealth" || !text(row, "PeerName").is_empty() {
+        // A restore skips what peers have sent.
+        if !text(row, "PeerName").is_empty() {
+            return;
+        }
+        if check["CheckID"] == "serfHealth" {
+            self.agents.insert(node.to_lowercase());
             return;
         }
         let stored = if check.is_object() {
@@ -144,7 +151,7 @@ impl Inventory {
             }
             self.put("services", &name, service)
         } else {
-            self.put("nodes", node, row)
+            self.put(NODES, node, row)
         };
         stored.node = node.to_lowercase();
     }
@@ -175,6 +182,7 @@ impl Inventory {
         let is_lost = |kind: &str, name: &str, rows: [Option<&Row>; 2]| match rows {
             [before, after] if before == after => false,
             _ if rows.iter().flatten().any(|it| standbys.contains(&it.node)) => false,
+            _ if kind == NODES && self.agents.contains(&name.to_lowercase()) => false,
             [None, _] | [_, None] if kind == TAGS => false,
             [_, None] if kind == SESSIONS => ended(name).is_none(),
             [Some(before), None] => {
@@ -271,8 +279,9 @@ mod tests {
             service("App", row)
         };
         let routine = ["Index", "FederationState"].map(|kind| (kind, json!({})));
-        let rows = [&routine[..], &[("Register", health), tagged("a")]].concat();
-        assert!(changes(vec![], rows).is_empty());
+        let server = |address| ("Register", json!({"Node": "server", "Address": address}));
+        let later = [&routine[..], &[server("b"), tagged("a")]].concat();
+        assert!(changes(vec![server("a"), ("Register", health)], later).is_empty());
         assert_eq!(
             changes(vec![tagged("a")], vec![tagged("b")]),
             [r#"tags of services: ["App/db"]"#]
