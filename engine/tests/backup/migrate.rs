@@ -251,6 +251,8 @@ fn a_standby_starts_first_and_keeps_requests_until_consuls_client_answers() {
     };
     start_waiting(&mut fleet.standby);
     fleet.standby.stop();
+    // It asks curia first, but does not depend on an answer.
+    fleet.new[0].pause();
     start_waiting(&mut fleet.standby);
     drop(taken);
     wait_for("its port", || {
@@ -332,7 +334,8 @@ fn the_verdict_names_late_writes_and_a_machine_that_has_died() {
     };
     confirm();
     let program = curia(&[]).get_program().display().to_string();
-    let fence = |key| format!("-fence={program} kv put -http-addr={address} {key} 1; exit 3");
+    // It stops nothing.
+    let fence = |key| format!("-fence={program} kv put -http-addr={address} {key} 1");
     let (is_done, text) = thread::scope(|scope| {
         let switching = scope.spawn(|| fleet.migrate(&["switch", "-timeout=60s", &fence("late")]));
         while !switching.is_finished() {
@@ -343,6 +346,7 @@ fn the_verdict_names_late_writes_and_a_machine_that_has_died() {
     });
     assert!(!is_done, "{text}");
     for why in [
+        "still has the leader",
         r#"repeat the changes in curia: ["late"]"#,
         r#"registers again; read their logs: ["dead"]"#,
     ] {
@@ -350,7 +354,10 @@ fn the_verdict_names_late_writes_and_a_machine_that_has_died() {
     }
     wait_until(&fleet.new[0], "/v1/health/node/dead", |it| *it == json!([]));
 
-    fleet.fails(&["switch", &fence("again")], "was not compared");
+    fleet.fails(
+        &["switch", &(fence("again") + "; false")],
+        "was not compared",
+    );
     fleet.old[0].document("/v1/kv/again").unwrap();
 }
 

@@ -218,7 +218,7 @@ impl Client {
         if let Some(subject) = subject.filter(|it| gate.needs_turn(it)) {
             return self.renew(&subject, parts, body).await;
         }
-        let route = self.route(Kind::Write).await?;
+        let route = self.route(Kind::Write, Duration::ZERO).await?;
         let _counted = (route == Route::Consul).then(|| gate.send_write());
         let sent = self.send(route, Request::from_parts(parts, Either::Left(body)));
         sent.await
@@ -229,8 +229,10 @@ impl Client {
         let body = body.collect().await;
         let body = body.map_err(|error| format!("cannot read the request's body: {error}"))?;
         let (body, _turn) = (body.to_bytes(), gate.turn(subject).await);
+        let mut failed_at = None;
         loop {
-            let route = self.route(kind).await?;
+            // The wait for its turn counts, or the queue of a standby that is cut off would grow without end.
+            let route = self.route(kind, begun.elapsed()).await?;
             let request = Request::from_parts(parts.clone(), Either::Right(body.clone().into()));
             if route == Route::Curia {
                 return self.send(route, request).await;
@@ -240,7 +242,7 @@ impl Client {
                 gate.consul_is_left().await;
                 None
             };
-            let sent = self.send_repeatable(kind, route, request, begun);
+            let sent = self.send_repeatable(kind, route, request, &mut failed_at);
             if let Some(answer) = interrupted.or(sent).await {
                 return answer;
             }
@@ -254,9 +256,9 @@ impl Client {
             parts.headers.remove(name);
         }
         let mut is_late = gate.route(kind).is_none() || !gate.consul_is_up.is_set();
-        let (blocks, mut has_left) = (blocks(&parts.uri), false);
+        let (blocks, mut has_left, mut failed_at) = (blocks(&parts.uri), false, None);
         loop {
-            let (route, mut parts) = (self.route(kind).await?, parts.clone());
+            let (route, mut parts) = (self.route(kind, Duration::ZERO).await?, parts.clone());
             if std::mem::replace(&mut is_late, true) {
                 let waited = if has_left {
                     Duration::MAX
@@ -279,7 +281,7 @@ impl Client {
                 gate.other_route(kind, Some(route)).or(left).await;
                 None
             };
-            let sent = self.send_repeatable(kind, route, request, begun);
+            let sent = self.send_repeatable(kind, route, request, &mut failed_at);
             if let Some(result) = interrupted.or(sent).await {
                 return result;
             }
@@ -296,8 +298,8 @@ impl Client {
         }
     }
 
-    /// Waits while requests of this kind are held, or kept for Consul's client.
-    async fn route(&self, kind: Kind) -> Result<Route, String> {
+    /// Waits while requests of this kind are held, or kept for Consul's client. This one has been held for `waited`.
+    async fn route(&self, kind: Kind, waited: Duration) -> Result<Route, String> {
         let gate = &self.proxy.gate;
         loop {
             match gate.route(kind) {
@@ -308,7 +310,9 @@ impl Client {
                 Some(route) => return Ok(route),
                 None => {
                     let limit = self.hold_max();
-                    let released = timer::timeout(limit, gate.other_route(kind, None)).await;
+                    let released =
+                        timer::timeout(limit.saturating_sub(waited), gate.other_route(kind, None))
+                            .await;
                     released.ok_or_else(|| {
                         format!(
                             "the move from Consul is not decided after {limit:?}, and the request was not applied; \
@@ -320,18 +324,19 @@ impl Client {
         }
     }
 
-    /// Sends a read or a renewal. Returns `None` if it is to be sent again.
+    /// Sends a read or a renewal. Returns `None` if it is to be sent again. `failed_at` keeps its first failure.
     async fn send_repeatable(
         &self,
         kind: Kind,
         route: Route,
         request: Request<Body>,
-        begun: Instant,
+        failed_at: &mut Option<Instant>,
     ) -> Option<Answer> {
         let (gate, answer) = (&self.proxy.gate, self.send(route, request).await);
         let has_failed = !matches!(&answer, Ok(it) if !it.status().is_server_error());
         // Otherwise a request that Consul always fails would last as long as a standby is cut off.
-        let is_final = route == Route::Curia || has_failed && begun.elapsed() > self.hold_max();
+        let is_final = route == Route::Curia
+            || has_failed && failed_at.get_or_insert_with(Instant::now).elapsed() > self.hold_max();
         if is_final || !gate.standby().repeats(kind, has_failed, gate.now()) {
             return Some(answer);
         }
