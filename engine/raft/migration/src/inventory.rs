@@ -18,7 +18,7 @@ const KEYS: &str = "keys";
 const NODES: &str = "nodes";
 const SESSIONS: &str = "sessions";
 /// The tags of services with `EnableTagOverride`, which their agents do not sync.
-const TAGS: &str = "tags of services";
+const TAGS: &str = "tags";
 
 /// The kinds of rows that Consul derives from others, or from gossip.
 const DERIVED: [&str; 7] = [
@@ -284,7 +284,7 @@ mod tests {
         assert!(changes(vec![server("a"), ("Register", health)], later).is_empty());
         assert_eq!(
             changes(vec![tagged("a")], vec![tagged("b")]),
-            [r#"tags of services: ["App/db"]"#]
+            [r#"tags: ["App/db"]"#]
         );
     }
 

@@ -1,5 +1,4 @@
-//! What a standby takes from the machine's Consul client: its data directory, and its answers at the start and in a
-//! rehearsal.
+//! What a standby takes from the machine's Consul client: its data directory, and its answers.
 
 use std::{collections::BTreeSet, error::Error, path::Path, time::Duration};
 
