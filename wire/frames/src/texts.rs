@@ -51,3 +51,13 @@ pub const FEATURE_LEVEL: &str = " feature level ";
 pub const HTTP_RULE: &str = "http_config";
 /// A route is not served on links. Servers before release 0.4 say this of every route that they lack.
 pub const LOCAL_ROUTE: &str = "this endpoint is served only at an agent's own HTTP address";
+
+// Names that the tokio client shares with agents.
+
+/// The route that upgrades an HTTP connection to the native protocol.
+pub const NATIVE_PATH: &str = "/v1/native";
+/// The header `Upgrade` of that request and of its response.
+pub const NATIVE_UPGRADE: &str = "curia-native";
+/// As the only check of a session with a TTL, it keeps the session when its node is removed. No such check is
+/// registered. A name among the checks needs no new field, so snapshot archives keep it.
+pub const OUTLIVES_NODE: &str = "curia:outlives-node";

@@ -8,7 +8,7 @@ use curia_state::{
     Feature, KvRow, RecordRow, Store, Txn,
     records::{AclRole, AclToken, Check, Session},
 };
-use wire::Index;
+use wire::{Index, texts};
 
 use crate::{
     access::{self, Kept},
@@ -50,6 +50,14 @@ pub(crate) fn prevents_session(txn: &Txn<'_>, check: &Check) -> bool {
         true => health::prevents_session(check),
         false => check.status == "critical",
     }
+}
+
+/// Whether only its TTL ends a session, and not the removal of its node.
+pub(crate) fn outlives_node(txn: &Txn<'_>, session: &Session) -> bool {
+    txn.has(Feature::OutlivingSessions)
+        && session.ttl_ms > 0
+        && session.node_checks == [texts::OUTLIVES_NODE]
+        && session.service_checks.is_empty()
 }
 
 pub(crate) fn following_checks(txn: &Txn<'_>, session: &Session) -> Vec<RecordRow<Check>> {

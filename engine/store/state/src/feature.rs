@@ -81,6 +81,7 @@ features! {
     SuspendedVoters = 7, "Autopilot that demotes absent voters";
     SharedLockDelays = 7, "One lock-delay for all keys of a session";
     EarlyReap = 7, "Early removal of tombstones when memory is short";
+    OutlivingSessions = 7, "Sessions that outlive their node";
 }
 
 impl Feature {

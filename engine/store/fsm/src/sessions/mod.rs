@@ -133,7 +133,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
     if tables.nodes.get(node.as_bytes()).is_none() {
         return Err(texts::MISSING_NODE.to_owned());
     }
-    for id in bound_checks(&session) {
+    for id in bound_checks(&session).filter(|_| !rules::outlives_node(txn, &session)) {
         let query: &[Arg<'_>] = &[Arg::Text(&session.node), Arg::Text(id)];
         let check = tables.checks.first(&CHECKS_ID, query);
         match check.map_err(|error| error.to_string())? {
@@ -281,12 +281,13 @@ fn bound_to(tables: &Tables, node: &str, check: &str) -> Vec<RecordRow<SessionCh
     })
 }
 
-/// Invalidates the sessions of a removed node.
+/// Invalidates the sessions of a removed node, except those that outlive it.
 pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
-    let sessions = found(|each| {
+    let mut sessions = found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(node)];
         search(txn.tables().sessions.find(&SESSIONS_NODE, query, each));
     });
+    sessions.retain(|session| !rules::outlives_node(txn, session));
     invalidate(txn, index, sessions.iter().map(|session| &session.id));
 }
 

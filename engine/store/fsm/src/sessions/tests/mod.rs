@@ -14,6 +14,7 @@ use crate::{Fsm, Outcome, records::RecordOp};
 
 mod level_2;
 mod level_7;
+mod outliving;
 
 const NODES: [&str; 2] = ["alpha", "Beta"];
 const CHECKS: [&str; 2] = ["serfHealth", "disk"];
