@@ -56,6 +56,7 @@ impl Rows {
             let script = json!({"Name": "script", "Args": ["true"], "Interval": "1h"});
             let write = put(agent, "/v1/kv/k", token, "v").status;
             let read = get(agent, "/v1/kv/k", token).status;
+            assert_eq!(upgraded_read(agent, token), read, "{state}");
             let run = put(agent, "/v1/agent/check/register", token, script.to_string());
             format!("{read}, {write}, {}", run.status)
         }));
@@ -102,6 +103,29 @@ fn native_bootstrap(server: &Server) -> Option<FailureKind> {
     match Reply::decode(&reply.payload).unwrap().body {
         ReplyBody::Failed(failure) => Some(failure.kind),
         _ => None,
+    }
+}
+
+/// The HTTP status that stands for the outcome of a native read at the agent's HTTP address.
+fn upgraded_read(agent: &Server, token: &str) -> u16 {
+    let mut raw = match Raw::upgraded(agent.http_address()) {
+        Ok(raw) => raw,
+        // Without a server, the upgrade fails as a forwarded request does.
+        Err(503) => return 500,
+        Err(status) => return status,
+    };
+    raw.greet(Role::Client, token);
+    let query = wire::Query {
+        mode: wire::ReadMode::Default,
+        min_index: wire::Index(0),
+        wait: wire::Wait::default(),
+        body: wire::QueryBody::KvGet { key: "k".into() },
+    };
+    raw.send(&frame(FrameKind::Query, 1, query.encode()));
+    let reply = raw.next().unwrap().expect("a reply");
+    match Reply::decode(&reply.payload).unwrap().body {
+        ReplyBody::Failed(failure) => curia_http::status_of(&failure),
+        _ => 200,
     }
 }
 

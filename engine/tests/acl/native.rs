@@ -4,12 +4,14 @@
 //! HTTP equivalent and a rule that grants it. Each row is sent over both protocols with no token, an
 //! unknown token, a read token, a write token and a management token. Both protocols must deny it with
 //! the same message or return the same result. A kind of request without a row fails
-//! [`every_kind_of_request_has_a_row`].
+//! [`every_kind_of_request_has_a_row`]. The table is run at the server port, and after an upgrade at the HTTP address of
+//! a server and of a client agent.
 
 use crate::cluster;
 mod kinds;
 mod questions;
 mod table;
+mod upgraded;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -48,15 +50,15 @@ enum Verdict {
 /// A connection whose Hello shows a token.
 fn connect(server: &Server, token: &str) -> Raw {
     let mut raw = Raw::connect(server.server_address());
-    let hello = Hello {
-        protocol: limits::PROTOCOL_VERSION,
-        role: Role::Client,
-        token: token.into(),
-        ..Hello::default()
-    };
-    raw.send(&frame(FrameKind::Hello, 0, hello.encode(), ""));
-    let hello = raw.next().unwrap().expect("a greeting");
-    assert_eq!(hello.kind, FrameKind::Hello);
+    assert_eq!(raw.greet(Role::Client, token).kind, FrameKind::Hello);
+    raw
+}
+
+/// The same at an agent's HTTP address.
+fn upgrade(agent: &Server, token: &str) -> Raw {
+    let upgraded = || Raw::upgraded(agent.http_address()).map_err(|status| status.to_string());
+    let mut raw = wait_for("an upgrade", upgraded);
+    assert_eq!(raw.greet(Role::Client, token).kind, FrameKind::Hello);
     raw
 }
 
@@ -183,7 +185,11 @@ fn every_kind_of_request_has_a_row() {
 #[test]
 fn http_and_the_native_protocol_authorize_alike() {
     let group = guarded(1, json!({}));
-    let server = &group.servers[0];
+    authorize_alike(&group[0], connect(&group[0], ""), |_| true);
+}
+
+/// Runs the table on `raw`. What `is_served` leaves out must be refused there for every caller.
+fn authorize_alike(server: &Server, mut raw: Raw, is_served: impl Fn(&Ask) -> bool) {
     for (method, path, body) in table::BEFORE {
         let answer = match *method {
             "POST" => cluster::acl::post(server, path, ROOT, body),
@@ -191,9 +197,8 @@ fn http_and_the_native_protocol_authorize_alike() {
         };
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
     }
-    let mut raw = connect(server, "");
     for made in table::made() {
-        let (body, _) = ask(&mut raw, &made, ROOT);
+        let (body, _) = ask(&mut connect(server, ""), &made, ROOT);
         assert!(
             matches!(body, ReplyBody::Written { ok: true, .. }),
             "{body:?}"
@@ -217,6 +222,9 @@ fn http_and_the_native_protocol_authorize_alike() {
             let (body, filtered) = ask(&mut raw, &row.ask, token);
             let native = native_verdict(body);
             let fine = match &row.twin {
+                _ if !is_served(&row.ask) => {
+                    matches!(&native, Verdict::Wrong(why) if why.contains("use the HTTP API"))
+                }
                 Twin::Http { .. } => {
                     let http = http_verdict(server, &row.twin, token);
                     let same = match (&native, &http) {

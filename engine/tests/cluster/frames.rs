@@ -29,19 +29,38 @@ impl Raw {
         }
     }
 
-    /// Connected and introduced in a role.
-    pub fn introduced(address: SocketAddr, role: Role) -> Self {
-        let mut raw = Self::connect(address);
+    /// Upgraded at an HTTP address, before any Hello. The error is the response's status.
+    pub fn upgraded(address: SocketAddr) -> Result<Self, u16> {
+        let (mut raw, mut head) = (Self::connect(address), Vec::new());
+        let request = "GET /v1/native HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: curia-native\r\n\r\n";
+        raw.stream.write_all(request.as_bytes()).unwrap();
+        while !head.ends_with(b"\r\n\r\n") {
+            let mut byte = [0];
+            raw.stream.read_exact(&mut byte).expect("a response");
+            head.push(byte[0]);
+        }
+        match String::from_utf8_lossy(&head[9..12]).parse().unwrap() {
+            101 => Ok(raw),
+            status => Err(status),
+        }
+    }
+
+    /// Sends a Hello in this role and with this token, and returns the answer.
+    pub fn greet(&mut self, role: Role, token: &str) -> Frame {
         let hello = Hello {
             protocol: limits::PROTOCOL_VERSION,
             role,
+            token: token.into(),
             ..Hello::default()
         };
-        raw.send(&frame(FrameKind::Hello, 0, hello.encode()));
-        assert_eq!(
-            raw.next().expect("an answer").expect("a frame").kind,
-            FrameKind::Hello
-        );
+        self.send(&frame(FrameKind::Hello, 0, hello.encode()));
+        self.next().expect("an answer").expect("a frame")
+    }
+
+    /// Connected and introduced in a role.
+    pub fn introduced(address: SocketAddr, role: Role) -> Self {
+        let mut raw = Self::connect(address);
+        assert_eq!(raw.greet(role, "").kind, FrameKind::Hello);
         raw
     }
 

@@ -122,6 +122,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/internal/ui/nodes", GET),
     at("/v1/internal/ui/services", GET),
     at("/v1/kv/{key}", KEY),
+    at("/v1/native", GET),
     at("/v1/operator/autopilot/configuration", GET_PUT),
     at("/v1/operator/autopilot/health", GET),
     at("/v1/operator/autopilot/may-stop", GET),

@@ -49,6 +49,9 @@ pub use connection::{
 };
 pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
 pub use error::status_of;
-pub use handler::admit::BeginAudit;
+pub use handler::{
+    admit::BeginAudit,
+    native::{NativeCaller, NativeClass, NativePermit, NativeService},
+};
 pub use response::gzip::GZIP_BYTES_MIN;
 pub use serve::HttpService;

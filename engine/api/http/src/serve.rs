@@ -31,13 +31,14 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{activity, cluster_events, kv, raft, txn, ui},
+    endpoints::{activity, cluster_events, kv, native, raft, txn, ui},
     error::HttpError,
     handler::{
         admit::{BeginAudit, Form, Incoming, Refusal, admit},
         audit,
         context::Context,
         datacenters, forward,
+        native::{NativeCaller, NativeService},
         request::{Outcome, Request},
     },
     request::{
@@ -62,6 +63,13 @@ pub struct HttpService<G: Gateway>(pub(crate) Rc<Context<G>>);
 impl<G: Gateway> Clone for HttpService<G> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
+    }
+}
+
+impl<G: Gateway> NativeCaller<G> {
+    /// The service that admits its requests.
+    pub fn service(&self) -> HttpService<G> {
+        HttpService(Rc::clone(&self.context))
     }
 }
 
@@ -99,6 +107,7 @@ impl<G: Gateway> HttpService<G> {
             verifier: crate::handler::verifier::Verifier::new(),
             upstream: Default::default(),
             wan: Default::default(),
+            native: Default::default(),
         }))
     }
 
@@ -129,6 +138,15 @@ impl<G: Gateway> HttpService<G> {
     /// If it is called twice.
     pub fn set_wan(&self, wan: Rc<Wan>) {
         assert!(self.0.wan.set(wan).is_ok(), "the WAN is set once");
+    }
+
+    /// Lets connections upgrade to the native protocol.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn serve_native_with(&self, native: NativeService<G>) {
+        let is_first = self.0.native.set(native).is_ok();
+        assert!(is_first, "the native service is set once");
     }
 
     /// Records the requests of this service, which runs on `executor`, in the audit log.
@@ -378,7 +396,7 @@ async fn fixed<G: Gateway>(
     endpoint: Endpoint,
 ) -> Outcome<G> {
     let (context, parts) = (request.context, request.parts);
-    let datacenter = (endpoint != Endpoint::Reload).then_some(&*context.info.datacenter);
+    let datacenter = (!endpoint.is_local()).then_some(&*context.info.datacenter);
     let params = Params::of(parts, datacenter, &[])?;
     if let Some(datacenter) = &params.dc {
         return datacenters::forward(request, body, datacenter).await;
@@ -392,6 +410,7 @@ async fn fixed<G: Gateway>(
             reloaded.map_err(HttpError::internal)?;
             return Ok(Reply::new(StatusCode::OK, Content::Empty));
         }
+        Endpoint::Native => return native::upgrade(request, &params).await,
         Endpoint::StatusLeader => raft::leader(&context.gateway.status(), style),
         Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),
         Endpoint::ClusterEvents => return cluster_events::answer(request, &params).await,

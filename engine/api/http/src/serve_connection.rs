@@ -176,6 +176,11 @@ async fn serve<G: Gateway>(
             charge.set(own_bytes + HYPER_BYTES);
             let ended = Box::pin(serve_with_hyper(&context, &connection)).await;
             charge.set(own_bytes);
+            let upgraded = connection.upgraded.take();
+            if let Some(native) = upgraded.filter(|_| matches!(ended, Some(Ok(())))) {
+                native.await;
+                return None;
+            }
             if let Some(ended) = ended {
                 break 'requests ended.err().map(|error| error.to_string());
             }
@@ -296,9 +301,12 @@ async fn serve_with_hyper<G: Gateway>(
         }
     });
     let ended = ended.await;
-    if ended.is_none() {
+    // After an upgrade, what follows the request is the native protocol's.
+    let upgraded = connection.upgraded.take();
+    if ended.is_none() || upgraded.is_some() {
         connection.unread(&served.into_parts().read_buf);
     }
+    connection.upgraded.set(upgraded);
     ended
 }
 

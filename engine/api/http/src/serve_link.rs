@@ -22,7 +22,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use crate::{
     auth,
     connection::socket::{Connection, LinkOrigin},
-    handler::context::Context,
+    handler::{context::Context, native::NativeCaller},
     request::{body::Upload, params::Params, path},
     serve::{HttpService, respond},
 };
@@ -40,6 +40,14 @@ impl<G: Gateway> HttpService<G> {
         let kv_handler = (!context.uses_only_hyper.get()).then(|| kv::handler(&context, &peer));
         let handler: Handler = Rc::new(move |request| start(&context, &peer, &routes, request));
         curia_link::serve(stream, closed, handler, kv_handler)
+    }
+
+    /// The caller of the native requests that `peer` carries for a client.
+    pub fn native_caller_of(&self, peer: &LinkPeer) -> NativeCaller<G> {
+        NativeCaller {
+            context: Rc::clone(&self.0),
+            connection: connection_of(&self.0, peer, None),
+        }
     }
 }
 

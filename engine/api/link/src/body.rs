@@ -4,12 +4,13 @@
 
 use std::{
     fmt::Display,
+    io,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
-use bytes::{Bytes, BytesMut};
-use futures_lite::{Stream, StreamExt};
+use bytes::{Buf, Bytes, BytesMut};
+use futures_lite::{AsyncRead, Stream, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body, Frame, SizeHint};
 
@@ -99,6 +100,24 @@ impl LinkBody {
         self.buffer(bytes_max).await?;
         let too_long = || Broken(format!("the body is longer than {bytes_max} bytes"));
         self.complete().ok_or_else(too_long)
+    }
+}
+
+impl AsyncRead for LinkBody {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        while self.buffered.is_empty() {
+            let Some(frame) = ready!(self.as_mut().poll_frame(cx)) else {
+                return Poll::Ready(Ok(0));
+            };
+            self.buffered = (frame.map_err(io::Error::other)?.into_data()).unwrap_or_default();
+        }
+        let length = buffer.len().min(self.buffered.len());
+        self.buffered.copy_to_slice(&mut buffer[..length]);
+        Poll::Ready(Ok(length))
     }
 }
 

@@ -7,18 +7,21 @@
 //! A full buffer slows its writers: they wait for [room](WriteBuffer::room) before they encode a frame. Short frames
 //! have more room than long ones, and so pass those that wait. Only a [client's](WriteBuffer::of_client) connection
 //! is ever ended, when it does not read while the memory budget has no room for responses.
+//!
+//! A connection that a link [carries](WriteBuffer::carried) has no socket. The link takes its bytes from the buffer.
 
 use std::{
     cell::{Cell, RefCell},
     future::poll_fn,
     io,
     io::{ErrorKind, IoSlice},
-    rc::Rc,
-    task::Poll,
+    pin::Pin,
+    rc::{Rc, Weak},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use curia_budget::{Budget, Charge, Kind};
 use futures_lite::{AsyncWriteExt, FutureExt};
 use socket2::Socket;
@@ -44,7 +47,12 @@ pub const STALL_MAX: Duration = Duration::from_secs(1);
 /// Write half of a connection.
 #[derive(Debug)]
 pub struct WriteBuffer {
-    socket: Socket,
+    /// `None` if a link carries the connection.
+    socket: Option<Socket>,
+    /// The task that waits in [`Output`].
+    taker: RefCell<Option<Waker>>,
+    /// Whether [`Output`] has taken anything since the last check for a stall.
+    has_progress: Cell<bool>,
     /// Shared with the read half.
     tls: Option<SharedSession>,
     buffer: RefCell<BytesMut>,
@@ -70,6 +78,42 @@ impl Drop for Queued<'_> {
     }
 }
 
+/// The bytes of a [carried](WriteBuffer::carried) connection. They end after the buffer is closed, and dropping them
+/// closes it.
+pub struct Output(Rc<WriteBuffer>);
+
+impl futures_lite::Stream for Output {
+    type Item = Bytes;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let write_buffer = &*self.0;
+        let mut buffer = write_buffer.buffer.borrow_mut();
+        let length = buffer.len().min(OUTPUT_PIECE_BYTES_MAX);
+        let piece = buffer.split_to(length).freeze();
+        if buffer.is_empty() && buffer.capacity() > ROOM_BYTES {
+            *buffer = BytesMut::new();
+        }
+        drop(buffer);
+        write_buffer.count();
+        if !piece.is_empty() {
+            write_buffer.has_progress.set(true);
+            write_buffer.wake_next();
+            return Poll::Ready(Some(piece));
+        }
+        if write_buffer.is_closed() {
+            return Poll::Ready(None);
+        }
+        write_buffer.taker.replace(Some(cx.waker().clone()));
+        Poll::Pending
+    }
+}
+
+impl Drop for Output {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 impl WriteBuffer {
     /// The write half of a connection that many clients share.
     pub fn new(stream: &Stream) -> io::Result<Rc<Self>> {
@@ -86,19 +130,37 @@ impl WriteBuffer {
         Self::with(stream, Kind::Log, false)
     }
 
+    /// The write half of one client's connection that a link carries, and what is written to it.
+    pub fn carried(kind: Kind) -> (Rc<Self>, Output) {
+        let write_buffer = Self::on(None, None, kind, true);
+        (Rc::clone(&write_buffer), Output(write_buffer))
+    }
+
     fn with(stream: &Stream, kind: Kind, is_client: bool) -> io::Result<Rc<Self>> {
-        Ok(Rc::new(Self {
+        let (socket, tls) = (stream.socket().try_clone()?, stream.session().cloned());
+        Ok(Self::on(Some(socket), tls, kind, is_client))
+    }
+
+    fn on(
+        socket: Option<Socket>,
+        tls: Option<SharedSession>,
+        kind: Kind,
+        is_client: bool,
+    ) -> Rc<Self> {
+        Rc::new(Self {
             charge: Budget::process().charge(kind, 0).into(),
             is_client,
-            socket: stream.socket().try_clone()?,
-            tls: stream.session().cloned(),
+            socket,
+            taker: RefCell::default(),
+            has_progress: Cell::new(false),
+            tls,
             buffer: RefCell::default(),
             waiting: Cell::new(false),
             flush_scheduled: Cell::new(false),
             closed: Cell::new(false),
             sending: Cell::new(0),
             queue: RefCell::default(),
-        }))
+        })
     }
 
     /// Lets `write` append whole frames, with or without room. They leave at the next [`Self::flush`].
@@ -168,13 +230,16 @@ impl WriteBuffer {
 
     /// Writes as much as the socket accepts now; the rest follows when it is writable.
     pub fn flush(self: &Rc<Self>) {
+        let Some(socket) = &self.socket else {
+            return self.offer();
+        };
         if self.waiting.get() || self.closed.get() {
             return self.count();
         }
         let mut buffer = self.buffer.borrow_mut();
         let sent = match &self.tls {
-            None => send(&self.socket, &mut buffer),
-            Some(session) => send_encrypted(&self.socket, &mut buffer, session),
+            None => send(socket, &mut buffer),
+            Some(session) => send_encrypted(socket, &mut buffer, session),
         };
         if sent.is_ok() && self.exceeds(buffer.capacity(), BUFFER_KEPT_BYTES_MAX) {
             *buffer = BytesMut::new();
@@ -191,6 +256,38 @@ impl WriteBuffer {
             Err(_) => self.close(),
         }
         self.wake_next();
+    }
+
+    /// Lets [`Output`] take the buffer.
+    fn offer(self: &Rc<Self>) {
+        self.count();
+        self.taker.take().into_iter().for_each(Waker::wake);
+        if self.pending() >= ROOM_BYTES && !self.waiting.replace(true) {
+            crate::spawn_local(Self::end_if_stalled(Rc::downgrade(self))).detach();
+        }
+    }
+
+    /// [`Self::stalled`] for a carried connection, for as long as its buffer is full.
+    async fn end_if_stalled(write_buffer: Weak<Self>) {
+        loop {
+            sleep(STALL_MAX).await;
+            let Some(it) = write_buffer.upgrade() else {
+                return;
+            };
+            if it.pending() < ROOM_BYTES {
+                return it.waiting.set(false);
+            }
+            if !it.has_progress.take() && it.charge.borrow().budget().has_too_much_unread() {
+                return it.abort();
+            }
+        }
+    }
+
+    /// Closes a carried connection, and drops what is unsent.
+    fn abort(&self) {
+        self.buffer.take();
+        self.count();
+        self.close();
     }
 
     fn count(&self) {
@@ -223,7 +320,8 @@ impl WriteBuffer {
     }
 
     async fn wait(self: Rc<Self>) {
-        let Ok(mut stream) = self.socket.try_clone().and_then(Stream::new) else {
+        let socket = self.socket.as_ref().map(Socket::try_clone);
+        let Some(Ok(mut stream)) = socket.map(|socket| Stream::new(socket?)) else {
             return self.close();
         };
         if let Some(session) = &self.tls {
@@ -255,7 +353,8 @@ impl WriteBuffer {
     /// data: a peer that closed its sending side still gets its answers. `own` counts the connection's own handles,
     /// which send no answer.
     pub async fn drained(self: &Rc<Self>, own: usize, patience: Duration) {
-        let mut waited = Duration::ZERO;
+        // The [`Output`] of a carried connection has a handle too.
+        let (own, mut waited) = (own + usize::from(self.socket.is_none()), Duration::ZERO);
         while waited < patience && !self.is_closed() && Rc::strong_count(self) > own {
             sleep(DRAIN_POLL_INTERVAL).await;
             waited += DRAIN_POLL_INTERVAL;
@@ -265,7 +364,10 @@ impl WriteBuffer {
     /// Closes both directions: the reading task ends too.
     pub fn close(&self) {
         if !self.closed.replace(true) {
-            let _ = self.socket.shutdown(std::net::Shutdown::Both);
+            if let Some(socket) = &self.socket {
+                let _ = socket.shutdown(std::net::Shutdown::Both);
+            }
+            self.taker.take().into_iter().for_each(Waker::wake);
             self.wake_next();
         }
     }
@@ -296,6 +398,8 @@ fn send_encrypted(
     Ok(())
 }
 
+/// Longest piece of an [`Output`], bytes. HTTP/2 takes a whole piece beyond its window.
+const OUTPUT_PIECE_BYTES_MAX: usize = 64 * 1024;
 /// Interval between checks of a half-closed connection.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// An empty buffer larger than this is given back, bytes.
@@ -303,7 +407,7 @@ const BUFFER_KEPT_BYTES_MAX: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests {
-    use futures_lite::{AsyncReadExt, future::poll_once};
+    use futures_lite::{AsyncReadExt, StreamExt, future::poll_once};
     use socket2::{Domain, Type};
 
     use super::*;
@@ -341,6 +445,30 @@ mod tests {
                 far.read_exact(&mut frame).await.unwrap();
                 assert_eq!((frame[0], frame[FRAME_BYTES - 1]), (number, number));
             }
+        });
+    }
+
+    #[test]
+    fn a_carried_connection_is_written_as_fast_as_its_output_is_taken() {
+        crate::executor::block_on(async {
+            let (write_buffer, mut output) = WriteBuffer::carried(Kind::Responses);
+            assert!(poll_once(output.next()).await.is_none());
+            write_buffer.push(|out| out.resize(FRAME_BYTES, 7));
+            write_buffer.flush();
+            let (mut room, mut taken) = (Box::pin(write_buffer.room(FRAME_BYTES)), 0);
+            while poll_once(&mut room).await.is_none() {
+                let piece = output.next().await.unwrap();
+                assert_eq!(piece.len(), OUTPUT_PIECE_BYTES_MAX);
+                taken += piece.len();
+            }
+            assert!(FRAME_BYTES - taken < ROOM_BYTES);
+            write_buffer.close();
+            let rest = output.fold(0, |sum, piece| sum + piece.len()).await;
+            assert_eq!(taken + rest, FRAME_BYTES);
+
+            let (write_buffer, output) = WriteBuffer::carried(Kind::Responses);
+            drop(output);
+            assert!(write_buffer.is_closed());
         });
     }
 

@@ -33,6 +33,7 @@ use curia_datapath::{
     rpc::{
         dispatch::Serving,
         listener::{Phase, RpcListener},
+        upgrade,
     },
     transport::{
         connection_limit::Clients,
@@ -244,6 +245,7 @@ impl Executor {
             has_failed: Latch::default(),
         };
         executor.configure_http(&executor.config);
+        (executor.service).serve_native_with(upgrade::service(&executor.gateway, &executor.port));
         let executor = Rc::new(executor);
         let control = lifecycle::WeakExecutor(Rc::downgrade(&executor));
         process.set_control(Box::new(control));

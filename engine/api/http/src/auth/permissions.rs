@@ -95,6 +95,8 @@ pub(crate) fn of_fixed(endpoint: Endpoint, node: &str) -> Permission<'_> {
     match endpoint {
         Endpoint::Reload => of_name(Resource::Agent, node, Access::Write),
         Endpoint::StatusLeader | Endpoint::StatusPeers => Permission::Nothing,
+        // Each request that follows the upgrade is authorized.
+        Endpoint::Native => Permission::Nothing,
         Endpoint::ClusterEvents | Endpoint::RaftActivity | Endpoint::RaftConfiguration => {
             of_name(Resource::Operator, "", Access::Read)
         }

@@ -17,10 +17,11 @@ use std::{
     time::Duration,
 };
 
-use curia_link::ByteStream;
+use curia_link::{ByteStream, LocalFuture};
 use curia_runtime::{
     pacing::Account,
     stream::{Detached, Stream},
+    write_buffer::WriteBuffer,
 };
 use futures_lite::future::poll_fn;
 
@@ -100,6 +101,8 @@ pub(crate) struct Connection {
     pub(crate) account: RefCell<Option<(u64, Arc<Account>)>>,
     /// The client's address, if a standby relays its requests.
     pub(crate) relayed_for: Option<Box<SocketAddr>>,
+    /// Serves the native protocol, once the response to an upgrade has been sent.
+    pub(crate) upgraded: Cell<Option<LocalFuture<'static, ()>>>,
 }
 
 /// The line ends in what hyper has read. Go and proxies end a trailer line at a bare LF, but hyper reads on, into
@@ -158,6 +161,7 @@ impl Connection {
             ip: OnceCell::new(),
             account: RefCell::default(),
             relayed_for: None,
+            upgraded: Cell::new(None),
         }
     }
 
@@ -187,7 +191,7 @@ impl Connection {
         node.unwrap_or(own)
     }
 
-    fn address(&self) -> io::Result<Option<SocketAddr>> {
+    pub(crate) fn address(&self) -> io::Result<Option<SocketAddr>> {
         let address = match &self.transport {
             _ if self.relayed_for.is_some() => self.relayed_for.as_deref().copied(),
             Transport::Socket(stream) => stream.borrow().socket().peer_addr()?.as_socket(),
@@ -358,6 +362,32 @@ impl Connection {
             }
         }
         Poll::Ready(Ok(read))
+    }
+
+    /// The write half of an upgraded connection.
+    pub(crate) fn write_buffer(&self) -> io::Result<Rc<WriteBuffer>> {
+        WriteBuffer::of_client(&self.stream().borrow())
+    }
+
+    /// Reads from an upgraded connection, which is idle whenever it waits for input.
+    pub(crate) fn poll_read_upgraded(
+        &self,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        if let Some(kept) = self.kept.take() {
+            let (now, later) = kept.split_at(kept.len().min(buf.len()));
+            buf[..now.len()].copy_from_slice(now);
+            self.unread(later);
+            return Poll::Ready(Ok(now.len()));
+        }
+        let read = self.stream().borrow_mut().poll_read(cx, buf);
+        match (read.is_ready(), self.phase.get()) {
+            (true, _) => self.enter(Phase::Serving),
+            (false, Phase::Idle) => {}
+            (false, _) => self.enter(Phase::Idle),
+        }
+        read
     }
 
     /// Copies what fits into `buf`, and keeps the rest for the next read.

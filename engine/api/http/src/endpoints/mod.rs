@@ -10,6 +10,7 @@ pub(crate) mod config;
 pub(crate) mod coordinates;
 pub(crate) mod kv;
 pub(crate) mod migration;
+pub(crate) mod native;
 pub(crate) mod queries;
 pub(crate) mod raft;
 pub(crate) mod replication;

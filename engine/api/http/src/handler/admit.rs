@@ -141,31 +141,19 @@ impl Incoming<'_> {
             }
         }
     }
-
-    /// Applies `http_config`.
-    fn check_rules(&self, rules: &http_rules::HttpRules) -> Result<(), HttpError> {
-        let (method, path) = (self.method, self.path());
-        match self.connection.origin() {
-            Some(link) => Ok(check_rules(
-                rules,
-                method,
-                path,
-                link.address,
-                link.is_authenticated,
-            )?),
-            None => http_rules::admit(rules, method, path, || self.connection.client_ip())
-                .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text)),
-        }
-    }
 }
 
 impl<G: Gateway> Admitted<G> {
+    pub(crate) fn context(&self) -> &Rc<Context<G>> {
+        &self.context
+    }
+
     fn check(&self, request: &Incoming<'_>) -> Result<(), HttpError> {
         let context = &*self.context;
         if let Form::Http(parts) = request.form {
             head::check(parts)?;
         }
-        request.check_rules(&context.rules.borrow())?;
+        context.check_rules(request.connection, request.method, request.path())?;
         if let Some(rated) = rate_limit::rated(request.method, request.route) {
             rate_limit::take(context, rated)?;
         }
@@ -179,19 +167,7 @@ impl<G: Gateway> Admitted<G> {
     /// Acquires a permit for `demand`, in place of any that the request holds, or refuses it with status 429.
     pub(super) fn acquire(&self, demand: Demand) -> Result<(), HttpError> {
         self.permit.set(None);
-        let mut limits = self.context.limits();
-        if self.class.is_essential {
-            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
-        }
-        // A blocking query counts as a request while it is authorized.
-        if self.class.is_essential || self.class.work == Work::BlockingQuery {
-            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
-        }
-        if matches!(demand, Demand::BlockingQuery | Demand::Watch) {
-            self.context.load.check_waiter(self.class.is_essential)?;
-        }
-        let permit = Permit::acquire(&self.context.load, &limits, demand)?;
-        self.permit.set(Some(permit));
+        (self.permit).set(Some(self.context.permit(self.class, demand)?));
         Ok(())
     }
 
@@ -239,6 +215,43 @@ impl<G: Gateway> Drop for Admitted<G> {
 }
 
 impl<G: Gateway> Context<G> {
+    /// Acquires a permit for a request of any protocol, or refuses it with status 429.
+    pub(super) fn permit(&self, class: Class, demand: Demand) -> Result<Permit, HttpError> {
+        let mut limits = self.limits();
+        if class.is_essential {
+            limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
+        }
+        // A blocking query counts as a request while it is authorized.
+        if class.is_essential || class.work == Work::BlockingQuery {
+            limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
+        }
+        if matches!(demand, Demand::BlockingQuery | Demand::Watch) {
+            self.load.check_waiter(class.is_essential)?;
+        }
+        Permit::acquire(&self.load, &limits, demand)
+    }
+
+    /// Applies `http_config` to a request of any protocol.
+    pub(super) fn check_rules(
+        &self,
+        connection: &Connection,
+        method: &Method,
+        path: &str,
+    ) -> Result<(), HttpError> {
+        let rules = &self.rules.borrow();
+        match connection.origin() {
+            Some(link) => Ok(check_rules(
+                rules,
+                method,
+                path,
+                link.address,
+                link.is_authenticated,
+            )?),
+            None => http_rules::admit(rules, method, path, || connection.client_ip())
+                .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text)),
+        }
+    }
+
     /// Begins the audit entry of a request of any protocol. `describe` is called only if such requests are audited.
     pub(crate) fn audit(
         &self,

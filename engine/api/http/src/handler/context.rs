@@ -12,7 +12,7 @@ use curia_link::wan::Wan;
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
-use super::{deltas::SentLists, forward::Destination};
+use super::{deltas::SentLists, forward::Destination, native::NativeService};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
@@ -52,6 +52,8 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) upstream: OnceCell<Destination>,
     /// On a server: the other datacenters.
     pub(crate) wan: OnceCell<Rc<Wan>>,
+    /// Serves the connections that upgrade to the native protocol.
+    pub(crate) native: OnceCell<NativeService<G>>,
 }
 
 impl<G: Gateway> Context<G> {

@@ -10,6 +10,7 @@ pub(crate) mod datacenters;
 pub(crate) mod deltas;
 pub(crate) mod forward;
 mod last_results;
+pub(crate) mod native;
 pub(crate) mod rate_limit;
 mod refused_tokens;
 pub(crate) mod request;

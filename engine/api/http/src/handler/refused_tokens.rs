@@ -15,7 +15,7 @@ use http::{HeaderValue, request::Parts};
 use super::{context::Context, datacenters::target, forward::must_stay_local};
 use crate::{auth, request::params::Params};
 
-const NO_SUCH_SECRET: HeaderValue = HeaderValue::from_static("<refused>");
+pub(super) const NO_SUCH_SECRET: &str = "<refused>";
 
 impl<G: Gateway> Context<G> {
     /// Calls `then` with the request's token, on a client agent with ACLs and for its own datacenter.
@@ -49,7 +49,7 @@ impl<G: Gateway> Context<G> {
         let resolver = self.acl_resolver.as_ref()?;
         resolver.bearer_of(&self.gateway, secret).await.err()?;
         let mut parts = Box::new(parts.clone());
-        parts.headers.insert(X_CONSUL_TOKEN, NO_SUCH_SECRET);
+        (parts.headers).insert(X_CONSUL_TOKEN, HeaderValue::from_static(NO_SUCH_SECRET));
         parts.uri = target(parts.uri.path(), parts.uri.query()).parse().ok()?;
         Some(parts)
     }

@@ -55,7 +55,7 @@ impl Route<'_> {
                 rest != "members" && !rest.starts_with("force-leave/")
             }
             Self::Family(Family::Event, rest) => rest == "list",
-            Self::Fixed(endpoint) => *endpoint == Endpoint::Reload,
+            Self::Fixed(endpoint) => endpoint.is_local(),
             Self::Kv(_) | Self::Txn | Self::Family(..) => false,
             _ => true,
         }
@@ -67,6 +67,8 @@ impl Route<'_> {
 pub(crate) enum Endpoint {
     /// `/v1/agent/reload`, which the executors handle, not the agent.
     Reload,
+    /// `/v1/native`, the upgrade to the native protocol.
+    Native,
     /// `/v1/status/leader`.
     StatusLeader,
     /// `/v1/status/peers`.
@@ -84,8 +86,9 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) const ALL: [(&'static str, Self); 8] = [
+    pub(crate) const ALL: [(&'static str, Self); 9] = [
         ("/v1/agent/reload", Self::Reload),
+        (wire::texts::NATIVE_PATH, Self::Native),
         ("/v1/status/leader", Self::StatusLeader),
         ("/v1/status/peers", Self::StatusPeers),
         ("/v1/operator/events", Self::ClusterEvents),
@@ -106,11 +109,17 @@ impl Endpoint {
         found.map_or("", |(path, _)| path)
     }
 
+    /// Whether it concerns the agent that receives the request.
+    pub(crate) fn is_local(self) -> bool {
+        matches!(self, Self::Reload | Self::Native)
+    }
+
     /// The endpoint's only method.
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Reload => Method::PUT,
-            Self::StatusLeader
+            Self::Native
+            | Self::StatusLeader
             | Self::StatusPeers
             | Self::ClusterEvents
             | Self::RaftActivity

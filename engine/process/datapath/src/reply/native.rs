@@ -108,15 +108,7 @@ pub struct NativeSink {
 impl NativeSink {
     fn push(&self, reply: &WireReply) {
         if let Some(audited) = self.audited.take() {
-            if matches!(reply.body, ReplyBody::Written { ok: false, .. }) {
-                audited.note_no_effect();
-            }
-            audited.complete(match &reply.body {
-                ReplyBody::Failed(failure) => curia_http::status_of(failure),
-                ReplyBody::Txn(result) if !result.errors.is_empty() => 409,
-                ReplyBody::Document(json) if curia_query::txn::is_failure(json) => 409,
-                _ => 200,
-            });
+            complete_audit(audited, reply);
         }
         (self.write_buffer).push(|out| reply.encode_frame(self.shard, self.request, out));
     }
@@ -251,6 +243,19 @@ impl ReplySink for NativeSink {
         }
         !self.write_buffer.is_closed()
     }
+}
+
+/// Completes a request's entry in the audit log with the HTTP status of its reply.
+pub fn complete_audit(audited: Audited, reply: &WireReply) {
+    if matches!(reply.body, ReplyBody::Written { ok: false, .. }) {
+        audited.note_no_effect();
+    }
+    audited.complete(match &reply.body {
+        ReplyBody::Failed(failure) => curia_http::status_of(failure),
+        ReplyBody::Txn(result) if !result.errors.is_empty() => 409,
+        ReplyBody::Document(json) if curia_query::txn::is_failure(json) => 409,
+        _ => 200,
+    });
 }
 
 fn rows_bytes(rows: &[KvRow]) -> usize {

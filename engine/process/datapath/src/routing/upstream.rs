@@ -26,6 +26,9 @@ use crate::reply::rows::Rows;
 /// Consul's error for a client without a server.
 const NO_SERVERS: &str = "No known Consul servers";
 
+/// How long a server may take for a client's status query before the agent asks others whether it was replaced.
+pub const SILENT_AFTER: Duration = Duration::from_millis(200);
+
 /// The mode of an agent with these options.
 pub fn acl_mode(options: &AclOptions) -> AclMode {
     match options.default_policy {
@@ -42,6 +45,8 @@ pub struct Upstream {
     link: RefCell<Option<Link>>,
     /// Since when there is no link.
     lost_at: Cell<Option<Instant>>,
+    /// When a request last found the server silent.
+    silent_at: Cell<Option<Instant>>,
     /// Why there is no link.
     problem: RefCell<String>,
     /// Why a server has refused this agent's node. No link is used until a server decides otherwise.
@@ -60,6 +65,7 @@ impl Upstream {
             hold,
             link: RefCell::default(),
             lost_at: Cell::new(Some(Instant::now())),
+            silent_at: Cell::new(None),
             problem: RefCell::default(),
             conflict: RefCell::default(),
             cluster: RefCell::default(),
@@ -103,8 +109,22 @@ impl Upstream {
     pub fn set_link(&self, link: Option<Link>) -> Option<Link> {
         let lost_at = self.lost_at.get().unwrap_or_else(Instant::now);
         self.lost_at.set(link.is_none().then_some(lost_at));
+        self.silent_at.set(None);
         self.set_standing(Standing::Pending);
         self.link.replace(link).inspect(Link::retire)
+    }
+
+    /// Records that the server has been silent for [`SILENT_AFTER`]. Call it at that interval while it stays so.
+    pub fn note_silence(&self) {
+        if !self.is_silent() {
+            self.changed.take().set();
+        }
+        self.silent_at.set(Some(Instant::now()));
+    }
+
+    /// Whether the server is silent now.
+    pub fn is_silent(&self) -> bool {
+        (self.silent_at.get()).is_some_and(|at| at.elapsed() < 2 * SILENT_AFTER)
     }
 
     /// Records why there is no link, for the errors of requests.

@@ -12,7 +12,7 @@ use curia_link::LinkPeer;
 use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
 use curia_runtime::{stream::Stream, timer, write_buffer::WriteBuffer};
 use curia_shard::{Event, Transfer};
-use futures_lite::{AsyncReadExt, future::yield_now};
+use futures_lite::{AsyncRead, AsyncReadExt, future::yield_now};
 use wire::{
     Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, ServerId,
     Token, decode_raft_frame, limits,
@@ -35,7 +35,7 @@ const BYTES_PER_FRAME: usize = 16 * 1024;
 /// Handles on a client's write half that answer nothing: that of its [`Dispatcher`].
 const OWN_HANDLES: usize = 1;
 /// How long a client that closed its sending side may wait for its answers.
-const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The other side of an admitted connection.
 pub(super) enum Remote {
@@ -53,7 +53,7 @@ pub(super) enum Remote {
 impl RpcListener {
     /// Serves a connection until it ends. `decoder` holds what has arrived after the greeting.
     pub(super) async fn serve_admitted(
-        &self,
+        self: &Rc<Self>,
         remote: Remote,
         address: Option<SocketAddr>,
         mut stream: Stream,
@@ -92,9 +92,10 @@ impl RpcListener {
                 server_of,
             } => {
                 drop(decoder);
-                let Phase::Serving(serving) = (*self.phase()).clone() else {
+                let Phase::Serving(mut serving) = (*self.phase()).clone() else {
                     return Ok(());
                 };
+                serving.link_routes = self.with_native_route(serving.link_routes);
                 let peer = LinkPeer {
                     address,
                     is_authenticated,
@@ -163,9 +164,9 @@ impl RpcListener {
         Ok(())
     }
 
-    async fn client(
+    pub(super) async fn client(
         &self,
-        stream: &mut Stream,
+        stream: &mut (impl AsyncRead + Unpin),
         decoder: &mut FrameDecoder,
         dispatcher: &Dispatcher,
     ) -> Result<(), End> {
@@ -173,6 +174,9 @@ impl RpcListener {
         while let Some(frame) = next_limited(stream, decoder).await? {
             take_turns(&mut taken, &frame).await;
             dispatcher.pause_if_behind().await;
+            if dispatcher.is_abandoned() {
+                break;
+            }
             if frame.kind == FrameKind::Propose {
                 dispatcher.pause_before_write().await;
             }
@@ -231,7 +235,7 @@ fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> 
 }
 
 /// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
-async fn take_turns(taken: &mut usize, frame: &Frame) {
+pub(super) async fn take_turns(taken: &mut usize, frame: &Frame) {
     *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
     if *taken >= FRAMES_AT_ONCE {
         *taken = 0;
@@ -261,8 +265,8 @@ pub(super) async fn turn_away(
 }
 
 /// The next frame of a client. A long one draws on the memory budget while it arrives.
-async fn next_limited(
-    stream: &mut Stream,
+pub(super) async fn next_limited(
+    stream: &mut (impl AsyncRead + Unpin),
     decoder: &mut FrameDecoder,
 ) -> Result<Option<Frame>, End> {
     let too_large = |found: usize| {

@@ -10,11 +10,12 @@ use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 use curia_budget::{Budget, ClientId};
 use curia_fsm::{command::ClassifiedCommand, records, records::RecordOp};
 use curia_gateway::{
+    ClusterView,
     audit::Audited,
     auth::AclResolver,
     flow_control::{Window, Windows, may_be_long},
 };
-use curia_http::{HttpService, status_of};
+use curia_http::{HttpService, NativeCaller, status_of};
 use curia_link::LinkRoutes;
 use curia_query::RecordQuery;
 use curia_runtime::{
@@ -30,8 +31,8 @@ use futures_channel::{
 };
 use futures_lite::StreamExt;
 use wire::{
-    Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
-    ReplyBody, RequestId, Token, limits,
+    ClusterStatus, Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query,
+    QueryBody, ReplyBody, RequestId, Token, limits,
 };
 
 use super::authorize::{NativeAuthorizer, at_once};
@@ -72,6 +73,8 @@ pub struct Dispatcher {
     pub sender: Sender,
     /// The address of the sender.
     address: Option<SocketAddr>,
+    /// Present for a client that has come by an HTTP address, whose rules then apply.
+    caller: Option<NativeCaller<AnyRouter>>,
     share: Share,
     /// Ends when the token of the last request has been resolved.
     lookup: Cell<Option<oneshot::Receiver<()>>>,
@@ -91,10 +94,29 @@ impl Dispatcher {
             waiting: Cancels::default(),
             sender,
             address,
+            caller: None,
             share,
             lookup: Cell::new(None),
             record_reads: Cell::new(None),
         }
+    }
+
+    /// The dispatcher of a client that has come by an HTTP address.
+    pub fn of_caller(
+        write_buffer: Rc<WriteBuffer>,
+        token: Token,
+        caller: NativeCaller<AnyRouter>,
+    ) -> Self {
+        let address = caller.address();
+        Self {
+            caller: Some(caller),
+            ..Self::new(write_buffer, Sender::Client(token), address)
+        }
+    }
+
+    /// Whether a link may still bring requests, although nothing takes their answers.
+    pub fn is_abandoned(&self) -> bool {
+        self.caller.is_some() && self.write_buffer.is_closed()
     }
 
     /// Waits while a client has too many requests in flight or too many answers unread. A peer is never paused,
@@ -164,6 +186,20 @@ impl Dispatcher {
     /// Answers a request with a failure.
     pub fn refuse(&self, frame: &Frame, why: Failure) {
         refuse(&self.write_buffer, frame, why);
+        self.write_buffer.flush();
+    }
+
+    /// Answers a status query with only the leader. Over HTTP the rest needs `operator:read`.
+    fn name_leader(&self, router: &Router, frame: &Frame) {
+        let status = ClusterStatus {
+            leader: router.status().leader,
+            ..ClusterStatus::default()
+        };
+        let reply = wire::Reply {
+            known_leader: !status.leader.is_empty(),
+            ..without_meta(Index(0), ReplyBody::Status(Box::new(status)))
+        };
+        (self.write_buffer).push(|out| reply.encode_frame(frame.shard, frame.request, out));
         self.write_buffer.flush();
     }
 
@@ -272,9 +308,20 @@ impl Dispatcher {
     ) -> Result<(), Failure> {
         let router = &serving.router;
         let is_client = matches!(self.sender, Sender::Client(_));
+        let class = match (&self.caller, &self.sender) {
+            (Some(caller), Sender::Client(own)) => {
+                Some(caller.admit(frame, &token_of(frame, own)?)?)
+            }
+            _ => None,
+        };
         if is_client {
             curia_runtime::pacing::count_request(NATIVE_ROUTE);
             router.accepts_clients()?;
+        }
+        if class.is_some_and(|class| class.is_status) {
+            self.name_leader(router, frame);
+            audited.take().into_iter().for_each(|it| it.complete(200));
+            return Ok(());
         }
         let mut permits = (self.share)
             .enter(is_client.then_some(&serving.admission), frame.payload.len())
@@ -369,7 +416,7 @@ impl Dispatcher {
 }
 
 /// What `curia operator top` shows as the route of a native request.
-static NATIVE_ROUTE: &str = "native protocol";
+pub(super) static NATIVE_ROUTE: &str = "native protocol";
 
 /// Spawns the task that answers a request, until it is done or cancelled.
 fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
@@ -395,6 +442,14 @@ fn detached(request: Request) -> Request {
     }
 }
 
+/// The token that a client's request has brought, or else `own`, that of its connection.
+pub(super) fn token_of(frame: &Frame, own: &Token) -> Result<Token, Failure> {
+    match frame.blob.is_empty() {
+        true => Ok(own.clone()),
+        false => Token::read(&frame.blob).map_err(invalid),
+    }
+}
+
 /// The token that a client's request is authorized with.
 fn secret_of(acl_resolver: &AclResolver, own: &Token, frame: &Frame) -> Result<String, Failure> {
     let beside = Token::read(&frame.blob).map_err(invalid)?;
@@ -404,7 +459,7 @@ fn secret_of(acl_resolver: &AclResolver, own: &Token, frame: &Frame) -> Result<S
         .into_owned())
 }
 
-fn invalid(error: wire::WireError) -> Failure {
+pub(super) fn invalid(error: wire::WireError) -> Failure {
     Failure::new(FailureKind::Invalid, error.to_string())
 }
 

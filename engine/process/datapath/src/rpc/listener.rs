@@ -26,7 +26,7 @@ use curia_runtime::{
     stream::Stream,
     write_buffer::WriteBuffer,
 };
-use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use futures_lite::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use socket2::{Socket, TcpKeepalive};
 use wire::{
     Bootstrap, BootstrapAnswer, Frame, FrameDecoder, FrameKind, Hello, Member, Role, limits,
@@ -194,7 +194,7 @@ impl RpcListener {
         pacing::spawn(Work::Greeting, admit);
     }
 
-    fn log_end(&self, address: Option<SocketAddr>, result: Result<(), End>) {
+    pub(super) fn log_end(&self, address: Option<SocketAddr>, result: Result<(), End>) {
         let Err(end) = result else {
             return;
         };
@@ -490,7 +490,7 @@ pub(super) fn unexpected(kind: FrameKind, role: &str) -> End {
 }
 
 pub(super) async fn next(
-    stream: &mut Stream,
+    stream: &mut (impl AsyncRead + Unpin),
     decoder: &mut FrameDecoder,
 ) -> Result<Option<Frame>, End> {
     loop {

@@ -1,10 +1,12 @@
-//! The server port: connections of peers and native clients, and dispatch of their frames.
+//! The server port, and the native protocol at HTTP addresses: connections, and dispatch of their frames.
 
 mod audit;
 mod authorize;
+mod carrier;
 mod connection;
 pub mod dispatch;
 mod link;
 pub mod listener;
 mod probe;
 pub mod slots;
+pub mod upgrade;

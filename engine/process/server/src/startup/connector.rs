@@ -391,14 +391,25 @@ impl Connector {
         }
     }
 
-    /// Waits until the current server has lost the leader, and another one has not.
+    /// Waits until the current server has lost the leader, and another one has not. A silent server is left for one
+    /// that knows a new leader, without waiting for the next heartbeat.
     async fn better_than(&self, current: SocketAddr) -> Result<Attached, String> {
         loop {
             if self.upstream.cluster(|cluster| cluster.reaches_leader) {
-                self.upstream.changed().await;
+                if !self.upstream.is_silent() {
+                    self.upstream.changed().await;
+                    continue;
+                }
+                let former = self.upstream.cluster(|cluster| cluster.leader.clone());
+                if let Ok(dialled) = self.search.with_leader(current, &former).await
+                    && let Ok(attached) = self.attach(dialled).await
+                {
+                    return Ok(attached);
+                }
+                sleep(jittered(SEARCH_PAUSE_MIN)).await;
                 continue;
             }
-            match self.search.with_leader(current).await {
+            match self.search.with_leader(current, "").await {
                 Ok(dialled) => {
                     if let Ok(attached) = self.attach(dialled).await
                         && attached.cluster.reaches_leader

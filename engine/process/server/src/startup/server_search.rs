@@ -50,7 +50,8 @@ const DIALS_AT_ONCE: u32 = 32;
 pub(crate) struct Dialled {
     pub(crate) link: Link,
     pub(crate) answer: ServerAnswer,
-    has_leader: bool,
+    /// The leader that it knows; empty for none.
+    leader: String,
     /// To be logged if the client goes on to use this server.
     pub(super) warning: Option<String>,
 }
@@ -207,16 +208,21 @@ impl ServerSearch {
         })
     }
 
-    /// Dials a server of the client's cluster other than `current` that knows a leader. If there is none, the
-    /// error names a server that has a leader in another cluster.
-    pub(super) async fn with_leader(&self, current: SocketAddr) -> Result<Dialled, Option<String>> {
+    /// Dials a server of the client's cluster other than `current` that knows a leader other than `former`. If there
+    /// is none, the error names a server that has a leader in another cluster.
+    pub(super) async fn with_leader(
+        &self,
+        current: SocketAddr,
+        former: &str,
+    ) -> Result<Dialled, Option<String>> {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.retain(|address| *address != current);
-        let is_better = |it: &Dialled| it.has_leader && known.recognises(&it.answer, &candidates);
+        let has_leader = |it: &Dialled| !it.leader.is_empty() && it.leader != former;
+        let is_better = |it: &Dialled| has_leader(it) && known.recognises(&it.answer, &candidates);
         let found = self.first(&candidates, false, is_better).await;
         found.map_err(|round| {
-            let others = round.others.iter().filter(|it| it.has_leader);
+            let others = round.others.iter().filter(|it| has_leader(it));
             others.map(|it| known.refusal(&it.answer)).min()
         })
     }
@@ -274,7 +280,7 @@ impl ServerSearch {
                     let dialled = Dialled {
                         link,
                         answer: ServerAnswer::of(address, &theirs),
-                        has_leader: !theirs.hello.leader.is_empty(),
+                        leader: theirs.hello.leader.clone(),
                         warning: None,
                     };
                     if is_wanted(&dialled) {

@@ -163,6 +163,8 @@ fn config() -> Vec<Row> {
 fn itself() -> Vec<Row> {
     vec![
         row("GET", "/", "/").gives(200, "curia agent"),
+        // `acl/native.rs` has the rows of what follows an upgrade.
+        row("GET", "/v1/native", "/v1/native").gives(426, "'Upgrade: curia-native'"),
         row("GET", "/ui/{file}", "/ui/").gives(404, "The dashboard is disabled"),
         row(
             "GET",

@@ -1,0 +1,426 @@
+//! Carries an upgraded connection of a client agent to its server, on a stream of the link.
+//!
+//! Each request is admitted here, and leaves with its token. A stream for each connection keeps the order of its
+//! requests, and lets a client that does not read slow only itself.
+//!
+//! A connection does not move to the next link, where its requests could overtake earlier ones. It answers `NotMember`
+//! from then on, which tells the client to connect again.
+//!
+//! Invariant: a write that has left gets its server's reply or `OutcomeUnknown`, and is never sent twice.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::pending,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use ahash::AHashMap;
+use bytes::Bytes;
+use curia_budget::{Budget, Kind};
+use curia_gateway::{ClusterView, audit::Audited};
+use curia_http::{NativeCaller, NativePermit, status_of};
+use curia_link::{Link, LinkBody, LinkRequest, Links, LocalFuture};
+use curia_runtime::{
+    latch::Latch,
+    notify::Signal,
+    pacing,
+    timer::{self, sleep},
+    write_buffer::WriteBuffer,
+};
+use futures_lite::{AsyncRead, FutureExt, StreamExt};
+use wire::{
+    Command, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, Reply, ReplyBody,
+    RequestId, ShardId, Token,
+};
+
+use super::{
+    connection::{HALF_CLOSED_TIMEOUT, next_limited, take_turns},
+    dispatch::{NATIVE_ROUTE, invalid, refuse, token_of},
+    listener::{End, next},
+    upgrade::{ROUTE, charge, greet},
+};
+use crate::{
+    reply::{forwarded::without_meta, native::complete_audit},
+    routing::{
+        any_router::AnyRouter,
+        client_router::ClientRouter,
+        upstream::{SILENT_AFTER, Upstream},
+    },
+};
+
+/// A connection is not read while it has this part of the agent's limits on requests and bytes in flight.
+const SHARE_DIVISOR: usize = 4;
+/// How long the server of a retired link may be silent before the writes in flight are given up.
+const RETIRED_SILENCE_MAX: Duration = Duration::from_millis(500);
+/// Between two checks for that.
+const RETIRED_POLL: Duration = Duration::from_millis(10);
+
+/// A request that has left for the server.
+struct Flight {
+    shard: ShardId,
+    is_write: bool,
+    /// Its length; `None` for a blocking query, which does not count towards the connection's share.
+    bytes: Option<usize>,
+    token: Token,
+    audited: Option<Audited>,
+    _permit: NativePermit,
+}
+
+/// One client's connection.
+pub(super) struct Carrier {
+    caller: NativeCaller<AnyRouter>,
+    upstream: Rc<Upstream>,
+    link: Link,
+    to_server: Rc<WriteBuffer>,
+    to_client: Rc<WriteBuffer>,
+    flights: RefCell<AHashMap<RequestId, Flight>>,
+    /// The number and the bytes of the flights that count towards the connection's share.
+    share: Cell<(usize, usize)>,
+    flight_ended: Signal,
+    /// The last reply, or the first request that has awaited one since.
+    silent_since: Cell<Instant>,
+    /// Rings when a status query leaves, which a server answers at once.
+    probed: Signal,
+    /// Set when no further reply is taken from the server.
+    is_over: Latch,
+}
+
+/// Ends the requests of a stream when it is dropped, or the stream would stay open.
+struct Closing(Rc<WriteBuffer>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// The stream of a link, after the server's Hello.
+struct Opened {
+    link: Link,
+    to_server: Closing,
+    replies: LinkBody,
+    decoder: FrameDecoder,
+    hello: Hello,
+}
+
+impl Opened {
+    async fn on(link: &Link) -> Result<Self, Failure> {
+        let (to_server, output) = WriteBuffer::carried(Kind::Requests);
+        let request = LinkRequest::internal(ROUTE, Bytes::new(), false);
+        let to_server = Closing(to_server);
+        let mut replies =
+            curia_link::open(link, &request, LinkBody::streamed(output.map(Ok))).await?;
+        let mut decoder = FrameDecoder::default();
+        let first = next(&mut replies, &mut decoder).await.ok().flatten();
+        let hello = first.and_then(|frame| Hello::decode(&frame.payload).ok());
+        let hello = hello.ok_or_else(|| lost(link, FailureKind::NotMember))?;
+        Ok(Self {
+            link: link.clone(),
+            to_server,
+            replies,
+            decoder,
+            hello,
+        })
+    }
+}
+
+fn lost(link: &Link, kind: FailureKind) -> Failure {
+    let why = format!("the agent has lost its link to server {}", link.server());
+    Failure::new(kind, why)
+}
+
+impl Carrier {
+    /// Opens a stream to the server, and returns what serves the upgraded connection.
+    pub(super) async fn open(
+        router: &ClientRouter,
+        caller: NativeCaller<AnyRouter>,
+        token: Token,
+    ) -> Result<LocalFuture<'static, ()>, Failure> {
+        let (upstream, info, charge) = (Rc::clone(router.upstream()), router.info(), charge()?);
+        let deadline = Instant::now() + info.hold;
+        let mut opened = loop {
+            let link = upstream.link(deadline).await;
+            let link = link.map_err(|why| Failure::new(FailureKind::NotMember, why))?;
+            let retired = async {
+                link.unusable().await;
+                Err(lost(&link, FailureKind::NotMember))
+            };
+            match Opened::on(&link).or(retired).await {
+                Err(_) if !link.is_usable() && Instant::now() < deadline => {}
+                opened => break opened?,
+            }
+        };
+        // Sessions belong to this agent's node.
+        (opened.hello.name, opened.hello.has_state) = (info.node_name, false);
+        Ok(Box::pin(async move {
+            let _charge = charge;
+            if let Err(end) = Self::serve(caller, upstream, opened, token).await {
+                log::debug!(target: "agent.http", "native connection ended: error={end}");
+            }
+        }))
+    }
+
+    async fn serve(
+        caller: NativeCaller<AnyRouter>,
+        upstream: Rc<Upstream>,
+        opened: Opened,
+        token: Token,
+    ) -> Result<(), End> {
+        let (mut input, to_client) = (caller.input(), caller.write_buffer()?);
+        let (decoder, token) = greet(&mut input, &to_client, &opened.hello, token).await?;
+        let carrier = Self {
+            caller,
+            upstream,
+            link: opened.link,
+            to_server: Rc::clone(&opened.to_server.0),
+            to_client,
+            flights: RefCell::default(),
+            share: Cell::default(),
+            flight_ended: Signal::default(),
+            silent_since: Cell::new(Instant::now()),
+            probed: Signal::default(),
+            is_over: Latch::default(),
+        };
+        let requests = async {
+            let result = carrier.pass_requests(input, decoder, &token).await;
+            // The server then cancels the blocking queries, and answers the rest.
+            carrier.to_server.close();
+            timer::timeout(HALF_CLOSED_TIMEOUT, carrier.is_over.wait()).await;
+            result
+        };
+        let replies = async {
+            let passed = async { _ = carrier.pass_replies(opened.replies, opened.decoder).await };
+            (passed.or(carrier.retired()).or(carrier.report_silence())).await;
+            carrier.give_up(|_| true);
+            carrier.to_server.close();
+            carrier.is_over.set();
+            pending().await
+        };
+        let result = requests.or(replies).await;
+        carrier.to_client.drained(1, HALF_CLOSED_TIMEOUT).await;
+        carrier.to_client.close();
+        result
+    }
+
+    async fn pass_requests(
+        &self,
+        mut input: impl AsyncRead + Unpin,
+        mut decoder: FrameDecoder,
+        token: &Token,
+    ) -> Result<(), End> {
+        let (mut taken, service, address) = (0, self.caller.service(), self.caller.address());
+        while let Some(frame) = next_limited(&mut input, &mut decoder).await? {
+            take_turns(&mut taken, &frame).await;
+            while self.is_share_used_up() {
+                self.flight_ended.rung().await;
+            }
+            self.to_server.room(frame.payload.len()).await;
+            if frame.kind == FrameKind::Cancel {
+                self.cancel(&frame);
+                continue;
+            }
+            let mut audited = service.audit(frame.kind == FrameKind::Propose, |begin| {
+                super::audit::describe(&frame, token, address, begin)
+            });
+            if let Err(why) = self.pass(&frame, token, &mut audited).await {
+                audited
+                    .into_iter()
+                    .for_each(|it| it.complete(status_of(&why)));
+                self.room_for(0).await;
+                refuse(&self.to_client, &frame, why);
+                self.to_client.flush_soon();
+            }
+        }
+        Ok(())
+    }
+
+    fn is_share_used_up(&self) -> bool {
+        let ((requests, bytes), limits) = (self.share.get(), self.caller.limits());
+        requests > limits.requests_max / SHARE_DIVISOR
+            || bytes > limits.body_bytes_in_flight_max / SHARE_DIVISOR
+    }
+
+    /// Admits and sends a request. Takes `audited` unless it fails.
+    async fn pass(
+        &self,
+        frame: &Frame,
+        own: &Token,
+        audited: &mut Option<Audited>,
+    ) -> Result<(), Failure> {
+        let (brought, is_write) = (token_of(frame, own)?, frame.kind == FrameKind::Propose);
+        let class = self.caller.admit(frame, &brought)?;
+        pacing::count_request(NATIVE_ROUTE);
+        if is_write {
+            // Size limits apply on both agents.
+            let command = Command::decode(&frame.payload).map_err(invalid)?;
+            self.caller.service().check_sent(&command, None)?;
+        }
+        let token = match class.is_status {
+            true => Token::none(),
+            false => self.caller.forwarded_token(brought).await,
+        };
+        if self.to_server.is_closed() || !self.link.is_usable() {
+            return Err(lost(&self.link, FailureKind::NotMember));
+        }
+        let (id, mut flights) = (frame.request, self.flights.borrow_mut());
+        if flights.contains_key(&id) {
+            let why = format!("request {id} is under way; another needs an id of its own");
+            return Err(Failure::new(FailureKind::Invalid, why));
+        }
+        let permit = self.caller.acquire(class, frame.payload.len())?;
+        let sent = Frame {
+            flags: 0,
+            blob: Bytes::copy_from_slice(token.expose().as_bytes()),
+            ..frame.clone()
+        };
+        let bytes = (!class.waits()).then_some(frame.payload.len());
+        if let Some(bytes) = bytes {
+            if self.share.get().0 == 0 {
+                self.silent_since.set(Instant::now());
+            }
+            self.share.update(|(count, sum)| (count + 1, sum + bytes));
+        }
+        let flight = Flight {
+            shard: frame.shard,
+            is_write,
+            bytes,
+            token,
+            audited: audited.take(),
+            _permit: permit,
+        };
+        flights.insert(id, flight);
+        self.send(&sent);
+        if class.is_status {
+            self.probed.ring();
+        }
+        Ok(())
+    }
+
+    fn send(&self, frame: &Frame) {
+        self.to_server.push(|out| frame.encode(out));
+        self.to_server.flush();
+    }
+
+    /// Ends a blocking query, which the server then does not answer.
+    fn cancel(&self, frame: &Frame) {
+        let waits =
+            (self.flights.borrow().get(&frame.request)).is_some_and(|it| it.bytes.is_none());
+        if waits {
+            self.end(frame.request);
+            self.send(&Frame {
+                payload: Bytes::new(),
+                blob: Bytes::new(),
+                ..*frame
+            });
+        }
+    }
+
+    fn end(&self, id: RequestId) -> Option<Flight> {
+        let flight = self.flights.borrow_mut().remove(&id)?;
+        if let Some(bytes) = flight.bytes {
+            self.share.update(|(count, sum)| (count - 1, sum - bytes));
+            self.flight_ended.ring();
+        }
+        Some(flight)
+    }
+
+    async fn pass_replies(
+        &self,
+        mut replies: LinkBody,
+        mut decoder: FrameDecoder,
+    ) -> Result<(), End> {
+        while let Some(frame) = next(&mut replies, &mut decoder).await? {
+            self.silent_since.set(Instant::now());
+            let reply = Reply::decode(&frame.payload)?;
+            if let ReplyBody::Failed(failure) = &reply.body {
+                let token = (self.flights.borrow().get(&frame.request)).map(|it| it.token.clone());
+                Box::pin(
+                    self.caller
+                        .note_refusal(&token.unwrap_or_default(), failure),
+                )
+                .await;
+            }
+            self.room_for(frame.payload.len()).await;
+            let audited = match reply.more {
+                true => {
+                    (self.flights.borrow_mut().get_mut(&frame.request)).map(|it| it.audited.take())
+                }
+                false => self.end(frame.request).map(|it| it.audited),
+            };
+            // A request that was cancelled or given up has no flight.
+            let Some(audited) = audited else {
+                continue;
+            };
+            audited
+                .into_iter()
+                .for_each(|it| complete_audit(it, &reply));
+            pacing::count_sent(frame.payload.len());
+            self.to_client.push(|out| frame.encode(out));
+            self.to_client.flush_soon();
+        }
+        Ok(())
+    }
+
+    /// Waits until the client can be sent `bytes`, and disconnects one that does not read.
+    async fn room_for(&self, bytes: usize) {
+        if self.to_client.has_room(bytes) {
+            return;
+        }
+        let _held = Budget::process().charge(Kind::Responses, bytes);
+        let room = timer::timeout(
+            self.caller.limits().write_timeout,
+            self.to_client.room(bytes),
+        );
+        if Box::pin(room).await.is_none() {
+            self.to_client.close();
+        }
+    }
+
+    /// Ends after the link was retired, when its writes have their replies or its server is silent.
+    async fn retired(&self) {
+        self.link.unusable().await;
+        self.give_up(|flight| !flight.is_write);
+        while !self.flights.borrow().is_empty()
+            && self.silent_since.get().elapsed() < RETIRED_SILENCE_MAX
+        {
+            sleep(RETIRED_POLL).await;
+        }
+    }
+
+    /// Tells the agent while its server does not answer a status query. Never returns.
+    async fn report_silence(&self) {
+        loop {
+            self.probed.rung().await;
+            let sent = Instant::now();
+            loop {
+                sleep(SILENT_AFTER).await;
+                if self.silent_since.get() > sent || !self.to_client.has_room(usize::MAX) {
+                    break;
+                }
+                self.upstream.note_silence();
+            }
+        }
+    }
+
+    /// Answers these flights without their server.
+    fn give_up(&self, is_chosen: impl Fn(&Flight) -> bool) {
+        let ids = Vec::from_iter(
+            (self.flights.borrow().iter()).filter_map(|(id, it)| is_chosen(it).then_some(*id)),
+        );
+        for (id, flight) in ids.into_iter().filter_map(|id| Some((id, self.end(id)?))) {
+            let kind = match flight.is_write {
+                true => FailureKind::OutcomeUnknown,
+                false => FailureKind::NotMember,
+            };
+            let reply = without_meta(Index(0), ReplyBody::Failed(lost(&self.link, kind)));
+            flight
+                .audited
+                .into_iter()
+                .for_each(|it| complete_audit(it, &reply));
+            self.to_client
+                .push(|out| reply.encode_frame(flight.shard, id, out));
+        }
+        self.to_client.flush();
+    }
+}

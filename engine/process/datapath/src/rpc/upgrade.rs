@@ -1,0 +1,196 @@
+//! Serves the native protocol at a server's HTTP address, and on the links that carry it for client agents.
+//!
+//! ```text
+//! client ── upgrade ──► server's HTTP address ────────────────────────────────► Dispatcher
+//! client ── upgrade ──► client agent (carrier.rs) ── POST /link/native ───────► Dispatcher
+//! ```
+//!
+//! Invariant: the sender is a client, whatever its Hello claims. It learns nothing of the servers but the leader's address.
+
+use std::rc::{Rc, Weak};
+
+use curia_acl::ANONYMOUS_SECRET;
+use curia_budget::{Budget, Charge, Kind};
+use curia_http::{NativeCaller, NativeService};
+use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
+use curia_runtime::{
+    dial,
+    pacing::{self, Work},
+    timer,
+    write_buffer::WriteBuffer,
+};
+use futures_lite::{AsyncRead, StreamExt};
+use wire::{Failure, FailureKind, FrameDecoder, FrameKind, Hello, Role, Token, limits};
+
+use super::{
+    carrier::Carrier,
+    connection::next_limited,
+    dispatch::{Dispatcher, Serving, refuse},
+    listener::{End, HELLO_TIMEOUT, Phase, RpcListener, not_serving},
+};
+use crate::{reply::forwarded::over_bounds, routing::any_router::AnyRouter};
+
+/// The internal route that carries one client's frames, after the server's Hello.
+pub(super) const ROUTE: &str = "native";
+/// The memory of a connection's buffers and tasks, beside that of HTTP; bytes.
+const CONNECTION_BYTES: usize = 16 * 1024;
+
+type Caller = NativeCaller<AnyRouter>;
+
+/// What serves the upgraded connections of an executor with this gateway and server port.
+pub fn service(gateway: &AnyRouter, port: &Rc<RpcListener>) -> NativeService<AnyRouter> {
+    match gateway.clone() {
+        AnyRouter::Client(router) => Box::new(move |caller, token| {
+            let router = router.clone();
+            Box::pin(async move { Carrier::open(&router, caller, token).await })
+        }),
+        AnyRouter::Server(_) => {
+            let port = Rc::downgrade(port);
+            Box::new(move |caller, token| {
+                Box::pin(std::future::ready(accept(&port, caller, token)))
+            })
+        }
+    }
+}
+
+fn accept(
+    port: &Weak<RpcListener>,
+    caller: Caller,
+    token: Token,
+) -> Result<LocalFuture<'static, ()>, Failure> {
+    let stopping = || Failure::new(FailureKind::ShuttingDown, not_serving(&Phase::Stopping));
+    let port = port.upgrade().ok_or_else(stopping)?;
+    let (hello, charge) = (port.serving_with_hello()?.1, charge()?);
+    Ok(Box::pin(async move {
+        let (_charge, address) = (charge, caller.address());
+        let served = async {
+            let (mut input, write_buffer) = (caller.input(), caller.write_buffer()?);
+            let (decoder, token) = greet(&mut input, &write_buffer, &hello, token).await?;
+            let dispatcher = Dispatcher::of_caller(write_buffer, token, caller);
+            port.serve_caller(input, decoder, dispatcher).await
+        };
+        port.log_end(address, served.await);
+    }))
+}
+
+/// Draws one connection on the memory budget.
+pub(super) fn charge() -> Result<Charge, Failure> {
+    let charge = Budget::process().try_charge(Kind::Connections, CONNECTION_BYTES);
+    charge.ok_or_else(|| over_bounds("connections for the memory limit"))
+}
+
+/// Exchanges Hellos on an upgraded connection. Returns what has arrived since, and the token of the client's Hello, or
+/// else `token`.
+pub(super) async fn greet(
+    input: &mut (impl AsyncRead + Unpin),
+    write_buffer: &Rc<WriteBuffer>,
+    own: &Hello,
+    token: Token,
+) -> Result<(FrameDecoder, Token), End> {
+    pacing::set(Work::Native);
+    let mut decoder = decoder();
+    let first = timer::timeout(HELLO_TIMEOUT, next_limited(input, &mut decoder)).await;
+    let ended = || End::Io(std::io::ErrorKind::UnexpectedEof.into());
+    let first = first.ok_or(End::Late)??.ok_or_else(ended)?;
+    let theirs = (first.kind == FrameKind::Hello).then(|| Hello::decode(&first.payload));
+    let is_client = |it: &Hello| (it.role, it.protocol) == (Role::Client, limits::PROTOCOL_VERSION);
+    let Some(theirs) = theirs.transpose()?.filter(is_client) else {
+        let why = format!(
+            "an HTTP address takes only the Hello of a client with protocol version {}",
+            limits::PROTOCOL_VERSION
+        );
+        refuse(
+            write_buffer,
+            &first,
+            Failure::new(FailureKind::Forbidden, &*why),
+        );
+        write_buffer.flush();
+        return Err(End::Refused(why));
+    };
+    send_hello(write_buffer, own);
+    let brought = Some(theirs.token).filter(|it| !it.is_none());
+    Ok((decoder, brought.unwrap_or(token)))
+}
+
+/// A decoder that refuses a longer frame than a client may send at its header.
+fn decoder() -> FrameDecoder {
+    FrameDecoder::new(limits::CLIENT_FRAME_BYTES_MAX + limits::RECEIVE_BUFFER_BYTES_MIN)
+}
+
+fn send_hello(write_buffer: &Rc<WriteBuffer>, hello: &Hello) {
+    write_buffer.push(|out| dial::frame(FrameKind::Hello, hello.encode()).encode(out));
+    write_buffer.flush();
+}
+
+impl RpcListener {
+    /// Fails unless this server takes clients.
+    fn serving_with_hello(&self) -> Result<(Serving, Hello), Failure> {
+        let serving = match &*self.phase() {
+            Phase::Serving(serving) => serving.clone(),
+            phase => return Err(Failure::new(FailureKind::NotMember, not_serving(phase))),
+        };
+        serving.router.accepts_clients()?;
+        let own = self.greeter.greeting(Role::Client).hello;
+        let hello = Hello {
+            protocol: own.protocol,
+            name: own.name,
+            datacenter: own.datacenter,
+            cluster_id: own.cluster_id,
+            shards: own.shards,
+            has_state: true,
+            ..Hello::default()
+        };
+        Ok((serving, hello))
+    }
+
+    async fn serve_caller(
+        &self,
+        mut input: impl AsyncRead + Unpin,
+        mut decoder: FrameDecoder,
+        dispatcher: Dispatcher,
+    ) -> Result<(), End> {
+        let result = self.client(&mut input, &mut decoder, &dispatcher).await;
+        dispatcher.waiting.cancel_all();
+        dispatcher.write_buffer.close();
+        result
+    }
+
+    /// `others` and [`ROUTE`].
+    pub(super) fn with_native_route(
+        self: &Rc<Self>,
+        others: Rc<dyn LinkRoutes>,
+    ) -> Rc<dyn LinkRoutes> {
+        let port = Rc::clone(self);
+        Rc::new(Routes { port, others })
+    }
+
+    /// Answers a call of [`ROUTE`].
+    fn carry(self: Rc<Self>, call: LinkCall) -> Result<LinkBody, Failure> {
+        let ((serving, hello), charge) = (self.serving_with_hello()?, charge()?);
+        let (write_buffer, output) = WriteBuffer::carried(Kind::Responses);
+        send_hello(&write_buffer, &hello);
+        let caller = serving.service.native_caller_of(&call.peer);
+        // This server's default token never applies on a link.
+        let dispatcher = Dispatcher::of_caller(write_buffer, ANONYMOUS_SECRET.into(), caller);
+        pacing::spawn(Work::Native, async move {
+            let _charge = charge;
+            let served = self.serve_caller(call.body, decoder(), dispatcher).await;
+            self.log_end(call.peer.address, served);
+        });
+        Ok(LinkBody::streamed(output.map(Ok)))
+    }
+}
+
+struct Routes {
+    port: Rc<RpcListener>,
+    others: Rc<dyn LinkRoutes>,
+}
+
+impl LinkRoutes for Routes {
+    fn answer(self: Rc<Self>, call: LinkCall) -> LocalFuture<'static, Result<LinkBody, Failure>> {
+        match call.name == ROUTE {
+            true => Box::pin(std::future::ready(Rc::clone(&self.port).carry(call))),
+            false => Rc::clone(&self.others).answer(call),
+        }
+    }
+}
