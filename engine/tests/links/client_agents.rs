@@ -56,7 +56,7 @@ pub fn holder(agent: &Server, key: &str) -> Value {
 }
 
 /// The position of the server that a client has attached to last.
-fn server_of(group: &Group, client: &Server) -> usize {
+pub fn server_of(group: &Group, client: &Server) -> usize {
     let log = client.log_text();
     let (_, last) = log.rsplit_once("attached to server ").expect("attached");
     let mut servers = group.servers.iter();

@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use curia_client::{Client, Error, Lost, SessionOptions, Txn};
+use curia_client::{Client, Error, Event, Lost, SessionOptions, Txn};
 use tokio::time::timeout;
 
-use super::{config, connect, next, patient, put, run, save, soon};
+use super::{config, connect, connect_with, next, patient, put, run, save, soon};
 use crate::{
     cli_support::Dev,
     cluster::{check, group::Group, network::Network, server::Server, wait_for},
@@ -124,6 +124,10 @@ fn a_holder_is_notified_of_a_deletion_a_destroyed_session_and_a_restore() {
             .txn(Txn::new().check_lock(&deleted).put("a/k", ""))
             .await;
         assert!(matches!(late, Err(Error::Aborted(_))) && !deleted.is_held());
+        assert!(matches!(
+            deleted.set_value("x").await,
+            Err(Error::Aborted(_))
+        ));
         // A former holder's release does not affect its successor.
         deleted.unlock().await.unwrap();
         client.txn(Txn::new().check_lock(&destroyed)).await.unwrap();
@@ -221,6 +225,10 @@ fn an_election_is_observed() {
             (&leader.value[..], &*leader.session),
             (&b"a"[..], first.session_id())
         );
+        let token = first.fencing_token();
+        first.set_value("a2").await.unwrap();
+        assert_eq!(next(&mut leaders).await.unwrap().value, "a2");
+        assert!(first.is_held() && first.fencing_token() == token);
         let (second, resigned) = tokio::join!(soon(client.campaign("leader", "b")), first.resign());
         resigned.unwrap();
         let mut leader = None;
@@ -238,10 +246,7 @@ fn the_client_and_the_command_exclude_each_other() {
     let mut dev = Dev::start();
     let config = config(dev.server());
     run(async {
-        let client = Client::connect(config)
-            .await
-            .unwrap()
-            .with_session_options(patient());
+        let client = connect_with(config).await.with_ordered_waiters();
         let lock = soon(client.lock(KEY)).await.unwrap();
         dev.run(&["lock", "-timeout=50ms", "a", "true"])
             .fails("Shutdown triggered or timeout during lock acquisition (lock a/.lock)");
@@ -261,4 +266,77 @@ fn the_client_and_the_command_exclude_each_other() {
         let between: u64 = dev.value("token").unwrap().parse().unwrap();
         assert!(first < between && between < lock.fencing_token());
     });
+}
+
+#[test]
+fn try_lock_does_not_wait_for_a_holder_or_a_lock_delay() {
+    let group = Group::formed(1, &[]);
+    run(async {
+        let client = connect(&group).await;
+        let first = client.try_lock(KEY).await.unwrap().unwrap();
+        assert!(client.try_lock(KEY).await.unwrap().is_none());
+        first.unlock().await.unwrap();
+        let second = client.try_lock(KEY).await.unwrap().unwrap();
+        put(
+            &group[0],
+            &format!("/v1/session/destroy/{}", second.session_id()),
+            "",
+        );
+        assert!(client.try_lock(KEY).await.unwrap().is_none());
+        wait_for_sessions(&group[0], 0);
+        client.put("data", "").await.unwrap();
+        assert!(matches!(
+            client.try_lock("data").await,
+            Err(Error::NotALock(_))
+        ));
+    });
+}
+
+#[test]
+fn ordered_waiters_take_their_turns_and_only_the_next_one_writes() {
+    const WAITERS: usize = 12;
+    for shards in ["-shards=1", "-shards=4"] {
+        let group = Group::formed(1, &[shards]);
+        run(async {
+            let (plain, turns) = (connect(&group).await, Arc::new(Mutex::new(Vec::new())));
+            let (client, queue) = (plain.with_ordered_waiters(), format!("{KEY}/queue/"));
+            // A holder that is not in the queue.
+            let (first, mut waiters) = (soon(plain.lock(KEY)).await.unwrap(), Vec::new());
+            let mut places = client.watch_prefix(&queue);
+            next(&mut places).await;
+            let mut sessions = Vec::new();
+            for number in 0..WAITERS {
+                let (client, turns) = (client.clone(), turns.clone());
+                waiters.push(tokio::spawn(async move {
+                    let lock = client.lock(KEY).await.unwrap();
+                    turns.lock().unwrap().push((number, lock.fencing_token()));
+                    lock.unlock().await.unwrap();
+                }));
+                let Event::Put(place) = next(&mut places).await else {
+                    panic!("a waiter has left")
+                };
+                sessions.push(String::from_utf8_lossy(&place.session).into_owned());
+            }
+            // One gives up. Another loses its session, and begins again at the end.
+            waiters.remove(3).abort();
+            put(
+                &group[0],
+                &format!("/v1/session/destroy/{}", sessions[5]),
+                "",
+            );
+            first.unlock().await.unwrap();
+            for waiter in waiters {
+                soon(waiter).await.unwrap();
+            }
+            let (order, tokens): (Vec<_>, Vec<_>) = turns.lock().unwrap().iter().copied().unzip();
+            assert_eq!(order, [0, 1, 2, 4, 6, 7, 8, 9, 10, 11, 5]);
+            assert!(tokens.is_sorted());
+            // Each hand-over releases the key, leaves the queue, ends a session and acquires. Ticks of the lease clock
+            // come between, so the quickest one counts.
+            let entries = tokens.windows(2).map(|pair| pair[1] - pair[0]).min();
+            assert!(entries <= Some(4), "{tokens:?}");
+            assert_eq!(client.list(&queue).await.unwrap(), []);
+            wait_for_sessions(&group[0], 0);
+        });
+    }
 }

@@ -1,7 +1,9 @@
 //! Tests of the package `curia-client` against real servers.
 
+mod agents;
 mod keys;
 mod locks;
+mod outages;
 
 use std::time::Duration;
 
@@ -20,6 +22,13 @@ fn config(server: &Server) -> Config {
     config
 }
 
+/// The way through an agent's HTTP address.
+fn through(agent: &Server) -> Config {
+    let mut config = Config::agent(&agent.http_address().to_string()).unwrap();
+    config.timeout = PATIENCE;
+    config
+}
+
 /// Sessions that no busy machine lets expire, and a lock-delay that no test waits for.
 fn patient() -> SessionOptions {
     SessionOptions {
@@ -30,7 +39,11 @@ fn patient() -> SessionOptions {
 }
 
 async fn connect(group: &Group) -> Client {
-    let client = Client::connect(config(&group[0])).await.unwrap();
+    connect_with(config(&group[0])).await
+}
+
+async fn connect_with(config: Config) -> Client {
+    let client = Client::connect(config).await.unwrap();
     client.with_session_options(patient())
 }
 

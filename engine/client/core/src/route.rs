@@ -15,7 +15,7 @@ use curia_wire::{ClusterId, Hello, limits};
 /// How long reports that a failed server is the leader are ignored.
 const FAILED_LEADER_AVOIDED: Duration = Duration::from_secs(1);
 /// First pause between two rounds; doubled up to `PAUSE_MAX`.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Most consecutive redirects before the client stays with the connected server.
 const REDIRECTS_MAX: usize = 3;
@@ -74,6 +74,21 @@ impl Route {
     /// Replaces the seeds, whose host names have been resolved again.
     pub fn set_seeds(&mut self, seeds: Vec<SocketAddr>) {
         self.seeds = seeds;
+    }
+
+    /// The addresses that it began with.
+    pub fn seeds(&self) -> &[SocketAddr] {
+        &self.seeds
+    }
+
+    /// The members that a server has reported last.
+    pub fn members(&self) -> &[SocketAddr] {
+        &self.members
+    }
+
+    /// The cluster of the first usable server, which the route keeps to; nil before that.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
     }
 
     /// The next attempt. A server counts as tried from here on.

@@ -56,6 +56,11 @@ impl ClientTls {
             false => pem::authorities(ca_file),
         };
         let connector = Connector::new(authorities.map_err(invalid)?, identity);
+        Self::of_connector(connector, name)
+    }
+
+    #[doc(hidden)]
+    pub fn of_connector(connector: Connector, name: &str) -> Result<Self, ClientError> {
         connector.connect(name).map_err(ClientError::Invalid)?;
         Ok(Self {
             connector,

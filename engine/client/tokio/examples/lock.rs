@@ -1,4 +1,4 @@
-//! Works for a few seconds under the lock that `curia lock jobs/nightly` also takes.
+//! Works for a few seconds under the lock that `curia lock jobs/nightly` also takes, or that in the first argument.
 
 use std::time::Duration;
 
@@ -7,7 +7,10 @@ use curia_client::{Client, Config, Result};
 #[tokio::main]
 async fn main() -> Result<()> {
     let client = Client::connect(Config::from_env()?).await?;
-    let lock = client.lock("jobs/nightly/.lock").await?;
+    let key = std::env::args().nth(1);
+    let lock = client
+        .lock(key.as_deref().unwrap_or("jobs/nightly/.lock"))
+        .await?;
     println!("locked with the fencing token {}", lock.fencing_token());
     tokio::select! {
         () = tokio::time::sleep(Duration::from_secs(3)) => println!("done"),

@@ -1,4 +1,4 @@
-//! Keeps a copy of the keys below `app/`, and prints it after each change.
+//! Keeps a copy of the keys below `app/`, or below the first argument, and prints it after each change.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use curia_client::{Client, Config, Event, Result};
 #[tokio::main]
 async fn main() -> Result<()> {
     let client = Client::connect(Config::from_env()?).await?;
-    let mut events = client.watch_prefix("app/");
+    let prefix = std::env::args().nth(1);
+    let mut events = client.watch_prefix(prefix.as_deref().unwrap_or("app/"));
     let mut copy = BTreeMap::new();
     while let Some(event) = events.next().await {
         match event? {

@@ -16,7 +16,7 @@ use curia_client_core::{
 };
 use curia_wire::{Hello, Index, Query, QueryBody, ReadMode, Reply, Token, Wait, limits};
 use tokio::{
-    runtime,
+    runtime, select,
     sync::{Semaphore, SemaphorePermit, oneshot},
     task::{AbortHandle, JoinHandle},
     time::{timeout, timeout_at},
@@ -27,12 +27,18 @@ use crate::{
     config::resolve,
     connection::{Connection, Settings},
     driver,
+    health::Health,
 };
 
 /// Longest timeout or TTL.
 pub(crate) const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How long a server may be silent on the connection for sessions. Their writes can be repeated.
-const SESSION_SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// The index of a result, and the cluster that it is of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seen {
+    pub(crate) index: Index,
+    pub(crate) epoch: u64,
+}
 
 /// A client of a curia cluster.
 ///
@@ -45,6 +51,7 @@ pub struct Client {
     token: Token,
     pub(crate) mode: ReadMode,
     pub(crate) sessions: Arc<SessionOptions>,
+    pub(crate) orders_waiters: bool,
     is_for_sessions: bool,
 }
 
@@ -52,6 +59,10 @@ impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")
             .field("servers", &self.settings().servers)
+            .field(
+                "agent",
+                &self.settings().agent.as_ref().map(|it| &it.address),
+            )
             .finish_non_exhaustive()
     }
 }
@@ -91,32 +102,35 @@ impl Drop for Driven {
     }
 }
 
+/// How long a server may be silent, unless another one knows a new leader.
+fn silence_max(timeout: Duration) -> Duration {
+    timeout * 3 / 4
+}
+
 impl Client {
-    /// Finds a server, and through it the leader.
+    /// Connects to the agent, or finds a server and through it the leader.
     ///
     /// # Errors
     ///
     /// [`Error::Unavailable`] if no server can be used within the timeout, [`Error::Invalid`] for settings that cannot
     /// work.
-    pub async fn connect(config: Config) -> Result<Self> {
+    pub async fn connect(mut config: Config) -> Result<Self> {
         let after = config.timeout;
         if after.is_zero() || after > DURATION_MAX {
             let why = format!("the timeout of {after:?} must be above zero, and a day at most");
             return Err(Error::Invalid(why));
         }
         let deadline = (Instant::now() + after).into();
-        let tried = config.servers.join(", ");
+        let agent = config.take_agent()?;
+        let tried = (agent.as_ref()).map_or_else(|| config.servers.join(", "), ToString::to_string);
         let no_server = |last: &str| {
             let (tried, last) = (tried.clone(), last.to_owned());
             Error::from(ClientError::NoServer { tried, after, last })
         };
-        // The program may have replaced the servers of the environment.
-        let agent = config.agent.filter(|it| config.servers == [&*it.host]);
-        let confirmation = match agent {
-            Some(agent) => Some(agent.ask(after / 4).await?),
-            None => None,
+        let seeds = match agent {
+            Some(_) => Ok(Ok(Vec::new())),
+            None => timeout_at(deadline, resolve(&config.servers)).await,
         };
-        let seeds = timeout_at(deadline, resolve(&config.servers)).await;
         let options = ClientOptions {
             seeds: seeds.map_err(|_| no_server("the names were not resolved"))??,
             bind: config.bind,
@@ -125,22 +139,27 @@ impl Client {
             request_timeout: after,
             ..ClientOptions::default()
         };
-        options.check()?;
+        requests::at_most(
+            "token",
+            options.token.expose().len(),
+            limits::TOKEN_BYTES_MAX,
+        )?;
         let (hello, admission) = (options.hello(), Semaphore::new(options.bytes_in_flight_max));
         let route = Route::new(&options.seeds, getrandom::u32().unwrap_or(1));
         let settings = Arc::new(Settings {
             servers: config.servers,
             options,
             tls: config.tls,
+            agent,
+            health: Health::new(),
         });
         let (runtime, (ready, connected)) = (runtime::Handle::current(), oneshot::channel());
-        let first = Connection::new(settings, &hello, route, after * 3 / 4);
+        let mut first = Connection::new(settings, &hello, route, silence_max(after));
+        first.reports = true;
         let first = Driven::start(&runtime, first, Some(ready));
         if !matches!(timeout_at(deadline, connected).await, Ok(Ok(()))) {
-            return Err(no_server(&first.connection.state().last));
-        }
-        if let Some(confirmation) = confirmation {
-            confirmation.check(&first.connection.state().server)?;
+            let cause = first.connection.settings.health.cause_of_end();
+            return Err(cause.unwrap_or_else(|| no_server(&first.connection.state().last)));
         }
         let Hello { shards, lanes, .. } = first.connection.state().server;
         let shared = Shared {
@@ -156,6 +175,7 @@ impl Client {
             token: Token::none(),
             mode: ReadMode::Default,
             sessions: Arc::default(),
+            orders_waiters: false,
             is_for_sessions: false,
         })
     }
@@ -187,6 +207,18 @@ impl Client {
         }
     }
 
+    /// A clone whose locks and campaigns wait in the order of their arrival, so that a release wakes only the next.
+    ///
+    /// Each waiter holds a key below `KEY/queue/`, which its token must be allowed to write. Other contenders, such as
+    /// `consul lock`, are still excluded, but do not wait for their turn.
+    #[must_use]
+    pub fn with_ordered_waiters(&self) -> Self {
+        Self {
+            orders_waiters: true,
+            ..self.clone()
+        }
+    }
+
     /// A clone on the connection for sessions.
     pub(crate) fn for_sessions(&self) -> Self {
         Self {
@@ -203,9 +235,20 @@ impl Client {
         &self.shared.first.connection.settings
     }
 
-    /// The node name of the server that this clone's connection has reached last.
-    pub(crate) fn server_name(&self) -> String {
-        self.connection(0).state().server.name.clone()
+    pub(crate) fn health(&self) -> &Health {
+        &self.settings().health
+    }
+
+    /// The node of the agent or server that this clone's connection has reached last, and whether it is a server.
+    pub(crate) fn node(&self) -> (String, bool) {
+        let server = &self.connection(0).state().server;
+        (server.name.clone(), server.has_state)
+    }
+
+    /// Lets this clone's connection leave a silent server after `limit` at the latest.
+    pub(crate) fn limit_silence(&self, limit: Duration) {
+        let silence_max = &mut self.connection(0).state().silence_max;
+        *silence_max = limit.min(*silence_max);
     }
 
     pub(crate) fn spawn<T: Send + 'static>(
@@ -227,12 +270,16 @@ impl Client {
             let connection = Connection::new(settings, &hello, route, silence_max);
             Driven::start(&shared.runtime, connection, None)
         };
-        let lanes = shared.lanes.len() as u16;
+        let (lanes, after) = (
+            shared.lanes.len() as u16,
+            first.settings.options.request_timeout,
+        );
         let driven = if self.is_for_sessions {
-            (shared.sessions).get_or_init(|| open(0, 0, SESSION_SILENCE_MAX))
+            // Its writes can be repeated, so it leaves a silent server early.
+            (shared.sessions).get_or_init(|| open(0, 0, after / 5))
         } else if lanes > 1 {
             let lane = shard % lanes;
-            shared.lanes[usize::from(lane)].get_or_init(|| open(lane, lanes, first.silence_max))
+            shared.lanes[usize::from(lane)].get_or_init(|| open(lane, lanes, silence_max(after)))
         } else {
             &shared.first
         };
@@ -258,14 +305,39 @@ impl Client {
         self.request(&Encoded::query(&query, self.shards())?).await
     }
 
-    /// A blocking query: returns when the result's index exceeds `index`, or after `wait`. Index 0 does not wait.
-    /// It takes no part in admission, where it would keep other requests waiting.
+    /// A position at `index` in the present cluster.
+    pub(crate) fn at(&self, index: Index) -> Seen {
+        let epoch = self.health().epoch();
+        Seen { index, epoch }
+    }
+
+    /// A blocking query: returns when the result's index exceeds that of `seen`, or after `wait`, and moves `seen` to the
+    /// result. It does not wait at index 0, or in another cluster.
     pub(crate) async fn wait(
         &self,
         body: QueryBody,
-        index: Index,
+        seen: &mut Seen,
         wait: Duration,
     ) -> Result<Reply> {
+        loop {
+            let epoch = self.health().epoch();
+            let index = if epoch == seen.epoch {
+                seen.index
+            } else {
+                Index(0)
+            };
+            select! {
+                biased;
+                () = self.health().moved_from(epoch) => {}
+                reply = self.wait_at(body.clone(), index, wait) => {
+                    return reply.inspect(|reply| *seen = Seen { index: reply.index, epoch });
+                }
+            }
+        }
+    }
+
+    /// It takes no part in admission, where it would keep other requests waiting.
+    async fn wait_at(&self, body: QueryBody, index: Index, wait: Duration) -> Result<Reply> {
         let ms = wait.as_millis().min(limits::WAIT_MS_MAX.into()) as u32;
         let query = Query {
             wait: Wait { index, ms },
@@ -280,6 +352,14 @@ impl Client {
         connection
             .request(&request, self.token()?, now, deadline)
             .await
+    }
+
+    /// The token of this clone's requests.
+    pub(crate) fn effective_token(&self) -> &Token {
+        match self.token.is_none() {
+            true => &self.settings().options.token,
+            false => &self.token,
+        }
     }
 
     fn token(&self) -> Result<&Token> {

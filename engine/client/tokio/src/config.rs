@@ -3,35 +3,46 @@
 use std::{
     env, fs,
     net::{IpAddr, SocketAddr},
+    path::Path,
     time::Duration,
 };
 
 use curia_client_core::ClientTls;
+use curia_tls::{
+    Connector,
+    pem::{self, Certificate, Identity},
+};
 use curia_wire::{Token, secret};
 use tokio::net::lookup_host;
 
-use crate::{Error, Result, named_agent::NamedAgent};
+use crate::{
+    Error, Result,
+    agent::{Address, Agent},
+};
 
+/// The agent of an environment that names none.
+const DEFAULT_AGENT: &str = "127.0.0.1:8500";
 /// The port of a server that is named without one.
-pub(crate) const SERVER_PORT: u16 = 8300;
+const SERVER_PORT: u16 = 8300;
 
 /// Where and how a client connects.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
     /// Servers, as `host` or `host:port`. One that answers is enough. Names are resolved again when no server answers.
+    /// It is empty for a client that goes through an [agent](Self::agent).
     pub servers: Vec<String>,
     /// The ACL token.
     pub token: Token,
-    /// TLS for every connection.
+    /// TLS for the servers' port, and for an agent with an `https` address.
     pub tls: Option<ClientTls>,
     /// The time limit of connecting and of each request, up to a day. Keep it above the 7 s for which servers wait
-    /// for a leader.
+    /// for a leader. The times after which a silent server is left follow from it.
     pub timeout: Duration,
     /// The local address of the connections.
     pub bind: Option<IpAddr>,
-    /// The agent whose host was taken for the server.
-    pub(crate) agent: Option<NamedAgent>,
+    /// Used while `servers` is empty.
+    pub(crate) agent: Option<Agent>,
 }
 
 impl Config {
@@ -47,45 +58,121 @@ impl Config {
         }
     }
 
-    /// The settings of the environment.
-    ///
-    /// | variable | sets |
-    /// |---|---|
-    /// | `CURIA_SERVERS` | the servers, separated by commas; otherwise the host of `CONSUL_HTTP_ADDR`, or 127.0.0.1 |
-    /// | `CONSUL_HTTP_TOKEN_FILE`, or `CONSUL_HTTP_TOKEN` | the token |
-    /// | `CONSUL_CACERT`, or `CONSUL_CAPATH` | TLS |
-    /// | `CONSUL_CLIENT_CERT`, `CONSUL_CLIENT_KEY` | the client's certificate |
-    /// | `CONSUL_TLS_SERVER_NAME` | the name in the servers' certificates; otherwise `server.dc1.consul` |
-    ///
-    /// Port 8300 of the host of `CONSUL_HTTP_ADDR` may be another cluster's. [`Client::connect`](crate::Client::connect)
-    /// therefore asks that agent for its servers, and fails if they are others. If it cannot ask, as with HTTPS, it fails
-    /// unless the address has a default port.
+    /// The agent at this HTTP address, in any form of `CONSUL_HTTP_ADDR`, without a token and with a timeout of 10 s.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if a file cannot be used, if the token is a placeholder such as `null`, or if the variables ask for TLS and name no CA.
+    /// [`Error::Invalid`] if the address has none of these forms.
+    pub fn agent(address: &str) -> Result<Self> {
+        Ok(Self::of_agent(Agent::parse(address, false)?))
+    }
+
+    fn of_agent(agent: Agent) -> Self {
+        Self {
+            agent: Some(agent),
+            ..Self::new([""; 0])
+        }
+    }
+
+    /// The settings of the environment, which are those of the command `consul`.
+    ///
+    /// | variable | sets |
+    /// |---|---|
+    /// | `CONSUL_HTTP_ADDR`, `CONSUL_HTTP_SSL`, `CONSUL_HTTP_AUTH` | the agent; otherwise `127.0.0.1:8500` |
+    /// | `CURIA_SERVERS` | servers, separated by commas, which are used in place of an agent |
+    /// | `CONSUL_HTTP_TOKEN_FILE`, or `CONSUL_HTTP_TOKEN` | the token |
+    /// | `CONSUL_CACERT`, or `CONSUL_CAPATH` | the CAs, and TLS for the servers' port; otherwise the system's CAs |
+    /// | `CONSUL_CLIENT_CERT`, `CONSUL_CLIENT_KEY` | the client's certificate |
+    /// | `CONSUL_TLS_SERVER_NAME` | the name in the certificate; otherwise the agent's host, or `server.dc1.consul` |
+    /// | `CONSUL_HTTP_SSL_VERIFY` | whether the agent's certificate is verified |
+    ///
+    /// If the agent or its server is of release 0.4, the client connects to the servers that the agent names.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if a value or a file cannot be used, if the token is a placeholder such as `null`, or if the
+    /// variables name servers, ask for TLS and name no CA.
     pub fn from_env() -> Result<Self> {
         // A variable that is not UTF-8 must not count as unset.
         Self::from_variables(|name| Some(env::var_os(name)?.to_string_lossy().into_owned()))
     }
 
-    fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+    #[doc(hidden)]
+    pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let mut config = match (variable("CURIA_SERVERS"), variable("CONSUL_HTTP_ADDR")) {
-            (Some(servers), _) => Self::new(servers.split(',').map(str::trim)),
-            (None, Some(address)) => {
-                let agent = NamedAgent::parse(&address, has_ssl(variable))?;
-                Self {
-                    agent: Some(agent.clone()),
-                    ..Self::new([agent.host])
+        let mut config = match variable("CURIA_SERVERS") {
+            Some(servers) => Self::new(servers.split(',').map(str::trim)),
+            None => {
+                let address = variable("CONSUL_HTTP_ADDR").unwrap_or_else(|| DEFAULT_AGENT.into());
+                let wants_https = boolean(variable, "CONSUL_HTTP_SSL")?.unwrap_or(false);
+                let agent = Agent::parse(&address, wants_https)?;
+                match &agent.address {
+                    // Release 0.4 has taken this for the server port.
+                    Address::Tcp { host, port } if *port == SERVER_PORT => Self::new([host]),
+                    _ => Self::of_agent(agent),
                 }
             }
-            (None, None) => Self::new(["127.0.0.1"]),
         };
         config.token = token(variable)?;
-        config.tls = tls(variable)?;
+        config.tls = match &mut config.agent {
+            Some(agent) => configure_agent(agent, variable)?,
+            None => tls(variable)?,
+        };
         Ok(config)
     }
+
+    /// The agent that the client goes through, if any.
+    pub(crate) fn take_agent(&mut self) -> Result<Option<Agent>> {
+        let Some(mut agent) = self.agent.take().filter(|_| self.servers.is_empty()) else {
+            return Ok(None);
+        };
+        if agent.is_https && self.tls.is_none() {
+            // The token must not reach a server in clear text either.
+            let connector = Connector::new(system_authorities(), None);
+            self.tls = Some(ClientTls::of_connector(connector, agent.host())?);
+        }
+        if agent.is_https && agent.tls.is_none() {
+            agent.tls.clone_from(&self.tls);
+        }
+        Ok(Some(agent))
+    }
+}
+
+/// Applies the variables about an agent. Returns the TLS for its servers, in case it lacks the native protocol.
+fn configure_agent(
+    agent: &mut Agent,
+    variable: impl Fn(&str) -> Option<String> + Copy,
+) -> Result<Option<ClientTls>> {
+    if let Some(user) = variable("CONSUL_HTTP_AUTH") {
+        agent.basic_auth = Token::from(&*user);
+    }
+    let ca = variable("CONSUL_CACERT").or_else(|| variable("CONSUL_CAPATH"));
+    if agent.is_https {
+        let invalid = |error: pem::FileError| Error::Invalid(error.to_string());
+        let identity =
+            identity(variable)?.map(|(cert, key)| Identity::load(cert.as_ref(), key.as_ref()));
+        let identity = identity.transpose().map_err(invalid)?;
+        let authorities = || match ca.as_deref().map(Path::new) {
+            Some(folder) if folder.is_dir() => pem::authorities_in(folder),
+            Some(file) => pem::authorities(file),
+            None => Ok(system_authorities()),
+        };
+        let connector = match boolean(variable, "CONSUL_HTTP_SSL_VERIFY")? {
+            Some(false) => Connector::unverified(identity),
+            _ => Connector::new(authorities().map_err(invalid)?, identity),
+        };
+        let name = variable("CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| agent.host().into());
+        agent.tls = Some(ClientTls::of_connector(connector, &name)?);
+    }
+    match ca {
+        Some(_) => tls(variable),
+        None => Ok(None),
+    }
+}
+
+/// Without any, every certificate is refused with that cause.
+fn system_authorities() -> Vec<Certificate> {
+    rustls_native_certs::load_native_certs().certs
 }
 
 fn token(variable: impl Fn(&str) -> Option<String>) -> Result<Token> {
@@ -105,31 +192,50 @@ fn token(variable: impl Fn(&str) -> Option<String>) -> Result<Token> {
     token.map(Token::from)
 }
 
-fn has_ssl(variable: impl Fn(&str) -> Option<String>) -> bool {
-    variable("CONSUL_HTTP_SSL").is_some_and(|it| it.starts_with(['1', 't', 'T']))
+/// A variable with one of Go's booleans.
+fn boolean(variable: impl Fn(&str) -> Option<String>, name: &str) -> Result<Option<bool>> {
+    match variable(name).as_deref() {
+        None => Ok(None),
+        Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(Some(true)),
+        Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(Some(false)),
+        Some(other) => Err(Error::Invalid(format!(
+            "{name}={other}: must be true or false"
+        ))),
+    }
 }
 
-fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClientTls>> {
-    let invalid = |why: &str| Err(Error::Invalid(why.into()));
-    let identity = (
+/// The files of the client's certificate and key.
+fn identity(variable: impl Fn(&str) -> Option<String>) -> Result<Option<(String, String)>> {
+    match (
         variable("CONSUL_CLIENT_CERT"),
         variable("CONSUL_CLIENT_KEY"),
-    );
+    ) {
+        (None, None) => Ok(None),
+        (Some(cert), Some(key)) => Ok(Some((cert, key))),
+        _ => Err(Error::Invalid(
+            "set both CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY, or neither".into(),
+        )),
+    }
+}
+
+/// The TLS for the servers' port.
+fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClientTls>> {
+    let identity = identity(&variable)?;
     let Some(ca) = variable("CONSUL_CACERT").or_else(|| variable("CONSUL_CAPATH")) else {
         // The token must not travel in clear text where the environment expects TLS.
-        let is_wanted = identity != (None, None)
+        let is_wanted = identity.is_some()
             || variable("CONSUL_HTTP_ADDR").is_some_and(|it| it.starts_with("https://"))
-            || has_ssl(&variable);
+            || variable("CONSUL_HTTP_SSL").is_some_and(|it| it.starts_with(['1', 't', 'T']));
+        let why = "the environment asks for TLS and names no CA: set CONSUL_CACERT";
         return match is_wanted {
-            true => invalid("the environment asks for TLS and names no CA: set CONSUL_CACERT"),
+            true => Err(Error::Invalid(why.into())),
             false => Ok(None),
         };
     };
     let name = variable("CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| "server.dc1.consul".into());
     Ok(Some(match identity {
-        (None, None) => ClientTls::new(ca, &name)?,
-        (Some(cert), Some(key)) => ClientTls::with_certificate(ca, &name, cert, key)?,
-        _ => return invalid("set both CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY, or neither"),
+        None => ClientTls::new(ca, &name)?,
+        Some((cert, key)) => ClientTls::with_certificate(ca, &name, cert, key)?,
     }))
 }
 
@@ -175,20 +281,32 @@ mod tests {
     }
 
     #[test]
-    fn servers_come_from_their_variable_or_from_the_agents_host() {
-        let servers = |variables: &[_]| config(variables).unwrap().servers;
-        assert_eq!(servers(&[("CURIA_SERVERS", "")]), ["127.0.0.1"]);
+    fn the_agent_is_used_unless_servers_are_named() {
+        let way = |mut config: Config| match config.take_agent().unwrap() {
+            Some(agent) => agent.to_string(),
+            None => config.servers.join(" "),
+        };
+        let of = |variables: &[_]| config(variables).unwrap();
+        assert_eq!(
+            way(of(&[("CURIA_SERVERS", "")])),
+            "the agent at 127.0.0.1:8500"
+        );
+        assert_eq!(
+            way(of(&[("CONSUL_HTTP_ADDR", "a:18500")])),
+            "the agent at a:18500"
+        );
+        assert_eq!(way(of(&[("CONSUL_HTTP_ADDR", "a:8300")])), "a");
         let both = [("CURIA_SERVERS", "a:1, b"), ("CONSUL_HTTP_ADDR", "c")];
-        assert_eq!(servers(&both), ["a:1", "b"]);
-        for (address, host) in [
-            ("a", "a"),
-            ("a:8500", "a"),
-            ("http://a:8500/consul", "a"),
-            ("[::1]:8500", "::1"),
-            ("[::1]", "::1"),
-        ] {
-            assert_eq!(servers(&[("CONSUL_HTTP_ADDR", address)]), [host]);
-        }
+        assert_eq!(way(of(&both)), "a:1 b");
+        let mut replaced = of(&[]);
+        replaced.servers = vec!["127.0.0.1".into()];
+        assert_eq!(way(replaced), "127.0.0.1");
+    }
+
+    #[test]
+    fn https_to_the_agent_rules_out_clear_text_to_its_servers() {
+        let mut config = config(&[("CONSUL_HTTP_SSL", "true")]).unwrap();
+        assert!(config.take_agent().unwrap().unwrap().tls.is_some() && config.tls.is_some());
     }
 
     #[test]
@@ -206,10 +324,9 @@ mod tests {
     #[test]
     fn variables_that_cannot_be_followed_are_refused() {
         for (name, value, remedy) in [
-            ("CONSUL_HTTP_ADDR", "https://a", "set CONSUL_CACERT"),
-            ("CONSUL_HTTP_SSL", "true", "set CONSUL_CACERT"),
-            ("CONSUL_CLIENT_CERT", "a.pem", "set CONSUL_CACERT"),
-            ("CONSUL_HTTP_ADDR", "unix://a", "set CURIA_SERVERS"),
+            ("CONSUL_HTTP_ADDR", "https://a:8300", "set CONSUL_CACERT"),
+            ("CONSUL_HTTP_SSL", "yes", "must be true or false"),
+            ("CONSUL_HTTP_ADDR", "ftp://a", "give HOST:PORT"),
             ("CONSUL_HTTP_TOKEN_FILE", "missing", "No such file"),
             ("CONSUL_CACERT", "missing", "No such file"),
             ("CONSUL_CACERT", "-----BEGIN A-----", "<hidden>: this is"),
@@ -229,19 +346,5 @@ mod tests {
         assert!(matches!(resolve(&[]).await, Err(Error::Invalid(_))));
         let url = ["http://a".to_owned()];
         assert!(matches!(resolve(&url).await, Err(Error::Invalid(_))));
-    }
-
-    #[tokio::test]
-    async fn the_server_port_is_not_guessed_from_another_http_port() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let silent = listener.local_addr().unwrap().to_string();
-        let mut config = config(&[("CONSUL_HTTP_ADDR", &silent)]).unwrap();
-        config.timeout = Duration::from_millis(100);
-        let error = crate::Client::connect(config.clone()).await.unwrap_err();
-        assert!(error.to_string().contains("set CURIA_SERVERS"), "{error}");
-        // The program's own choice of servers is not checked.
-        config.servers = vec![silent];
-        let error = crate::Client::connect(config).await.unwrap_err();
-        assert!(matches!(error, Error::Unavailable(_)), "{error}");
     }
 }

@@ -10,27 +10,30 @@ use std::{
 
 use curia_client_core::{
     ClientError, ClientOptions, ClientTls,
-    requests::Request,
+    error::Lost,
+    requests::{self, Encoded, Request},
     route::Route,
     session::{Outcome, Session},
 };
-use curia_wire::{Hello, Reply, RequestId, Token};
+use curia_wire::{ClusterStatus, Hello, Reply, RequestId, Token};
 use tokio::sync::oneshot;
 
-use crate::{Error, Result};
+use crate::{Error, Result, agent::Agent, health::Health};
 
 /// What all connections of a client have in common.
 pub(crate) struct Settings {
     pub(crate) servers: Vec<String>,
     pub(crate) options: ClientOptions,
     pub(crate) tls: Option<ClientTls>,
+    pub(crate) agent: Option<Agent>,
+    pub(crate) health: Health,
 }
 
 /// A connection to the leader, across reconnects.
 pub(crate) struct Connection {
     pub(crate) settings: Arc<Settings>,
-    /// How long a server may be silent before another is tried.
-    pub(crate) silence_max: Duration,
+    /// Whether its state is the client's. That holds for the first connection.
+    pub(crate) reports: bool,
     state: Mutex<State>,
 }
 
@@ -45,8 +48,10 @@ pub(crate) struct State {
     pub(crate) last: String,
     /// Whether a request was made since this was cleared.
     pub(crate) is_used: bool,
-    /// Whether bytes were received since this was cleared.
-    pub(crate) is_heard: bool,
+    /// How often bytes were received.
+    pub(crate) receives: u64,
+    /// How long a server may be silent before another is tried.
+    pub(crate) silence_max: Duration,
     is_closed: bool,
 }
 
@@ -64,12 +69,13 @@ impl Connection {
             route,
             last: "the server has not answered".into(),
             is_used: false,
-            is_heard: false,
+            receives: 0,
+            silence_max,
             is_closed: false,
         };
         Self {
             settings,
-            silence_max,
+            reports: false,
             state: Mutex::new(state),
         }
     }
@@ -78,7 +84,32 @@ impl Connection {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends all requests, present and future, with [`Error::Closed`].
+    /// Between two status queries, and the first time limit of a connection attempt.
+    pub(crate) fn period(&self) -> Duration {
+        (self.settings.options.request_timeout / 10).min(self.state().silence_max / 2)
+    }
+
+    /// Records why the connection has no server.
+    pub(crate) fn note_failure(&self, why: String) {
+        log::debug!("{why}");
+        self.state().last.clone_from(&why);
+        if self.reports {
+            self.settings.health.suspend(why);
+        }
+    }
+
+    /// Ends the requests that were sent on a socket that is given up.
+    pub(crate) fn disconnect(&self, lost: &Lost) {
+        for (caller, outcome) in self.state().session.disconnected(lost) {
+            let _ = caller.send(outcome);
+        }
+    }
+
+    fn closed(&self) -> Error {
+        (self.settings.health.cause_of_end()).unwrap_or(Error::Closed)
+    }
+
+    /// Ends all requests, present and future, with the cause of the client's end.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         state.is_closed = true;
@@ -88,23 +119,42 @@ impl Connection {
     }
 
     /// Sends a request made at `now`, again if it had no effect, until `deadline`.
-    pub(crate) async fn request(
+    pub(crate) fn request(
+        &self,
+        request: &impl Request,
+        token: &Token,
+        now: Instant,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Reply>> {
+        self.send(request, token, now, deadline, true)
+    }
+
+    /// Asks for the server's status, which does not count as a use of the connection.
+    pub(crate) async fn probe(&self) -> Result<ClusterStatus> {
+        let (query, now) = (Encoded::query(&requests::status(), 1)?, Instant::now());
+        let deadline = now + 2 * self.settings.options.request_timeout;
+        let reply = (self.send(&query, &Token::none(), now, deadline, false)).await?;
+        Ok(requests::cluster(reply)?)
+    }
+
+    async fn send(
         &self,
         request: &impl Request,
         token: &Token,
         mut now: Instant,
         deadline: Instant,
+        is_use: bool,
     ) -> Result<Reply> {
         loop {
             let (sender, receiver) = oneshot::channel();
-            let mut pending = self.queue(request, token, sender, now, deadline)?;
+            let mut pending = self.queue(request, token, sender, now, deadline, is_use)?;
             let outcome = receiver.await;
             pending.id = None;
             match outcome {
                 Ok(Outcome::Reply(reply)) => return Ok(reply),
                 Ok(Outcome::Failed(error)) => return Err(error.into()),
                 Ok(Outcome::Again) => now = Instant::now(),
-                Err(_) => return Err(Error::Closed),
+                Err(_) => return Err(self.closed()),
             }
         }
     }
@@ -116,17 +166,18 @@ impl Connection {
         caller: oneshot::Sender<Outcome>,
         now: Instant,
         deadline: Instant,
+        is_use: bool,
     ) -> Result<Pending<'_>> {
         let mut state = self.state();
         if state.is_closed {
-            return Err(Error::Closed);
+            return Err(self.closed());
         }
         if now >= deadline {
             let (after, last) = (self.settings.options.request_timeout, state.last.clone());
             return Err(ClientError::Timeout { after, last }.into());
         }
         let id = Some(state.session.make(request, token, caller, now, deadline));
-        state.is_used = true;
+        state.is_used |= is_use;
         wake_driver(state);
         Ok(Pending {
             connection: self,

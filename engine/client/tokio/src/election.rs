@@ -17,10 +17,15 @@ pub struct Leader {
 }
 
 impl Client {
-    /// The leader of the election `key`, at once and after each change; `None` while there is none. The stream waits
-    /// through outages, and may skip a leader that has been replaced already.
+    /// The leader of the election `key`, at once and after each change; `None` while there is none, and while the
+    /// connection is [lost](crate::ConnectionState::Lost). The stream waits through outages, and may skip a leader that
+    /// has been replaced already.
     pub fn observe(&self, key: impl AsRef<[u8]>) -> Updates<Option<Leader>> {
-        self.follow(requests::get(key.as_ref(), self.mode).body, leader)
+        self.follow(
+            requests::get(key.as_ref(), self.mode).body,
+            leader,
+            Some(None),
+        )
     }
 }
 

@@ -25,7 +25,7 @@ pub enum Error {
     /// The key holds other data or a semaphore, which locking it would overwrite.
     #[error("key {0:?} exists and is not a lock: delete it, or lock another key")]
     NotALock(String),
-    /// The request or the configuration cannot be used.
+    /// The request or the configuration cannot be used, or another cluster has replaced the servers.
     #[error("{0}")]
     Invalid(String),
     /// The runtime that the client was connected on has shut down. A write may have been applied.
@@ -34,6 +34,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether ACLs or the agent's `http_config` have refused the request.
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self, Self::Refused(failure) if failure.kind == FailureKind::Forbidden)
+    }
+
     /// Whether the cause may pass by itself.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::OutcomeUnknown(_) | Self::Unavailable(_))

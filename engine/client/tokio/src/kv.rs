@@ -25,7 +25,14 @@ impl Client {
         let reply = self
             .query(requests::list(prefix.as_ref(), self.mode).body)
             .await?;
-        Ok(requests::rows(reply)?.value)
+        let rows = requests::rows(reply)?;
+        if rows.filtered && rows.value.is_empty() {
+            let prefix = String::from_utf8_lossy(prefix.as_ref());
+            log::warn!(
+                "the listing of {prefix:?} is empty because ACLs hide its keys; the token needs key:read on them"
+            );
+        }
+        Ok(rows.value)
     }
 
     /// As [`Self::list`], in pages of at most `rows` rows. Each page is read at a moment of its own.

@@ -23,6 +23,11 @@ pub enum Lost {
     /// The lock's key could not be read for one TTL, so its holder is unknown.
     #[error("the key could not be read for one TTL")]
     KeyUnreadable,
+    /// As `NotRenewed` or `KeyUnreadable`, because the requests were refused. The log has the refusal.
+    #[error(
+        "the requests that keep it were refused for one TTL: the token was revoked, or has lost a permission"
+    )]
+    Denied,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +48,11 @@ impl Lease {
     /// Has no effect on a lease that is lost.
     pub(crate) fn extend(&self, until: Instant) {
         self.change(|term| term.until = term.until.max(until));
+    }
+
+    /// Changes why the lease is lost if it is not extended.
+    pub(crate) fn blame(&self, why: Lost) {
+        self.change(|term| term.why = why);
     }
 
     pub(crate) fn end(&self, why: Lost) {

@@ -5,7 +5,7 @@
 //! # async fn example() -> curia_client::Result<()> {
 //! use curia_client::{Client, Config};
 //!
-//! let client = Client::connect(Config::new(["curia.example.com"])).await?;
+//! let client = Client::connect(Config::from_env()?).await?;
 //! let lock = client.lock("jobs/nightly/.lock").await?;
 //! tokio::select! {
 //!     () = write_report(lock.fencing_token()) => {}
@@ -22,27 +22,37 @@
 //! |---|---|
 //! | read and write keys | [`Client::get`], [`Client::put`], [`Client::cas`], [`Client::pages`], [`Client::txn`] |
 //! | follow changes | [`Client::watch`], [`Client::watch_prefix`] |
-//! | elect a leader | [`Client::campaign`], [`Client::observe`], [`Lock::resign`] |
+//! | take a lock | [`Client::lock`], [`Client::try_lock`], [`Client::with_ordered_waiters`] |
+//! | elect a leader | [`Client::campaign`], [`Client::observe`], [`Lock::set_value`], [`Lock::resign`] |
 //! | tie keys to a process | [`Client::session`] |
 //! | find a service | [`Client::instances`], [`Client::watch_instances`] |
+//! | be found | [`Client::register`] |
+//! | know of outages | [`Client::states`], and the lines of the crate `log` |
 //!
-//! The client speaks the native protocol to the servers' port 8300. It follows the leader, and sends concurrent
-//! requests together. It never sends a caller's write twice: one that has left ends with its reply or with
+//! The client speaks the native protocol, through an agent's HTTP address or to the servers' port 8300. It sends
+//! concurrent requests together. It never sends a caller's write twice: one that has left ends with its reply or with
 //! [`Error::OutcomeUnknown`]. Every future may be dropped at any time; a dropped write may still be applied.
 
+mod agent;
 mod client;
 mod config;
 mod connection;
 mod driver;
 mod election;
 mod error;
+mod health;
+mod http;
 mod kv;
 mod lease;
 mod lock;
-mod named_agent;
+mod queue;
+mod registration;
+mod search;
 mod services;
 mod session;
+mod socket;
 mod stream;
+mod supervisor;
 mod txn;
 mod watch;
 
@@ -52,8 +62,10 @@ pub use curia_client_core::{ClientTls, Written};
 pub use curia_wire::{Failure, FailureKind, Index, KvRow, ReadMode, Token, TxnError};
 pub use election::Leader;
 pub use error::{Error, Result};
+pub use health::ConnectionState;
 pub use lease::Lost;
 pub use lock::Lock;
+pub use registration::{Registration, Service};
 pub use services::Instance;
 pub use session::{Session, SessionOptions};
 pub use stream::Updates;

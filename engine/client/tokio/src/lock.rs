@@ -7,10 +7,12 @@
 //! ```
 //!
 //! Each attempt has a session of its own, since a session that holds a key may acquire it again. A cancellation
-//! interrupts only reads and pauses: a release must not overtake the acquisition that it undoes.
+//! interrupts only reads and pauses: a release must not overtake the acquisition that it undoes. An ordered waiter
+//! first waits for its turn in the [queue](crate::queue), and leaves that after the release.
 
 use std::{
     pin::pin,
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -21,8 +23,10 @@ use tokio::{select, time::timeout};
 
 use crate::{
     Client, Error, Lost, Result, Txn,
+    client::Seen,
     error::misfit,
     lease::Lease,
+    queue::Queue,
     session::{Live, Ready, Stop, Task},
     stream::{Backoff, WAIT},
 };
@@ -45,11 +49,29 @@ struct Held {
     row: KvRow,
     /// Until when the key is known to have this holder.
     lease: Lease,
+    value: Value,
+}
+
+/// The holder's value, which a release writes again.
+#[derive(Clone, Debug)]
+struct Value(Arc<Mutex<Bytes>>);
+
+impl Value {
+    fn get(&self) -> Bytes {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn set(&self, value: &[u8]) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Bytes::copy_from_slice(value);
+    }
 }
 
 impl Client {
     /// Waits until this process holds the lock `key`, also through outages. To give up, drop the future, for example by
-    /// `tokio::time::timeout`. Waiters are served in no particular order.
+    /// `tokio::time::timeout`. Waiters have no order, unless they are [ordered](Self::with_ordered_waiters).
     ///
     /// `curia lock PREFIX` and `consul lock PREFIX` hold the key `PREFIX/.lock`.
     ///
@@ -64,13 +86,30 @@ impl Client {
     /// Waits until this process leads the election `key`. That is a [lock](Self::lock) whose `value`, such as this
     /// process's address, others can [observe](Self::observe).
     pub async fn campaign(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Lock> {
-        let contender = Contender {
-            client: self.for_sessions(),
-            key: Bytes::copy_from_slice(key.as_ref()),
-            value: Bytes::copy_from_slice(value.as_ref()),
+        let contender = Contender::new(self, key.as_ref(), value.as_ref(), true);
+        Ok(contender
+            .start()
+            .await?
+            .expect("a contender that waits gets the lock"))
+    }
+
+    /// Takes the lock `key` if that needs no waiting. `None` if it is held or in its lock-delay, or if this clone
+    /// [orders waiters](Self::with_ordered_waiters) and there are some.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::lock`], and those of an outage. After any error, an acquisition is undone in the background.
+    pub async fn try_lock(&self, key: impl AsRef<[u8]>) -> Result<Option<Lock>> {
+        let mut contender = Contender::new(self, key.as_ref(), &[], false);
+        // Reads cost no session.
+        let is_taken = match (contender.wait_until_free("").await?, contender.queue.take()) {
+            (Some(_), Some(queue)) => queue.has_waiters().await?,
+            (free, _) => free.is_none(),
         };
-        let (held, task) = Task::start(self, |ready, stop| contender.run(ready, stop)).await?;
-        Ok(Lock { held, task })
+        match is_taken {
+            true => Ok(None),
+            false => contender.start().await,
+        }
     }
 }
 
@@ -94,6 +133,22 @@ impl Lock {
     /// The id of the session that holds the lock.
     pub fn session_id(&self) -> &str {
         &self.held.session.id
+    }
+
+    /// Changes the value that others [observe](Client::observe). The fencing token stays.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Aborted`] if the key has another holder, or none.
+    pub async fn set_value(&self, value: impl AsRef<[u8]>) -> Result<()> {
+        let (Held { session, row, .. }, value) = (&self.held, value.as_ref());
+        let txn = Txn::new().check_lock(self);
+        (session
+            .client
+            .txn(txn.lock(&row.key, value, LOCK_FLAGS, &session.id)))
+        .await?;
+        self.held.value.set(value);
+        Ok(())
     }
 
     /// Releases the lock without a lock-delay, destroys its session, and waits for both. After an error the session
@@ -125,7 +180,19 @@ impl Held {
 struct Contender {
     client: Client,
     key: Bytes,
-    value: Bytes,
+    value: Value,
+    /// Whether it waits for the lock, and through outages.
+    waits: bool,
+    queue: Option<Queue>,
+}
+
+/// How the contention of one session has ended.
+enum Contention {
+    Won(Box<Held>),
+    /// Only for a contender that does not wait.
+    Taken,
+    /// The caller or the session is gone, or the place in the queue.
+    Interrupted,
 }
 
 /// The result of one acquisition.
@@ -133,46 +200,79 @@ enum Attempt {
     Acquired(KvRow),
     /// The key has changed since it was read.
     Raced,
-    /// A lock-delay is running, or the outcome is unknown.
-    Later,
+    /// A lock-delay is running.
+    Delayed,
     SessionEnded,
 }
 
+/// What the backoff of a waiter logs.
+const WAITING: &str = "the wait for a lock";
+
 impl Contender {
-    async fn run(self, ready: Ready<Held>, mut stop: Stop) -> Result<()> {
+    fn new(client: &Client, key: &[u8], value: &[u8], waits: bool) -> Self {
+        let client = client.for_sessions();
+        Self {
+            queue: client.orders_waiters.then(|| Queue::of(&client, key)),
+            client,
+            key: Bytes::copy_from_slice(key),
+            value: Value(Arc::new(Bytes::copy_from_slice(value).into())),
+            waits,
+        }
+    }
+
+    async fn start(self) -> Result<Option<Lock>> {
+        let client = self.client.clone();
+        let (held, task) = Task::start(&client, |ready, stop| self.run(ready, stop)).await?;
+        Ok(held.map(|held| Lock { held, task }))
+    }
+
+    async fn run(self, ready: Ready<Option<Held>>, mut stop: Stop) -> Result<()> {
         let mut backoff = Backoff::default();
         loop {
-            match Live::create(&self.client).await {
-                Ok(session) => {
-                    let (mut renewing, mut has_tried) = (pin!(session.renew()), false);
-                    let acquired = select! {
-                        biased;
-                        // It ends when the session is lost.
-                        () = &mut renewing => Ok(None),
-                        acquired = self.acquire(&session, &mut stop, &mut has_tried) => acquired,
-                    };
-                    if let Ok(Some(held)) = acquired {
-                        ready.send(held.clone());
-                        select! {
-                            () = stop.wait() => {}
-                            () = renewing => {}
-                            _ = held.lease.within(self.monitor(&held)) => {}
-                        }
-                        if let Some(why) = stop.unless(held.lost()).await {
-                            held.lease.end(why);
-                            session.lease.end(why);
-                        }
-                        // A release starts no lock-delay, so it must wait until the holder has stopped its work.
-                        stop.wait().await;
-                        return self.clean_up(&session, true).await;
-                    }
-                    let _ = self.clean_up(&session, has_tried).await;
-                    if let Err(error) = acquired {
-                        return ready.fail(error);
+            let session = match Live::create(&self.client).await {
+                Ok(session) => session,
+                Err(error) if self.waits && error.is_transient() => {
+                    match stop.unless(backoff.after(WAITING, &error)).await {
+                        Some(()) => continue,
+                        None => return Ok(()),
                     }
                 }
-                Err(error) if error.is_transient() => {}
                 Err(error) => return ready.fail(error),
+            };
+            let (mut renewing, mut has_tried) = (pin!(session.renew()), false);
+            let contention = select! {
+                biased;
+                // It ends when the session is lost.
+                () = &mut renewing => Ok(Contention::Interrupted),
+                contention = self.acquire(&session, &mut stop, &mut has_tried) => contention,
+            };
+            match contention {
+                Ok(Contention::Won(held)) => {
+                    ready.send(Some(Held::clone(&held)));
+                    self.hold(&held, renewing, &mut stop).await;
+                    return self.clean_up(&session, true).await;
+                }
+                Ok(Contention::Interrupted) if self.waits => {
+                    _ = self.clean_up(&session, has_tried).await
+                }
+                Ok(Contention::Interrupted) => {
+                    let why = "the session has ended before the lock was acquired; try again";
+                    let _ = ready.fail(Error::Unavailable(why.into()));
+                    return self.clean_up(&session, has_tried).await;
+                }
+                Ok(Contention::Taken) => {
+                    ready.send(None);
+                    return self.clean_up(&session, has_tried).await;
+                }
+                // An outage would delay the error by the timeout.
+                Err(error) if error.is_transient() => {
+                    let _ = ready.fail(error);
+                    return self.clean_up(&session, has_tried).await;
+                }
+                Err(error) => {
+                    let _ = self.clean_up(&session, has_tried).await;
+                    return ready.fail(error);
+                }
             }
             if stop.unless(backoff.pause()).await.is_none() {
                 return Ok(());
@@ -180,55 +280,92 @@ impl Contender {
         }
     }
 
-    /// Acquires the key; `None` if the caller or the session is gone. Sets `has_tried` before the first write.
+    /// Keeps the lock until it is lost, and returns when its guard is gone.
+    async fn hold(&self, held: &Held, renewing: impl Future<Output = ()>, stop: &mut Stop) {
+        select! {
+            () = stop.wait() => {}
+            () = renewing => {}
+            _ = held.lease.within(self.monitor(held)) => {}
+        }
+        if let Some(why) = stop.unless(held.lost()).await {
+            log::warn!(
+                "the lock {:?} is lost: {why}",
+                String::from_utf8_lossy(&self.key)
+            );
+            held.lease.end(why);
+            held.session.lease.end(why);
+        }
+        // A release starts no lock-delay, so it must wait until the holder has stopped its work.
+        stop.wait().await;
+    }
+
+    /// Acquires the key. Sets `has_tried` before the first write to it.
     async fn acquire(
         &self,
         session: &Live,
         stop: &mut Stop,
         has_tried: &mut bool,
-    ) -> Result<Option<Held>> {
+    ) -> Result<Contention> {
+        if let Some(queue) = &self.queue
+            && !(queue.join(session).await?
+                && (stop.unless(queue.wait_for_turn(session)).await).unwrap_or(Ok(false))?)
+        {
+            return Ok(Contention::Interrupted);
+        }
         let mut backoff = Backoff::default();
         loop {
-            let Some(index) = stop.unless(self.wait_until_free(session)).await else {
-                return Ok(None);
+            let Some(free) = stop.unless(self.wait_until_free(&session.id)).await else {
+                return Ok(Contention::Interrupted);
             };
-            let (index, sent) = (index?, Instant::now());
+            let (Some(index), sent) = (free?, Instant::now()) else {
+                return Ok(Contention::Taken);
+            };
             *has_tried = true;
-            match self.attempt(session, index).await? {
+            match self.attempt(session, index).await {
                 // Another shard may not know yet that the session has ended.
-                Attempt::Acquired(row) if session.lease.is_valid() => {
-                    let lease = Lease::new(sent + self.ttl(), Lost::KeyUnreadable);
+                Ok(Attempt::Acquired(row)) if session.lease.is_valid() => {
                     // After a slow answer, the holder acquires again.
                     if sent.elapsed() < self.ttl() / 2 {
-                        let session = session.clone();
-                        return Ok(Some(Held {
-                            session,
+                        return Ok(Contention::Won(Box::new(Held {
+                            session: session.clone(),
                             row,
-                            lease,
-                        }));
+                            lease: Lease::new(sent + self.ttl(), Lost::KeyUnreadable),
+                            value: self.value.clone(),
+                        })));
                     }
                 }
-                Attempt::Acquired(_) | Attempt::SessionEnded => return Ok(None),
-                Attempt::Raced => {}
-                Attempt::Later => drop(stop.unless(backoff.pause()).await),
+                Ok(Attempt::Acquired(_) | Attempt::SessionEnded) => {
+                    return Ok(Contention::Interrupted);
+                }
+                Ok(Attempt::Raced) => {}
+                Ok(Attempt::Delayed) if self.waits => drop(stop.unless(backoff.pause()).await),
+                Ok(Attempt::Delayed) => return Ok(Contention::Taken),
+                Err(error) if self.waits && error.is_transient() => {
+                    stop.unless(backoff.after(WAITING, &error)).await;
+                }
+                Err(error) => return Err(error),
             }
         }
     }
 
-    /// Waits until no other session holds the key, and returns its modify index, or 0.
-    async fn wait_until_free(&self, session: &Live) -> Result<Index> {
-        let (mut seen, mut backoff) = (Index(0), Backoff::default());
+    /// Waits until no session other than `own` holds the key, and returns its modify index, or 0. `None` if one does,
+    /// and this contender does not wait.
+    async fn wait_until_free(&self, own: &str) -> Result<Option<Index>> {
+        let (mut seen, mut backoff) = (Seen::default(), Backoff::default());
         loop {
-            match self.read(seen, WAIT).await {
-                Ok((None, _)) => return Ok(Index(0)),
-                Ok((Some(row), _)) if row.flags != LOCK_FLAGS => {
+            match self.read(&mut seen, WAIT).await {
+                Ok(None) => return Ok(Some(Index(0))),
+                Ok(Some(row)) if row.flags != LOCK_FLAGS => {
                     return Err(Error::NotALock(String::from_utf8_lossy(&self.key).into()));
                 }
-                Ok((Some(row), _)) if row.session.is_empty() || row.session == session.id => {
-                    return Ok(row.modify_index);
+                Ok(Some(row)) if row.session.is_empty() || row.session == own => {
+                    return Ok(Some(row.modify_index));
                 }
-                Ok((Some(_), index)) => seen = index,
-                Err(error) if error.is_transient() => backoff.pause().await,
+                Ok(Some(_)) if self.waits => backoff = Backoff::default(),
+                Ok(Some(_)) => return Ok(None),
+                Err(error) if self.waits && error.is_transient() => {
+                    backoff.after(WAITING, &error).await
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -238,54 +375,52 @@ impl Contender {
     /// returns the fencing token in the same step.
     async fn attempt(&self, session: &Live, index: Index) -> Result<Attempt> {
         let txn = Txn::new().check(&self.key, index);
-        let txn = txn.lock(&self.key, &self.value, LOCK_FLAGS, &session.id);
+        let txn = txn.lock(&self.key, &self.value.get(), LOCK_FLAGS, &session.id);
         match self.client.txn(txn).await {
             Ok(mut rows) => rows.pop().map(Attempt::Acquired).ok_or_else(misfit),
             Err(Error::Aborted(errors)) => refused(&errors).ok_or(Error::Aborted(errors)),
-            Err(error) if error.is_transient() => Ok(Attempt::Later),
             Err(error) => Err(error),
         }
     }
 
     /// Extends the key's lease while the key names the session. Renewals alone would miss a deletion or a restore.
     async fn monitor(&self, held: &Held) {
-        let (mut seen, mut backoff) = (held.row.modify_index, Backoff::default());
+        let (mut seen, mut backoff) = (self.client.at(held.row.modify_index), Backoff::default());
         let wait = WAIT.min(self.ttl() / 6);
         loop {
-            let sent = Instant::now();
-            let waited = if seen == Index(0) {
-                Duration::ZERO
-            } else {
-                wait
-            };
+            let (sent, before) = (Instant::now(), seen);
             // A reconnect starts the wait again, so a read that does not wait follows a late one.
-            let read = timeout(self.ttl() / 3, self.read(seen, wait)).await;
-            match read.ok().and_then(Result::ok) {
-                Some((Some(row), index))
+            let read = timeout(self.ttl() / 3, self.read(&mut seen, wait)).await;
+            match read.unwrap_or_else(|_| Err(Error::Unavailable("no answer in time".into()))) {
+                Ok(Some(row))
                     if row.session == held.row.session
                         && row.create_index == held.row.create_index =>
                 {
                     // An unchanged key was read at the end of the wait. An answer may have been under way for long.
-                    let read = if index == seen { sent + waited } else { sent };
+                    let read = if seen == before { sent + wait } else { sent };
                     held.lease.extend(read.min(Instant::now()) + self.ttl());
-                    (seen, backoff) = (index, Backoff::default());
+                    held.lease.blame(Lost::KeyUnreadable);
+                    backoff = Backoff::default();
                 }
-                Some(_) => return held.lease.end(Lost::KeyChanged),
-                None => {
-                    seen = Index(0);
-                    backoff.pause().await;
+                Ok(_) => return held.lease.end(Lost::KeyChanged),
+                Err(error) => {
+                    if error.is_denial() {
+                        held.lease.blame(Lost::Denied);
+                    }
+                    seen = Seen::default();
+                    backoff.after("the read of a lock's key", &error).await;
                 }
             }
         }
     }
 
-    /// Releases the key if the session may hold it, and then destroys the session. The other order would start a
-    /// lock-delay.
+    /// Releases the key if the session may hold it, leaves the queue, and then destroys the session. The other
+    /// order would start a lock-delay.
     async fn clean_up(&self, session: &Live, may_hold: bool) -> Result<()> {
         let release = KvCommand {
             verb: KvVerb::Unlock,
             key: &self.key,
-            value: &self.value,
+            value: &self.value.get(),
             flags: LOCK_FLAGS,
             index: 0,
             session: session.id.as_bytes(),
@@ -297,20 +432,20 @@ impl Contender {
                 .map(drop),
             false => Ok(()),
         };
-        match released {
-            Err(error) if error.is_transient() => Err(error),
-            released => released.and(session.destroy().await),
+        if released.as_ref().is_err_and(Error::is_transient) {
+            return released;
         }
+        let left = match &self.queue {
+            Some(queue) => queue.leave(session).await,
+            None => Ok(()),
+        };
+        released.and(left).and(session.destroy().await)
     }
 
-    async fn read(&self, seen: Index, wait: Duration) -> Result<(Option<KvRow>, Index)> {
+    async fn read(&self, seen: &mut Seen, wait: Duration) -> Result<Option<KvRow>> {
         let key = self.key.clone();
-        let reply = self
-            .client
-            .wait(QueryBody::KvGet { key }, seen, wait)
-            .await?;
-        let read = requests::row(reply)?;
-        Ok((read.value, read.index))
+        let reply = (self.client.wait(QueryBody::KvGet { key }, seen, wait)).await?;
+        Ok(requests::row(reply)?.value)
     }
 
     fn ttl(&self) -> Duration {
@@ -325,7 +460,7 @@ fn refused(errors: &[TxnError]) -> Option<Attempt> {
     match of_lock.map(|error| &*error.what) {
         None => Some(Attempt::Raced),
         Some(what) if what.ends_with(texts::LOCK_HELD) => Some(Attempt::Raced),
-        Some(what) if what.ends_with(texts::LOCK_DELAYED) => Some(Attempt::Later),
+        Some(what) if what.ends_with(texts::LOCK_DELAYED) => Some(Attempt::Delayed),
         Some(what) if what.starts_with(texts::INVALID_SESSION) => Some(Attempt::SessionEnded),
         Some(_) => None,
     }

@@ -34,7 +34,7 @@ impl Client {
 
     /// As [`Self::instances`], at once and after each change. The stream waits through outages.
     pub fn watch_instances(&self, service: &str) -> Updates<Vec<Instance>> {
-        self.follow(passing(service), parse)
+        self.follow(passing(service), parse, None)
     }
 }
 

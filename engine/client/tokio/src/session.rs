@@ -6,7 +6,9 @@
 use std::time::{Duration, Instant};
 
 use curia_client_core::requests::{self, Encoded};
-use curia_wire::{Command, QueryBody, RecordCommand, RecordKind, ShardId, Uuid, texts};
+use curia_wire::{
+    Command, FailureKind, QueryBody, RecordCommand, RecordKind, ShardId, Uuid, texts,
+};
 use serde_json::{Value, json};
 use tokio::{
     select,
@@ -23,7 +25,8 @@ pub struct SessionOptions {
     /// A name for people.
     pub name: String,
     /// The node that the session belongs to, on which the token needs `session:write`. The session ends if that node
-    /// is removed from the catalog, but not if it fails. By default it is the connected server.
+    /// is removed from the catalog, but not if it fails. By default it is the agent's node, or the connected server's.
+    /// From feature level 7, such a default session outlives the removal of a server.
     pub node: Option<String>,
     /// The session is renewed after a third of this, counts as lost after all of it, and expires after twice as long.
     /// 15 s by default, and at least the servers' `session_ttl_min`.
@@ -175,10 +178,14 @@ impl Live {
             return Err(Error::Invalid(why));
         }
         let give_up = Instant::now() + client.settings().options.request_timeout;
-        let mut backoff = Backoff::default();
+        // A renewal that a silent server has swallowed must leave time for another.
+        client.limit_silence(options.ttl / 3);
+        let (mut backoff, mut may_outlive) = (Backoff::default(), true);
         loop {
-            let (id, node) = (random_id()?, node(client).await?);
+            let (id, (node, is_server)) = (random_id()?, node(client).await?);
+            let outlives = is_server && may_outlive;
             let session = json!({
+                "NodeChecks": Vec::from_iter(outlives.then_some(texts::OUTLIVES_NODE)),
                 "ID": id,
                 "Name": options.name,
                 "Node": node,
@@ -216,6 +223,12 @@ impl Live {
                     }
                     backoff.pause().await;
                 }
+                // Below feature level 7 that check is missing.
+                Err(Error::Refused(failure))
+                    if outlives && failure.kind == FailureKind::Refused =>
+                {
+                    may_outlive = false;
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -233,14 +246,24 @@ impl Live {
                 match command(&self.client, "renew", json!({"ID": self.id})).await {
                     Ok(true) => {
                         self.lease.extend(sent + ttl);
+                        self.lease.blame(Lost::NotRenewed);
                         (due, backoff) = (sent + ttl / 3, Backoff::default());
                     }
                     Ok(false) => return self.lease.end(Lost::SessionEnded),
-                    Err(_) => backoff.pause().await,
+                    Err(error) => {
+                        if error.is_denial() {
+                            self.lease.blame(Lost::Denied);
+                        }
+                        backoff.after("the renewal of a session", &error).await;
+                    }
                 }
             }
         };
-        self.lease.within(renewing).await;
+        select! {
+            _ = self.lease.within(renewing) => {}
+            _ = self.client.health().ended() => self.lease.end(Lost::SessionEnded),
+        }
+        log::warn!("session {} is lost: {}", self.id, self.lease.lost().await);
     }
 
     pub(crate) async fn destroy(&self) -> Result<()> {
@@ -270,14 +293,19 @@ impl Live {
     }
 }
 
-async fn node(client: &Client) -> Result<String> {
+/// The node of a new session, and whether it is that of a server which the program has not named.
+async fn node(client: &Client) -> Result<(String, bool)> {
     if let Some(node) = &client.sessions.node {
-        return Ok(node.clone());
+        return Ok((node.clone(), false));
     }
-    if client.server_name().is_empty() {
-        client.query(QueryBody::Status).await?;
+    if client.node().0.is_empty() {
+        // Any reply follows the Hello, also that of an agent which blocks the status.
+        let status = client.query(QueryBody::Status).await;
+        if client.node().0.is_empty() {
+            status?;
+        }
     }
-    Ok(client.server_name())
+    Ok(client.node())
 }
 
 /// Sends a command about a session, and returns whether the session existed.

@@ -10,16 +10,18 @@ use std::{
     time::Duration,
 };
 
-use curia_wire::{Index, QueryBody, Reply};
+use curia_wire::{QueryBody, Reply};
 use futures_lite::{Stream, StreamExt, stream};
-use tokio::time::sleep;
+use tokio::{select, time::sleep};
 
-use crate::{Client, Result};
+use crate::{Client, Error, Result, client::Seen};
 
 /// How long a blocking query waits for a change.
 pub(crate) const WAIT: Duration = Duration::from_secs(30);
-const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Before a query is repeated whose result was the same.
+const UNCHANGED_PAUSE: Duration = Duration::from_millis(25);
 
 /// A [`Stream`] of results, which ends after an error.
 #[must_use = "a stream does nothing until it is polled"]
@@ -36,7 +38,9 @@ impl<T: Send + 'static> Updates<T> {
                 match source.as_mut()?.read(&mut items).await {
                     Ok(true) => backoff = Backoff::default(),
                     Ok(false) => source = None,
-                    Err(error) if S::RETRIES && error.is_transient() => backoff.pause().await,
+                    Err(error) if S::RETRIES && error.is_transient() => {
+                        backoff.after("a watch", &error).await
+                    }
                     Err(error) => return Some((Err(error), (None, items))),
                 }
             }
@@ -86,6 +90,14 @@ pub(crate) trait Source: Send + 'static {
 pub(crate) struct Backoff(Duration);
 
 impl Backoff {
+    /// Pauses before `what` is tried again. The first of consecutive errors is logged.
+    pub(crate) async fn after(&mut self, what: &str, error: &Error) {
+        if self.0.is_zero() {
+            log::warn!("{what} has failed, and is tried again: {error}");
+        }
+        self.pause().await;
+    }
+
     pub(crate) async fn pause(&mut self) {
         self.0 = (2 * self.0).clamp(PAUSE_MIN, PAUSE_MAX);
         sleep(self.0 * (75 + getrandom::u32().unwrap_or(0) % 26) / 100).await;
@@ -93,17 +105,20 @@ impl Backoff {
 }
 
 impl Client {
-    /// The result of a query, and each later one that differs.
+    /// The result of a query, and each later one that differs. `unknown` takes its place when the connection is lost.
     pub(crate) fn follow<T: Clone + PartialEq + Send + 'static>(
         &self,
         body: QueryBody,
         parse: fn(Reply) -> Result<T>,
+        unknown: Option<T>,
     ) -> Updates<T> {
         Updates::new(Follower {
             client: self.clone(),
             body,
             parse,
-            index: Index(0),
+            unknown,
+            seen: Seen::default(),
+            losses: 0,
             last: None,
         })
     }
@@ -113,7 +128,10 @@ struct Follower<T> {
     client: Client,
     body: QueryBody,
     parse: fn(Reply) -> Result<T>,
-    index: Index,
+    unknown: Option<T>,
+    seen: Seen,
+    /// The losses of the connection before the last result.
+    losses: u64,
     last: Option<T>,
 }
 
@@ -121,15 +139,24 @@ impl<T: Clone + PartialEq + Send + 'static> Source for Follower<T> {
     type Item = T;
 
     async fn read(&mut self, items: &mut VecDeque<T>) -> Result<bool> {
-        let reply = self
-            .client
-            .wait(self.body.clone(), self.index, WAIT)
-            .await?;
-        self.index = reply.index;
+        let (client, may_be_unknown) = (
+            &self.client,
+            self.unknown.is_some() && self.last != self.unknown,
+        );
+        let reply = select! {
+            biased;
+            reply = client.wait(self.body.clone(), &mut self.seen, WAIT) => reply?,
+            () = client.health().lost_after(self.losses), if may_be_unknown => {
+                (self.last, self.seen) = (self.unknown.clone(), Seen::default());
+                items.extend(self.unknown.clone());
+                return Ok(true);
+            }
+        };
+        self.losses = client.health().losses();
         let result = (self.parse)(reply)?;
         if self.last.as_ref() == Some(&result) {
             // The index of a missing key rises with every other write, and the query then returns at once.
-            sleep(PAUSE_MIN).await;
+            sleep(UNCHANGED_PAUSE).await;
         } else {
             self.last = Some(result.clone());
             items.push_back(result);

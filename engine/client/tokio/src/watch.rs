@@ -14,6 +14,7 @@ use curia_wire::{
 
 use crate::{
     Client, Result, Txn, Updates,
+    client::Seen,
     error::misfit,
     stream::{Source, WAIT},
 };
@@ -66,7 +67,7 @@ impl Client {
                 requests::list
             };
             let state = |reply: Reply| Ok(Event::State(requests::rows(reply)?.value));
-            return client.follow(query(prefix, client.mode).body, state);
+            return client.follow(query(prefix, client.mode).body, state, None);
         }
         Updates::new(Watch {
             client,
@@ -74,6 +75,7 @@ impl Client {
             is_key,
             cursor: None,
             origin: 0,
+            epoch: 0,
             has_key: false,
         })
     }
@@ -87,6 +89,8 @@ struct Watch {
     cursor: Option<Cursor>,
     /// The origin of the last state. Changes of another origin do not continue it.
     origin: u64,
+    /// The same for its cluster.
+    epoch: u64,
     /// Whether the watched key exists at the cursor.
     has_key: bool,
 }
@@ -144,6 +148,7 @@ impl Source for Watch {
     async fn read(&mut self, events: &mut VecDeque<Event>) -> Result<bool> {
         let Some(cursor) = self.cursor else {
             // Rows do not name their origin, so it is read before and after them.
+            self.epoch = self.client.health().epoch();
             self.origin = self.origin().await?;
             let (rows, index) = self.state().await?;
             if self.origin().await? != self.origin {
@@ -154,10 +159,15 @@ impl Source for Watch {
             return Ok(true);
         };
         let query = self.query(WatchFrom::Cursor(cursor));
-        let reply = self.client.wait(query, Index(1), WAIT).await?;
+        let mut seen = Seen {
+            index: Index(1),
+            epoch: self.epoch,
+        };
+        let reply = self.client.wait(query, &mut seen, WAIT).await?;
         let changes = changes(reply.body)?;
+        let is_continued = changes.origin == self.origin && seen.epoch == self.epoch;
         // A leader is behind the cursor only if an outage recovery has cut the log.
-        if changes.gone || changes.origin != self.origin || reply.index < cursor.index {
+        if changes.gone || !is_continued || reply.index < cursor.index {
             self.cursor = None;
             return Ok(true);
         }

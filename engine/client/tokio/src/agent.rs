@@ -1,0 +1,236 @@
+//! An agent's HTTP address, as Consul's clients read it, and the requests that the client makes there.
+
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use curia_client_core::{ClientTls, error::Lost};
+use curia_wire::{Hello, Token, secret, texts};
+use percent_encoding::percent_decode_str;
+use tokio::net::lookup_host;
+
+use crate::{
+    Error, Result,
+    config::split_port,
+    http::{Response, exchange},
+    socket::Socket,
+};
+
+/// Consul's ports for HTTP and HTTPS.
+const DEFAULT_PORTS: [u16; 2] = [8500, 8501];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Address {
+    Tcp { host: String, port: u16 },
+    Unix(PathBuf),
+}
+
+/// An agent's HTTP address.
+#[derive(Clone, Debug)]
+pub(crate) struct Agent {
+    pub(crate) address: Address,
+    /// What a proxy has put before the API's paths.
+    prefix: String,
+    pub(crate) is_https: bool,
+    /// Set before the first request if it [is HTTPS](Self::is_https).
+    pub(crate) tls: Option<ClientTls>,
+    /// `USER:PASSWORD` for a proxy; none if empty.
+    pub(crate) basic_auth: Token,
+    /// The position among the host's addresses of the one that is tried first.
+    first: Arc<AtomicUsize>,
+}
+
+impl fmt::Display for Agent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.address {
+            Address::Tcp { .. } => write!(f, "the agent at {}", self.authority()),
+            Address::Unix(path) => write!(f, "the agent at {}", path.display()),
+        }
+    }
+}
+
+impl Agent {
+    pub(crate) fn parse(text: &str, wants_https: bool) -> Result<Self> {
+        let invalid = |why: &str| {
+            Error::Invalid(format!(
+                "the agent's address (CONSUL_HTTP_ADDR) {:?} {why}: give HOST:PORT, http://HOST:PORT, \
+                 https://HOST:PORT or unix://PATH",
+                secret::hide_userinfo(text)
+            ))
+        };
+        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+        let is_https = wants_https || scheme == "https";
+        let (authority, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (user, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (address, prefix, user) = match (scheme, split_port(authority)) {
+            ("unix", _) if wants_https => return Err(invalid("cannot take CONSUL_HTTP_SSL")),
+            ("unix", _) if !rest.is_empty() => (Address::Unix(rest.into()), "", ""),
+            ("http" | "https" | "tcp", (host, port))
+                if !host.is_empty()
+                    && !rest.contains(|it: char| it <= ' ' || "?#".contains(it)) =>
+            {
+                let port = port.map_or(Ok(if is_https { 443 } else { 80 }), str::parse);
+                let port = port.map_err(|_| invalid("has no valid port"))?;
+                let host = host.to_owned();
+                (Address::Tcp { host, port }, prefix, user)
+            }
+            _ => return Err(invalid("cannot be used")),
+        };
+        Ok(Self {
+            address,
+            prefix: prefix.trim_end_matches('/').to_owned(),
+            is_https,
+            tls: None,
+            basic_auth: Token::from(&*percent_decode_str(user).decode_utf8_lossy()),
+            first: Arc::default(),
+        })
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        match &self.address {
+            Address::Tcp { host, .. } => host,
+            Address::Unix(_) => "localhost",
+        }
+    }
+
+    fn authority(&self) -> String {
+        match &self.address {
+            Address::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
+            Address::Tcp { host, port } => format!("{host}:{port}"),
+            Address::Unix(_) => self.host().to_owned(),
+        }
+    }
+
+    /// Lets the next connection begin at another of the host's addresses.
+    pub(crate) fn try_next_address(&self) {
+        self.first.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) async fn connect(&self, bind: Option<IpAddr>) -> Result<Socket, Lost> {
+        let (host, port) = match &self.address {
+            Address::Tcp { host, port } => (&**host, *port),
+            Address::Unix(path) => return Socket::unix(path).await,
+        };
+        let mut addresses = Vec::from_iter(lookup_host((host, port)).await?);
+        let first = self.first.load(Ordering::Relaxed) % addresses.len().max(1);
+        addresses.rotate_left(first);
+        let mut lost = Lost::Refused("its name has no address".into());
+        for address in addresses {
+            match Socket::tcp(address, bind, self.tls.as_ref()).await {
+                Ok(socket) => return Ok(socket),
+                Err(why) => lost = why,
+            }
+        }
+        Err(lost)
+    }
+
+    /// Makes the last request of a connection.
+    pub(crate) async fn call(
+        &self,
+        socket: &mut Socket,
+        (method, path): (&str, &str),
+        token: &Token,
+        body: &str,
+    ) -> Result<Response, Lost> {
+        let mut request = self.head(method, path);
+        if token.expose().contains(char::is_control) {
+            return Err(Lost::Refused("the token has a control character".into()));
+        } else if !token.is_none() {
+            request += &format!("X-Consul-Token: {}\r\n", token.expose());
+        }
+        request += &format!(
+            "Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        exchange(socket, request.as_bytes()).await
+    }
+
+    /// Asks for the native protocol, which follows a response with status 101.
+    pub(crate) async fn upgrade(&self, socket: &mut Socket) -> Result<Response, Lost> {
+        let (head, protocol) = (self.head("GET", texts::NATIVE_PATH), texts::NATIVE_UPGRADE);
+        let request = format!("{head}Connection: Upgrade\r\nUpgrade: {protocol}\r\n\r\n");
+        exchange(socket, request.as_bytes()).await
+    }
+
+    fn head(&self, method: &str, path: &str) -> String {
+        let (prefix, host, user) = (&self.prefix, self.authority(), self.basic_auth.expose());
+        let mut head = format!(
+            "{method} {prefix}{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: curia-client\r\n"
+        );
+        if !user.is_empty() {
+            let colon = if user.contains(':') { "" } else { ":" };
+            let encoded = STANDARD.encode(format!("{user}{colon}"));
+            head += &format!("Authorization: Basic {encoded}\r\n");
+        }
+        head
+    }
+
+    /// The servers that the agent names. Its loopback addresses are not this machine's, unless it runs here.
+    pub(crate) async fn servers(&self, bind: Option<IpAddr>) -> Result<Vec<SocketAddr>, Lost> {
+        let (mut socket, none) = (self.connect(bind).await?, Token::none());
+        let response = (self.call(&mut socket, ("GET", "/v1/status/peers"), &none, "")).await?;
+        let mut servers: Vec<SocketAddr> = serde_json::from_str(&response.body).unwrap_or_default();
+        servers.retain(|server| socket.is_local || !server.ip().is_loopback());
+        if servers.is_empty() {
+            return Err(Lost::Refused(format!(
+                "it lacks the native protocol, and names no server that can be reached ({} {}): upgrade it and its \
+                 servers, or set CURIA_SERVERS",
+                response.status, response.body
+            )));
+        }
+        Ok(servers)
+    }
+
+    /// Whether the server that has answered at a named `address` can be the agent's. An agent in a container names its
+    /// own loopback address, where this machine may have another cluster. Its published port then is not the default.
+    pub(crate) fn may_own(&self, address: SocketAddr, server: &Hello) -> bool {
+        match &self.address {
+            Address::Tcp { port, .. } if address.ip().is_loopback() => {
+                DEFAULT_PORTS.contains(port)
+                    || split_port(&server.http_address).1 == Some(&port.to_string())
+            }
+            _ => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_read_as_consul_reads_them() {
+        for (text, target, host, is_https) in [
+            ("a:8500", "/p", "a:8500", false),
+            ("tcp://a", "/p", "a:80", false),
+            ("https://[::1]", "/p", "[::1]:443", true),
+            ("http://a:1/consul/", "/consul/p", "a:1", false),
+            ("unix:///run/a@b.sock", "/p", "localhost", false),
+        ] {
+            let agent = Agent::parse(text, false).unwrap();
+            let expected =
+                format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: curia-client\r\n");
+            assert_eq!(
+                (agent.head("GET", "/p"), agent.is_https),
+                (expected, is_https)
+            );
+        }
+        let head = Agent::parse("http://a:b%3Ac@h", false)
+            .unwrap()
+            .head("GET", "/");
+        assert!(
+            head.ends_with("Authorization: Basic YTpiOmM=\r\n"),
+            "{head}"
+        );
+        for wrong in ["ftp://a", "unix://", "http://", "a:b", "a b", "a/\r\n"] {
+            assert!(Agent::parse(wrong, false).is_err(), "{wrong}");
+        }
+    }
+}
