@@ -72,7 +72,9 @@ fn consuls_variables_lead_to_a_client_agent_by_tcp_tls_and_a_unix_socket() {
             assert_eq!(next(&mut events).await, Event::State(Vec::new()));
             // The listing has several pieces, and exceeds the window of the link's stream.
             for key in 0..6 {
-                let written = client.put(format!("{prefix}{key}"), [key; 400_000]).await;
+                let written = client
+                    .put(format!("{prefix}{key}"), vec![key; 400_000])
+                    .await;
                 assert!(written.unwrap().ok);
                 assert!(matches!(next(&mut events).await, Event::Put(row) if row.value[0] == key));
             }

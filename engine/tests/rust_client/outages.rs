@@ -165,6 +165,7 @@ fn a_rebuilt_cluster_is_followed_through_an_agent_and_is_an_error_otherwise() {
         group[0].kill();
         group[0].wipe();
         group[0].start();
+        group.wait_for_leader();
         group[0].put_through_elections("/v1/kv/app/k", b"new");
         let error = soon(ending.next()).await.unwrap().unwrap_err();
         assert!(

@@ -201,7 +201,11 @@ fn http_config_request_limits_and_the_audit_log_apply_at_both_agents() {
         });
         assert_eq!(failure(raw, &read("k"), ""), None);
     }
-    assert!(agent.metric("curia.http.requests_refused") > 0.0);
+    wait_for("the client agent's own rate limit", || {
+        let refused = failure(&mut carried, &set("limited"), "");
+        let count = agent.metric("curia.http.requests_refused");
+        check(count > 0.0, || format!("{refused:?}"))
+    });
     for agent in [&group[0], &agent] {
         assert_eq!(end_of(agent, "Set", "kv/k")["response"]["status"], "200");
     }

@@ -181,7 +181,12 @@ impl World {
         }
         self.wrong_methods(row);
         // What is asked of this very server is answered whatever datacenter is named.
-        let own = ["/v1/agent/", "/v1/event/list", "/v1/catalog/datacenters"];
+        let own = [
+            "/v1/agent/",
+            "/v1/event/list",
+            "/v1/catalog/datacenters",
+            "/v1/native",
+        ];
         let is_own = own.iter().any(|own| row.route.1.starts_with(own));
         let all: [(&str, u16, &str, bool); 5] = [
             ("dc=elsewhere", 500, "No path to datacenter", !is_own),
