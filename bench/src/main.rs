@@ -59,6 +59,8 @@ enum Mode {
     Clients(bench::measure::commands::clients::Options),
     /// Measure: curia-client's puts against the glommio client's, and its lock against Consul's.
     RustClient(bench::measure::commands::rust_client::Options),
+    /// Measure: curia-client through a client agent: puts against HTTP, ordered waiters, and a paused leader.
+    Application(bench::measure::commands::rust_client::application::Options),
     /// Measure: startup and shutdown time.
     Starts(bench::measure::commands::starts::Options),
     /// Draw the stored reports as SVG plots.
@@ -115,6 +117,9 @@ fn main() -> ExitCode {
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
         Mode::Clients(options) => bench::measure::commands::clients::run(options),
         Mode::RustClient(options) => bench::measure::commands::rust_client::run(options),
+        Mode::Application(options) => {
+            bench::measure::commands::rust_client::application::run(options)
+        }
         Mode::Starts(options) => bench::measure::commands::starts::run(options),
         Mode::Plot(options) => bench::measure::commands::plot::run(options),
         Mode::Images(options) => bench::verify::commands::images::run(options),

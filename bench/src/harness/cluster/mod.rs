@@ -320,6 +320,11 @@ impl Cluster {
         self.agents[position].kill();
     }
 
+    /// Sends a signal to a server; no effect if it does not run.
+    pub fn signal(&self, position: usize, signal: i32) {
+        self.agents[position].signal(signal);
+    }
+
     /// Sends SIGTERM to a server, and waits until it has exited.
     pub fn terminate(&mut self, position: usize) -> Result<()> {
         self.check_alive()?;

@@ -90,7 +90,8 @@ pub struct Options {
     #[arg(long)]
     production: bool,
     /// Adds lock holders and watchers of curia-client, and checks their fencing tokens and their changes.
-    #[arg(long, conflicts_with = "production")]
+    /// With --production they go through client agents, and their policy changes.
+    #[arg(long)]
     rust_client: bool,
     /// After the faults, gives each server a real limit of so many MiB, and fills it with each kind of data.
     #[arg(long, value_parser = value_parser!(u64).range(128..), conflicts_with_all = ["production", "shards", "previous"])]
@@ -403,9 +404,10 @@ impl Run {
                 || rounds == 0
             {
                 rounds += 1;
-                let start = |_| Workload::start(&servers, self.shards, rounds, self.seed);
+                let fleet = production.as_ref().map(|it| &it.fleet);
+                let start = |_| Workload::start(&servers, fleet, self.shards, rounds, self.seed);
                 let workload = checked.map(start).transpose()?;
-                self.round(
+                let stage = self.round(
                     rounds,
                     &mut servers,
                     &mut schedule,
@@ -413,9 +415,16 @@ impl Run {
                     &mut counts,
                     home,
                 )?;
+                let keep = |error| final_checks::keep(&error, None, self.shards, home);
+                // Before the restores, which take counters and fencing tokens back.
                 if let (Some(workload), Some(checked)) = (workload, &mut checked) {
-                    let judged = workload.finish(checked);
-                    judged.map_err(|error| final_checks::keep(&error, None, self.shards, home))?;
+                    workload.finish(checked).map_err(keep)?;
+                }
+                if let Some(production) = &mut production {
+                    (production.end_round(&mut servers, &mut schedule)).map_err(keep)?;
+                }
+                for prefix in &stage.prefixes {
+                    forget(&servers, prefix);
                 }
                 progress.line(format!(
                     "{} servers, round {rounds}: {} kills, {} operations checked, {:.0} s",
@@ -469,7 +478,7 @@ impl Run {
         production: &mut Option<Production>,
         counts: &mut Counts,
         home: &Path,
-    ) -> Result<()> {
+    ) -> Result<Arc<Stage>> {
         let tls = production.as_ref().map(|it| it.fleet.tls.clone());
         let stage = Stage::new(number, self.shards, servers.endpoints(), tls);
         if let Some(production) = production {
@@ -500,14 +509,7 @@ impl Run {
             verdict
         });
         judged.map_err(|error| final_checks::keep(&error, Some(&history), self.shards, home))?;
-        if let Some(production) = production {
-            let judged = production.end_round(servers, schedule);
-            judged.map_err(|error| final_checks::keep(&error, None, self.shards, home))?;
-        }
-        for prefix in &stage.prefixes {
-            forget(servers, prefix);
-        }
-        Ok(())
+        Ok(stage)
     }
 
     fn cycles(

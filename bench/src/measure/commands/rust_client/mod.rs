@@ -2,6 +2,7 @@
 //!
 //! Both sides of a comparison run in alternating slices, on clusters of three servers.
 
+pub mod application;
 mod locks;
 mod puts;
 
@@ -94,8 +95,8 @@ pub fn run(options: &Options) -> Result<()> {
     let in_flight = options.in_flight;
     let [puts_glommio, puts_tokio, puts_tokio_threads] = alternate([
         &|| puts::through_glommio(server, in_flight, slice),
-        &|| single.block_on(puts::through_tokio(server, in_flight, slice)),
-        &|| threads.block_on(puts::through_tokio(server, in_flight, slice)),
+        &|| single.block_on(puts::through_tokio(Config::new([server]), in_flight, slice)),
+        &|| threads.block_on(puts::through_tokio(Config::new([server]), in_flight, slice)),
     ])?;
 
     let mut theirs = Cluster::start(consul, SERVERS, [a, b, c ^ 1], site.data_dir(), keep)?;

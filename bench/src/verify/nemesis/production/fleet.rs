@@ -33,8 +33,16 @@ const AGENT_TOKEN: &str = "a1b2c3d4-0000-4000-8000-0000000000a2";
 const REPLICATION_TOKEN: &str = "a1b2c3d4-0000-4000-8000-0000000000a3";
 /// The policy of the applications.
 pub const APPLICATION_POLICY: &str = "application";
+/// The policy of the holders and watchers of `curia-client`, which changes during a run.
+pub const RUST_CLIENT_POLICY: &str = "rust-client";
+/// Its rules between those changes.
+pub const RUST_CLIENT_RULES: &str =
+    r#"key_prefix "" { policy = "write" } session_prefix "" { policy = "write" }"#;
+/// The token that has it.
+pub const RUST_CLIENT_TOKEN: &str = "a1b2c3d4-0000-4000-8000-0000000000a4";
 /// Each policy's name and rules, and the token that has it.
-const POLICIES: [(&str, &str, &str); 3] = [
+const POLICIES: [(&str, &str, &str); 4] = [
+    (RUST_CLIENT_POLICY, RUST_CLIENT_RULES, RUST_CLIENT_TOKEN),
     (
         APPLICATION_POLICY,
         r#"key_prefix "" { policy = "write" } session_prefix "" { policy = "write" }

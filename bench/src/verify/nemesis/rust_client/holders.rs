@@ -20,11 +20,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Stop, failed, is_expected};
-use crate::{
-    Error, Result,
-    verify::nemesis::{http::NODE, random::Dice},
-};
+use super::{Expected, Stop, failed};
+use crate::{Error, Result, verify::nemesis::random::Dice};
 
 const TTL: Duration = Duration::from_secs(1);
 /// Between two writes to the resource.
@@ -61,7 +58,11 @@ pub(super) struct Holder {
     pub(super) key: String,
     /// The address that only this holder connects from.
     pub(super) ip: Ipv4Addr,
-    pub(super) servers: Vec<Ipv4Addr>,
+    /// Whatever it may connect to.
+    pub(super) agents: Vec<Ipv4Addr>,
+    /// The node of its sessions; `None` for its agent's.
+    pub(super) node: Option<String>,
+    pub(super) expected: Expected,
     pub(super) resource: Resource,
     pub(super) dice: Dice,
 }
@@ -69,7 +70,7 @@ pub(super) struct Holder {
 impl Holder {
     pub(super) async fn run(mut self, stop: Stop) -> Result<Record> {
         let client = self.client.with_session_options(SessionOptions {
-            node: Some(NODE.into()),
+            node: self.node.clone(),
             ttl: TTL,
             lock_delay: Duration::ZERO,
             ..SessionOptions::default()
@@ -82,7 +83,7 @@ impl Holder {
             };
             match timeout(patience, client.lock(&self.key)).await {
                 Ok(Ok(lock)) => self.hold(lock, &mut record).await?,
-                Ok(Err(error)) if is_expected(&error) => {}
+                Ok(Err(error)) if self.expected.has(&error) => {}
                 Ok(Err(error)) => return Err(failed("lock", &error)),
                 Err(_) => record.cancelled += 1,
             }
@@ -97,10 +98,11 @@ impl Holder {
             token: lock.fencing_token(),
             period: began..began,
         };
-        if self.dice.once_in(12) {
+        // A short run must have a fenced holder too.
+        if self.dice.once_in(if record.fenced == 0 { 2 } else { 12 }) {
             let mut cuts = Cuts::default();
-            let cut = |server: &Ipv4Addr| cuts.cut(self.ip.into(), (*server).into());
-            block_in_place(|| self.servers.iter().try_for_each(cut))?;
+            let cut = |agent: &Ipv4Addr| cuts.cut(self.ip.into(), (*agent).into());
+            block_in_place(|| self.agents.iter().try_for_each(cut))?;
             self.work(&lock, &mut hold, None).await?;
             record.fenced += u64::from(self.is_fenced(hold.token).await);
             block_in_place(|| cuts.heal())?;
@@ -113,7 +115,7 @@ impl Holder {
         record.holds.push(hold);
         if self.dice.once_in(2)
             && let Err(error) = lock.unlock().await
-            && !is_expected(&error)
+            && !self.expected.has(&error)
         {
             return Err(failed("unlock", &error));
         }

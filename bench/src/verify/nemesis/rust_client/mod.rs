@@ -4,16 +4,27 @@
 //! |---|---|
 //! | `holders` | tokens only rise, a resource accepts no former holder, and a cut-off holder is told in time |
 //! | `watchers` | no change is missed or repeated |
+//!
+//! In the production set-up they go through the client agents, and `policy` changes what their token may do.
 
 mod holders;
+mod policy;
 mod watchers;
 
 use std::{net::Ipv4Addr, time::Duration};
 
 use curia_client::{Client, Config};
+use curia_harness::HTTP_PORT;
 use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time::timeout};
 
-use super::{client::Stage, final_checks::EQUAL_MAX, random::Dice, servers::Servers};
+use super::{
+    client::Stage,
+    final_checks::EQUAL_MAX,
+    http::NODE,
+    production::fleet::{Fleet, RUST_CLIENT_TOKEN},
+    random::Dice,
+    servers::Servers,
+};
 use crate::{Context, Error, Result, harness::report::table::Table};
 
 /// What the servers need for the holders' short TTL.
@@ -39,6 +50,8 @@ pub struct Checked {
     pub changes: u64,
     /// Times that a watcher started again from a full state.
     pub restarts: u64,
+    /// Times that their policy was narrowed.
+    pub policy_changes: u64,
 }
 
 impl Checked {
@@ -62,6 +75,7 @@ pub fn table(rows: impl Iterator<Item = (usize, Checked)>) -> Table {
         "fenced holders",
         "changes",
         "restarts of watches",
+        "policy changes",
     ];
     let mut table = Table::new("curia-client: what the checkers read", &heads);
     for (servers, it) in rows {
@@ -72,6 +86,7 @@ pub fn table(rows: impl Iterator<Item = (usize, Checked)>) -> Table {
             it.fenced,
             it.changes,
             it.restarts,
+            it.policy_changes,
         ];
         table.row(cells.map(|cell| cell.to_string()).to_vec());
     }
@@ -81,21 +96,52 @@ pub fn table(rows: impl Iterator<Item = (usize, Checked)>) -> Table {
 /// Becomes true at the end of the round.
 type Stop = watch::Receiver<bool>;
 
+/// Ends the round when it is dropped.
+struct Stopper(watch::Sender<bool>);
+
+impl Drop for Stopper {
+    fn drop(&mut self) {
+        self.0.send_replace(true);
+    }
+}
+
 /// The tasks of one round.
 pub struct Workload {
+    /// Before the runtime, which waits for its blocking tasks when it is dropped.
+    stop: Stopper,
     runtime: Runtime,
-    stop: watch::Sender<bool>,
     locks: Vec<Vec<JoinHandle<Result<holders::Record>>>>,
     counters: Vec<JoinHandle<Result<(u64, u64)>>>,
+    policy: Option<JoinHandle<Result<u64>>>,
 }
 
 impl Workload {
-    /// Starts a lock and a counter in each shard. No fault may be in force.
-    pub fn start(servers: &Servers, shards: u16, round: u64, seed: u64) -> Result<Self> {
+    /// Starts a lock and a counter in each shard, beside the client agents of `fleet` if there is one. No fault may be
+    /// in force.
+    pub fn start(
+        servers: &Servers,
+        fleet: Option<&Fleet>,
+        shards: u16,
+        round: u64,
+        seed: u64,
+    ) -> Result<Self> {
         let runtime = Runtime::new().context(|| "start a tokio runtime".into())?;
         let addresses = servers.all_addresses();
-        let connect = |bind: Option<Ipv4Addr>| {
+        let members = fleet.iter().flat_map(|fleet| fleet.members());
+        let agents = members.filter(|(it, _)| it.is_client && !it.is_secondary);
+        let agents = Vec::from_iter(agents.map(|(it, _)| it.ip));
+        let expected = Expected {
+            denials: fleet.is_some(),
+        };
+        let connect = |bind: Option<Ipv4Addr>, number: usize| {
             let mut config = Config::new(&addresses);
+            if let Some(fleet) = fleet {
+                let agent = format!("{}:{HTTP_PORT}", agents[number % agents.len()]);
+                config = Config::agent(&agent).map_err(|error| failed("connect", &error))?;
+                config.token = RUST_CLIENT_TOKEN.into();
+                // Only an agent or a server of the previous release makes the client go to the server port.
+                config.tls = servers.previous.as_ref().map(|_| fleet.tls.clone());
+            }
             (config.timeout, config.bind) = (TIMEOUT, bind.map(Into::into));
             let connect = || runtime.block_on(Client::connect(config.clone()));
             curia_harness::poll(EQUAL_MAX, connect).map_err(|error| failed("connect", &error))
@@ -114,30 +160,44 @@ impl Workload {
                 let host = FIRST_HOST + at * HOLDERS_PER_LOCK + number;
                 let ip = Ipv4Addr::new(a, b, c, host);
                 let holder = holders::Holder {
-                    client: connect(Some(ip))?,
+                    // Ordered waiters and others must exclude each other.
+                    client: match connect(Some(ip), number.into())? {
+                        client if number == 0 => client,
+                        client => client.with_ordered_waiters(),
+                    },
+                    node: fleet.is_none().then(|| NODE.into()),
+                    expected,
                     key: format!("{prefix}lock"),
                     ip,
-                    servers: addresses.clone(),
+                    agents: [&addresses[..], &agents].concat(),
                     resource: resource.clone(),
                     dice: Dice::new(seed ^ round << 32, host.into()),
                 };
                 holders.push(runtime.spawn(holder.run(stopped.clone())));
             }
             locks.push(holders);
-            counters.push(runtime.spawn(watchers::run(connect(None)?, prefix, stopped.clone())));
+            let client = connect(None, usize::from(at) + round as usize)?;
+            counters.push(runtime.spawn(watchers::run(client, prefix, expected, stopped.clone())));
         }
+        let (endpoints, hidden) = (servers.endpoints(), format!("/{}hidden", prefixes[0]));
+        let change = move || policy::change(&endpoints, &hidden, Dice::new(seed, round), &stopped);
+        let policy = fleet.map(|_| runtime.spawn_blocking(change));
         Ok(Self {
             runtime,
-            stop,
+            stop: Stopper(stop),
             locks,
             counters,
+            policy,
         })
     }
 
     /// Stops the tasks, and runs the checkers. No fault may be in force.
     pub fn finish(self, checked: &mut Checked) -> Result<()> {
-        self.stop.send_replace(true);
+        drop(self.stop);
         self.runtime.block_on(async {
+            if let Some(policy) = self.policy {
+                checked.policy_changes += join(policy).await?;
+            }
             for holders in self.locks {
                 let mut holds = Vec::new();
                 for holder in holders {
@@ -175,12 +235,25 @@ fn failed(what: &str, error: &curia_client::Error) -> Error {
     Error::Violation(format!("curia-client could not {what}: {error}"))
 }
 
-/// Whether faults explain an error.
-fn is_expected(error: &curia_client::Error) -> bool {
-    use curia_client::{Error, FailureKind};
-    match error {
-        Error::OutcomeUnknown(_) | Error::Unavailable(_) => true,
-        Error::Refused(failure) => failure.kind == FailureKind::DiskFull,
-        _ => false,
+/// The errors that faults explain.
+#[derive(Clone, Copy)]
+struct Expected {
+    /// Whether the token's policy changes.
+    denials: bool,
+}
+
+impl Expected {
+    fn has(self, error: &curia_client::Error) -> bool {
+        use curia_client::{Error, FailureKind};
+        let is_denial =
+            |text: &str| self.denials && text.starts_with(wire::texts::PERMISSION_DENIED);
+        match error {
+            Error::OutcomeUnknown(_) | Error::Unavailable(_) => true,
+            Error::Refused(failure) => {
+                failure.kind == FailureKind::DiskFull || is_denial(&failure.message)
+            }
+            Error::Aborted(errors) => errors.iter().all(|it| is_denial(&it.what)),
+            _ => false,
+        }
     }
 }

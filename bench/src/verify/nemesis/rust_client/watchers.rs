@@ -7,17 +7,22 @@ use std::time::Duration;
 use curia_client::{Client, Event, Index, KvRow, Updates};
 use tokio::{select, sync::watch, time::sleep};
 
-use super::{Stop, failed, is_expected};
+use super::{Expected, Stop, failed};
 use crate::{Error, Result};
 
 const PACE: Duration = Duration::from_millis(10);
 
 /// Counts below `prefix`, and watches the key and the prefix. Returns the watchers' changes and restarts.
-pub(super) async fn run(client: Client, prefix: String, stop: Stop) -> Result<(u64, u64)> {
+pub(super) async fn run(
+    client: Client,
+    prefix: String,
+    expected: Expected,
+    stop: Stop,
+) -> Result<(u64, u64)> {
     let key = format!("{prefix}counter");
     let (end, ended) = watch::channel(None);
     let counting = async {
-        end.send_replace(Some(count(&client, &key, stop).await?));
+        end.send_replace(Some(count(&client, &key, expected, stop).await?));
         Ok(())
     };
     let ((), of_key, of_prefix) = tokio::try_join!(
@@ -30,7 +35,7 @@ pub(super) async fn run(client: Client, prefix: String, stop: Stop) -> Result<(u
 }
 
 /// Raises the counter until the round ends, and returns a value that it has reached.
-async fn count(client: &Client, key: &str, stop: Stop) -> Result<u64> {
+async fn count(client: &Client, key: &str, expected: Expected, stop: Stop) -> Result<u64> {
     loop {
         let step = async {
             let row = client.get(key).await?;
@@ -40,7 +45,7 @@ async fn count(client: &Client, key: &str, stop: Stop) -> Result<u64> {
         };
         match step.await {
             Ok(value) if *stop.borrow() => return Ok(value),
-            Err(error) if !is_expected(&error) => return Err(failed("count", &error)),
+            Err(error) if !expected.has(&error) => return Err(failed("count", &error)),
             _ => sleep(PACE).await,
         }
     }
@@ -76,7 +81,11 @@ impl Seen {
                 let value = rows.iter().find(|row| row.key == key).map_or(0, number);
                 (value, value >= self.value)
             }
-            Event::Put(row) if row.key != key => return Ok(()),
+            Event::Put(KvRow { key: other, .. }) | Event::Delete { key: other, .. }
+                if other != key =>
+            {
+                return Ok(());
+            }
             Event::Put(row) => {
                 self.changes += 1;
                 (
