@@ -30,7 +30,7 @@ const SERVER_PORT: u16 = 8300;
 #[non_exhaustive]
 pub struct Config {
     /// Servers, as `host` or `host:port`. One that answers is enough. Names are resolved again when no server answers.
-    /// It is empty for a client that goes through an [agent](Self::agent).
+    /// It is empty for a client that goes through an [agent](Self::agent()).
     pub servers: Vec<String>,
     /// The ACL token.
     pub token: Token,

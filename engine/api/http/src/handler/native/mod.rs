@@ -138,7 +138,7 @@ impl<G: Gateway> NativeCaller<G> {
         Ok(NativePermit { _permit })
     }
 
-    /// On a client agent: the token with which a request leaves, by the rules for [HTTP](super::forward).
+    /// On a client agent: the token with which a request leaves, by the rules for a forwarded HTTP request.
     pub async fn forwarded_token(&self, brought: Token) -> Token {
         let Context { info, gateway, .. } = &*self.context;
         let token = match info.tokens.as_ref() {
