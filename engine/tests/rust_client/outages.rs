@@ -205,7 +205,11 @@ fn a_revoked_token_is_the_cause_of_a_loss_and_ends_a_wait() {
         });
         let path = format!("/v1/acl/token/{}", acl::accessor(&group[0], &token));
         assert_eq!(acl::delete(&group[0], &path, ROOT).status, 200);
-        assert_eq!(soon(lock.lost()).await, Lost::Denied);
+        let why = soon(lock.lost()).await;
+        assert!(
+            matches!(why, Lost::NotRenewed | Lost::KeyUnreadable) && lock.is_denied(),
+            "{why}"
+        );
         let error = soon(waiter).await.unwrap().unwrap_err();
         assert_eq!(error.to_string(), "ACL not found");
     });

@@ -23,11 +23,6 @@ pub enum Lost {
     /// The lock's key could not be read for one TTL, so its holder is unknown.
     #[error("the key could not be read for one TTL")]
     KeyUnreadable,
-    /// As `NotRenewed` or `KeyUnreadable`, because the requests were refused. The log has the refusal.
-    #[error(
-        "the requests that keep it were refused for one TTL: the token was revoked, or has lost a permission"
-    )]
-    Denied,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +30,8 @@ struct Term {
     until: Instant,
     /// Why the lease is lost from `until` on.
     why: Lost,
+    /// Whether the servers have refused the last attempt to extend it.
+    is_denied: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -42,17 +39,25 @@ pub(crate) struct Lease(watch::Sender<Term>);
 
 impl Lease {
     pub(crate) fn new(until: Instant, why: Lost) -> Self {
-        Self(watch::Sender::new(Term { until, why }))
+        Self(watch::Sender::new(Term {
+            until,
+            why,
+            is_denied: false,
+        }))
     }
 
     /// Has no effect on a lease that is lost.
     pub(crate) fn extend(&self, until: Instant) {
-        self.change(|term| term.until = term.until.max(until));
+        self.change(|term| (term.until, term.is_denied) = (term.until.max(until), false));
     }
 
-    /// Changes why the lease is lost if it is not extended.
-    pub(crate) fn blame(&self, why: Lost) {
-        self.change(|term| term.why = why);
+    /// Notes that the servers have refused an attempt to extend it.
+    pub(crate) fn deny(&self) {
+        self.change(|term| term.is_denied = true);
+    }
+
+    pub(crate) fn is_denied(&self) -> bool {
+        self.0.borrow().is_denied
     }
 
     pub(crate) fn end(&self, why: Lost) {

@@ -130,6 +130,12 @@ impl Lock {
         self.held.lease.is_valid() && self.held.session.lease.is_valid()
     }
 
+    /// Whether the servers refuse the requests that keep the lock, because the token was revoked or has lost a
+    /// permission. After one TTL of that, the lock is [lost](Self::lost). The log has the refusal.
+    pub fn is_denied(&self) -> bool {
+        self.held.lease.is_denied() || self.held.session.lease.is_denied()
+    }
+
     /// The id of the session that holds the lock.
     pub fn session_id(&self) -> &str {
         &self.held.session.id
@@ -399,13 +405,12 @@ impl Contender {
                     // An unchanged key was read at the end of the wait. An answer may have been under way for long.
                     let read = if seen == before { sent + wait } else { sent };
                     held.lease.extend(read.min(Instant::now()) + self.ttl());
-                    held.lease.blame(Lost::KeyUnreadable);
                     backoff = Backoff::default();
                 }
                 Ok(_) => return held.lease.end(Lost::KeyChanged),
                 Err(error) => {
                     if error.is_denial() {
-                        held.lease.blame(Lost::Denied);
+                        held.lease.deny();
                     }
                     seen = Seen::default();
                     backoff.after("the read of a lock's key", &error).await;

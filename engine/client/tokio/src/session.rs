@@ -90,6 +90,12 @@ impl Session {
         self.live.lease.lost().await
     }
 
+    /// Whether the servers refuse its renewals, because the token was revoked or has lost a permission. After one TTL
+    /// of that, the session is [lost](Self::lost).
+    pub fn is_denied(&self) -> bool {
+        self.live.lease.is_denied()
+    }
+
     /// Destroys the session, and waits for that. After an error it expires by itself.
     pub async fn close(self) -> Result<()> {
         self.task.finish().await
@@ -246,13 +252,12 @@ impl Live {
                 match command(&self.client, "renew", json!({"ID": self.id})).await {
                     Ok(true) => {
                         self.lease.extend(sent + ttl);
-                        self.lease.blame(Lost::NotRenewed);
                         (due, backoff) = (sent + ttl / 3, Backoff::default());
                     }
                     Ok(false) => return self.lease.end(Lost::SessionEnded),
                     Err(error) => {
                         if error.is_denial() {
-                            self.lease.blame(Lost::Denied);
+                            self.lease.deny();
                         }
                         backoff.after("the renewal of a session", &error).await;
                     }
