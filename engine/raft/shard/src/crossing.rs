@@ -7,9 +7,12 @@
 //! Invariants: each call is answered exactly once, unless it is cancelled; the calls and cancellations of one front
 //! keep their order; tickets rise in the order of arrival at the shard, and none is used twice.
 
+mod ring;
+
 use ahash::AHashMap;
 use curia_budget::ClientId;
 use curia_fault::mutant;
+use ring::IdRing;
 use wire::ShardId;
 
 use crate::{Event, Request, Ticket};
@@ -23,6 +26,12 @@ pub fn weight(request: &Request) -> usize {
         Request::Write(command) => 1 + command.bytes().len() / BYTES_PER_REQUEST,
         _ => 1,
     }
+}
+
+/// Whether a request is a blocking query.
+#[inline]
+fn waits(request: &Request) -> bool {
+    matches!(request, Request::Read(query) if query.waits())
 }
 
 /// A front's id of a call.
@@ -94,8 +103,7 @@ impl<T> Batches<T> {
 /// A front's calls under way; `R` waits for an answer.
 #[derive(Debug)]
 pub struct Caller<R> {
-    last: u64,
-    pending: AHashMap<CallId, R>,
+    pending: IdRing<R>,
     /// What has not been sent yet.
     pub batches: Batches<Call>,
 }
@@ -104,8 +112,7 @@ impl<R> Caller<R> {
     /// A front without calls.
     pub fn new(batch_max: usize) -> Self {
         Self {
-            last: 0,
-            pending: AHashMap::new(),
+            pending: IdRing::default(),
             batches: Batches::new(batch_max),
         }
     }
@@ -120,9 +127,7 @@ impl<R> Caller<R> {
         request: Request,
         responder: R,
     ) -> (CallId, Option<Vec<Call>>) {
-        self.last += 1;
-        let id = CallId(self.last);
-        self.pending.insert(id, responder);
+        let id = CallId(self.pending.insert(responder, waits(&request)));
         let mut full = self.batches.push(to, Call::Ask(id, client, shard, request));
         if mutant!(SentWriteRepeated)
             && let Some(batch) = &mut full
@@ -141,7 +146,7 @@ impl<R> Caller<R> {
     /// Cancels a blocking query, unless it has been answered. Returns its responder, and a batch that has become full.
     #[must_use]
     pub fn cancel(&mut self, to: u16, id: CallId) -> Option<(R, Option<Vec<Call>>)> {
-        let responder = self.pending.remove(&id)?;
+        let responder = self.pending.remove(id.0)?;
         if mutant!(CancelOvertakesCall) {
             return Some((responder, Some(vec![Call::Cancel(id)])));
         }
@@ -150,7 +155,7 @@ impl<R> Caller<R> {
 
     /// The responder of an answer that has arrived; `None` if the call was cancelled.
     pub fn answered(&mut self, id: CallId) -> Option<R> {
-        self.pending.remove(&id)
+        self.pending.remove(id.0)
     }
 
     /// Number of calls without an answer.
@@ -171,9 +176,8 @@ pub enum Origin<L> {
 /// The requests under way in the shards of one executor; `L` is a local responder.
 #[derive(Debug)]
 pub struct Callee<L> {
-    last: u64,
     /// With each request's weight, which is 0 for a blocking query.
-    pending: AHashMap<Ticket, (Origin<L>, usize)>,
+    pending: IdRing<(Origin<L>, usize)>,
     /// The blocking queries of fronts.
     cancellable: AHashMap<(u16, CallId), (ShardId, Ticket)>,
     load: usize,
@@ -182,8 +186,7 @@ pub struct Callee<L> {
 impl<L> Default for Callee<L> {
     fn default() -> Self {
         Self {
-            last: 0,
-            pending: AHashMap::new(),
+            pending: IdRing::default(),
             cancellable: AHashMap::new(),
             load: 0,
         }
@@ -199,15 +202,17 @@ impl<L> Callee<L> {
         shard: ShardId,
         request: Request,
     ) -> (Ticket, Event) {
-        self.last += 1;
-        let ticket = Ticket(self.last);
-        let waits = matches!(&request, Request::Read(query) if query.waits());
-        if let (Origin::Front(front, id), true) = (&origin, waits) {
-            self.cancellable.insert((*front, *id), (shard, ticket));
-        }
+        let waits = waits(&request);
+        let cancellable = match origin {
+            Origin::Front(front, id) if waits => Some((front, id)),
+            _ => None,
+        };
         let weight = if waits { 0 } else { weight(&request) };
         self.load += weight;
-        self.pending.insert(ticket, (origin, weight));
+        let ticket = Ticket(self.pending.insert((origin, weight), waits));
+        if let Some(call) = cancellable {
+            self.cancellable.insert(call, (shard, ticket));
+        }
         let event = Event::Request {
             ticket,
             client,
@@ -225,7 +230,7 @@ impl<L> Callee<L> {
             }
             Call::Cancel(id) => {
                 let (shard, ticket) = self.cancellable.remove(&(front, id))?;
-                self.pending.remove(&ticket);
+                self.pending.remove(ticket.0);
                 let tickets = vec![ticket];
                 Some(Event::Cancel { shard, tickets })
             }
@@ -234,7 +239,7 @@ impl<L> Callee<L> {
 
     /// Ends a request that the core has answered, or that its local responder cancels. `None` if it has ended already.
     pub fn finish(&mut self, ticket: Ticket) -> Option<Origin<L>> {
-        let (origin, weight) = self.pending.remove(&ticket)?;
+        let (origin, weight) = self.pending.remove(ticket.0)?;
         self.load -= weight;
         if let (Origin::Front(front, id), 0) = (&origin, weight) {
             self.cancellable.remove(&(*front, *id));

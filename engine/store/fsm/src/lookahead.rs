@@ -8,8 +8,22 @@ use wire::{Command, Index, Term, WireError};
 /// An entry and its command; `None` for an entry without one.
 pub(crate) type Decoded<'a> = (Index, Term, Result<Option<Command<'a>>, WireError>);
 
-/// Commands of a group. Their rows and leaves must fit the first-level cache.
-const GROUP_COMMANDS: usize = 16;
+/// Commands of a group, or operations of a transaction. Their rows and leaves must fit the first-level cache.
+pub(crate) const GROUP_KEYS: usize = 16;
+
+/// Prefetches the rows of the next [`GROUP_KEYS`] keys.
+#[inline]
+pub(crate) fn prefetch<'k>(txn: &Txn<'_>, keys: impl Iterator<Item = &'k [u8]>) {
+    let (mut group, mut count) = ([&[][..]; GROUP_KEYS], 0);
+    for key in keys.take(GROUP_KEYS) {
+        group[count] = key;
+        count += 1;
+    }
+    // A single key has nothing to overlap with.
+    if count > 1 {
+        txn.prefetch_keys(&group[..count]);
+    }
+}
 
 /// Yields the commands of a run in order.
 pub(crate) struct Lookahead<'a, I> {
@@ -27,18 +41,12 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
 
     pub(crate) fn next(&mut self, txn: &Txn<'_>) -> Option<Decoded<'a>> {
         if self.group.is_empty() {
-            self.group.extend(self.rest.by_ref().take(GROUP_COMMANDS));
-            let (mut keys, mut count) = ([&[][..]; GROUP_COMMANDS], 0);
-            for (_, _, command) in &self.group {
-                if let Ok(Some(Command::Kv(kv))) = command {
-                    keys[count] = kv.key;
-                    count += 1;
-                }
-            }
-            // A single key has nothing to overlap with.
-            if count > 1 {
-                txn.prefetch_keys(&keys[..count]);
-            }
+            self.group.extend(self.rest.by_ref().take(GROUP_KEYS));
+            let keys = self.group.iter().filter_map(|(.., command)| match command {
+                Ok(Some(Command::Kv(kv))) => Some(kv.key),
+                _ => None,
+            });
+            prefetch(txn, keys);
         }
         self.group.pop_front()
     }

@@ -16,7 +16,11 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef, KvVerb, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb, limits, texts};
 
-use crate::{Outcome, kv, sessions};
+use crate::{
+    Outcome, kv,
+    lookahead::{GROUP_KEYS, prefetch},
+    sessions,
+};
 
 /// The result of a transaction. If there are errors, nothing was changed and there are no rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -184,7 +188,11 @@ pub(crate) fn apply(
 ) -> TxnOutcome {
     let before = txn.savepoint();
     let mut outcome = TxnOutcome::default();
+    let mut keys = ops.iter().map(|op| op.key);
     for (at, op) in ops.iter().enumerate() {
+        if at.is_multiple_of(GROUP_KEYS) {
+            prefetch(txn, &mut keys);
+        }
         let done = carry_out(txn, index, &op, scratch, &mut outcome);
         outcome.note(at, done);
     }
@@ -234,7 +242,7 @@ fn write(
         index: op.index,
         session: op.session,
     };
-    let key = quoted(op.key);
+    let key = Quoted(op.key);
     match kv::apply(txn, index, &command, scratch) {
         Outcome::Done { ok: true } => {}
         Outcome::Refused(why) => return Err(why),
@@ -263,7 +271,7 @@ pub(crate) fn read(
     op: &TxnOp<'_>,
     outcome: &mut TxnOutcome,
 ) -> Result<(), String> {
-    let key = quoted(op.key);
+    let key = Quoted(op.key);
     let row = tables.kvs.get(op.key);
     match (op.verb, row) {
         (TxnVerb::GetTree, _) => {
@@ -318,7 +326,11 @@ pub(crate) fn read(
     }
 }
 
-/// Quotes a key as Consul's error messages do.
-fn quoted(key: &[u8]) -> String {
-    format!("{:?}", String::from_utf8_lossy(key))
+/// A key as Consul's error messages quote it. It is formatted only for an error.
+struct Quoted<'a>(&'a [u8]);
+
+impl std::fmt::Display for Quoted<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}", String::from_utf8_lossy(self.0))
+    }
 }
