@@ -2,6 +2,7 @@
 
 use curia_archive::container::{Meta, pack};
 use curia_config::http_limits::HttpLimits;
+use curia_fsm::{LogCommand, restore::piecewise::StagedStep};
 use curia_testing::Server;
 use serde_json::{Value, json};
 use wire::FailureKind::{DiskFull, OutcomeUnknown};
@@ -23,9 +24,15 @@ fn archive() -> Vec<u8> {
 }
 
 fn archive_of(kind: u8, row: &Value) -> Vec<u8> {
+    archive_of_rows(kind, [row.clone()])
+}
+
+fn archive_of_rows(kind: u8, rows: impl IntoIterator<Item = Value>) -> Vec<u8> {
     let mut state = rmp_serde::to_vec(&json!({"LastIndex": 7})).unwrap();
-    state.push(kind);
-    state.extend(rmp_serde::to_vec(row).unwrap());
+    for row in rows {
+        state.push(kind);
+        state.extend(rmp_serde::to_vec(&row).unwrap());
+    }
     let meta = Meta {
         version: 1,
         size: state.len() as u64,
@@ -97,6 +104,23 @@ fn each_step_of_a_restore_is_tried_again() {
     let steps = state.records.chunk_by(|a, b| a == b);
     let tries: Vec<_> = steps.map(<[_]>::len).collect();
     assert_eq!(tries, [3, 3, 3], "Open, Load and Switch");
+}
+
+/// A shard refuses a piece whose predecessor has failed, so the repeated attempts must keep their order.
+#[test]
+fn four_pieces_are_in_flight_and_are_repeated_in_order() {
+    let server = Server::with(HttpLimits::default(), |state| {
+        state.record_failures = vec![OutcomeUnknown];
+    });
+    let row = |number| json!({"Key": format!("k{number}"), "Value": "v".repeat(200_000)});
+    let done = server.put("/v1/snapshot", archive_of_rows(2, (0..7).map(row)));
+    assert_eq!(done.status, 200, "{}", done.text());
+    let number = |command: &bytes::Bytes| match LogCommand::decode(command) {
+        Ok(LogCommand::StagedRestore(StagedStep::Load { number, .. })) => Some(number),
+        _ => None,
+    };
+    let attempts: Vec<u64> = server.state().records.iter().filter_map(number).collect();
+    assert_eq!(attempts, [1, 2, 3, 4, 1, 2, 3, 4, 5, 6, 5, 6]);
 }
 
 /// The commands are the grace period, Open, Load, Switch, and the grace period again.

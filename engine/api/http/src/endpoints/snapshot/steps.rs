@@ -3,7 +3,10 @@
 //! All shards load their pieces before the first one switches, so a failure while loading changes nothing. Every
 //! step may be repeated, and is retried until its outcome is known.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use curia_fsm::{
@@ -16,7 +19,7 @@ use curia_fsm::{
     },
 };
 use curia_gateway::{Gateway, ServerRequests, Written, session_outbox, watermark::position};
-use curia_runtime::timer::sleep;
+use curia_runtime::{task::JoinHandle, timer::sleep};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -34,6 +37,16 @@ const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Writes that a shard may apply during a restore that reserves its index: this many, and more for each piece.
 const RESERVED_INDEXES_MIN: u64 = 2 * curia_fsm::restore::piecewise::INDEXES_KEPT_FROM_RAISES;
 const RESERVED_INDEXES_PER_PIECE: u64 = 10_000;
+/// Pieces that are proposed and not answered. The servers then send, write and apply at the same time, and another
+/// client's write waits behind at most this many.
+const PIECES_IN_FLIGHT_MAX: usize = 4;
+
+/// A piece with the task of its first attempt, which tells whether it was loaded.
+struct Piece {
+    shard: usize,
+    command: Bytes,
+    attempt: JoinHandle<bool>,
+}
 
 /// The cluster's feature level, once it has a leader.
 pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpError> {
@@ -132,7 +145,7 @@ impl<G: Gateway> Steps<G> {
         };
         // A leader aborts an idle restore. So a shard is opened only before its first piece, and the one with the most
         // bytes left goes next, so that all finish together.
-        let mut loaded = vec![0; sizes.len()];
+        let (mut loaded, mut in_flight) = (vec![0; sizes.len()], VecDeque::new());
         while let Some(shard) = largest(&staged.bytes_left()) {
             if loaded[shard] == 0 {
                 self.propose(shard, open(shard).encode()).await?;
@@ -142,8 +155,11 @@ impl<G: Gateway> Steps<G> {
             loaded[shard] += 1;
             let (id, number) = (self.id.clone(), loaded[shard]);
             let load = StagedStep::Load { id, number, bytes };
-            self.propose(shard, load.encode()).await?;
+            self.finish_pieces(&mut in_flight, PIECES_IN_FLIGHT_MAX - 1)
+                .await?;
+            in_flight.push_back(self.begin_piece(shard, load.encode()));
         }
+        self.finish_pieces(&mut in_flight, 0).await?;
         self.worker.run(|| drop(staged)).await.map_err(not_read)?;
         for shard in (0..loaded.len()).filter(|shard| loaded[*shard] == 0) {
             self.propose(shard, open(shard).encode()).await?;
@@ -152,6 +168,38 @@ impl<G: Gateway> Steps<G> {
             Purpose::Rehearsal => Ok(None),
             _ => self.switch_all(&loaded).await.map(Some),
         }
+    }
+
+    fn begin_piece(&self, shard: usize, command: Bytes) -> Piece {
+        let (gateway, sent) = (self.gateway.clone(), command.clone());
+        let attempt = curia_runtime::spawn_local(async move {
+            let Ok(server) = gateway.server() else {
+                return false;
+            };
+            server.write(ShardId(shard as u16), sent).await.is_ok()
+        });
+        Piece {
+            shard,
+            command,
+            attempt: attempt.detach(),
+        }
+    }
+
+    /// Waits until at most `left` pieces are in flight. A shard refuses the pieces behind one that has failed or was
+    /// overtaken, so all of them are then finished in order.
+    async fn finish_pieces(
+        &self,
+        in_flight: &mut VecDeque<Piece>,
+        mut left: usize,
+    ) -> Result<(), Failure> {
+        while in_flight.len() > left {
+            let piece = in_flight.pop_front().expect("there are more than `left`");
+            if piece.attempt.await != Some(true) {
+                self.propose(piece.shard, piece.command).await?;
+                left = 0;
+            }
+        }
+        Ok(())
     }
 
     /// Gives a new cluster the time to start its watermark, which no shard does during a restore.
