@@ -14,6 +14,7 @@ use wire::{ServerId, ShardId};
 use super::{
     plan::MS,
     recorder::Broken,
+    server::shards,
     world::{Happening, World},
 };
 
@@ -169,7 +170,17 @@ impl World {
         if self.servers[at].core.is_some() {
             self.post(at, Event::PeerDown { server });
         }
+        self.report_lost(at, server);
         self.dial_after(at, server, REDIAL_NS.0);
+    }
+
+    /// Tells a server's shards that `server` has closed its connection, and does not answer.
+    pub(super) fn report_lost(&mut self, at: usize, server: ServerId) {
+        if self.servers[at].core.is_some() && !self.plan.is_older(at) {
+            for shard in shards(&self.plan) {
+                self.post(at, Event::PeerLost { server, shard });
+            }
+        }
     }
 
     /// A server greets every address if its directory needs a search, and looks again later.

@@ -48,6 +48,10 @@ pub struct Counts {
     pub moves: u64,
     /// Leaders that were elected because their predecessor told them to campaign.
     pub transfers: u64,
+    /// Followers that were told of a lost leader which was alive.
+    pub false_hints: u64,
+    /// Power failures of a leader that had applied more than it had written.
+    pub unwritten_lost: u64,
     /// Answers that were held against the model or against time.
     pub judged: u64,
     /// Ends of sessions and changes of holders that were held against time.
@@ -90,6 +94,8 @@ impl Counts {
         self.wipes += other.wipes;
         self.moves += other.moves;
         self.transfers += other.transfers;
+        self.false_hints += other.false_hints;
+        self.unwritten_lost += other.unwritten_lost;
         self.judged += other.judged;
         self.locks += other.locks;
         self.reads += other.reads;

@@ -11,12 +11,14 @@
 //! | it may keep its lease | it has told no follower to campaign in this term |
 //! | it is the leader | it has heard from a quorum within two election timeouts |
 //!
-//! Followers are checked too. A server that has answered a leader votes for no other server for nearly
-//! an election timeout, whatever it receives meanwhile. The same holds after a restart, since the
-//! server may have answered a leader before it. Only a candidate that its leader told to campaign is exempt.
+//! Followers are checked too. A server that has answered a leader neither votes nor campaigns for as long as that
+//! leader has named, whatever it receives meanwhile. After a restart it does not vote for an election timeout, since
+//! it may have answered a leader before. Only a candidate that its leader told to campaign is exempt.
+
+use std::collections::VecDeque;
 
 use ahash::AHashMap;
-use curia_consensus::Replica;
+use curia_consensus::{Replica, named_promise_ns};
 use curia_shard::Core;
 use raft::eraftpb::MessageType;
 use wire::{RaftEnvelope, ServerId, ShardId, Term};
@@ -38,17 +40,28 @@ pub struct Leases {
     hold: bool,
     /// By leader, shard and term.
     answers: AHashMap<(usize, ShardId, u64), Answers>,
-    /// When a follower last heard its leader, on its clock, in which term and since which start; by server
-    /// and shard.
-    contacts: Seats<Option<(u32, Term, u64)>>,
+    /// By follower and shard.
+    promises: Seats<Promise>,
     /// How often each server has ticked without standing still.
     ticks: [u64; PLACES_MAX],
     /// By leader and shard: its term and voters, and at which of its ticks it heard each server last.
     words: Seats<Option<(Term, Places, Answers)>>,
 }
 
-/// What a follower promises its leader with each answer, ns: its last tick may have come at once.
-const PROMISE_NS: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NS;
+/// What one process of a follower was asked to promise, and has promised.
+#[derive(Clone, Default)]
+struct Promise {
+    boot: u32,
+    /// The newest requests, ascending: the leader's term and stamp, and the promise's end on the follower's clock.
+    asked: VecDeque<((u64, u64), u64)>,
+    /// The latest end among the answered ones, and its term.
+    given: (u64, u64),
+}
+
+/// The requests that a [`Promise`] remembers. The answer to an earlier one is not checked.
+const ASKED_MAX: usize = 16;
+/// The promise to a leader that names none, and the longest that may be named, ns: the last tick may have come at once.
+const PROMISE_NS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NS;
 /// A leader looks once in an election timeout whether a quorum has answered since it looked last; it may be
 /// late by a tick or two.
 const UNHEARD_TICKS_MAX: u64 = 2 * ELECTION_TICKS as u64 + 2;
@@ -59,7 +72,7 @@ impl Leases {
         Self {
             hold: plan.lease_holds,
             answers: AHashMap::default(),
-            contacts: Seats::default(),
+            promises: Seats::default(),
             ticks: [0; PLACES_MAX],
             words: Seats::default(),
         }
@@ -82,8 +95,17 @@ impl Leases {
                 let answers = self.answers.entry((leader, shard, message.term));
                 let stamp = &mut answers.or_default()[at];
                 *stamp = envelope.echo.max(*stamp);
+                let promise = &mut self.promises[(at, shard)];
+                let mut asked = promise.asked.iter().filter(|_| promise.boot == server.boot);
+                if let Some((_, until_ns)) = asked.find(|it| it.0 == (message.term, envelope.echo))
+                {
+                    promise.given = promise.given.max((*until_ns, message.term));
+                }
                 Ok(())
             }
+            _ if named_promise_ns(message) > Some(PROMISE_NS_MAX) => Err(format!(
+                "shard {shard}: leader {at} names a promise that a restarted server does not keep"
+            )),
             MessageType::MsgTimeoutNow => {
                 let member = server.core.as_ref().and_then(|core| core.member(shard));
                 let replica = member.expect("it sends").replica();
@@ -95,42 +117,68 @@ impl Leases {
                     )),
                 }
             }
-            MessageType::MsgRequestVoteResponse if !message.reject => {
-                if chains.is_successor(shard, message.term, place_of(ServerId(message.to))) {
+            kind @ (MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse)
+                if !message.reject =>
+            {
+                let candidate = match kind {
+                    MessageType::MsgRequestVote => at,
+                    _ => place_of(ServerId(message.to)),
+                };
+                if chains.is_successor(shard, message.term, candidate) {
                     return Ok(());
                 }
                 let clock_ns = server.clock_ns(now_ns);
                 let up_ns = clock_ns - server.opened_ns;
-                if server.boot > 1 && up_ns < ELECTION_TICKS as u64 * TICK_NS {
+                if server.boot > 1 && up_ns < ELECTION_TICKS as u64 * TICK_NS && candidate != at {
                     return Err(format!(
                         "shard {shard}: server {at} votes {} us after its start",
                         up_ns / 1000
                     ));
                 }
-                match &self.contacts[(at, shard)] {
-                    Some((boot, term, heard_ns))
-                        if *boot == server.boot
-                            && term.0 < message.term
-                            && clock_ns < heard_ns + PROMISE_NS =>
-                    {
-                        Err(format!(
-                            "shard {shard}: server {at} votes in term {} {} us after it answered the leader of term {term}",
-                            message.term,
-                            (clock_ns - heard_ns) / 1000
-                        ))
-                    }
-                    _ => Ok(()),
+                let Promise { boot, given, .. } = &self.promises[(at, shard)];
+                let (until_ns, term) = *given;
+                if *boot == server.boot && term < message.term && clock_ns < until_ns {
+                    return Err(format!(
+                        "shard {shard}: server {at} votes in term {} {} us before the end of its promise to the leader of term {term}",
+                        message.term,
+                        (until_ns - clock_ns) / 1000
+                    ));
                 }
+                Ok(())
             }
             _ => Ok(()),
         }
     }
 
-    /// A server follows somebody.
-    pub fn follows(&mut self, shard: ShardId, at: usize, boot: u32, replica: &Replica) {
-        if replica.leader().is_some() {
-            let contacts = (boot, replica.term(), replica.last_contact_ns());
-            self.contacts[(at, shard)] = Some(contacts);
+    /// Messages reach a server, and may ask for its promise.
+    pub fn asked(
+        &mut self,
+        shard: ShardId,
+        at: usize,
+        server: &Server,
+        now_ns: u64,
+        messages: &[RaftEnvelope],
+    ) {
+        let promise = &mut self.promises[(at, shard)];
+        if promise.boot != server.boot {
+            *promise = Promise {
+                boot: server.boot,
+                ..Promise::default()
+            };
+        }
+        for envelope in messages {
+            let (message, stamp) = (&envelope.message, (envelope.message.term, envelope.sent_at));
+            let kind = message.get_msg_type();
+            // The first arrival of a stamp is no later than the one that is answered.
+            if matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat)
+                && promise.asked.back().is_none_or(|last| last.0 < stamp)
+            {
+                let promise_ns = named_promise_ns(message).unwrap_or(PROMISE_NS_MAX);
+                if promise.asked.len() == ASKED_MAX {
+                    promise.asked.pop_front();
+                }
+                (promise.asked).push_back((stamp, server.clock_ns(now_ns) + promise_ns));
+            }
         }
     }
 

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use curia_consensus::Replica;
 use curia_io::mem::Fault as DiskFault;
-use curia_shard::Event;
+use curia_shard::{Core, Event};
 
 use super::{
     plan::{Fault, MS, Plan},
@@ -33,6 +34,8 @@ enum Relief {
     Flap(Vec<(usize, usize)>, u32, bool),
     /// A server's disks have space again.
     Space(usize),
+    /// A server's power fails for so long, ns, if it has applied more than it has written.
+    PowerIfAhead(usize, u64),
 }
 
 /// Who does harm.
@@ -129,6 +132,8 @@ impl World {
                 let until = self.now_ns + 2 * for_ns;
                 self.servers[at].stalled_until_ns = until;
             }
+            Fault::Reset => self.reset_leader(for_ns),
+            Fault::StalledLeader => self.stall_leader(for_ns),
             Fault::FullDisk => self.fill(at, for_ns),
             Fault::FailedWrite | Fault::FailedImage => self.fail_disk(at, kind),
             Fault::Corrupt | Fault::LostWrite | Fault::Misdirected => self.damage(at, kind),
@@ -151,7 +156,50 @@ impl World {
                 }
             }
             Some(Relief::Space(at)) => self.servers[at].make_room(),
+            Some(Relief::PowerIfAhead(at, for_ns)) => {
+                let mut members = self.servers[at].core.iter().flat_map(Core::members);
+                let is_ahead = |it: &Replica| it.applied_index() > it.persisted_index();
+                if members.any(|(_, member)| is_ahead(member.replica())) {
+                    drop(members);
+                    self.counts.unwritten_lost += 1;
+                    self.crash(at, for_ns);
+                }
+            }
             None => {}
+        }
+    }
+
+    /// Any server that leads a shard.
+    fn pick_leader(&mut self) -> Option<usize> {
+        let leaders = self.places(|server| {
+            let mut members = server.core.iter().flat_map(Core::members);
+            members.any(|(_, member)| member.replica().is_leader())
+        });
+        (!leaders.is_empty()).then(|| *self.nemesis.draw.pick(&leaders))
+    }
+
+    /// Most followers take a leader for dead, which its clients still reach. Half of the time they are cut off from it.
+    fn reset_leader(&mut self, for_ns: u64) {
+        let Some(at) = self.pick_leader() else { return };
+        let mut others = self.places(|server| server.core.is_some());
+        others.retain(|other| *other != at && self.nemesis.draw.chance(850));
+        for other in &others {
+            self.counts.false_hints += 1;
+            self.report_lost(*other, self.servers[at].id);
+        }
+        if self.nemesis.draw.chance(500) {
+            let cut = both_ways(&[at], &others);
+            self.network.cut(&cut, true);
+            self.relieve(for_ns, Relief::Links(cut));
+        }
+    }
+
+    fn stall_leader(&mut self, for_ns: u64) {
+        let Some(at) = self.pick_leader() else { return };
+        self.servers[at].stalled_until_ns = self.now_ns + for_ns;
+        if self.nemesis.draw.chance(500) {
+            let after_ns = self.nemesis.draw.below(for_ns.min(100 * MS));
+            self.relieve(after_ns, Relief::PowerIfAhead(at, for_ns));
         }
     }
 

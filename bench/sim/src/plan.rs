@@ -90,11 +90,17 @@ pub enum Fault {
     StepDown,
     /// In the outbox scenario, a majority is destroyed and the other servers are recovered.
     Outage,
+    /// The connections of a leader are reset and refused for a while, and it goes on serving reads.
+    Reset,
+    /// A leader's disk alone stalls. Sometimes its power fails while it has applied more than it has written.
+    StalledLeader,
+    /// Some servers ignore the promise that a leader names and the end of its connection, as those of release 0.4 do.
+    OlderServers,
 }
 
 impl Fault {
     /// Faults that come and go at some moments, which the nemesis chooses from.
-    pub const EVENTS: [Self; 20] = [
+    pub const EVENTS: [Self; 22] = [
         Self::Isolate,
         Self::Split,
         Self::OneWay,
@@ -115,6 +121,8 @@ impl Fault {
         Self::LostWrite,
         Self::Misdirected,
         Self::Rot,
+        Self::Reset,
+        Self::StalledLeader,
     ];
 
     /// What the operator chooses from.
@@ -433,11 +441,19 @@ impl Plan {
         self.has(Fault::Corrupt) || self.has(Fault::LostWrite) || self.has(Fault::Misdirected)
     }
 
+    /// Whether the server at this place follows its leader as one of release 0.4 does.
+    pub fn is_older(&self, at: usize) -> bool {
+        self.has(Fault::OlderServers) && (self.seed + at as u64).is_multiple_of(3)
+    }
+
     /// Whether a fault exists in this world.
     pub fn has(&self, fault: Fault) -> bool {
         self.set & bit(fault) != 0
     }
 }
+
+/// The faults that test a leader's promise and its unwritten entries. They also occur in otherwise calm runs.
+const OF_LEADERS: [Fault; 3] = [Fault::Reset, Fault::StalledLeader, Fault::OlderServers];
 
 fn bit(fault: Fault) -> u64 {
     1 << fault as u64
@@ -454,6 +470,7 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
             fault,
             Fault::Kill | Fault::RareChoices | Fault::Rot | Fault::Outage
         ) || Fault::OPERATIONS.contains(fault)
+            || OF_LEADERS.contains(fault)
         {
             continue;
         }
@@ -470,6 +487,12 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     }
     if Draw::new(seed, 107).chance(500) && !without.contains(&Fault::Outage) {
         faults.push(Fault::Outage);
+    }
+    let mut of_leaders = Draw::new(seed, 131);
+    for fault in OF_LEADERS {
+        if of_leaders.chance(350) && !without.contains(&fault) {
+            faults.push(fault);
+        }
     }
     let mut operations = Draw::new(seed, 61);
     let share = *operations.pick(&[0, 0, 400, 600, 900]);

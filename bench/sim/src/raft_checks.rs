@@ -11,11 +11,13 @@
 //! | a vote or entries | they survive a power cut at the moment the message is sent |
 //! | to hold entries, since committed | they are in its log when it rejoins, after any damage and repair |
 //! | an entry is committed | it is of its own term (§5.4.2), and durable on a quorum of a peer set that its leader may use |
+//! | a peer set or a snapshot | its entries are written to the server's own log |
 //!
 //! Power cuts for these checks are applied to a copy of the disk.
 
 use ahash::AHashMap;
 use curia_consensus::Replica;
+use curia_shard::{Core, Trace};
 use curia_wal::{HardState, Log, Recovered};
 use raft::eraftpb::{Message, MessageType};
 use wire::{Index, RaftEnvelope, ServerId, ShardId, Term};
@@ -222,6 +224,24 @@ impl Promises {
             .insert((server, shard), (state.term, state.vote));
         Ok(())
     }
+}
+
+/// Checks that a turn has neither changed a peer set nor begun a snapshot ahead of the server's own log.
+pub fn check_stored(at: usize, core: &Core, trace: &Trace) -> Result<(), Broken> {
+    for (shard, member) in core.members() {
+        let replica = member.replica();
+        let changes = trace.changes.iter().filter(|it| it.0 == *shard);
+        let stored = changes
+            .map(|it| it.1)
+            .chain(member.snapshot_being_written());
+        let written = replica.persisted_index().max(replica.snapshot_entry().0);
+        if let Some(index) = stored.max().filter(|index| *index > written) {
+            return Err(format!(
+                "shard {shard}: server {at} stores the result of entry {index}, and has written its log only up to {written}"
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl World {

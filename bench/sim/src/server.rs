@@ -150,6 +150,8 @@ pub struct Server {
     pub boot: u32,
     /// Whether a turn is due.
     pub turn_is_due: bool,
+    /// The time on its clock for which its campaign timer is set.
+    pub campaign_ns: Option<u64>,
     /// It stands still until then, ns of true time.
     pub paused_until_ns: u64,
     /// What its last turn decided is done only then, ns of true time.
@@ -252,6 +254,7 @@ impl Server {
             inbox: Vec::new(),
             boot: 1,
             turn_is_due: false,
+            campaign_ns: None,
             paused_until_ns: 0,
             holds_until_ns: 0,
             taken: None,

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, hash::Hash, mem};
 
 use ahash::AHashMap;
-use curia_consensus::Configuration;
+use curia_consensus::{Configuration, named_promise_ns};
 use curia_io::{FileOp, LogOp};
 use curia_shard::{Answered, Core, Effects, Event, Request, Ticket, Trace, Transfer};
 use raft::eraftpb::MessageType;
@@ -30,7 +30,7 @@ use super::{
     peer_checks::Chains,
     plan::{Fault, MS, PLACES_MAX, Plan, SHARDS_MAX, TICK_NS},
     queue::Queue,
-    raft_checks::Promises,
+    raft_checks::{Promises, check_stored},
     random::{Digest, Draw},
     readers::Readers,
     recorder::{Broken, Recorder},
@@ -95,6 +95,8 @@ pub enum Happening {
     Filed(usize, u32, FileOp),
     /// A tick of a server's timer.
     Tick(usize, u32),
+    /// A server's turn to ask for pre-votes has come.
+    Campaign(usize, u32),
     /// A server takes its inbox.
     Turn(usize, u32),
     /// A server that stood still does what its last turn decided.
@@ -346,6 +348,7 @@ impl World {
                 }
                 self.post(at, self.servers[at].measure_space());
             }
+            Happening::Campaign(at, boot) if self.is_up(at, boot) => self.post(at, Event::Wake),
             Happening::Turn(at, boot) if self.is_up(at, boot) => self.turn(at)?,
             Happening::Perform(at, boot, mut effects) if self.is_up(at, boot) => {
                 self.perform(at, &mut effects)?;
@@ -429,9 +432,9 @@ impl World {
         for member in core.members().map(|(_, member)| member) {
             let most = limits.history_bytes_max as u64;
             keeps("a watch history", member.history().bytes() as u64, most)?;
-            // Entries that are not applied yet stay in memory, however many they are.
+            // Entries that are not applied and written yet stay in memory, however many they are.
             let replica = member.replica();
-            if replica.applied_index() == replica.last_index() {
+            if replica.settled_index() == replica.last_index() {
                 let bytes = replica.store().cache_bytes() as u64;
                 keeps("an entry cache", bytes, limits.cache_bytes_max as u64)?;
             }
@@ -473,8 +476,12 @@ impl World {
         }
         let from = self.servers[from].id;
         let event = match parcel {
-            Parcel::Raft(messages) => {
+            Parcel::Raft(mut messages) => {
+                let named = (messages.iter_mut().map(|it| &mut it.message))
+                    .filter(|it| self.plan.is_older(to) && named_promise_ns(it).is_some());
+                named.for_each(|message| message.reject_hint = 0);
                 self.leases.arrived(shard, place_of(from), to, &messages);
+                (self.leases).asked(shard, to, &self.servers[to], self.now_ns, &messages);
                 Event::Peer {
                     from,
                     shard,
@@ -573,6 +580,8 @@ impl World {
             *ticket = self.servers[at].fronts.client_ticket(*ticket);
         }
         self.recorder.turned(at, trace)?;
+        let core = self.servers[at].core.as_ref().expect("it is up");
+        check_stored(at, core, trace)?;
         for (shard, index, peers) in trace.changes.drain(..) {
             let term = self.recorder.shard(shard).term_of(index);
             let entry = (index, term.expect("it is applied"));
@@ -601,9 +610,6 @@ impl World {
                 let newest = self.recorder.shard(*shard).newest_term();
                 self.leases
                     .leads(*shard, at, replica, voters, clock_ns, newest)?;
-            } else {
-                let boot = self.servers[at].boot;
-                self.leases.follows(*shard, at, boot, replica);
             }
             if !replica.store().fetched_is_current() {
                 return Err(format!(
@@ -690,6 +696,7 @@ impl World {
         self.submit(at, effects);
         self.answer(at, effects)?;
         self.read_from_diverged(at);
+        self.wake_for_campaign(at);
         let server = &self.servers[at];
         let boot = server.boot;
         let core = server.core.as_ref().expect("it is up");
@@ -704,6 +711,19 @@ impl World {
             self.post(at, Event::Wake);
         }
         Ok(())
+    }
+
+    /// Sets the timer of a follower that has lost its leader. Its next tick makes up for a slow clock.
+    fn wake_for_campaign(&mut self, at: usize) {
+        let server = &mut self.servers[at];
+        let due_ns = server.core.as_ref().and_then(Core::next_campaign_ns);
+        if mem::replace(&mut server.campaign_ns, due_ns) != due_ns
+            && let Some(due_ns) = due_ns
+        {
+            let wait_ns = due_ns.saturating_sub(server.clock_ns(self.now_ns));
+            let campaign = Happening::Campaign(at, server.boot);
+            self.queue.at(self.now_ns + wait_ns + MS / 8, campaign);
+        }
     }
 
     /// Sends the messages of a turn, with all Raft messages for one peer and shard in one parcel. Those to one peer

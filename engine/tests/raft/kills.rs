@@ -73,6 +73,21 @@ fn nothing_acknowledged_is_lost_whoever_is_killed_under_load() {
     history.check(&group.wait_for_equal_states());
 }
 
+/// With this multiplier no election timeout ends within 4.5 s of the last write.
+#[test]
+fn a_killed_leader_is_replaced_before_any_election_timeout() {
+    let mut group = Group::formed(3, &["-set=performance.raft_multiplier=10"]);
+    let leader = group.wait_for_leader();
+    // A follower that has not heard the leader yet has no connection from it to lose.
+    put(&group, "first");
+    group.wait_for_equal_states();
+    let began = Instant::now();
+    put(&group, "before");
+    group[leader].kill();
+    group[(leader + 1) % 3].put_through_elections("/v1/kv/after", b"1");
+    assert!(began.elapsed() < Duration::from_millis(4500));
+}
+
 #[test]
 fn a_sole_server_loses_nothing_either() {
     let mut group = Group::formed(1, &[]);

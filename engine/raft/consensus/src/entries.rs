@@ -136,7 +136,7 @@ impl EntryStore {
                 self.runs.push((entry.index, entry.term));
             }
             self.last = entry.index;
-            self.cache_bytes += entry.data.len() + ENTRY_OVERHEAD_BYTES;
+            self.cache_bytes += memory_bytes(&entry);
             self.cache.push_back(entry);
         }
     }
@@ -147,7 +147,7 @@ impl EntryStore {
         }
         while self.cache.back().is_some_and(|entry| entry.index >= first) {
             let entry = self.cache.pop_back().expect("it was there");
-            self.cache_bytes -= entry.data.len() + ENTRY_OVERHEAD_BYTES;
+            self.cache_bytes -= memory_bytes(&entry);
         }
         if self.cache.is_empty() {
             self.cache_first = first;
@@ -181,7 +181,7 @@ impl EntryStore {
             .cache
             .pop_front()
             .expect("the cache ends where the log does");
-        self.cache_bytes -= entry.data.len() + ENTRY_OVERHEAD_BYTES;
+        self.cache_bytes -= memory_bytes(&entry);
         self.cache_first = entry.index + 1;
     }
 
@@ -195,7 +195,7 @@ impl EntryStore {
     #[inline]
     pub fn recount_cache_bytes(&self) -> usize {
         let entries = self.cache.iter();
-        entries.map(|it| it.data.len() + ENTRY_OVERHEAD_BYTES).sum()
+        entries.map(memory_bytes).sum()
     }
 
     /// The limit of the applied entries in memory, bytes.
@@ -340,6 +340,12 @@ impl EntryStore {
         let to = (high - self.cache_first) as usize;
         limited(self.cache.range(from..to), bytes_max)
     }
+}
+
+/// What an entry takes in memory, bytes.
+#[inline]
+pub(crate) fn memory_bytes(entry: &Entry) -> usize {
+    entry.data.len() + ENTRY_OVERHEAD_BYTES
 }
 
 /// At least one entry, and no more than `bytes_max` of payload.

@@ -1,11 +1,10 @@
 //! The leader lease: the time until which no other server can have become leader.
 //!
-//! Every append and heartbeat carries a timestamp of the leader's clock at send; a peer that accepts the
-//! message in the leader's term echoes that stamp. A follower that accepted a message at time `t` (which
-//! is not before it was sent) grants no vote for one election timeout afterwards. So a quorum that echoed
-//! stamps ≥ `s` rules out another leader until `s` + election timeout, provided that the clocks drift
-//! apart by no more than the margin. The clock includes suspended time (`CLOCK_BOOTTIME`), and is read
-//! again just before a reply is sent.
+//! Every append and heartbeat carries a timestamp of the leader's clock at send, and names a
+//! [promise](crate::promise); a peer that accepts the message in the leader's term echoes that stamp. A follower that
+//! accepted a message at time `t` (which is not before it was sent) neither votes nor campaigns until `t` + promise. So a
+//! quorum that echoed stamps ≥ `s` rules out another leader until `s` + promise, provided that the clocks drift
+//! apart by no more than the margin. The clock includes suspended time (`CLOCK_BOOTTIME`).
 //!
 //! The same stamps confirm `consistent` reads without any assumption about clock drift: a quorum that
 //! echoed a stamp no older than the read's arrival had no newer leader when the read arrived (ReadIndex,
@@ -75,14 +74,12 @@ impl QuorumClock {
 /// server: a leader must not rely on a promise that a follower with shorter ticks does not make.
 pub const LEASE_TICK_NS_MAX: u64 = 50_000_000;
 
-/// Length of the lease: (election ticks − 1) × tick ÷ 1.2. The lost tick is the follower's rounding, the
-/// divisor the 10 % that either clock may be off.
-pub fn lease_ns(election_ticks: u64, tick_ns: u64) -> u64 {
-    let tick_ns = tick_ns.min(LEASE_TICK_NS_MAX);
+/// Length of the lease that rests on a promise, ns: promise ÷ 1.2, for the 10 % that either clock may be off.
+pub fn lease_ns(promise_ns: u64) -> u64 {
     if mutant!(LeaseTooLong) {
-        return 2 * election_ticks * tick_ns;
+        return 2 * promise_ns;
     }
-    (election_ticks - 1) * tick_ns * 10 / 12
+    promise_ns * 10 / 12
 }
 
 #[cfg(test)]
@@ -136,26 +133,11 @@ mod tests {
         );
     }
 
-    /// While `raft_multiplier` is lowered server by server, followers first, a leader's lease must end
-    /// before those followers can elect another leader.
     #[test]
-    fn a_lease_does_not_rely_on_the_ticks_of_its_leader() {
-        let (ticks, shortest) = (10, 50_000_000);
-        for multiplier in 1..=10 {
-            let promise = (ticks - 1) * shortest;
-            assert!(lease_ns(ticks, multiplier * shortest) < promise);
-        }
+    fn the_lease_ends_before_the_promise_with_clocks_that_drift_apart() {
+        let promise_ns = 120_000_000;
+        // In true time, with a leader's clock that is 9 % slow and a follower's that is 9 % fast.
+        assert!(lease_ns(promise_ns) * 100 / 91 <= promise_ns * 100 / 109);
     }
-
-    #[test]
-    fn the_lease_is_shorter_than_any_followers_election_timeout() {
-        let (ticks, tick) = (10, 50_000_000);
-        let lease = lease_ns(ticks, tick);
-        let slowest_lease = lease as f64 * 1.1; // our clock runs 10 % slow
-        let fastest_follower = ((ticks - 1) * tick) as f64 * 0.91; // its clock 10 % fast, one tick lost
-        assert!(
-            slowest_lease <= fastest_follower * 1.01,
-            "{slowest_lease} {fastest_follower}"
-        );
-    }
+    curia_fault::pins!(the_lease_ends_before_the_promise_with_clocks_that_drift_apart: LeaseTooLong);
 }

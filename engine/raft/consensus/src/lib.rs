@@ -10,7 +10,7 @@
 //! - the leader writes to its disk in parallel with replication (Raft thesis §10.2.1);
 //! - a read under the lease is answered only while a quorum cannot have elected another leader
 //!   ([`QuorumClock`]), and never before an entry of the leader's own term is applied;
-//! - entries that are not yet applied stay in memory, so raft-rs never needs the disk where it cannot
+//! - entries that are not yet applied, or not yet written, stay in memory, so raft-rs never needs the disk where it cannot
 //!   wait.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
@@ -19,6 +19,7 @@ mod configuration;
 mod election;
 mod entries;
 mod lease;
+mod promise;
 mod released_names;
 mod replica;
 mod split;
@@ -29,6 +30,8 @@ pub use configuration::Configuration;
 pub use election::{ElectionTimer, TickFeeder};
 pub use entries::{EntryStore, SnapshotDescriptor, WantedEntries};
 pub use lease::{LEASE_TICK_NS_MAX, QuorumClock};
+pub use promise::{PromiseRange, named_promise_ns};
 pub use replica::{
     Fork, Outgoing, Output, ProposeError, RUN_BYTES_MAX, Replica, ReplicaConfig, RoleChange,
+    UNWRITTEN_BYTES_MAX,
 };

@@ -2,6 +2,8 @@
 
 mod fork;
 mod peers;
+mod unwritten;
+mod vacancy;
 
 use bytes::Bytes;
 use curia_io::mem::MemDisk;

@@ -1,7 +1,7 @@
 //! Decides when a leader gives way because its disk is full or slow.
 //!
-//! A leader applies an entry only after its own disk has it, so its disk limits the whole cluster, while a
-//! follower's does not. It gives way only if the other voters form a quorum without the problem. When all disks
+//! A leader runs ahead of its own disk only by a bounded amount, so a disk that stays slow limits the whole cluster,
+//! while a follower's does not. It gives way only if the other voters form a quorum without the problem. When all disks
 //! are slow, leadership therefore stays where it is.
 
 use wire::ServerId;

@@ -321,6 +321,11 @@ impl Core {
                     member.peer_down(server);
                 }
             }
+            Event::PeerLost { server, shard } => {
+                if let Some(member) = self.members.get_mut(&shard) {
+                    member.peer_lost(now_ns, server);
+                }
+            }
             Event::Log(done) => self.log_done(now_ns, done, effects),
             Event::WriteTime(took_ns) => self.write_times.completed(took_ns),
             Event::File(done) => {
@@ -436,7 +441,8 @@ impl Core {
         self.log.is_shut_down()
     }
 
-    /// When the next leader task is due, or a follower gives up reads; a turn must run then, even before the next tick.
+    /// When the next leader task is due, or a follower gives up reads or campaigns; a turn must run then, even before
+    /// the next tick.
     pub fn next_deadline_ns(&self) -> Option<u64> {
         // Leader tasks wait for space, and no client waits for them: a tick checks whether there is some.
         let full = self.is_full();
@@ -445,7 +451,14 @@ impl Core {
         members
             .filter_map(Shard::next_leader_task_ns)
             .chain(reads)
+            .chain(self.next_campaign_ns())
             .min()
+    }
+
+    /// When a follower that has lost its leader next asks for pre-votes, ns.
+    pub fn next_campaign_ns(&self) -> Option<u64> {
+        let members = self.members.values();
+        (members.filter_map(|it| it.replica().campaign_due_ns())).min()
     }
 
     /// Whether [`Event::Idle`] would send followers a new commit index.

@@ -80,6 +80,13 @@ pub enum Event {
         /// The peer.
         server: ServerId,
     },
+    /// A peer has closed the connection that carried a shard's messages, and has not answered a new one.
+    PeerLost {
+        /// The peer.
+        server: ServerId,
+        /// The shard.
+        shard: ShardId,
+    },
     /// A log operation ended.
     Log(LogDone),
     /// A write to the log has taken this long from its submission to its completion, ns.

@@ -3,12 +3,15 @@
 //! | mode | answered |
 //! |---|---|
 //! | stale | at once, from what this server has |
-//! | default | under a valid lease, once the commit index of its arrival is applied, which is at once but while the leader's own disk is behind a quorum's; without a lease like `consistent` |
+//! | default | under a valid lease, once the commit index of its arrival is applied, which is usually at once; without a lease like `consistent` |
 //! | consistent | once a quorum has echoed a stamp not older than the read, and the commit index of its arrival is applied |
 //!
 //! Waiting reads share heartbeat rounds: one round is in flight at a time, and the reads that arrive
 //! meanwhile share the next. No read is answered before an entry of the leader's own term is applied
 //! (Consul #2644).
+//!
+//! An idle leader's lease lapses between heartbeats. A read in the second half of the lease starts a round, so
+//! that steady reads never wait for one.
 //!
 //! A blocking query is a read that could be answered, but whose index the caller has already seen. It is
 //! parked in [`BlockingQueries`], and returns here when it is woken: on a leader under the same rules.
@@ -235,6 +238,8 @@ pub struct Reads {
     gone: BTreeSet<Ticket>,
     /// Stamp of the heartbeat round under way.
     round_ns: Option<u64>,
+    /// A read has used the lease since the last [`Self::before_drain`].
+    has_used_lease: bool,
 }
 
 /// How long a round may stay unconfirmed before another is sent, ns.
@@ -264,14 +269,16 @@ impl Reads {
             _ if !may_answer => return effects.fail(asked.ticket, not_leader(replica)),
             _ if !fresh_enough => return self.early.hold(read_context.now_ns, asked),
             ReadMode::Stale => Proof::None,
-            // Committed entries may already be visible elsewhere: a follower with a faster disk than the
-            // leader's may have applied them.
+            // Committed entries may already be visible elsewhere: a follower may have applied them first.
             ReadMode::Default if replica.applied_index() >= replica.commit() => {
                 match replica.lease_until_ns(read_context.now_ns) {
-                    Some(until_ns) if !buggify!(LeaseUnused) => Proof::Lease {
-                        term: replica.term(),
-                        until_ns,
-                    },
+                    Some(until_ns) if !buggify!(LeaseUnused) => {
+                        self.has_used_lease = true;
+                        Proof::Lease {
+                            term: replica.term(),
+                            until_ns,
+                        }
+                    }
                     _ => return self.keep(read_context.now_ns, asked),
                 }
             }
@@ -421,7 +428,10 @@ impl Reads {
         effects: &mut Effects,
     ) {
         self.forget_gone();
-        if self.waiting.iter().all(VecDeque::is_empty) && self.index_requests.is_empty() {
+        let has_reads = std::mem::take(&mut self.has_used_lease)
+            || self.awaiting_quorum() > 0
+            || !self.index_requests.is_empty();
+        if !has_reads {
             return;
         }
         let confirmation = Confirmation::of(replica, now_ns);
@@ -429,7 +439,9 @@ impl Reads {
         if !replica.reads_ready() {
             return;
         }
-        let mut is_needed = !self.index_requests.is_empty();
+        let ends_soon = |until_ns| replica.lease_ends_soon(now_ns, until_ns);
+        let mut is_needed =
+            !self.index_requests.is_empty() || confirmation.lease_until_ns.is_some_and(ends_soon);
         for waiting in &mut self.waiting {
             let newest = waiting.iter_mut().rev();
             for new in newest.take_while(|it| it.read_index.is_none()) {

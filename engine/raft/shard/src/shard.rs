@@ -68,6 +68,8 @@ pub struct Shard {
     acl_changes: AclChanges,
     stopping: bool,
     snapshots: Snapshots,
+    /// A snapshot is due, and begins once the local log has all applied entries.
+    snapshot_awaits_log: bool,
     repairs: Repairs,
     commands: Vec<Bytes>,
     proposers: Vec<Option<Ticket>>,
@@ -98,13 +100,14 @@ impl Shard {
     /// A shard as it was opened. `process` is random at each start.
     pub(crate) fn new(
         shard: ShardId,
-        replica: Replica,
+        mut replica: Replica,
         fsm: Fsm,
         history: History,
         snapshots: Snapshots,
         membership: Membership,
         process: u64,
     ) -> Self {
+        replica.apply_unwritten(Some(may_apply_unwritten));
         Self {
             shard,
             replica,
@@ -118,6 +121,7 @@ impl Shard {
             history,
             stopping: false,
             snapshots,
+            snapshot_awaits_log: false,
             repairs: Repairs::default(),
             commands: Vec::new(),
             proposers: Vec::new(),
@@ -457,6 +461,7 @@ impl Shard {
 
     /// Puts new entries into the log and into messages. [`Self::advance`] must follow before any other call.
     pub fn replicate(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
+        self.replica.campaign_if_due(now_ns);
         self.reads
             .before_drain(now_ns, self.shard, &mut self.replica, effects);
         self.drain(now_ns, log, effects);
@@ -690,6 +695,16 @@ impl Shard {
         self.membership.roster.disconnected(server);
     }
 
+    /// A peer has closed its connection, and has not answered a new one. If it led, the others need not wait for
+    /// the election timeout.
+    pub fn peer_lost(&mut self, now_ns: u64, server: ServerId) {
+        // A stopping server would only be elected to stop.
+        if !self.stopping {
+            self.replica.report_lost(now_ns, server);
+        }
+        self.membership.roster.disconnected(server);
+    }
+
     /// Fails all pending requests: the server is stopping.
     pub fn shut_down(&mut self, effects: &mut Effects) {
         self.stopping = true;
@@ -706,6 +721,12 @@ impl Shard {
         }
         self.commands.clear();
     }
+}
+
+/// Whether a leader may apply a command before its own disk has it. A restart must not find the data directory at an
+/// earlier feature level or state than the server has acted on.
+fn may_apply_unwritten(command: &[u8]) -> bool {
+    !curia_fsm::command::is_cluster_step(command)
 }
 
 /// The command in an entry; empty for a change of the peer set, which the state machine skips.

@@ -107,6 +107,11 @@ impl Totals {
             ("servers wiped", counts.wipes),
             ("moves to another address", counts.moves),
             ("leadership transfers", counts.transfers),
+            ("live leaders reported lost", counts.false_hints),
+            (
+                "power cuts with applied, unwritten entries",
+                counts.unwritten_lost,
+            ),
             ("events", counts.events),
             ("turns", counts.turns),
             ("virtual time, s", counts.virtual_ns / 1_000_000_000),

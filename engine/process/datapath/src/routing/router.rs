@@ -202,6 +202,11 @@ impl Router {
         self.0.event_loop.leader(shard).here
     }
 
+    /// The shard's leader, if this server knows one.
+    pub fn leader_of(&self, shard: ShardId) -> Option<wire::ServerId> {
+        self.0.event_loop.leader(shard).server
+    }
+
     /// Passes a peer's message to its shard.
     pub fn to_shard(&self, shard: ShardId, event: Event) {
         self.0.event_loop.post_to(shard, event);

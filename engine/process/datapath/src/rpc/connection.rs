@@ -15,13 +15,14 @@ use curia_shard::{Event, Transfer};
 use futures_lite::{AsyncRead, AsyncReadExt, future::yield_now};
 use wire::{
     Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, ServerId,
-    Token, decode_raft_frame, limits,
+    ShardId, Token, decode_raft_frame, limits,
 };
 
 use super::{
     dispatch::{Dispatcher, Sender, Serving, refuse},
     link,
     listener::{End, HELLO_TIMEOUT, Phase, RpcListener, next, not_serving, unexpected},
+    lost_leader::check_leader,
 };
 use crate::{
     reply::forwarded::over_bounds, routing::router::Router, transport::peers::REMOVAL_GRACE,
@@ -67,9 +68,15 @@ impl RpcListener {
                     Sender::Peer(Windows::new()),
                     address,
                 );
+                let mut shards = Vec::new();
                 result = self
-                    .peer(&hello, &mut stream, &mut decoder, &dispatcher)
+                    .peer(&hello, &mut stream, &mut decoder, &dispatcher, &mut shards)
                     .await;
+                if let Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) =
+                    &*self.phase()
+                {
+                    check_leader(router, &hello, shards);
+                }
             }
             Remote::Client(token) => {
                 // One account whatever its tokens, so that its requests keep their order.
@@ -110,12 +117,14 @@ impl RpcListener {
         result
     }
 
+    /// Serves another server. `shards` collects those whose Raft messages the connection has carried.
     async fn peer(
         &self,
         hello: &Hello,
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
         dispatcher: &Dispatcher,
+        shards: &mut Vec<ShardId>,
     ) -> Result<(), End> {
         if let Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) = &*self.phase() {
             router.peers().redial(hello.raft_id);
@@ -156,6 +165,12 @@ impl RpcListener {
                 }
                 _ if dismissed.is_some() => {}
                 Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) => {
+                    if frame.kind == FrameKind::Raft
+                        && frame.shard.0 < router.shards()
+                        && !shards.contains(&frame.shard)
+                    {
+                        shards.push(frame.shard);
+                    }
                     peer_frame(router, hello.raft_id, frame)?;
                 }
                 _ => {}

@@ -7,6 +7,7 @@ mod connection;
 pub mod dispatch;
 mod link;
 pub mod listener;
+mod lost_leader;
 mod probe;
 pub mod slots;
 pub mod upgrade;

@@ -37,8 +37,9 @@ use super::{
     server_search::{Dialled, ServerSearch},
 };
 
-/// First and longest pause between two searches for a server.
-const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// First and longest pause between two searches for a server. The clients of a dead leader have another server by the
+/// time that its successor is elected.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(40);
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Heartbeats leave at multiples of this time, so that a server wakes up once for those of many clients.
 const HEARTBEAT_SLOT: Duration = Duration::from_millis(100);

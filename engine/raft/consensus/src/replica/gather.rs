@@ -1,14 +1,17 @@
 //! Gathers a leader's appends while their entries wait for the next WAL write.
 //!
 //! A busy leader proposes in many turns during one write. An append for each would cost a system call per
-//! follower here, and a wake-up there, for entries that the leader cannot apply before its own next write is
+//! follower here, and a wake-up there, for entries that the followers cannot write before their own writes are
 //! done. So the appends of one WAL batch leave together, as one message for each follower, when that batch is
 //! issued. With an idle disk nothing waits.
+//!
+//! They leave earlier once all entries before them are committed. The followers are then faster than this server's
+//! disk, and set the pace, so a stalled write holds nothing up.
 //!
 //! Invariant: the appends for a follower keep their order, and wait for at most a tick.
 
 use raft::eraftpb::Message;
-use wire::limits;
+use wire::{Index, limits};
 
 use super::Outgoing;
 
@@ -33,7 +36,8 @@ impl Gathered {
             {
                 let joined = &mut last.envelope.message;
                 joined.entries.extend(message.take_entries());
-                joined.commit = message.commit;
+                // The promise belongs to the stamp.
+                (joined.commit, joined.reject_hint) = (message.commit, message.reject_hint);
                 last.envelope.sent_at = append.envelope.sent_at;
                 last.requires = last.requires.max(append.requires);
                 *last_bytes += bytes;
@@ -47,9 +51,10 @@ impl Gathered {
         self.is_urgent = true;
     }
 
-    /// Moves the appends to `send`, unless the WAL still `gathers` their entries.
-    pub(super) fn release(&mut self, gathers: bool, send: &mut Vec<Outgoing>) {
-        if std::mem::take(&mut self.is_urgent) || !gathers {
+    /// Moves the appends to `send`, unless the WAL still `gathers` their entries and earlier ones wait for their commit.
+    pub(super) fn release(&mut self, gathers: bool, commit: Index, send: &mut Vec<Outgoing>) {
+        let is_next = |(append, _): &(Outgoing, usize)| append.envelope.message.index <= commit.0;
+        if std::mem::take(&mut self.is_urgent) || !gathers || self.appends.iter().all(is_next) {
             send.extend(self.appends.drain(..).map(|(append, _)| append));
         }
     }
@@ -91,9 +96,9 @@ mod tests {
     fn released(appends: impl IntoIterator<Item = Outgoing>) -> Vec<(u64, u64, usize, u64)> {
         let (mut gathered, mut send) = (Gathered::default(), Vec::new());
         appends.into_iter().for_each(|it| gathered.push(it));
-        gathered.release(true, &mut send);
+        gathered.release(true, Index(3), &mut send);
         assert!(send.is_empty());
-        gathered.release(false, &mut send);
+        gathered.release(false, Index(3), &mut send);
         let messages = send.iter().map(|it| &it.envelope.message);
         (messages.map(|it| (it.to, it.index, it.entries.len(), it.commit))).collect()
     }

@@ -9,6 +9,8 @@ mod gather;
 mod peers;
 mod ready;
 mod transfer;
+mod unwritten;
+mod vacancy;
 mod window;
 
 use std::collections::VecDeque;
@@ -22,11 +24,15 @@ use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType},
 };
+pub use unwritten::UNWRITTEN_BYTES_MAX;
+use unwritten::Unwritten;
+use vacancy::{Claim, Vacancy};
 use wire::{Index, Lsn, PeerSet, RaftEnvelope, ServerId, ShardId, Term, limits};
 
 use crate::{
     Configuration, ElectionTimer, EntryStore, LEASE_TICK_NS_MAX, QuorumClock, WantedEntries,
     lease::lease_ns,
+    promise::{NamedPromise, PromiseRange, named_promise_ns},
 };
 
 /// Payload of the committed entries that one drain hands out, bytes; a longer entry comes alone. Applying them
@@ -127,6 +133,9 @@ pub struct Replica {
     /// For each message in `node.raft.msgs`, the stamp it echoes.
     echoes: Vec<u64>,
     unpersisted: VecDeque<Unpersisted>,
+    /// The state machine's applied index, without a snapshot that is still `installed`.
+    applied: Index,
+    unwritten: Unwritten,
     /// Entries in the last run that was handed out.
     run_entries: u64,
     /// Messages that wait for the disk, or for the state machine.
@@ -143,8 +152,13 @@ pub struct Replica {
     /// The batch with the newest entries.
     entries_lsn: Lsn,
     clock: QuorumClock,
+    promise: NamedPromise,
     term_start: Index,
+    /// The end of this server's promises not to vote, ns.
     silent_until_ns: u64,
+    vacancy: Option<Vacancy>,
+    /// As the last tick has reported it.
+    disk_stalled: bool,
     campaigns: u64,
     /// The cached election timeout: (term, campaigns, ticks).
     drawn: (u64, u64, usize),
@@ -238,6 +252,12 @@ impl Replica {
             } else {
                 0
             },
+            promise: NamedPromise::new(PromiseRange::new(
+                config.election_ticks as u64,
+                config.tick_ns,
+            )),
+            vacancy: None,
+            disk_stalled: false,
             config,
             configuration,
             own_address: None,
@@ -251,6 +271,8 @@ impl Replica {
             timer,
             echoes: Vec::new(),
             unpersisted: VecDeque::new(),
+            applied,
+            unwritten: Unwritten::new(applied.0),
             run_entries: 1,
             held: Vec::new(),
             gathered: Gathered::default(),
@@ -318,7 +340,8 @@ impl Replica {
         self.gathered.hurry();
         // A sole voter has no successor: its clients wait for its disk either way.
         let alone = self.voters == [self.config.id.0];
-        if disk_stalled && !alone {
+        self.disk_stalled = disk_stalled && !alone;
+        if self.disk_stalled {
             if self.is_leader() {
                 let term = self.node.raft.term;
                 self.node.raft.become_follower(term, raft::INVALID_ID);
@@ -428,9 +451,16 @@ impl Replica {
         if !(changes.iter()).all(|((index, _), change)| peers::is_valid_change(*index, change)) {
             return;
         }
+        let (named_ns, claim) = (named_promise_ns(&message), Claim::of(&message));
+        if claim.is_some_and(|claim| self.outranks(claim)) {
+            return;
+        }
         // An error means that the message is of no use to raft, not that something is wrong.
         let _ = self.node.step(message);
         self.note_changes(changes);
+        if claim.is_some() {
+            self.yield_if_granted(now_ns);
+        }
         let current = term == self.node.raft.term;
         if current && self.node.raft.leader_id == from.0 {
             let election_ns = self.config.election_ticks as u64 * self.config.tick_ns;
@@ -442,11 +472,11 @@ impl Replica {
             }
             self.last_contact_ns = now_ns;
             self.last_leader = from;
+            self.vacancy = None;
             // The response grants a lease. raft-rs keeps that promise only while it knows the leader, and
             // forgets it on any message of a later term.
-            if !mutant!(PromiseForgotten) {
-                let promise_ns = (self.config.election_ticks as u64 - 1) * self.config.tick_ns;
-                self.silent_until_ns = self.silent_until_ns.max(now_ns + promise_ns);
+            if sent_at != 0 && !mutant!(PromiseForgotten) {
+                self.give_promise(now_ns, named_ns);
             }
         }
         self.after_input(if current { sent_at } else { 0 });
@@ -456,11 +486,37 @@ impl Replica {
                 true => now_ns,
                 false => echo,
             };
-            self.clock.echo(from.0, echo);
+            self.take_echo(now_ns, from, echo, kind);
         }
         if mutant!(CommitOfOlderTerm) && self.is_leader() {
             let (replicated, _) = self.node.raft.mut_prs().maximal_committed_index();
             self.node.raft.raft_log.commit_to(replicated);
+        }
+    }
+
+    /// Promises not to vote for as long as the leader has named. One that names nothing counts on an election timeout.
+    fn give_promise(&mut self, now_ns: u64, named_ns: Option<u64>) {
+        let longest_ns = (self.config.election_ticks as u64 - 1) * self.config.tick_ns;
+        let unnamed_ns = match mutant!(UnnamedPromiseShort) {
+            true => self.promise.range().shortest_ns,
+            false => longest_ns,
+        };
+        let until_ns = now_ns + named_ns.unwrap_or(unnamed_ns).min(longest_ns);
+        self.silent_until_ns = match mutant!(PromiseShortened) {
+            true => until_ns,
+            false => self.silent_until_ns.max(until_ns),
+        };
+    }
+
+    /// Records a follower's echo. Only a heartbeat shows the round trip: an append also waits for the follower's disk.
+    fn take_echo(&mut self, now_ns: u64, from: ServerId, echo: u64, kind: MessageType) {
+        if kind != MessageType::MsgHeartbeatResponse {
+            return self.clock.echo(from.0, echo);
+        }
+        let before = self.quorum_stamp_ns(now_ns);
+        self.clock.echo(from.0, echo);
+        if self.quorum_stamp_ns(now_ns) > before {
+            self.promise.adapt(now_ns, echo);
         }
     }
 
@@ -539,13 +595,17 @@ impl Replica {
 
     /// Whether a drain would find anything.
     pub fn has_ready(&self) -> bool {
-        self.node.has_ready() || self.peers_unsaved
+        self.node.has_ready() || self.peers_unsaved || self.next_unwritten().is_some()
     }
 
-    /// Number of committed entries that are durable here and not applied.
+    /// Number of committed entries that are not applied, without those that wait for this server's disk.
     pub fn unapplied(&self) -> u64 {
         let log = &self.node.raft.raft_log;
-        log.committed.min(log.persisted).saturating_sub(log.applied)
+        let last = match self.next_unwritten() {
+            Some(_) => log.committed,
+            None => log.committed.min(log.persisted),
+        };
+        last.saturating_sub(self.applied.0)
     }
 
     /// Whether more than about [`APPLY_BYTES_MAX`](wire::limits::APPLY_BYTES_MAX) wait to be applied.
@@ -556,16 +616,12 @@ impl Replica {
     /// Records that the state machine has applied up to `index`. For an installed snapshot, raft-rs is
     /// notified once the checkpoint is durable: it aborts on an applied index beyond the persisted one.
     pub fn applied(&mut self, index: Index) {
-        if index.0 > self.node.raft.raft_log.persisted {
+        if self.is_undurable_snapshot(index) {
             self.installed = Some(index);
             return;
         }
-        self.node.advance_apply_to(index.0);
-        let followers = self.node.raft.prs().iter().filter(|_| self.is_leader());
-        let unneeded = followers.fold(index.0, |least, (_, it)| least.min(it.matched));
-        self.node.mut_store().evict_unneeded(unneeded);
-        self.node.mut_store().shrink_cache(index.0);
-        self.after_input(0);
+        self.applied = index;
+        self.settle();
     }
 
     /// Reports a broken connection, so that raft-rs probes `peer` instead of pipelining appends.
@@ -617,9 +673,16 @@ impl Replica {
         if !self.reads_ready() || handed_over {
             return None;
         }
-        let until = self.quorum_stamp_ns(now_ns)?
-            + lease_ns(self.config.election_ticks as u64, self.config.tick_ns);
+        let stamp_ns = self.quorum_stamp_ns(now_ns)?;
+        let until = stamp_ns + lease_ns(self.promise.since(stamp_ns));
         (until > now_ns).then_some(until)
+    }
+
+    /// Whether a lease that ends at `until_ns` is in its second half, where reads renew it.
+    #[doc(hidden)]
+    #[inline]
+    pub fn lease_ends_soon(&self, now_ns: u64, until_ns: u64) -> bool {
+        until_ns < now_ns + lease_ns(self.promise.since(u64::MAX)) / 2
     }
 
     /// The newest send stamp that a quorum has echoed in this term.
@@ -636,8 +699,7 @@ impl Replica {
 
     /// Whether this server leads and has applied an entry of its own term.
     pub fn reads_ready(&self) -> bool {
-        self.is_leader()
-            && (self.node.raft.raft_log.applied >= self.term_start.0 || mutant!(ReadBeforeOwnTerm))
+        self.is_leader() && (self.applied >= self.term_start || mutant!(ReadBeforeOwnTerm))
     }
 
     /// Sets the limit on entries kept from before a snapshot (`raft_trailing_logs`).
@@ -682,7 +744,7 @@ impl Replica {
 
     /// Applied index.
     pub fn applied_index(&self) -> Index {
-        Index(self.node.raft.raft_log.applied)
+        self.applied
     }
 
     /// Last index that is durable here.

@@ -12,7 +12,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use wire::{Index, Lsn, RaftEnvelope, ServerId, Term};
 
 use super::{Outgoing, Output, RUN_BYTES_MAX, Replica, RoleChange, Unpersisted, hard_state};
-use crate::split::split_append;
+use crate::{promise::is_stamped, split::split_append};
 
 impl Replica {
     /// Takes everything raft-rs has ready: bytes into the open batch of `log`, messages and
@@ -48,6 +48,7 @@ impl Replica {
                 let (index, term) = (Index(meta.index), Term(meta.term));
                 let conf_state = meta.get_conf_state().clone();
                 self.node.mut_store().install(index, term, conf_state);
+                self.unwritten.install(index.0);
                 out.install = true;
                 // The snapshot holds them.
                 out.committed.clear();
@@ -65,18 +66,29 @@ impl Replica {
             let has_entries = !entries.is_empty();
             self.node.mut_store().append_owned(entries);
             self.route(now_ns, &mut ready, has_entries, log, out);
-            out.committed.append(&mut ready.take_committed_entries());
-            if begins_run && !out.committed.is_empty() {
+            let mut committed = ready.take_committed_entries();
+            let reported = committed.len();
+            self.unwritten.remove_repeated(&mut committed);
+            let has_repeated = committed.len() < reported;
+            out.committed.append(&mut committed);
+            if begins_run && !out.committed.is_empty() && !has_repeated {
                 self.run_entries = out.committed.len() as u64;
             }
             self.node.advance_append_async(ready);
+            if has_repeated {
+                self.settle();
+            }
             if out.install || !out.committed.is_empty() {
                 // Continue only after the caller has installed the snapshot or applied the committed run, so
                 // that runs stay within their size limit.
                 break;
             }
         }
-        self.gathered.release(log.gathers(), &mut out.send);
+        if out.committed.is_empty() {
+            self.take_unwritten(&mut out.committed);
+            self.run_entries = self.run_entries.max(out.committed.len() as u64);
+        }
+        (self.gathered).release(log.gathers(), self.commit(), &mut out.send);
         self.release(log.durable_lsn(), out);
     }
 
@@ -178,9 +190,12 @@ impl Replica {
         message.log_term != 0
     }
 
-    fn outgoing(&self, now_ns: u64, message: Message, echo: u64, requires: Lsn) -> Outgoing {
+    fn outgoing(&self, now_ns: u64, mut message: Message, echo: u64, requires: Lsn) -> Outgoing {
         let sent_at = match message.get_msg_type() {
-            MessageType::MsgAppend | MessageType::MsgHeartbeat => now_ns,
+            _ if is_stamped(&message) => {
+                self.promise.name_in(&mut message);
+                now_ns
+            }
             // Not a timestamp: identifies the requesting process.
             MessageType::MsgRequestVote => self.config.seed,
             _ => 0,

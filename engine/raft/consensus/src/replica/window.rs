@@ -17,7 +17,7 @@ const DECAY_DIVISOR: usize = 4;
 /// The window of one replica.
 #[derive(Debug)]
 pub(super) struct Window {
-    bytes: usize,
+    pub(super) bytes: usize,
     /// The followers with a lowered limit, each with the length of its recent appends.
     limited: Vec<(u64, usize)>,
 }

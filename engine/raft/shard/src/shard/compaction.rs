@@ -8,7 +8,7 @@ use curia_snapshot::names::SnapshotName;
 use curia_wal::{Checkpoint, HardState, Log};
 use wire::{Index, Lsn, PeerSet, Term};
 
-use super::Shard;
+use super::{Shard, may_apply_unwritten};
 use crate::{
     event::{Effects, Notice},
     snapshots::{Loaded, SnapshotEvent, Snapshots},
@@ -127,7 +127,14 @@ impl Shard {
             self.replica.report_snapshot(server, false);
         }
         let wanted = self.replica.store().take_snapshot_wanted();
-        if self.snapshots.is_due(now_ns, wanted, pinned) {
+        let is_due = (self.snapshots).is_due(now_ns, wanted || self.snapshot_awaits_log, pinned);
+        // A snapshot must not be ahead of the log. A leader that is always ahead of its disk applies only written
+        // entries until the next tick.
+        let is_ahead = self.replica.settled_index() < self.replica.applied_index();
+        self.snapshot_awaits_log = is_due && is_ahead && !mutant!(SnapshotOfUnwritten);
+        let allows: fn(&[u8]) -> bool = may_apply_unwritten;
+        (self.replica).apply_unwritten((!self.snapshot_awaits_log).then_some(allows));
+        if is_due && !self.snapshot_awaits_log {
             let configuration = self.replica.peer_set().encode();
             let mut view = self.fsm.view();
             if mutant!(SnapshotAheadOfItself) {

@@ -58,11 +58,18 @@ impl Shard {
             snapshot <= applied && applied <= commit && commit <= last,
             [snapshot, applied, commit, last]
         );
+        let (settled, unwritten_bytes) = (replica.settled_index(), replica.unwritten_bytes());
         invariant!(
             self,
-            "raft_applied <= persisted <= last",
-            raft_applied <= persisted && persisted <= last,
-            [raft_applied, persisted, last]
+            "settled <= raft_applied, and settled <= persisted <= last",
+            settled <= raft_applied && settled <= persisted && persisted <= last,
+            [settled, raft_applied, persisted, last]
+        );
+        invariant!(
+            self,
+            "applied entries that are not settled are counted",
+            settled == raft_applied || unwritten_bytes > 0 || raft_applied < applied,
+            [settled, raft_applied, unwritten_bytes]
         );
         invariant!(
             self,
@@ -79,9 +86,9 @@ impl Shard {
         );
         invariant!(
             self,
-            "snapshot <= the snapshot being written <= applied",
-            written.is_none_or(|written| snapshot <= written && written <= applied),
-            [snapshot, written, applied]
+            "snapshot <= the snapshot being written <= settled, or an installed snapshot",
+            written.is_none_or(|written| snapshot <= written && written <= settled.max(snapshot)),
+            [snapshot, written, settled]
         );
     }
 
@@ -205,18 +212,20 @@ impl Shard {
     }
 
     fn check_entry_cache(&self) {
-        let (store, applied) = (self.replica.store(), self.fsm.applied().0);
+        let store = self.replica.store();
+        // An installed snapshot is settled only once its checkpoint is durable.
+        let applied = (self.replica.settled_index()).max(self.newest_snapshot_index());
         let (cached, last) = (store.cached_indexes(), store.last());
         invariant!(
             self,
-            "the entry cache holds all entries after the applied index",
+            "the entry cache holds all entries that are not both applied and written",
             cached.start <= applied.0 + 1 && cached.end == last.0 + 1,
             [cached, applied, last]
         );
         let (bytes, bytes_max) = (store.cache_bytes(), store.cache_bytes_max());
         invariant!(
             self,
-            "the entry cache keeps its limit once all entries are applied",
+            "the entry cache keeps its limit once all entries are applied and written",
             bytes <= bytes_max || applied < last,
             [bytes, bytes_max]
         );

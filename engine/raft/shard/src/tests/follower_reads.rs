@@ -172,6 +172,12 @@ fn the_leader_answers_under_the_rule_of_the_mode_and_only_its_members() {
         ReadIndex::Answer(id, None),
     );
     let mode = ReadMode::Default;
+    // An idle leader's lease lapses between heartbeats; this one has just been renewed.
+    for is_valid in [false, true] {
+        while (world.member(leader).replica().lease_until_ns(world.now)).is_some() != is_valid {
+            world.step();
+        }
+    }
     assert_eq!(
         sent(&world.one_turn(leader, request(follower, mode))),
         [answer]

@@ -1,5 +1,6 @@
 //! Tests of the exact turn in which reads are answered.
 
+use curia_fsm::{records::RecordOp, restore::RestoreStep};
 use wire::{TxnOp, TxnOps, TxnVerb, WatchFrom};
 
 use super::*;
@@ -72,6 +73,9 @@ fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
         session: b"",
     })
     .encode();
+    // The leader applies neither this nor the put behind it before its own write.
+    let abort = RecordOp::Restore(RestoreStep::Abort { id: "any".into() });
+    world.ask(leader, Request::write(abort.encode()));
     world.nodes[leader].events.push(Event::Request {
         ticket: Ticket(998),
         client: Default::default(),
@@ -80,7 +84,10 @@ fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
     });
     world.asked.insert((leader, 998), "k".into());
     world.turn(leader);
-    for _ in 0..40 {
+    let mut steps = 0;
+    // Until the lease is valid, so that only the commit index holds the read back.
+    while steps < 40 || (world.member(leader).replica().lease_until_ns(world.now)).is_none() {
+        steps += 1;
         // The leader's disk takes its time.
         for (when, _) in &mut world.nodes[leader].writing {
             *when = u64::MAX;
@@ -105,6 +112,26 @@ fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
     world.complete(leader);
     let late = answer_of_turn(&mut world, leader);
     assert_eq!(has_row(late), Some(true), "and as soon as its disk is done");
+}
+
+#[test]
+fn reads_renew_a_lease_that_would_lapse_between_heartbeats() {
+    for has_reads in [false, true] {
+        let (mut world, leader) = World::led(4);
+        world.has_delays = false;
+        let mut lapses = 0;
+        for step in 0..400 {
+            if has_reads {
+                let query = blocking::get("k", ReadMode::Default, 0, 0);
+                world.ask(leader, Request::Read(query));
+            }
+            world.step();
+            let lease = world.member(leader).replica().lease_until_ns(world.now);
+            // By then the promise has followed the shorter round trips.
+            lapses += u32::from(step >= 300 && lease.is_none());
+        }
+        assert_eq!(lapses == 0, has_reads, "{lapses} ms without a lease");
+    }
 }
 
 /// A former leader that has lost both other servers still serves stale reads. Its last contact does not

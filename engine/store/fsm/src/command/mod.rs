@@ -129,6 +129,19 @@ impl<'a> LogCommand<'a> {
     }
 }
 
+/// Whether an encoded command raises the feature level, or is a step of a restore or a migration. These decide which
+/// build may open a data directory, or which state it holds.
+pub fn is_cluster_step(command: &[u8]) -> bool {
+    let Ok(Command::Record(record)) = Command::decode(command) else {
+        return false;
+    };
+    match record.kind {
+        RecordKind::Restore => true,
+        SYSTEM => matches!(split_name(&record), Some((RAISE_LEVEL | MIGRATION, _))),
+        _ => false,
+    }
+}
+
 fn is_staged(restore: &RecordCommand<'_>) -> bool {
     matches!(split_name(restore), Some(("Open" | "Load" | "Switch", _)))
 }

@@ -107,13 +107,15 @@ macro_rules! files {
 
 files!(
     durability,
+    failover,
     follower_reads,
     lease,
     locks,
     lost_votes,
     outbox,
     peer_set,
-    restores
+    restores,
+    stalled_leader
 );
 
 #[test]

@@ -1,5 +1,6 @@
 //! The rules by which a script drops and holds messages.
 
+use curia_consensus::named_promise_ns;
 use raft::eraftpb::MessageType;
 
 use super::statements::position;
@@ -55,6 +56,10 @@ pub struct Network {
     pub holds: Vec<Filter>,
     /// The server that is being elected. It alone gets pre-vote requests through, and no other leader is heard.
     pub candidate: Option<usize>,
+    /// Whether the servers elect their leaders themselves.
+    pub passes_pre_votes: bool,
+    /// The servers that name no promise, and see none, as in release 0.4.
+    pub older: Vec<usize>,
     held: Vec<InFlight>,
     released: Vec<InFlight>,
 }
@@ -67,10 +72,18 @@ impl Network {
             .extend(wire.extract_if(.., |it| self.holds.iter().any(|rule| rule.matches(it))));
         wire.retain(|(_, from, _, it)| {
             let leads = is(it, MessageType::MsgHeartbeat) || is(it, MessageType::MsgAppend);
-            let competes =
-                is(it, MessageType::MsgRequestPreVote) || leads && self.candidate.is_some();
+            let competes = is(it, MessageType::MsgRequestPreVote) && !self.passes_pre_votes
+                || leads && self.candidate.is_some();
             !competes || self.candidate == Some(*from)
         });
+        for (_, from, to, parcel) in wire.iter_mut() {
+            if let Parcel::Raft(_, envelope) = parcel
+                && named_promise_ns(&envelope.message).is_some()
+                && (self.older.contains(from) || self.older.contains(to))
+            {
+                envelope.message.reject_hint = 0;
+            }
+        }
         wire.splice(..0, self.released.drain(..));
     }
 

@@ -23,6 +23,8 @@ use crate::{
 const NODE: &str = "client";
 /// A request that nothing holds up is answered within this time.
 const ANSWER_MS: u64 = 8;
+/// A value that exceeds the entry cache.
+const FILL_BYTES: usize = 20 << 10;
 
 pub fn register_node() -> Bytes {
     let request = RegisterRequest {
@@ -47,6 +49,7 @@ pub fn parse(words: &[&str]) -> (ShardId, Request) {
             (shard_of(key), Request::Read(query))
         }
         ["put", key, value] => kv(KvVerb::Set, key, value, ""),
+        ["fill", key] => kv(KvVerb::Set, key, &"v".repeat(FILL_BYTES), ""),
         ["create", key, value] => kv(KvVerb::Cas, key, value, ""),
         ["lock", key, id] => kv(KvVerb::Lock, key, id, id),
         ["unlock", key, id] => kv(KvVerb::Unlock, key, id, id),

@@ -49,6 +49,9 @@ impl Cluster {
             }
             ["drop", link, ref kind @ ..] => self.network.drops.push(Filter::parse(link, kind)),
             ["hold", link, ref kind @ ..] => self.network.holds.push(Filter::parse(link, kind)),
+            ["reset", link] => self.reset(link),
+            ["pre-votes", "pass"] => self.network.passes_pre_votes = true,
+            ["older", name] => self.network.older.push(position(name)),
             ["heal"] => self.network.drops.clear(),
             ["release"] => {
                 assert!(self.network.release() > 0, "no message was held");
@@ -76,6 +79,21 @@ impl Cluster {
             }
         }
         "ok".to_owned()
+    }
+
+    /// Tells the receivers of `FROM>TO` that the sender has closed its connection, and does not answer.
+    fn reset(&mut self, link: &str) {
+        let (from, to) = link.split_once('>').expect("a link is FROM>TO");
+        let server = ServerId(position(from) as u64 + 1);
+        let shards = self.world.shards();
+        for (at, node) in self.world.nodes.iter_mut().enumerate() {
+            if node.core.is_some() && (to == "*" || position(to) == at) {
+                let lost = shards
+                    .iter()
+                    .map(|&shard| Event::PeerLost { server, shard });
+                node.events.extend(lost);
+            }
+        }
     }
 
     /// Does something to a server. Returns false for any other verb.
@@ -128,6 +146,16 @@ impl Cluster {
                 .map_or("none", |_| "valid")
                 .to_owned(),
             ["uncommitted"] => (replica.last_index().0 - replica.commit().0).to_string(),
+            ["unwritten"] => (replica
+                .applied_index()
+                .0
+                .saturating_sub(replica.persisted_index().0))
+            .to_string(),
+            ["snapshotting"] => {
+                let is_writing = self.world.member(at).snapshot_being_written().is_some();
+                let has_one = replica.snapshot_entry().0.0 > 0;
+                if is_writing || has_one { "yes" } else { "no" }.to_owned()
+            }
             ["value", key] | ["holder", key] => self.describe(at, key, words[0] == "holder"),
             ["answer"] => {
                 let ticket = self.pending.entry(at).or_default().pop_first();
