@@ -9,6 +9,7 @@ need_tools
 scripts/need shellcheck shellcheck --version
 
 step format cargo fmt --all -- --check
+step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --check
 step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,stages,toolchain,quick,campaign} \
   scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,record-data} \
   scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
@@ -25,7 +26,7 @@ background lint-rest cargo test --locked --workspace --all-targets --test client
 step rustdoc env RUSTDOC="$PWD/scripts/lint-rustdoc" cargo test --locked --workspace --doc --quiet
 # Without the faults that damage or unplug disks, which the campaign has.
 step nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
-  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,stop
+  --faults kill,pause,cut,one-way,flapping,loss,delay,reset,throttle,full,clock,stop
 finish lint-rest
 finish simulator
 conclude "the check"

@@ -41,6 +41,8 @@ enum Mode {
     Restore(bench::measure::commands::restore::Options),
     /// Measure: how long writes are unavailable after the leader is killed.
     Failover(bench::measure::commands::failover::Options),
+    /// Measure: the latency of writes while the disk of the leader or of a follower stalls.
+    Stalls(bench::measure::commands::stalls::Options),
     /// Measure: the cost of leader changes, a new server, a slow or full disk, and an upgrade.
     Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds or two settings of curia, alternating under the same load.
@@ -108,6 +110,7 @@ fn main() -> ExitCode {
         Mode::Memory(options) => bench::measure::commands::memory::run(options),
         Mode::Restore(options) => bench::measure::commands::restore::run(options),
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
+        Mode::Stalls(options) => bench::measure::commands::stalls::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
         Mode::Throughput(options) => bench::measure::commands::throughput::run(options),

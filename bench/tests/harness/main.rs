@@ -342,6 +342,7 @@ fn wrong_arguments_name_the_flag() {
         ("discovery", &["--before", "/nonexistent"], "--before"),
         ("scale", &["--seconds", "0"], "--seconds"),
         ("failover", &["--servers", "2"], "--servers"),
+        ("stalls", &["--every", "0"], "--every"),
         ("membership", &["--only", "upgrade"], "--before"),
         ("membership", &["--before", "/nonexistent"], "--before"),
         ("membership", &["--rounds", "0"], "--rounds"),

@@ -1,27 +1,36 @@
 //! `curia-bench failover`: measures how long writes are unavailable after the leader is killed.
 //!
-//! With load on all servers, the leader gets `kill -9`. The time runs from just before the kill to the
+//! With load on all servers, on the followers or on a client agent of the leader, the leader gets `kill -9`. The time runs from just before the kill to the
 //! first acknowledgement of a write that was sent after it; the reply to an earlier write might already
 //! have been in transit. Requests lost with the leader occupy their slots until they time out, so after
 //! the kill a new slot is added every few milliseconds. Then the server is restarted, the cluster
 //! recovers, and the next leader is killed. At the end every acknowledged write is read back.
 
-use std::time::{Duration, Instant};
+use std::{
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use crate::{
     Error, Result,
     harness::{
-        command::{Common, Measured, Progress, ShapeOptions},
+        cluster::{
+            Product,
+            client_agent::ClientAgent,
+            curia::{HTTP_PORT, KvDialect},
+        },
+        command::{Common, CuriaFlags, Measured, Progress, ShapeOptions},
+        guard::Scratch,
         report::{
             row::Percentiles,
             table::{Table, ms, number},
         },
     },
     measure::{
-        load::{Consistency, Flow, Op, Prober, Rung, Until, Watch, new_histogram},
+        load::{Consistency, Flow, Http, Mux, Op, Prober, Rung, Until, Watch, new_histogram},
         subject::{Protocol, Subject},
     },
 };
@@ -33,6 +42,21 @@ const FAILOVER_MAX: Duration = Duration::from_secs(30);
 /// A restarted server gets this long to settle before the next kill.
 const SETTLE: Duration = Duration::from_millis(1500);
 
+/// The last byte of the client agent's address, beyond those of the servers.
+const AGENT_HOST: u8 = 250;
+
+/// Where the writes are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum Through {
+    /// All servers.
+    All,
+    /// The followers.
+    Followers,
+    /// A client agent that is attached to the leader, by HTTP. For curia only.
+    Agent,
+}
+
 /// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
@@ -42,6 +66,11 @@ pub struct Options {
     measured: Measured,
     #[command(flatten)]
     shape: ShapeOptions,
+    #[command(flatten)]
+    server: CuriaFlags,
+    /// Where the writes are sent.
+    #[arg(long, value_enum, default_value = "all")]
+    through: Through,
     /// Cluster size, at least 3.
     #[arg(long, default_value_t = 3)]
     servers: usize,
@@ -59,6 +88,7 @@ pub struct Options {
 #[derive(Serialize)]
 struct Row {
     subject: String,
+    through: Through,
     servers: usize,
     kills: u32,
     in_flight: usize,
@@ -115,25 +145,39 @@ pub fn run(options: &Options) -> Result<()> {
         ));
     }
     let product = options.measured.product()?;
+    let protocol = match (options.through, &product) {
+        (Through::Agent, Product::Curia(_)) => Protocol::Http,
+        (Through::Agent, _) => {
+            return Err(Error::Usage(
+                "--through agent measures curia only: pass --through followers".into(),
+            ));
+        }
+        _ => options.protocol,
+    };
     let site = options.common.site()?;
     let mut report = options.common.report("failover", &site);
     let mut progress = Progress::new();
     progress.say("start");
     let shape = options.shape.shape();
-    let mut subject = Subject::start(
+    let mut subject = Subject::start_with(
         product,
-        options.protocol,
+        &options.server.flags,
+        protocol,
         options.servers,
         shape,
         &site.place(),
     )?;
     subject.fill(&mut progress)?;
+    let home = Scratch::create(site.data_dir(), "agent", false)?;
+    let has_agent = options.through == Through::Agent;
+    let agent = has_agent.then(|| start_agent(&mut subject, site.network(), &home));
+    let mut agent = agent.transpose()?;
     let mut gaps = new_histogram();
     let mut gaps_ms = Vec::new();
     let mut unknown_outcomes = 0;
     for n in 1..=options.kills {
         progress.say(format!("kill {n} of {}", options.kills));
-        let (gap, unknown) = one_kill(&mut subject, options)?;
+        let (gap, unknown) = one_kill(&mut subject, agent.as_mut(), options)?;
         gaps.saturating_record(gap.as_nanos() as u64);
         gaps_ms.push(gap.as_secs_f64() * 1e3);
         unknown_outcomes += unknown;
@@ -148,6 +192,7 @@ pub fn run(options: &Options) -> Result<()> {
     progress.clear();
     let row = Row {
         subject: subject.label(),
+        through: options.through,
         servers: options.servers,
         kills: options.kills,
         in_flight: options.in_flight,
@@ -160,6 +205,7 @@ pub fn run(options: &Options) -> Result<()> {
         "Leader killed under load: time to the first acknowledged write sent after the kill",
         &[
             "product",
+            "through",
             "servers",
             "kills",
             "in flight",
@@ -173,6 +219,7 @@ pub fn run(options: &Options) -> Result<()> {
     let seconds = |ns: u64| number(ns as f64 / 1e9);
     table.row(vec![
         row.subject.clone(),
+        format!("{:?}", row.through).to_lowercase(),
         row.servers.to_string(),
         row.kills.to_string(),
         row.in_flight.to_string(),
@@ -183,19 +230,40 @@ pub fn run(options: &Options) -> Result<()> {
         format!("all {}", row.found),
     ]);
     report.table(table);
+    if matches!(subject.cluster().product(), Product::Curia(_)) {
+        report.setting("flags", options.server.flags.to_string());
+    }
     report.histogram(
-        format!("failover-{}-n{}", options.protocol.name(), options.servers),
+        format!("failover-{}-n{}", protocol.name(), options.servers),
         &gaps,
     );
     report.raw(&row);
     options.common.finish(&report)
 }
 
+/// Starts a client agent, which gets all further load.
+fn start_agent(subject: &mut Subject, [a, b, c]: [u8; 3], home: &Scratch) -> Result<ClientAgent> {
+    let (cluster, ip) = (subject.cluster(), Ipv4Addr::new(a, b, c, AGENT_HOST));
+    let (binary, nodes) = (cluster.product().binary(), cluster.nodes());
+    let agent = ClientAgent::start(binary, "client", ip, &nodes[0], home.path(), &[])?;
+    let addresses = vec![agent.node.at(HTTP_PORT); nodes.len()];
+    subject.set_load(Box::new(Mux::new(Http(KvDialect), addresses)?))?;
+    Ok(agent)
+}
+
 /// One kill, and the cluster whole again. Returns the gap and how many writes had no answer.
-fn one_kill(subject: &mut Subject, options: &Options) -> Result<(Duration, u64)> {
+fn one_kill(
+    subject: &mut Subject,
+    agent: Option<&mut ClientAgent>,
+    options: &Options,
+) -> Result<(Duration, u64)> {
     let leader = subject.aim_at_leader()?;
-    let all = subject.cluster().running();
-    subject.aim(&all);
+    if let Some(agent) = agent {
+        agent.attach_to(&subject.cluster().nodes()[leader])?;
+    }
+    let mut targets = subject.cluster().running();
+    targets.retain(|at| *at != leader || options.through != Through::Followers);
+    subject.aim(&targets);
     let pid = subject.cluster().pid(leader).expect("the leader runs");
     let mut assassin = Assassin {
         // The guard learns of it below: it stays the one that reaps.

@@ -20,6 +20,7 @@ pub mod restore;
 pub mod rust_client;
 pub mod scale;
 pub mod smoke;
+pub mod stalls;
 pub mod starts;
 pub mod throughput;
 pub mod tls;

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        cluster::curia::Flags,
+        cluster::curia::{Flags, SERVER_PORT},
         command::{Common, CuriaFlags, LadderOptions, Progress, ShapeOptions, beside_us, curia_at},
         report::{
             spread::Spread,
@@ -20,8 +20,9 @@ use crate::{
         },
     },
     measure::{
-        load::Unwatched,
+        load::{Mux, Transactions, Unwatched},
         subject::{Protocol, Subject},
+        threads::Threads,
         usage::{Figures, Usage},
     },
 };
@@ -61,6 +62,9 @@ pub struct Options {
     /// Number of before/after pairs to measure.
     #[arg(long, default_value_t = 10)]
     pairs: usize,
+    /// Sends each native put as a transaction that sets so many keys. The figures are then per transaction.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64))]
+    transaction: Option<u8>,
 }
 
 #[derive(Serialize)]
@@ -72,6 +76,8 @@ pub(super) struct Row {
     ratio: f64,
     before_figures: Figures,
     after_figures: Figures,
+    /// CPU time of the servers' busiest thread per operation, before and after, µs.
+    thread_us: [f64; 2],
 }
 
 pub(super) const COLUMNS: &[&str] = &[
@@ -84,6 +90,9 @@ pub(super) const COLUMNS: &[&str] = &[
     "before CPU µs",
     "after CPU µs",
     "CPU ratio",
+    "before thread µs",
+    "after thread µs",
+    "thread ratio",
     "before p50 ms",
     "after p50 ms",
     "generator µs",
@@ -94,6 +103,9 @@ pub fn run(options: &Options) -> Result<()> {
     options.ladder.check()?;
     if options.pairs == 0 {
         return Err(Error::Usage("--pairs must be at least 1".into()));
+    }
+    if options.transaction.is_some() && options.protocol != Protocol::Native {
+        return Err(Error::Usage("--transaction needs --protocol native".into()));
     }
     let after = match &options.after {
         Some(path) => curia_at("--after", path)?,
@@ -120,6 +132,11 @@ pub fn run(options: &Options) -> Result<()> {
             &site.place().beside(at),
         )?;
         subject.ledger().set_prefixes(options.prefixes);
+        if let Some(keys) = options.transaction {
+            let nodes = subject.cluster().nodes().iter();
+            let addresses = nodes.map(|node| node.at(SERVER_PORT)).collect();
+            subject.set_load(Box::new(Mux::new(Transactions(keys), addresses)?))?;
+        }
         subject.fill(&mut progress)?;
         subjects.push(subject);
     }
@@ -149,9 +166,14 @@ pub fn run(options: &Options) -> Result<()> {
     progress.clear();
     report.table(table);
     report.note(format!("{}.", options.shape.shape()));
+    if let Some(keys) = options.transaction {
+        report.note(format!(
+            "Each put was a transaction that sets {keys} keys in the place of one."
+        ));
+    }
     report.note(
-        "Figures are medians over the pairs. CPU time is per operation: of all servers together, and \
-         of the load generator in the runs after.",
+        "Figures are medians over the pairs. CPU time is per operation: of all servers together, of their \
+         busiest thread, and of the load generator in the runs after.",
     );
     options.common.finish(&report)
 }
@@ -171,13 +193,18 @@ pub(super) fn turns(
     let mut rows = Vec::new();
     for pair in 0..pairs {
         progress.say(format!("{in_flight} in flight, pair {}", pair + 1));
-        let mut figures = [Figures::default(); 2];
+        let (mut figures, mut thread_us) = ([Figures::default(); 2], [0.0; 2]);
         let order = if pair % 2 == 0 { [0, 1] } else { [1, 0] };
         for at in order {
             let subject = &mut subjects[at];
+            let pids = subject.cluster().pids();
+            let threads = || Threads::of(pids.iter().map(|pid| (String::new(), *pid)));
+            let earlier = threads()?;
             let start = Usage::of(subject.cluster())?;
             let outcome = subject.drive_without_failure(&rung, &mut Unwatched)?;
             figures[at] = Figures::new(&outcome, Usage::of(subject.cluster())? - start);
+            let busiest_ns = threads()?.since(&earlier).ranked()[0].1;
+            thread_us[at] = busiest_ns as f64 / 1e3 / outcome.succeeded() as f64;
         }
         let [before, after] = figures;
         rows.push(Row {
@@ -188,6 +215,7 @@ pub(super) fn turns(
             ratio: after.rate / before.rate,
             before_figures: before,
             after_figures: after,
+            thread_us,
         });
     }
     Ok(rows)
@@ -207,6 +235,9 @@ pub(super) fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
         middle(|row| row.before_figures.cpu_us),
         middle(|row| row.after_figures.cpu_us),
         middle(|row| row.after_figures.cpu_us / row.before_figures.cpu_us),
+        middle(|row| row.thread_us[0]),
+        middle(|row| row.thread_us[1]),
+        middle(|row| row.thread_us[1] / row.thread_us[0]),
         middle(|row| row.before_figures.p50_ms),
         middle(|row| row.after_figures.p50_ms),
         middle(|row| row.after_figures.generator_cpu_us),

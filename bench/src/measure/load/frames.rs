@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use wire::{
-    FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, KvCommand, KvVerb, Query, QueryBody,
-    ReadMode, Reply, ReplyBody, RequestId, Role, ShardId, Token, encode_propose_frame, limits,
-    shard_of,
+    Command, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, KvCommand, KvVerb, Query,
+    QueryBody, ReadMode, Reply, ReplyBody, RequestId, Role, ShardId, Token, TxnOp, TxnOps, TxnVerb,
+    encode_propose_frame, limits, shard_of,
 };
 
 use super::{
@@ -37,6 +37,7 @@ impl Sessions for Frames {
             shards: 1,
             lane: 0,
             lanes: 0,
+            transaction_keys: 0,
         }
     }
 
@@ -71,6 +72,43 @@ impl Sessions for ShardedFrames {
     }
 }
 
+/// The native protocol, with a transaction that sets this many keys in the place of each put. The keys differ from the
+/// ledger's, and lie far apart, so nothing can be read back.
+#[derive(Clone, Copy, Debug)]
+pub struct Transactions(pub u8);
+
+impl Sessions for Transactions {
+    type Session = FrameSession;
+
+    fn session(&self, host: SocketAddr) -> FrameSession {
+        FrameSession {
+            transaction_keys: self.0,
+            ..Frames.session(host)
+        }
+    }
+
+    fn connections(&self, in_flight: usize) -> usize {
+        Frames.connections(in_flight)
+    }
+}
+
+/// A transaction that sets `count` variants of `key`. They begin with its first path segment, which decides the shard.
+fn transaction(key: &[u8], value: &[u8], count: u8) -> Bytes {
+    let (first, rest) = key.split_at(key.iter().position(|it| *it == b'/').map_or(0, |at| at + 1));
+    let variant = |number: u8| [first, &[b'0' + number / 10, b'0' + number % 10], rest].concat();
+    let keys: Vec<_> = (0..count).map(variant).collect();
+    let set = |key| TxnOp {
+        verb: TxnVerb::Kv(KvVerb::Set),
+        key,
+        value,
+        flags: 0,
+        index: 0,
+        session: &[],
+    };
+    let ops: Vec<_> = keys.iter().map(|key| set(key)).collect();
+    Command::Txn(TxnOps::new(&ops)).encode()
+}
+
 /// One connection.
 pub struct FrameSession {
     decoder: FrameDecoder,
@@ -78,6 +116,8 @@ pub struct FrameSession {
     shards: u16,
     lane: u16,
     lanes: u16,
+    /// The keys that a put sets in one transaction; 0 for a plain put.
+    transaction_keys: u8,
 }
 
 impl FrameSession {
@@ -112,6 +152,12 @@ impl Session for FrameSession {
     }
 
     fn put(&mut self, slot: u32, key: &[u8], value: &[u8], out: &mut BytesMut) {
+        let shard = shard_of(key, self.shards);
+        if self.transaction_keys > 0 {
+            let command = transaction(key, value, self.transaction_keys);
+            let frame = Self::frame(FrameKind::Propose, request_id(slot), command);
+            return Frame { shard, ..frame }.encode(out);
+        }
         let command = KvCommand {
             verb: KvVerb::Set,
             key,
@@ -120,7 +166,6 @@ impl Session for FrameSession {
             index: 0,
             session: &[],
         };
-        let shard = shard_of(key, self.shards);
         encode_propose_frame(shard, request_id(slot), &command, &Token::none(), out);
     }
 
@@ -190,6 +235,7 @@ fn request_id(slot: u32) -> RequestId {
 fn classify(op: Op, reply: Reply) -> Verdict {
     match (op, reply.body) {
         (Op::Put, ReplyBody::Written { ok: true, .. }) => Verdict::Done,
+        (Op::Put, ReplyBody::Txn(result)) if result.errors.is_empty() => Verdict::Done,
         (Op::Get, ReplyBody::Rows(rows)) if rows.len() == 1 => Verdict::Done,
         (Op::Get, ReplyBody::Rows(_)) => Verdict::Failed("key not found".into()),
         (_, ReplyBody::Failed(failure)) if failure.kind == FailureKind::Busy => Verdict::Refused,
@@ -205,7 +251,7 @@ fn classify(op: Op, reply: Reply) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use wire::{Command, Failure, KvRow};
+    use wire::{Failure, KvRow};
 
     use super::*;
 

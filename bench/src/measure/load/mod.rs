@@ -29,7 +29,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-pub use frames::{Frames, ShardedFrames};
+pub use frames::{Frames, ShardedFrames, Transactions};
 pub use grpc::EtcdGrpc;
 use hdrhistogram::Histogram;
 pub use http::{Dialect, Http};

@@ -22,7 +22,7 @@ use curia_harness::tool;
 use super::{
     network::write_kernel_file,
     random::Dice,
-    recorder::{Loss, Recorder},
+    recorder::{Loss, Recorder, Stall},
 };
 use crate::{Context, Error, Result};
 
@@ -145,6 +145,11 @@ impl Disk {
     /// Whether it can lose power.
     pub fn can_lose_power(&self) -> bool {
         self.recorder.is_some()
+    }
+
+    /// Sets the stalls of a recording disk. Returns the number of those since the last call.
+    pub fn set_stall(&self, stall: Option<Stall>) -> u64 {
+        (self.recorder.as_ref()).map_or(0, |recorder| recorder.set_stall(stall))
     }
 
     /// Its power will go with its next flush.

@@ -23,6 +23,9 @@ pub enum Fault {
     Loss,
     /// Packets from one server to another are delayed in a rate-limited queue.
     Delay,
+    /// The connections between the leader and its followers are reset, and often refused for a while. Clients still
+    /// reach the leader.
+    Reset,
     /// A server's disk is throttled to a few hundred KiB a second.
     Throttle,
     /// A server's disk is full.
@@ -42,6 +45,8 @@ pub enum Fault {
     /// A server's machine loses power: what was written and not flushed is lost, kept or torn, at
     /// random.
     Power,
+    /// The leader's disk stalls. Half of the time its power fails meanwhile.
+    Stall,
     /// Servers get 1 to 10 % of a core each.
     Quota,
     /// A thousand clients ask the leader at once, after a round's other faults. An election is a violation.
@@ -71,6 +76,8 @@ pub enum Need {
     Network,
     /// That, and `nft`.
     Filter,
+    /// That, and `ss` on a kernel that lets it close sockets.
+    Resets,
     /// `tc` with htb in it.
     Queues,
     /// A mount namespace, loop devices and ext4.
@@ -101,7 +108,13 @@ impl Fault {
     pub fn kills(self) -> bool {
         matches!(
             self,
-            Self::Kill | Self::Clock | Self::Wipe | Self::Move | Self::Rot | Self::Power
+            Self::Kill
+                | Self::Clock
+                | Self::Wipe
+                | Self::Move
+                | Self::Rot
+                | Self::Power
+                | Self::Stall
         )
     }
 
@@ -133,7 +146,8 @@ impl Fault {
             Self::Full => Need::Disk,
             Self::Throttle => Need::Throttle,
             Self::Clock => Need::Time,
-            Self::Power => Need::Recorder,
+            Self::Reset => Need::Resets,
+            Self::Power | Self::Stall => Need::Recorder,
         }
     }
 }
@@ -147,8 +161,8 @@ mod tests {
         let names: Vec<String> = Fault::all().iter().map(|fault| fault.name()).collect();
         assert_eq!(
             names.join(","),
-            "kill,stop,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power,\
-             quota,crowd,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
+            "kill,stop,pause,cut,one-way,flapping,loss,delay,reset,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power,\
+             stall,quota,crowd,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
         );
     }
 }

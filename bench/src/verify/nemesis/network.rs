@@ -8,7 +8,12 @@
 //!
 //! Invariant: the host's capabilities are detected here, once, by trying each.
 
-use std::{fmt::Display, fs, io, net::Ipv4Addr, path::Path};
+use std::{
+    fmt::Display,
+    fs, io,
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    path::Path,
+};
 
 use curia_harness::{
     network::{self, Cuts, unshare},
@@ -16,7 +21,7 @@ use curia_harness::{
 };
 
 use super::faults::Need;
-use crate::{Context, Result};
+use crate::{Context, Error, Result};
 
 /// Rate of a link under [`Place::narrow`]: a heartbeat waits some milliseconds, a batch of entries
 /// long enough to matter.
@@ -33,6 +38,7 @@ pub struct Place {
     mounts: bool,
     queues: bool,
     filter: bool,
+    resets: bool,
     cuts: Cuts,
     narrow: bool,
     lossy: bool,
@@ -55,6 +61,8 @@ impl Place {
             place.queues = said("queues (tc htb)", tried);
             let tried = place.lose(probe, probe, 1).and_then(|()| place.heal());
             place.filter = said("loss of packets (nft, of the package nftables)", tried);
+            let tried = place.try_reset(probe).and_then(|()| place.heal());
+            place.resets = said("resets of connections (nft, and ss --kill)", tried);
         }
         place
     }
@@ -76,6 +84,7 @@ impl Place {
             mounts: false,
             queues: false,
             filter: false,
+            resets: false,
             cuts: Cuts::default(),
             narrow: false,
             lossy: false,
@@ -88,6 +97,7 @@ impl Place {
             Need::Nothing => true,
             Need::Network => self.network,
             Need::Filter => self.filter,
+            Need::Resets => self.resets,
             Need::Queues => self.queues,
             Need::Disk => self.mounts && Path::new("/dev/loop-control").exists(),
             Need::Throttle => {
@@ -128,6 +138,44 @@ impl Place {
         tool("nft", &[&rule]).context(|| format!("lose packets from {from} to {to}"))?;
         self.lossy = true;
         Ok(())
+    }
+
+    /// Resets the connections between two addresses at both ends, and returns the number of their sockets.
+    pub fn reset(&self, one: Ipv4Addr, other: Ipv4Addr) -> Result<u64> {
+        assert!(
+            self.network,
+            "only sockets in this run's namespace are closed"
+        );
+        let between = format!("( src {one} and dst {other} ) or ( src {other} and dst {one} )");
+        let closed = tool("ss", &["--kill", "-Htn", "state", "established", &between]);
+        let closed = closed.context(|| format!("reset the connections of {one} and {other}"))?;
+        Ok(closed.lines().count() as u64)
+    }
+
+    /// Refuses new connections from one to the other, as a firewall does.
+    pub fn refuse(&mut self, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
+        let rule = format!(
+            "{FILTER}; add rule ip nemesis loss ip saddr {from} ip daddr {to} \
+             tcp flags & (syn | ack) == syn reject with tcp reset"
+        );
+        tool("nft", &[&rule]).context(|| format!("refuse connections from {from} to {to}"))?;
+        self.lossy = true;
+        Ok(())
+    }
+
+    /// `ss` succeeds also where the kernel closes nothing.
+    fn try_reset(&mut self, probe: Ipv4Addr) -> Result<()> {
+        let what = || format!("connect to {probe}");
+        let listener = TcpListener::bind((probe, 0)).context(what)?;
+        let stream = (listener.local_addr().and_then(TcpStream::connect)).context(what)?;
+        self.reset(Ipv4Addr::LOCALHOST, probe)?;
+        self.reset(probe, probe)?;
+        match stream.take_error().context(what)? {
+            Some(_) => self.refuse(probe, probe),
+            None => Err(Error::Environment(
+                "the kernel lacks CONFIG_INET_DIAG_DESTROY".into(),
+            )),
+        }
     }
 
     /// How many packets the kernel has dropped for [`lose`](Self::lose) since all was last healed.

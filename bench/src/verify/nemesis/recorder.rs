@@ -46,6 +46,15 @@ pub struct Loss {
     pub torn: usize,
 }
 
+/// Flushes that take long.
+#[derive(Clone, Copy, Debug)]
+pub struct Stall {
+    /// Every flush with a multiple of this number stalls.
+    pub every: u64,
+    /// For how long. The disk does nothing else meanwhile.
+    pub time: Duration,
+}
+
 /// A disk with a cache that forgets.
 #[derive(Debug)]
 pub struct Platter {
@@ -56,6 +65,8 @@ pub struct Platter {
     waiting: Vec<(usize, Box<[u8]>)>,
     waiting_bytes: usize,
     flushes: u64,
+    stall: Option<Stall>,
+    stalls: u64,
     armed: bool,
     off: bool,
 }
@@ -69,6 +80,8 @@ impl Platter {
             waiting: Vec::new(),
             waiting_bytes: 0,
             flushes: 0,
+            stall: None,
+            stalls: 0,
             armed: false,
             off: false,
         }
@@ -95,6 +108,14 @@ impl Platter {
             self.safe[offset..offset + bytes.len()].copy_from_slice(&bytes);
         }
         true
+    }
+
+    /// How long the next flush stalls, if it does.
+    fn next_stall(&mut self) -> Option<Duration> {
+        let is_due = |stall: &Stall| !self.off && self.flushes.is_multiple_of(stall.every);
+        let stall = self.stall.filter(is_due)?;
+        self.stalls += 1;
+        Some(stall.time)
     }
 
     /// Everything written is safe; false without power.
@@ -213,6 +234,13 @@ impl Recorder {
         locked(&self.platter).restore(dice)
     }
 
+    /// Sets the stalls from now on. Returns the number of those since the last call.
+    pub fn set_stall(&self, stall: Option<Stall>) -> u64 {
+        let mut platter = locked(&self.platter);
+        platter.stall = stall;
+        std::mem::take(&mut platter.stalls)
+    }
+
     /// Flushes so far.
     pub fn flushes(&self) -> u64 {
         locked(&self.platter).flushes
@@ -314,6 +342,9 @@ impl Filesystem for Served {
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        // Without the lock, so that the power can fail meanwhile.
+        let stall = self.platter().next_stall();
+        stall.into_iter().for_each(std::thread::sleep);
         match self.platter().flush() {
             true => reply.ok(),
             false => reply.error(Errno::EIO),

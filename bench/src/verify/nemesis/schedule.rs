@@ -31,7 +31,7 @@ use super::{
     network::Place,
     quota::Quota,
     random::Dice,
-    recorder::Loss,
+    recorder::{Loss, Stall},
     servers::Servers,
 };
 use crate::{Context, Error, Result};
@@ -54,6 +54,10 @@ pub struct Done {
     pub removals: u64,
     /// Single packets that the kernel dropped.
     pub packets_lost: u64,
+    /// Sockets between a leader and its followers that were reset.
+    pub sockets_reset: u64,
+    /// Flushes of a leader's disk that stalled.
+    pub stalls: u64,
     /// Full disks whose server said that it had no space.
     pub out_of_space: u64,
     /// Periods in which a CPU quota stopped a server.
@@ -82,6 +86,8 @@ impl Done {
     pub fn check_effects(&self) -> Result<()> {
         let effects = [
             (Fault::Loss, self.packets_lost),
+            (Fault::Reset, self.sockets_reset),
+            (Fault::Stall, self.stalls),
             (Fault::Full, self.out_of_space),
             (Fault::Rot, self.repairs),
             (Fault::Transfer, self.transfers),
@@ -254,6 +260,8 @@ impl Schedule {
                 self.place.narrow(servers.ip(one), servers.ip(other))?;
                 self.rest(100, 800);
             }
+            Fault::Reset => self.reset_leader(servers, one)?,
+            Fault::Stall => self.stall_leader(servers, one)?,
             Fault::Throttle => {
                 if let Some(pid) = servers.pid(one) {
                     needed(&mut servers.at(one).disk)?.throttle(pid, THROTTLE)?;
@@ -366,6 +374,38 @@ impl Schedule {
             self.rest(10, 120);
         }
         Ok(())
+    }
+
+    /// Resets the connections of the leader to all followers or to one. Mostly they cannot be made again, so that it
+    /// seems dead while it holds its lease.
+    fn reset_leader(&mut self, servers: &Servers, one: usize) -> Result<()> {
+        let leader = servers.leader().unwrap_or(one);
+        let mut others: Vec<usize> = (0..servers.count()).filter(|at| *at != leader).collect();
+        if self.dice.once_in(4) {
+            others = vec![*self.dice.one_of(&others)];
+        }
+        let (leader, is_refused) = (servers.ip(leader), !self.dice.once_in(4));
+        for &other in others.iter().filter(|_| is_refused) {
+            self.place.refuse(leader, servers.ip(other))?;
+            self.place.refuse(servers.ip(other), leader)?;
+        }
+        for other in others {
+            self.done.sockets_reset += self.place.reset(leader, servers.ip(other))?;
+        }
+        self.rest(200, 1200);
+        Ok(())
+    }
+
+    /// Stalls each flush of the leader, mostly for less than the time after which it steps down.
+    fn stall_leader(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
+        let leader = servers.leader().unwrap_or(one);
+        let time = self.dice.millis(50, 700);
+        needed(&mut servers.at(leader).disk)?.set_stall(Some(Stall { every: 1, time }));
+        self.rest(100, 1200);
+        match self.dice.once_in(2) {
+            true => self.lose_power(servers, vec![leader]),
+            false => Ok(()),
+        }
     }
 
     /// Of this server or the leader, until it has said so and a while longer.
@@ -497,8 +537,15 @@ impl Schedule {
             }
             self.rest(10, 250);
         }
+        self.lose_power(servers, victims)
+    }
+
+    /// Cuts the power of these servers now, and starts them again.
+    fn lose_power(&mut self, servers: &mut Servers, victims: Vec<usize>) -> Result<()> {
         for &at in &victims {
-            needed(&mut servers.at(at).disk)?.cut_power();
+            let disk = needed(&mut servers.at(at).disk)?;
+            disk.cut_power();
+            self.done.stalls += disk.set_stall(None);
         }
         self.done.kills += servers.kill_after_power_cut(&victims) as u64;
         for &at in &victims {
@@ -530,6 +577,7 @@ impl Schedule {
             let pid = servers.pid(at);
             if let Some(disk) = &mut servers.at(at).disk {
                 disk.release(pid)?;
+                self.done.stalls += disk.set_stall(None);
                 disk.make_room()?;
             }
         }
