@@ -452,7 +452,7 @@ impl Plan {
     }
 }
 
-/// The faults that test a leader's promise and its unwritten entries. They also occur in otherwise calm runs.
+/// The faults that test a leader's promise and its unwritten entries. They are as likely among few faults as among many.
 const OF_LEADERS: [Fault; 3] = [Fault::Reset, Fault::StalledLeader, Fault::OlderServers];
 
 fn bit(fault: Fault) -> u64 {
@@ -490,7 +490,7 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     }
     let mut of_leaders = Draw::new(seed, 131);
     for fault in OF_LEADERS {
-        if of_leaders.chance(350) && !without.contains(&fault) {
+        if of_leaders.chance(350) && share > 0 && !without.contains(&fault) {
             faults.push(fault);
         }
     }
