@@ -1,5 +1,4 @@
-//! A random test that views, deltas on links and DNS answers equal what the catalog holds, while policies change, caches
-//! are evicted and archives are restored.
+//! A random test that views, deltas on links and DNS answers equal what the catalog holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -67,11 +67,13 @@ fn a_full_store_restarts_restores_its_archive_and_takes_deletions() {
     );
     group[0].wait_for_log("there is enough memory again");
     let answer = restore(&group[0]);
-    assert!(
-        answer.text().contains("a restore has loaded 2 MiB"),
-        "{}",
-        answer.text()
-    );
+    // Each of the four shards may admit a piece before it knows of the others.
+    let has_loaded = |mib| {
+        answer
+            .text()
+            .contains(&format!("a restore has loaded {mib} MiB"))
+    };
+    assert!(has_loaded(2) || has_loaded(3), "{}", answer.text());
     assert_eq!(group[0].http().get("/v1/kv/data0/key").unwrap().status, 404);
     group[0].put_through_elections("/v1/kv/after", &VALUE);
 }

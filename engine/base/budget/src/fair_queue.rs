@@ -1,5 +1,4 @@
-//! A queue that takes turns between tokens, within a token between addresses, and within an address between the
-//! applications behind a client agent.
+//! A queue that takes turns between tokens, their addresses, and the applications behind a client agent.
 //!
 //! This is start-time fair queuing. An item's tag is that of its client's last item, or else of the last item served,
 //! plus the inverse of the client's part of its token's share. Items leave in the order of their tags.

@@ -1,5 +1,4 @@
-//! A client agent's last results. They are the bases of [deltas](super::deltas), and answer `?cached` reads while no
-//! server does.
+//! A client agent's last results, which are the bases of deltas and answer `?cached` reads while no server does.
 //!
 //! Every read still goes to a server, so a result is never stale while there is one, and nothing is refreshed in
 //! the background. The server marks the results of the endpoints that Consul caches with `X-Cache`.

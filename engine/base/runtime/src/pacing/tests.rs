@@ -69,13 +69,7 @@ fn no_kind_waits_for_the_queue_of_another() {
 fn no_client_waits_for_the_queue_of_another_and_each_pays_for_its_time() {
     run(async {
         let done = woken_crowd(Work::Read, 500).await;
-        let account = Account::new(
-            curia_budget::ClientId {
-                token: 1,
-                address: 0,
-            },
-            None,
-        );
+        let account = Account::new(curia_budget::ClientId::new(1, 0, 0), None);
         let own = Arc::clone(&account);
         let quiet = Paced::new(Work::KeyRequest, async move {
             set_account(Some(own));

@@ -119,7 +119,9 @@ impl Count {
     fn add(&self, bytes: usize) {
         self.change((1 << BYTES_BITS) + bytes as u64);
         if let Some(memory) = &self.memory {
-            memory.borrow_mut().0 += memory_of(bytes);
+            let (memory, charge) = &mut *memory.borrow_mut();
+            *memory += memory_of(bytes);
+            charge.follow(*memory);
         }
     }
 
