@@ -17,7 +17,7 @@ use curia_harness::http::Http;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{quota::Quota, servers::Servers};
+use super::{membership, quota::Quota, servers::Servers};
 use crate::{Context, Error, Result, harness::process};
 
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -154,8 +154,9 @@ fn fill_and_empty(servers: &mut Servers, data: Data) -> Result<Filled> {
     servers.kill(&[follower])?;
     servers.erase(follower)?;
     servers.start(follower)?;
-    servers.wait_agreed(PATIENCE)?;
     wait_current(servers)?;
+    // The next kind of data needs its vote.
+    membership::settle(servers)?;
 
     let stalled = stall_readers(&servers.http())?;
     let archive = send(servers, "GET", "/v1/snapshot", b"")?;
