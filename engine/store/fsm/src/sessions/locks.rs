@@ -13,10 +13,11 @@ use curia_state::{
 use wire::{Index, KvRowRef};
 
 use super::{delays::Delayer, found, search};
-use crate::{kv, observers::Flush};
-
-/// Keys whose rows are prefetched together.
-const PREFETCHED_KEYS: usize = 16;
+use crate::{
+    kv,
+    lookahead::{GROUP_KEYS, prefetch},
+    observers::Flush,
+};
 
 /// The keys that a session holds.
 pub(crate) fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
@@ -41,9 +42,8 @@ pub(super) fn release_all(txn: &mut Txn<'_>, index: Index, session: &Session, fl
     let (mut delayer, mut scratch) = (Delayer::for_distinct_keys(txn.tables()), Vec::new());
     let mut rows = keys_of(txn.tables(), session).into_iter();
     while rows.len() > 0 {
-        let next = rows.as_slice().iter().take(PREFETCHED_KEYS);
-        txn.prefetch_keys(&Vec::from_iter(next.map(Keyed::key)));
-        for row in rows.by_ref().take(PREFETCHED_KEYS) {
+        prefetch(txn, rows.as_slice().iter().map(Keyed::key));
+        for row in rows.by_ref().take(GROUP_KEYS) {
             release(txn, index, session, &row, &mut scratch);
             delayer.delay(txn, session, row.key());
             flush(txn);
