@@ -14,12 +14,17 @@
 
 use std::rc::Rc;
 
+use arrayvec::ArrayVec;
+
 use crate::{
     index::{IndexDef, IndexError, Keys},
     memory::{StateMemory, block_bytes},
-    prefetch::RC_HEADER_BYTES,
+    prefetch::{RC_HEADER_BYTES, prefetch},
     tree::{Cursor, Graveyard, Keyed, Tree},
 };
+
+/// Entries whose rows are prefetched together. Those rows must fit the first-level cache.
+const LOOKAHEAD_ENTRIES: usize = if cfg!(test) { 3 } else { 16 };
 
 /// One entry, see the [module](self).
 #[derive(Clone, Debug)]
@@ -49,6 +54,10 @@ impl Keyed for IndexEntry {
     fn heap_bytes(&self) -> usize {
         block_bytes(RC_HEADER_BYTES + self.0.len())
     }
+    #[inline]
+    fn prefetch_heap(&self) {
+        prefetch(self.0.as_ptr(), self.0.len());
+    }
 }
 
 /// A cursor over the primary keys under one index key, at one point in time.
@@ -56,16 +65,30 @@ impl Keyed for IndexEntry {
 pub(crate) struct Entries {
     entries: Cursor<IndexEntry>,
     key_bytes: usize,
+    /// Entries that [`Self::look_ahead`] has returned and no scan has passed.
+    ahead: usize,
 }
 
 impl Entries {
-    /// Calls `each` with the next primary keys until it returns false. Returns false at the end.
+    /// The next few primary keys, or none while some of the last call's are left. A scan then ends after them.
+    pub(crate) fn look_ahead(&mut self) -> ArrayVec<&[u8], LOOKAHEAD_ENTRIES> {
+        if self.ahead > 0 {
+            return ArrayVec::new();
+        }
+        let next = self.entries.peek(LOOKAHEAD_ENTRIES);
+        self.ahead = next.len();
+        next.iter().for_each(IndexEntry::prefetch_heap);
+        next.iter().map(|entry| entry.split().1).collect()
+    }
+
+    /// Calls `each` with some of the next primary keys, until it returns false. Returns false at the end.
     pub(crate) fn scan(&mut self, mut each: impl FnMut(&[u8]) -> bool) -> bool {
-        let key_bytes = self.key_bytes;
         self.entries.scan(|entry| {
             let (index_key, primary) = entry.split();
+            let is_last_ahead = self.ahead == 1;
+            self.ahead = self.ahead.saturating_sub(1);
             // A longer index key that starts like this one is another key.
-            index_key.len() != key_bytes || each(primary)
+            (index_key.len() != self.key_bytes || each(primary)) && !is_last_ahead
         })
     }
 }
@@ -183,6 +206,7 @@ impl<R> Secondary<R> {
         Entries {
             entries: self.entries.view().prefix(prefix),
             key_bytes,
+            ahead: 0,
         }
     }
 
@@ -205,13 +229,7 @@ impl<R> Secondary<R> {
     }
 
     fn scan(&self, prefix: &[u8], mut each: impl FnMut(&IndexEntry) -> bool) {
-        let mut cursor = self.entries.view().prefix(prefix);
-        loop {
-            let entries = cursor.take(usize::MAX);
-            if entries.is_empty() || !entries.iter().all(&mut each) {
-                return;
-            }
-        }
+        self.entries.each_within(prefix, &mut each);
     }
 
     pub(crate) fn release_some(&self, rows: usize) -> bool {

@@ -23,6 +23,7 @@ use crate::{
     memory::StateMemory,
     point::{DiscardedPart, POINT_BYTES_PER_ROW, PROBED_TOGETHER, PointIndex},
     row::Row,
+    schema::Kvs,
     secondary::{Entries, Secondary},
     tree::{Cursor, Graveyard, Keyed, Tree, TreeBuilder, View},
     work,
@@ -136,6 +137,19 @@ impl<D: TableDef> Table<D> {
                 !found.is_some_and(|(held, at)| self.rows.at(at).is_some_and(|it| it.is(held)))
             });
             self.rows.prefetch(searched.map(|(key, _)| *key));
+        }
+    }
+
+    /// Prefetches what looking these keys up will read, and their rows.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn prefetch_rows(&self, keys: &[&[u8]]) {
+        let Some(point) = &self.point else { return };
+        for keys in keys.chunks(PROBED_TOGETHER) {
+            let found = point.probe(keys);
+            let rows = || found.iter().flatten().map(|(row, _)| *row);
+            rows().for_each(D::Row::prefetch_heap);
+            rows().for_each(D::Row::prefetch_fields);
         }
     }
 
@@ -256,7 +270,7 @@ impl<D: TableDef> Table<D> {
     /// Counts a row that is written or removed. The cost of a KV row does not grow with its value.
     #[inline]
     fn count_work(row: &D::Row) {
-        if !D::POINT_INDEX {
+        if D::ID != Kvs::ID {
             work::handled(row);
         }
     }
@@ -364,7 +378,7 @@ impl<D: TableDef> Table<D> {
             return Ok(());
         }
         if Self::is_leading(&index.def()) {
-            self.each_within(key.as_bytes(), &mut each);
+            self.rows.each_within(key.as_bytes(), &mut each);
             return Ok(());
         }
         self.secondary(&index.def())
@@ -410,7 +424,12 @@ impl<D: TableDef> Table<D> {
     /// must be unchanged since [`Self::found`], or be a frozen copy from that time.
     pub fn scan(&self, found: &mut Found, mut each: impl FnMut(&D::Row) -> bool) -> bool {
         let (prefix, from) = match &mut found.0 {
-            Under::Entries(entries) => return entries.scan(|primary| each(self.indexed(primary))),
+            Under::Entries(entries) => {
+                if self.point.is_some() {
+                    self.prefetch_rows(&entries.look_ahead());
+                }
+                return entries.scan(|primary| each(self.indexed(primary)));
+            }
             Under::Prefix { prefix, from } => (prefix, from),
         };
         let mut rows = self.rows.view().prefix(prefix);
@@ -443,20 +462,8 @@ impl<D: TableDef> Table<D> {
                 .find_prefix(key.as_bytes(), |primary| each(self.indexed(primary)));
             return Ok(());
         }
-        self.each_within(key.as_bytes(), &mut each);
+        self.rows.each_within(key.as_bytes(), &mut each);
         Ok(())
-    }
-
-    /// Calls `each` with the rows whose primary keys start with `prefix`, until it returns false.
-    #[inline(never)]
-    fn each_within(&self, prefix: &[u8], each: &mut dyn FnMut(&D::Row) -> bool) {
-        let mut cursor = self.rows.view().prefix(prefix);
-        loop {
-            let rows = cursor.take(usize::MAX);
-            if rows.is_empty() || !rows.iter().all(&mut *each) {
-                return;
-            }
-        }
     }
 
     fn is_leading(def: &IndexDef<D::Row>) -> bool {

@@ -9,6 +9,7 @@ use super::{JsonText, Record};
 use crate::{
     index::Key,
     memory::{list_bytes, map_bytes},
+    prefetch::prefetch,
 };
 
 /// A node of the catalog, usually a machine. Consul: `structs.Node`.
@@ -123,6 +124,12 @@ impl Record for Service {
     }
     fn collections_bytes(&self) -> usize {
         list_bytes(&self.tags) + map_bytes(&self.tagged_addresses) + map_bytes(&self.meta)
+    }
+    fn prefetch_fields(&self) {
+        for text in [&self.node, &self.id, &self.service, &self.address] {
+            prefetch(text.as_ptr(), text.len().min(1));
+        }
+        prefetch(self.tags.as_ptr().cast(), self.tags.len().min(1));
     }
 }
 

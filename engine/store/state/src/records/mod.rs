@@ -55,7 +55,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     index::Key,
     memory::block_bytes,
-    prefetch::RC_HEADER_BYTES,
+    prefetch::{RC_HEADER_BYTES, prefetch},
     row::{Row, RowError},
     tree::Keyed,
 };
@@ -85,6 +85,9 @@ pub trait Record: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone 
     fn collections_bytes(&self) -> usize {
         0
     }
+    /// Prefetches the strings and lists that every listing reads.
+    #[doc(hidden)]
+    fn prefetch_fields(&self) {}
 }
 
 /// A record that is too long to be kept.
@@ -209,6 +212,13 @@ impl<T: Record> Keyed for RecordRow<T> {
     }
     fn heap_bytes(&self) -> usize {
         self.0.heap_bytes as usize
+    }
+    fn prefetch_heap(&self) {
+        prefetch(Rc::as_ptr(&self.0).cast(), size_of::<Parts<T>>());
+    }
+    fn prefetch_fields(&self) {
+        prefetch(self.0.key.as_ptr(), 1);
+        self.0.record.prefetch_fields();
     }
 }
 

@@ -70,7 +70,10 @@ fn address_key(address: &str, key: &mut Key) -> bool {
 
 record_table! {
     /// Services on nodes. Consul: `services`.
-    Services: Service = 5 "services", by SERVICES_ID and its start SERVICES_NODE, and [SERVICES_SERVICE, SERVICES_CONNECT, SERVICES_KIND, SERVICES_ADDRESS]
+    ///
+    /// The instances of one service are far apart in the tree, and their keys differ late, so a search there would
+    /// take most of the time of a listing.
+    Services: Service = 5 "services", by SERVICES_ID and its start SERVICES_NODE, and [SERVICES_SERVICE, SERVICES_CONNECT, SERVICES_KIND, SERVICES_ADDRESS], point index: true
 }
 
 /// `services.id`: node and service id.

@@ -19,7 +19,7 @@ use crate::{
 
 /// Declares a table of records: its number, name, primary index and further indexes.
 macro_rules! record_table {
-    ($(#[$doc:meta])* $Def:ident: $Record:ident = $id:literal $name:literal, by $primary:ident $(and its start $leading:ident)?, and [$($index:ident),*]) => {
+    ($(#[$doc:meta])* $Def:ident: $Record:ident = $id:literal $name:literal, by $primary:ident $(and its start $leading:ident)?, and [$($index:ident),*] $(, point index: $has_point_index:literal)?) => {
         $(#[$doc])*
         #[derive(Debug)]
         pub struct $Def;
@@ -28,7 +28,7 @@ macro_rules! record_table {
             type Row = crate::records::RecordRow<$Record>;
             const ID: u16 = $id;
             const NAME: &'static str = $name;
-            const POINT_INDEX: bool = false;
+            const POINT_INDEX: bool = false $(|| $has_point_index)?;
             fn primary() -> crate::index::IndexDef<Self::Row> {
                 crate::index::Lookup::def(&$primary)
             }

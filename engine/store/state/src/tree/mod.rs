@@ -67,6 +67,9 @@ pub trait Keyed: Clone {
     /// Prefetches that memory.
     #[doc(hidden)]
     fn prefetch_heap(&self) {}
+    /// Prefetches what that memory points to, as far as a listing reads it.
+    #[doc(hidden)]
+    fn prefetch_fields(&self) {}
 }
 
 /// The persistent ordered map, see the [module](self).
@@ -108,6 +111,17 @@ impl<T: Keyed> Tree<T> {
     /// The row of this key.
     pub fn get(&self, key: &[u8]) -> Option<&T> {
         self.root.as_ref()?.get(key)
+    }
+
+    /// Calls `each` with the rows whose keys start with `prefix`, until it returns false. Unlike a cursor, this
+    /// allocates nothing.
+    #[inline(never)]
+    pub(crate) fn each_within(&self, prefix: &[u8], each: &mut dyn FnMut(&T) -> bool) {
+        if let Some(root) = &self.root {
+            root.each_from(Some(prefix), &mut |row| {
+                row.key().starts_with(prefix) && each(row)
+            });
+        }
     }
 
     /// Prefetches the leaves of these keys.

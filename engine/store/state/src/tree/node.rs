@@ -434,6 +434,22 @@ impl<T: Keyed> Link<T> {
         }
     }
 
+    /// Calls `each` with the rows from the key `from` on, or with all, until it returns false. Returns whether it
+    /// never has.
+    pub(super) fn each_from(&self, from: Option<&[u8]>, each: &mut impl FnMut(&T) -> bool) -> bool {
+        match self {
+            Self::Leaf(leaf) => {
+                let first = from.map_or(0, |key| leaf.lower_bound(key));
+                leaf.rows[first..].iter().all(each)
+            }
+            Self::Inner(inner) => {
+                let first = from.map_or(0, |key| inner.route(key));
+                inner.children[first].each_from(from, each)
+                    && (inner.children[first + 1..].iter()).all(|it| it.each_from(None, each))
+            }
+        }
+    }
+
     /// Prefetches the heads of the leaf that `key` belongs in, and the summaries on the way.
     pub(super) fn prefetch(&self, key: &[u8]) {
         let mut link = self;

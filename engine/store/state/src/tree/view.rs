@@ -217,6 +217,25 @@ impl<T: Keyed> Cursor<T> {
         rows
     }
 
+    /// The rows that [`Self::take`] would return. The cursor stays before them.
+    pub(crate) fn peek(&mut self, max: usize) -> &[T] {
+        let count = self.take(max).len();
+        if count == 0 {
+            return &[];
+        }
+        self.put_back(count);
+        let leaf = current_leaf(self.view.root.as_ref(), &mut self.path).expect("it has rows");
+        let first = usize::from(*self.path.last().expect("a path ends in a leaf"));
+        &leaf.rows[first..first + count]
+    }
+
+    /// Moves back over the last `count` rows that were taken, which are in one leaf.
+    #[inline]
+    fn put_back(&mut self, count: usize) {
+        *self.path.last_mut().expect("a path ends in a leaf") -= count as u16;
+        self.done = false;
+    }
+
     /// Calls `each` with the next rows until it returns false, at most to the end of a leaf. The cursor moves
     /// past the last row passed to `each`. Returns false if no row was left.
     pub fn scan(&mut self, each: impl FnMut(&T) -> bool) -> bool {
@@ -241,8 +260,7 @@ impl<T: Keyed> Cursor<T> {
         };
         let kept_back = rows.len() - shown;
         if kept_back > 0 {
-            *self.path.last_mut().expect("a path ends in a leaf") -= kept_back as u16;
-            self.done = false;
+            self.put_back(kept_back);
         }
         shown > 0
     }
