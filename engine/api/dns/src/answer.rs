@@ -72,7 +72,7 @@ pub(crate) struct Group {
     /// For the additional section, if there is room after all answers.
     pub(crate) extras: Vec<Encoded>,
     /// The host name in its CNAME or SRV record, whose addresses are yet to be looked up.
-    pub(crate) alias: Option<Name>,
+    pub(crate) alias: Option<Box<Name>>,
     /// The records of that host name. A response has as many of them as fit after all groups.
     pub(crate) of_alias: Vec<Encoded>,
 }

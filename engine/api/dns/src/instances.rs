@@ -129,6 +129,11 @@ impl<'a> Builder<'a> {
     }
 
     async fn add_all(&mut self, listing: &Listing) -> Result<(), ReadError> {
+        if self.tag.is_none() {
+            self.members.reserve(listing.len());
+            self.seen.reserve(listing.len());
+            self.groups.reserve(listing.len());
+        }
         let mut parsed = 0;
         for at in 0..listing.len() {
             if parsed > SLICE_BYTES {

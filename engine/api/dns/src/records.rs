@@ -4,7 +4,7 @@
 //!
 //! A name that does not fit into DNS leaves out its record, never the whole answer.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{borrow::Cow, collections::BTreeMap, net::IpAddr};
 
 use curia_config::dns::DnsOptions;
 use hickory_proto::{
@@ -15,6 +15,7 @@ use hickory_proto::{
     },
 };
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::{
     answer::{Answer, Encoded, Group},
@@ -28,22 +29,37 @@ pub(crate) const NAME_SERVERS_MAX: usize = 3;
 const TXT_STRING_BYTES_MAX: usize = 255;
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Node {
-    node: String,
-    address: String,
-    tagged_addresses: Option<BTreeMap<String, String>>,
-    meta: Option<BTreeMap<String, String>>,
+#[serde(rename_all = "PascalCase", default, bound = "'de: 'a")]
+struct Node<'a> {
+    #[serde(borrow)]
+    node: Cow<'a, str>,
+    #[serde(borrow)]
+    address: Cow<'a, str>,
+    tagged_addresses: Unparsed<'a>,
+    meta: Unparsed<'a>,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Service {
-    address: String,
-    tagged_addresses: BTreeMap<String, Service>,
+#[serde(rename_all = "PascalCase", default, bound = "'de: 'a")]
+struct Service<'a> {
+    #[serde(borrow)]
+    address: Cow<'a, str>,
+    tagged_addresses: Unparsed<'a>,
     port: u64,
     weights: Weights,
-    tags: Option<Vec<String>>,
+    tags: Unparsed<'a>,
+}
+
+/// A list or map that most questions do not need.
+#[derive(Clone, Copy, Default, Deserialize)]
+struct Unparsed<'a>(#[serde(borrow)] Option<&'a RawValue>);
+
+impl<'a> Unparsed<'a> {
+    /// Empty if it is missing or has another type.
+    fn parse<T: Deserialize<'a> + Default>(self) -> T {
+        let parsed = self.0.and_then(|it| serde_json::from_str(it.get()).ok());
+        parsed.unwrap_or_default()
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -69,10 +85,10 @@ struct Check {
 
 /// A row of a health result. The result of a node lookup has only its node.
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Instance {
-    node: Node,
-    service: Service,
+#[serde(rename_all = "PascalCase", default, bound = "'de: 'a")]
+pub(crate) struct Instance<'a> {
+    node: Node<'a>,
+    service: Service<'a>,
     checks: Vec<Check>,
 }
 
@@ -96,14 +112,15 @@ impl Executed {
     }
 }
 
-impl Instance {
+impl Instance<'_> {
     fn has(&self, status: &str) -> bool {
         self.checks.iter().any(|check| check.status == status)
     }
 
     /// `tag` is in lower case.
     pub(crate) fn has_tag(&self, tag: &str) -> bool {
-        (self.service.tags.iter().flatten()).any(|it| it.to_lowercase() == tag)
+        let tags: Vec<String> = self.service.tags.parse();
+        tags.iter().any(|it| it.to_lowercase() == tag)
     }
 
     fn weight(&self) -> u16 {
@@ -137,7 +154,7 @@ impl Records<'_> {
         };
         let ttl_s = self.options.node_ttl_s;
         let texts = metadata(self.name, &node, ttl_s);
-        let mut groups = Vec::from_iter(self.host(self.node_address(&node), ttl_s));
+        let mut groups = Vec::from_iter(self.host(&self.node_address(&node), ttl_s));
         match (self.kind, groups.first_mut()) {
             (RecordType::TXT, _) => groups = texts.into_iter().map(Group::of).collect(),
             (RecordType::ANY, _) => groups.extend(texts.into_iter().map(Group::of)),
@@ -235,7 +252,10 @@ impl Records<'_> {
             return self.target(instance, ttl_s);
         }
         let own = self.service_address(&instance.service);
-        self.host(own.unwrap_or(self.node_address(&instance.node)), ttl_s)
+        self.host(
+            &own.unwrap_or_else(|| self.node_address(&instance.node)),
+            ttl_s,
+        )
     }
 
     /// An instance's SRV record, with its target's address and its node's metadata.
@@ -243,9 +263,9 @@ impl Records<'_> {
         let Instance { node, service, .. } = instance;
         let node_name = self.within(&node.node, "node");
         let own = self.service_address(service);
-        let host = own.unwrap_or(&node.address);
+        let host = own.as_ref().unwrap_or(&node.address);
         let ip = parse_ip(host);
-        let target = match (ip, own, &node_name) {
+        let target = match (ip, &own, &node_name) {
             (None, ..) => host_name(host)?,
             (Some(_), None, Some(node_name)) => node_name.clone(),
             (Some(ip), ..) => self.within(&hexadecimal(ip), "addr")?,
@@ -256,7 +276,7 @@ impl Records<'_> {
         Some(Group {
             addresses: Vec::from_iter(ip.map(|ip| address(&target, ip, ttl_s))),
             extras: described.map_or_else(Vec::new, |name| metadata(&name, node, ttl_s)),
-            alias: ip.is_none().then_some(target),
+            alias: ip.is_none().then(|| target.into()),
             ..Group::of(Encoded::new(self.name, ttl_s, RData::SRV(data))?)
         })
     }
@@ -267,7 +287,7 @@ impl Records<'_> {
             let alias = host_name(host)?;
             let record = Encoded::new(self.name, ttl_s, RData::CNAME(CNAME(alias.clone())))?;
             return Some(Group {
-                alias: Some(alias),
+                alias: Some(alias.into()),
                 ..Group::of(record)
             });
         };
@@ -275,8 +295,13 @@ impl Records<'_> {
     }
 
     fn address_if_asked(&self, ip: IpAddr, ttl_s: u32) -> Option<Group> {
-        let record = address(self.name, ip, ttl_s);
-        (self.kind == record.kind || self.kind == RecordType::ANY).then(|| Group::of(record))
+        let is_asked = matches!(
+            (self.kind, ip),
+            (RecordType::A, IpAddr::V4(_))
+                | (RecordType::AAAA, IpAddr::V6(_))
+                | (RecordType::ANY, _)
+        );
+        is_asked.then(|| Group::of(address(self.name, ip, ttl_s)))
     }
 
     /// The tagged address that stands in for `address` when the other IP version is asked for.
@@ -288,19 +313,25 @@ impl Records<'_> {
         }
     }
 
-    fn node_address<'n>(&self, node: &'n Node) -> &'n str {
-        let tag = self.other_version(&node.address);
-        let tagged = tag.and_then(|tag| node.tagged_addresses.as_ref()?.get(tag));
-        tagged.unwrap_or(&node.address)
+    fn node_address<'n>(&self, node: &'n Node) -> Cow<'n, str> {
+        let tagged = |tag| (node.tagged_addresses.parse::<BTreeMap<String, String>>()).remove(tag);
+        let tagged = self.other_version(&node.address).and_then(tagged);
+        tagged.map_or(Cow::Borrowed(&node.address), Cow::Owned)
     }
 
     /// An instance's own address. `None` if it has none, or if that is the name in question.
-    fn service_address<'s>(&self, service: &'s Service) -> Option<&'s str> {
-        let tag = self.other_version(&service.address);
-        let tagged = tag.and_then(|tag| service.tagged_addresses.get(tag));
-        let address = &tagged.unwrap_or(service).address;
-        let is_loop = || host_name(address).is_some_and(|name| name == *self.name);
-        (!address.is_empty() && !is_loop()).then_some(address.as_str())
+    fn service_address<'s>(&self, service: &'s Service) -> Option<Cow<'s, str>> {
+        let tagged = |tag| {
+            (service
+                .tagged_addresses
+                .parse::<BTreeMap<String, Service>>())
+            .remove(tag)
+        };
+        let tagged = self.other_version(&service.address).and_then(tagged);
+        let address = tagged.map_or(Cow::Borrowed(&*service.address), |it| it.address);
+        let is_loop =
+            || parse_ip(&address).is_none() && host_name(&address).as_ref() == Some(self.name);
+        (!address.is_empty() && !is_loop()).then_some(address)
     }
 
     /// `<name>.<kind>.<datacenter>.<domain>`.
@@ -354,5 +385,6 @@ fn metadata(owner: &Name, node: &Node, ttl_s: u32) -> Vec<Encoded> {
         let data = TXT::try_new(strings.into_iter()).ok()?;
         Encoded::new(owner, ttl_s, RData::TXT(data))
     };
-    node.meta.iter().flatten().filter_map(record).collect()
+    let meta: BTreeMap<String, String> = node.meta.parse();
+    meta.iter().filter_map(record).collect()
 }

@@ -523,7 +523,7 @@ impl Resolution<'_> {
             .iter_mut()
             .filter_map(|group| Some((group.alias.clone()?, Rc::make_mut(group))));
         for (alias, group) in aliased.take(ALIASES_MAX) {
-            group.of_alias = self.addresses(alias, kind, depth).await;
+            group.of_alias = self.addresses(*alias, kind, depth).await;
             (group.of_alias).retain(|it| it.kind.is_ip_addr() || it.kind == RecordType::CNAME);
             if started.elapsed() >= self.settings.options.recursor_timeout {
                 break;
