@@ -116,6 +116,36 @@ impl KvRow {
         Self(Arc::from(&scratch[..]))
     }
 
+    /// The fields of a row's canonical bytes, without a copy. Accepts what [`Row::decode`] does.
+    #[doc(hidden)]
+    pub fn fields_of(bytes: &[u8]) -> Result<KvRowRef<'_>, RowError> {
+        let (header, rest) =
+            (bytes.split_at_checked(HEADER_BYTES)).ok_or(RowError("shorter than its header"))?;
+        let key_bytes = usize::from(u16::from_le_bytes([
+            header[KEY_LENGTH],
+            header[KEY_LENGTH + 1],
+        ]));
+        if key_bytes > limits::KEY_BYTES_MAX {
+            return Err(RowError("key over its limit"));
+        }
+        if header[HEADER_BYTES - 1] != 0 {
+            return Err(RowError("reserved byte is not zero"));
+        }
+        let (names, value) = rest
+            .split_at_checked(key_bytes + usize::from(header[SESSION_LENGTH]))
+            .ok_or(RowError("shorter than its key and session"))?;
+        let (key, session) = names.split_at(key_bytes);
+        Ok(KvRowRef {
+            key,
+            value,
+            flags: u64_at(header, FLAGS),
+            create_index: Index(u64_at(header, CREATE_INDEX)),
+            modify_index: Index(u64_at(header, MODIFY_INDEX)),
+            lock_index: u64_at(header, LOCK_INDEX),
+            session,
+        })
+    }
+
     /// The canonical bytes, which snapshots store.
     #[inline]
     fn canonical(&self) -> &[u8] {
@@ -260,22 +290,7 @@ impl Row for KvRow {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, RowError> {
-        let header = bytes
-            .get(..HEADER_BYTES)
-            .ok_or(RowError("shorter than its header"))?;
-        let key = usize::from(u16::from_le_bytes([
-            header[KEY_LENGTH],
-            header[KEY_LENGTH + 1],
-        ]));
-        if key > limits::KEY_BYTES_MAX {
-            return Err(RowError("key over its limit"));
-        }
-        if header[HEADER_BYTES - 1] != 0 {
-            return Err(RowError("reserved byte is not zero"));
-        }
-        if bytes.len() < HEADER_BYTES + key + usize::from(header[SESSION_LENGTH]) {
-            return Err(RowError("shorter than its key and session"));
-        }
+        Self::fields_of(bytes)?;
         let mut row: Arc<[u8]> = std::iter::repeat_n(0, DIGEST_BYTES + bytes.len()).collect();
         let room = Arc::get_mut(&mut row).expect("nobody else has it yet");
         room[DIGEST_BYTES..].copy_from_slice(bytes);

@@ -80,6 +80,13 @@ fn place<T: Keyed>(
     }
 }
 
+/// Whether `key` follows the `last` one of a node at the tree's right edge. Such a node skips no common prefix, so a
+/// search there may compare many keys, and a restore inserts all its keys there.
+#[inline]
+fn is_appended(key: &[u8], last: Option<&[u8]>, high: Fence<'_>) -> bool {
+    high.is_none() && last.is_some_and(|last| last < key)
+}
+
 fn place_below<T: Keyed>(
     inner: &mut Inner<T>,
     row: T,
@@ -87,7 +94,10 @@ fn place_below<T: Keyed>(
     low: Fence<'_>,
     high: Fence<'_>,
 ) -> Placed<T> {
-    let at = inner.route(row.key());
+    let at = match is_appended(row.key(), inner.separators.last().map(|it| &**it), high) {
+        true => inner.separators.len(),
+        false => inner.route(row.key()),
+    };
     let (child_low, child_high) = fences(&inner.separators, at, low, high);
     let Placed {
         replaced,
@@ -147,7 +157,11 @@ fn place_in_leaf<T: Keyed>(
     low: Fence<'_>,
     high: Fence<'_>,
 ) -> Placed<T> {
-    let at = match leaf.find(row.key()) {
+    let found = match is_appended(row.key(), leaf.rows.last().map(T::key), high) {
+        true => Err(leaf.rows.len()),
+        false => leaf.find(row.key()),
+    };
+    let at = match found {
         Ok(at) => {
             let replaced = std::mem::replace(&mut leaf.rows[at], row);
             return Placed {

@@ -14,6 +14,7 @@
 mod grace;
 mod spool;
 mod steps;
+mod unpacking;
 pub(super) mod warnings;
 
 use std::{io, mem, path::PathBuf};

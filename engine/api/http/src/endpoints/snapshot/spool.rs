@@ -33,6 +33,8 @@ use curia_runtime::{affinity, worker_thread::WorkerThread};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use wire::shard_of;
 
+use super::unpacking::read_rows;
+
 /// Bytes of a file that are read or written at a time.
 pub const FILE_PIECE_BYTES: usize = 256 * 1024;
 /// Disk space that is left for the WAL, bytes; a twentieth of a small disk.
@@ -258,15 +260,12 @@ impl Spool {
         if shards.len() == 1 {
             return Ok(shards.remove(0));
         }
-        let mut merged = Bounded {
-            spool: Self::at(shards[0].place.clone())?,
-            bytes_max: u64::MAX,
-        };
+        let mut merged = Self::at(shards[0].place.clone())?;
         let read = |shard: Self| rewound(shard.file).map(BufReader::new);
         let states = shards.into_iter().map(read).collect::<io::Result<_>>()?;
         curia_archive::merge::<BufReader<SpoolFile>>(states, last_index, &mut merged)
             .map_err(io::Error::other)?;
-        Ok(merged.spool)
+        Ok(merged)
     }
 
     /// Reads an archive to its end, and converts it into the rows of each shard. `unpacked_bytes_max` limits its
@@ -281,12 +280,6 @@ impl Spool {
         target: Target,
     ) -> Result<Staged, ConvertError> {
         let packed = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
-        let mut state = Bounded {
-            spool: Self::at(self.place.clone())?,
-            bytes_max: unpacked_bytes_max,
-        };
-        let meta = container::unpack(packed, &mut state)?;
-        let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(state.spool.file)?);
         let spools = (0..target.shards).map(|_| Self::at(self.place.clone()));
         let (mut spools, mut keys) = (spools.collect::<io::Result<Vec<_>>>()?, 0);
         let each_key = |key: &[u8], row: &[u8]| {
@@ -300,7 +293,9 @@ impl Spool {
         };
         let mut records = self.place.nameless()?;
         let within = |held: Held| may_hold(held.memory_bytes);
-        let converted = curia_archive::convert_for(state, each_key, &mut records, within, target)?;
+        let (meta, converted) = read_rows(packed, unpacked_bytes_max, |rows| {
+            curia_archive::convert_for(rows, each_key, &mut records, within, target)
+        })?;
         let mut records = rewound(records)?;
         let records_memory_bytes = rehearse(&mut records, may_hold)?;
         let (records_bytes, mut records) = (records.bytes, Some(records));
@@ -349,22 +344,9 @@ fn rehearse(
     }
 }
 
-/// A reader with a limit on the decompressed size.
-struct Bounded {
-    spool: Spool,
-    bytes_max: u64,
-}
-
-impl Write for Bounded {
+impl Write for Spool {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.spool.bytes + bytes.len() as u64 > self.bytes_max {
-            let why = format!(
-                "its rows are too long (limit: {} bytes): see limits.snapshot_max_size",
-                self.bytes_max
-            );
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
-        }
-        self.spool.take(bytes)?;
+        self.take(bytes)?;
         Ok(bytes.len())
     }
 

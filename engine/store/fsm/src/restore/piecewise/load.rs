@@ -19,6 +19,7 @@ use super::Progress;
 use crate::{
     acl,
     catalog::{CATALOG_NAME_BYTES_MAX, rows},
+    lookahead::GROUP_KEYS,
     restore::{PIECE_BYTES, keep, records::Restored, staged::split_row},
     sessions, usage,
 };
@@ -39,8 +40,12 @@ pub(super) fn piece(
     let mut bytes = loader.take_unfinished_row();
     bytes.extend_from_slice(piece);
     let mut rest = &bytes[..];
-    while let Some((table, row)) = split_row(&mut rest) {
-        loader.row(table, row)?;
+    let rows = Vec::from_iter(std::iter::from_fn(|| split_row(&mut rest)));
+    for group in rows.chunks(GROUP_KEYS) {
+        loader.prefetch(group);
+        for (table, row) in group {
+            loader.row(*table, row)?;
+        }
     }
     if rest.len() > 2 * limits::COMMAND_BYTES_MAX {
         return Err("a row of the archive is too long".to_owned());
@@ -69,6 +74,15 @@ impl Loader<'_> {
         }) {}
         self.txn.remove_prefix::<RestorePieces>(b"");
         bytes
+    }
+
+    /// Prefetches the lookups of the keys among these rows, in the staged state and in the live one.
+    fn prefetch(&self, rows: &[(u16, &[u8])]) {
+        let keys = rows.iter().filter(|(table, _)| *table == Kvs::ID);
+        let keys =
+            Vec::from_iter(keys.filter_map(|(_, row)| Some(KvRow::fields_of(row).ok()?.key)));
+        self.txn.tables().kvs.prefetch_rows(&keys);
+        self.live.kvs.prefetch_rows(&keys);
     }
 
     fn row(&mut self, table: u16, bytes: &[u8]) -> Result<(), String> {
@@ -110,8 +124,8 @@ impl Loader<'_> {
     }
 
     fn key(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let given = KvRow::decode(bytes).map_err(|error| error.to_string())?;
-        let key = given.key();
+        let given = KvRow::fields_of(bytes).map_err(|error| error.to_string())?;
+        let key = given.key;
         if key.is_empty() || self.txn.get::<Kvs>(key).is_some() {
             return Err(format!(
                 "key \"{}\" is empty or occurs twice",
@@ -120,7 +134,7 @@ impl Loader<'_> {
         }
         // A lock without a session could never be released, so it is dropped. Locks are looked up by the id as
         // the session record spells it.
-        let holder = std::str::from_utf8(given.session()).ok();
+        let holder = std::str::from_utf8(given.session).ok();
         let holder = holder.filter(|id| !id.is_empty());
         let holder = holder.and_then(|id| match sessions::shards::inbox::follows(self.live) {
             // The archive's sessions go to shard 0, whose next full set decides.
@@ -129,7 +143,7 @@ impl Loader<'_> {
         });
         let wanted = KvRowRef {
             session: holder.unwrap_or_default().as_bytes(),
-            ..given.as_ref()
+            ..given
         };
         let live = self.live.kvs.get(key);
         let row = self.progress.key(wanted, live, &mut self.scratch)?;
