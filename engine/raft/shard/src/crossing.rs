@@ -177,7 +177,9 @@ pub enum Origin<L> {
 #[derive(Debug)]
 pub struct Callee<L> {
     /// With each request's weight, which is 0 for a blocking query.
-    pending: IdRing<(Origin<L>, usize)>,
+    pending: IdRing<(Origin<u64>, usize)>,
+    /// Apart from `pending`, because a responder is five times as large as the origin of a front's call.
+    responders: IdRing<L>,
     /// The blocking queries of fronts.
     cancellable: AHashMap<(u16, CallId), (ShardId, Ticket)>,
     load: usize,
@@ -187,6 +189,7 @@ impl<L> Default for Callee<L> {
     fn default() -> Self {
         Self {
             pending: IdRing::default(),
+            responders: IdRing::default(),
             cancellable: AHashMap::new(),
             load: 0,
         }
@@ -195,6 +198,7 @@ impl<L> Default for Callee<L> {
 
 impl<L> Callee<L> {
     /// Registers a request. Returns its ticket, and the event for the core.
+    #[inline]
     pub fn ask(
         &mut self,
         origin: Origin<L>,
@@ -203,6 +207,10 @@ impl<L> Callee<L> {
         request: Request,
     ) -> (Ticket, Event) {
         let waits = waits(&request);
+        let origin = match origin {
+            Origin::Local(responder) => Origin::Local(self.responders.insert(responder, waits)),
+            Origin::Front(front, id) => Origin::Front(front, id),
+        };
         let cancellable = match origin {
             Origin::Front(front, id) if waits => Some((front, id)),
             _ => None,
@@ -238,13 +246,19 @@ impl<L> Callee<L> {
     }
 
     /// Ends a request that the core has answered, or that its local responder cancels. `None` if it has ended already.
+    #[inline]
     pub fn finish(&mut self, ticket: Ticket) -> Option<Origin<L>> {
         let (origin, weight) = self.pending.remove(ticket.0)?;
         self.load -= weight;
-        if let (Origin::Front(front, id), 0) = (&origin, weight) {
-            self.cancellable.remove(&(*front, *id));
+        match origin {
+            Origin::Local(id) => self.responders.remove(id).map(Origin::Local),
+            Origin::Front(front, id) => {
+                if weight == 0 {
+                    self.cancellable.remove(&(front, id));
+                }
+                Some(Origin::Front(front, id))
+            }
         }
-        Some(origin)
     }
 
     /// The [`weight`] of the requests under way, without blocking queries.

@@ -251,7 +251,7 @@ impl Log {
         };
         self.next_lsn += 1;
         let longest = left.min(self.config.batch_bytes_max as u64);
-        let buf = self.buffers.take(BLOCK_BYTES);
+        let buf = self.buffers.take_for_batch();
         self.open = Some(Batch::open(self.tail, stamp, longest, buf));
         if self.tail.offset == 0 {
             self.write_segment_head();
@@ -330,6 +330,7 @@ impl Log {
             }
         }
         batch.flags |= flags;
+        self.buffers.last_batch_bytes = batch.disk_bytes() as usize;
         let active = self.segments.active();
         let end = batch.place.offset + batch.disk_bytes();
         if active.bytes - end < self.config.close_below_bytes().max(BLOCK_BYTES as u64)

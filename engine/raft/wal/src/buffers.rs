@@ -6,7 +6,7 @@
 //!
 //! Invariant: a registered buffer is never dropped while the log lives.
 
-use curia_io::AlignedBuf;
+use curia_io::{AlignedBuf, BLOCK_BYTES};
 
 /// Length of a buffer that is made when none is free, bytes.
 pub const BUFFER_BYTES: usize = 128 * 1024;
@@ -17,6 +17,8 @@ const SPARE_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
     free: Vec<AlignedBuf>,
+    /// The length of the last batch.
+    pub last_batch_bytes: usize,
 }
 
 impl Buffers {
@@ -25,6 +27,12 @@ impl Buffers {
         if buf.slot().is_some() || spare < SPARE_MAX {
             self.free.push(buf);
         }
+    }
+
+    /// A buffer for a new batch. If one is free that the last batch would have fitted, the new one need not move.
+    pub fn take_for_batch(&mut self) -> AlignedBuf {
+        let longest = self.free.iter().map(|buf| buf.len()).max().unwrap_or(0);
+        self.take(self.last_batch_bytes.min(longest).max(BLOCK_BYTES))
     }
 
     /// A buffer of at least `bytes`; its contents are whatever they were. The shortest that
