@@ -41,7 +41,8 @@ use glommio::io::BufferedFile;
 use crate::{
     executor::{self, Backend, fallback},
     notify::Signal,
-    pacing, spawn_local,
+    pacing::{self, FollowUps},
+    spawn_local,
     timer::sleep,
 };
 
@@ -186,19 +187,31 @@ impl Driver {
     /// Lets tasks run until none has anything to do.
     async fn settle(&mut self) {
         let (mut quiet, mut rounds) = (0, 0);
+        self.poll_bell();
         while quiet < QUIET_ROUNDS {
             rounds += 1;
             if rounds > ROUNDS_UNSENT {
                 self.ring.submit();
             }
-            self.poll_bell();
             let had_waiting = pacing::begin_round();
-            next_round().await;
-            // An error recurs, and is reported, at the next wait on the ring.
-            let came = self.ring.poll().unwrap_or(0);
-            let is_busy = self.ring.take_busy() || had_waiting;
-            quiet = if is_busy || came > 0 { 0 } else { quiet + 1 };
+            let mut is_busy = self.pass().await;
+            quiet = if is_busy || had_waiting { 0 } else { quiet + 1 };
+            if let Some(mut follow_ups) = FollowUps::begin() {
+                quiet = 0;
+                while is_busy && follow_ups.take_pass() {
+                    is_busy = self.pass().await;
+                }
+            }
         }
+    }
+
+    /// Lets each ready task run once. Returns whether any may have more to do.
+    async fn pass(&mut self) -> bool {
+        next_round().await;
+        self.poll_bell();
+        // An error recurs, and is reported, at the next wait on the ring.
+        let came = self.ring.poll().unwrap_or(0);
+        self.ring.take_busy() || came > 0
     }
 }
 

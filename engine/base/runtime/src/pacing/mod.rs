@@ -6,6 +6,9 @@
 //! that are not paced, such as the event loop and Raft's connections, run in every round. Rounds follow each other
 //! without a pause, so a kind that has the executor to itself gets all of it.
 //!
+//! A request passes through several tasks, each of which wakes the next. So while tasks wait for their share, a round
+//! has further passes for such *follow-ups*. Otherwise each step of a short request would wait for a share of costly work.
+//!
 //! Within a kind, the waiting tasks of different clients take turns. A task's client is that of its [`Account`].
 //!
 //! Invariants: a kind exceeds its share by at most one poll; the tasks of one client and kind are woken in the order in
@@ -39,6 +42,11 @@ pub use slices::slice_turn;
 pub use work::Work;
 
 use crate::{clock::boottime_ns, reactor};
+
+/// Most time for the follow-ups of a round. It limits what a task that yields in a loop takes from the waiting ones.
+const FOLLOW_UPS_NS_MAX: u64 = 200_000;
+/// Most passes for them.
+const FOLLOW_UP_PASSES_MAX: u32 = 12;
 
 struct Pacer {
     /// By [`Work`].
@@ -109,6 +117,32 @@ pub(crate) fn begin_round() -> bool {
         long_rounds::record(pacer.since_ns.get(), total_ns, longest.1);
         has_waiting
     })
+}
+
+/// The passes of a round after its first.
+pub(crate) struct FollowUps {
+    until_ns: u64,
+    passes_left: u32,
+}
+
+impl FollowUps {
+    /// `None` if no task waits for a share, so that the next round may as well begin.
+    pub(crate) fn begin() -> Option<Self> {
+        let has_waiting = PACER.with(|pacer| {
+            pacer.active.get() != 0 && pacer.queues.borrow().iter().any(Queue::has_waiting)
+        });
+        has_waiting.then(|| Self {
+            until_ns: boottime_ns() + FOLLOW_UPS_NS_MAX,
+            passes_left: FOLLOW_UP_PASSES_MAX,
+        })
+    }
+
+    /// Whether the round may have another pass.
+    pub(crate) fn take_pass(&mut self) -> bool {
+        let may = self.passes_left > 0 && boottime_ns() < self.until_ns;
+        self.passes_left -= u32::from(may);
+        may
+    }
 }
 
 /// Forgets the waiting tasks of an earlier executor on this thread.

@@ -1,7 +1,7 @@
 //! The time that one kind of work has used, and its waiting tasks.
 //!
 //! This is deficit round robin: a poll that exceeds the share is paid for in the following rounds. Otherwise each of
-//! the ten rounds of a write could hold one long poll.
+//! the rounds of a write could hold one long poll.
 
 use std::task::Waker;
 

@@ -1,7 +1,7 @@
 //! Lets an executor render one slice of a long result in each round of its tasks.
 //!
-//! A request takes about ten rounds. If each of fifty long results only yielded between its slices, the request
-//! would wait for five hundred slices.
+//! A request takes several rounds. If each of fifty long results only yielded between its slices, the request
+//! would wait for fifty slices in each.
 
 use std::{
     cell::RefCell,

@@ -66,6 +66,44 @@ fn no_kind_waits_for_the_queue_of_another() {
 }
 
 #[test]
+fn the_steps_of_a_short_request_share_rounds_but_cannot_stop_the_waiting_tasks() {
+    run(async {
+        let done = woken_crowd(Work::Read, 2000).await;
+        let (mut steps_alone, mut longest) = (0, 0);
+        while done.borrow().len() < 2000 {
+            let before = done.borrow().len();
+            let_others_run().await;
+            steps_alone = match done.borrow().len() == before {
+                true => steps_alone + 1,
+                false => 0,
+            };
+            longest = longest.max(steps_alone);
+        }
+        // A kind that has a debt sits out whole rounds.
+        let most = (FOLLOW_UP_PASSES_MAX + 1) * (DEBT_ROUNDS_MAX as u32 + 2);
+        assert!((1..=most).contains(&longest), "{longest}");
+    });
+}
+
+#[test]
+fn follow_ups_end_after_follow_up_passes_max_or_follow_ups_ns_max() {
+    run(async {
+        assert!(FollowUps::begin().is_none());
+        let _crowd = woken_crowd(Work::Read, 100).await;
+        let_others_run().await;
+        let mut late = FollowUps::begin().expect("tasks wait");
+        let mut many = FollowUps {
+            until_ns: u64::MAX,
+            ..late
+        };
+        let passes = std::iter::from_fn(|| many.take_pass().then_some(())).count();
+        assert_eq!(passes, FOLLOW_UP_PASSES_MAX as usize);
+        compute(FOLLOW_UPS_NS_MAX);
+        assert!(!late.take_pass());
+    });
+}
+
+#[test]
 fn no_client_waits_for_the_queue_of_another_and_each_pays_for_its_time() {
     run(async {
         let done = woken_crowd(Work::Read, 500).await;

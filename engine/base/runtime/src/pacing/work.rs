@@ -55,15 +55,15 @@ impl Work {
         1 << self as u16
     }
 
-    /// Its time in one round. A write takes about ten rounds, so the shares of costly work are small. Those of
+    /// Its time in one round. A write takes several rounds, so the shares of costly work are small. Those of
     /// short requests leave room for batches of several hundred.
     pub(super) fn share_ns(self) -> u64 {
         match self {
             Self::Shard => u64::MAX,
             Self::Renewal | Self::KeyRequest => 3_000_000,
             Self::Native | Self::Link => 2_000_000,
-            Self::OtherRequest => 1_000_000,
-            Self::Dns | Self::KeyWatch | Self::BlockingQuery | Self::Read | Self::Acl => 500_000,
+            Self::OtherRequest | Self::Dns => 1_000_000,
+            Self::KeyWatch | Self::BlockingQuery | Self::Read | Self::Acl => 500_000,
             Self::Handshake | Self::Greeting | Self::Check => 250_000,
         }
     }
