@@ -28,8 +28,7 @@
 //! | `scan`, `walk`, `verdict`, `replay`, `recovery` | recovery after a crash or corruption |
 //! | `inspect`, `repair` | the offline tools |
 //!
-//! `docs/internals/wal.md` has the assumptions about the device, every crash case, the format diagrams
-//! and the limitations.
+//! `docs/internals/wal.md` has the assumptions about the device, the main crash cases and the limitations.
 //!
 //! Invariants: a block that held an acknowledged byte is never written again, except in a recycled
 //! segment; nothing is acknowledged until it and everything before it is durable; nothing that may have

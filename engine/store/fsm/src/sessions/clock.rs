@@ -11,7 +11,8 @@
 //!
 //! Only one tick is in flight at a time, so tick 2 is the first that was certainly proposed after the renewal
 //! was applied. A TTL is pending from a creation or renewal until that tick, and a lock-delay from the loss of
-//! the lock. No earlier time counts against either.
+//! the lock. No earlier time counts against either. A renewal therefore writes the session's record twice: when it is
+//! applied, and when its TTL starts.
 
 use curia_state::{
     RecordRow, Tables, Txn,
