@@ -8,7 +8,9 @@
 //! after a period without events; an [`Event`] then wakes it.
 //!
 //! `DEFER_TASKRUN` looks suitable but is not used: some kernels signal the eventfd of such a ring only
-//! after an RCU grace period, which takes 13 ms or more on a mostly idle machine.
+//! after an RCU grace period, which takes 13 ms or more on a mostly idle machine. On such a kernel (a build of
+//! Linux 6.18.44, in a virtual machine with 2 cores), the median time from a socket write to the eventfd is 12.8 ms
+//! with `DEFER_TASKRUN` and 33 µs with `COOP_TASKRUN`. The cost of `COOP_TASKRUN` on other kernels is not measured.
 //!
 //! Where io_uring is forbidden, a [`Ring`] has the same interface on [epoll](crate::epoll).
 //!
