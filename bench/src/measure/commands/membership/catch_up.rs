@@ -1,4 +1,6 @@
 //! Measures how fast a new server catches up, and how much of an offered load is served meanwhile.
+//!
+//! The load is an open loop at a third of the cluster's maximum rate.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
