@@ -109,7 +109,8 @@ impl Load {
     }
 
     /// How long a connection is not read after a 429. Otherwise clients that retry at once would keep the executor busy
-    /// with refusals, and the admitted requests waiting.
+    /// with refusals, and the admitted requests waiting. Only plain requests cause the pause, so HTTP/1.0 and a chunked
+    /// body do not.
     pub(crate) fn pause_after_refusal(&self, now: Instant) -> Duration {
         let next = self.next_retry.get().unwrap_or(now);
         let pause = next.saturating_duration_since(now).min(REFUSAL_PAUSE_MAX);
