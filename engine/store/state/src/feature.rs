@@ -72,10 +72,10 @@ features! {
     LastHolder = 5, "The record of which session a lock-delay follows";
     CompletePrefixIndex = 5, "An index of listings across shards that covers deletions from below level 4";
     Watermark = 6, "The watermark as the index of listings across shards";
-    MemoryAdmission = 6, "A detected memory limit that always refuses new data";
-    BoundedExpiry = 6, "Sessions with many locks that expire in turn";
-    MethodChanges = 6, "Logins that only changes of their own method repeat";
-    GraceForServers = 6, "Sessions of an archive's servers in a grace period";
+    MemoryAdmission = 6, "Refusal of new data at a detected memory limit, whatever the state's size";
+    BoundedExpiry = 6, "A limit on the locks that one expiry of sessions releases";
+    MethodChanges = 6, "Logins that start again only when their own auth method changes";
+    GraceForServers = 6, "A restore's grace period for the sessions of the archive's servers";
     Migration = 6, "`curia migrate`";
     RaisesInRestore = 7, "An index of listings across shards that rises during a restore";
     SuspendedVoters = 7, "Autopilot that demotes absent voters";
