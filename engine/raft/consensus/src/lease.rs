@@ -74,7 +74,7 @@ impl QuorumClock {
 /// server: a leader must not rely on a promise that a follower with shorter ticks does not make.
 pub const LEASE_TICK_NS_MAX: u64 = 50_000_000;
 
-/// Length of the lease that rests on a promise, ns: promise ÷ 1.2, for the 10 % that either clock may be off.
+/// Length of the lease that rests on a promise, ns: promise ÷ 1.2, for the 9 % that either clock may be off.
 pub fn lease_ns(promise_ns: u64) -> u64 {
     if mutant!(LeaseTooLong) {
         return 2 * promise_ns;

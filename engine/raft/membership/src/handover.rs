@@ -72,11 +72,11 @@ impl DiskWatch {
     }
 }
 
-/// Whether a leader whose write has been pending for `pending_us` should step down: the voters whose recent writes
-/// were much faster form a quorum. Otherwise an election would only end its reads too.
-pub fn others_are_faster(view: &View, roster: &Roster, pending_us: u64) -> bool {
+/// The successor of a leader whose write has been pending for `pending_us`, if the voters whose recent writes were much
+/// faster form a quorum. Otherwise an election would only end its reads too.
+pub fn faster_successor(view: &View, roster: &Roster, pending_us: u64) -> Option<ServerId> {
     let is_faster = |it: &Server| roster.slowest_write_us(it.id()) <= pending_us / SLOW_RATIO_MIN;
-    successor(view, is_faster).is_some()
+    successor(view, is_faster).map(Server::id)
 }
 
 /// The most up-to-date of the other voters that are `better`, if those form a quorum.

@@ -211,6 +211,8 @@ impl Core {
         let pending_ns =
             (self.write_times).tick(ticks * self.config.tick_ns, self.log.oldest_write_ns());
         let hangs = pending_ns >= timeout_ns;
+        // The last fifth of the timeout is enough for a transfer.
+        let will_hang = !hangs && pending_ns >= timeout_ns / 5 * 4;
         if hangs {
             let warning = self.write_times.warning(now_ns, pending_ns);
             effects.notices.extend(warning.map(Notice::Warn));
@@ -228,6 +230,9 @@ impl Core {
             // entries may commit its own.
             let replica = member.replica();
             let stuck = replica.reads_ready() && replica.commit() < replica.last_index();
+            if will_hang {
+                member.hand_over_for_disk(now_ns, pending_ns, effects);
+            }
             let steps_down_for_disk =
                 hangs && member.steps_down_for_disk(now_ns, pending_ns, effects);
             member.tick(ticks, steps_down_for_disk || yields && !stuck);

@@ -53,10 +53,17 @@ impl Gathered {
 
     /// Moves the appends to `send`, unless the WAL still `gathers` their entries and earlier ones wait for their commit.
     pub(super) fn release(&mut self, gathers: bool, commit: Index, send: &mut Vec<Outgoing>) {
-        let is_next = |(append, _): &(Outgoing, usize)| append.envelope.message.index <= commit.0;
-        if std::mem::take(&mut self.is_urgent) || !gathers || self.appends.iter().all(is_next) {
+        if std::mem::take(&mut self.is_urgent) || !gathers || self.follow(commit) {
             send.extend(self.appends.drain(..).map(|(append, _)| append));
         }
+    }
+
+    /// Whether all entries before each follower's first append are committed.
+    fn follow(&self, commit: Index) -> bool {
+        self.appends.iter().enumerate().all(|(at, (append, _))| {
+            append.envelope.message.index <= commit.0
+                || self.appends[..at].iter().any(|(it, _)| it.to == append.to)
+        })
     }
 }
 
@@ -101,6 +108,18 @@ mod tests {
         gathered.release(false, Index(3), &mut send);
         let messages = send.iter().map(|it| &it.envelope.message);
         (messages.map(|it| (it.to, it.index, it.entries.len(), it.commit))).collect()
+    }
+
+    #[test]
+    fn several_appends_for_a_follower_leave_once_the_entries_before_the_first_are_committed() {
+        let (mut gathered, mut send) = (Gathered::default(), Vec::new());
+        for (to, indexes) in [(2, 5..6), (3, 5..6), (2, 6..7), (3, 6..7)] {
+            gathered.push(append(to, 1, indexes, limits::APPEND_BYTES_MAX));
+        }
+        gathered.release(true, Index(3), &mut send);
+        assert!(send.is_empty());
+        gathered.release(true, Index(4), &mut send);
+        assert_eq!(send.len(), 4);
     }
 
     #[test]

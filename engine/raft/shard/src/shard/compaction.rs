@@ -129,7 +129,7 @@ impl Shard {
         let wanted = self.replica.store().take_snapshot_wanted();
         let is_due = (self.snapshots).is_due(now_ns, wanted || self.snapshot_awaits_log, pinned);
         // A snapshot must not be ahead of the log. A leader that is always ahead of its disk applies only written
-        // entries until the next tick.
+        // entries until the snapshot has begun, so its clients wait if the disk stalls meanwhile.
         let is_ahead = self.replica.settled_index() < self.replica.applied_index();
         self.snapshot_awaits_log = is_due && is_ahead && !mutant!(SnapshotOfUnwritten);
         let allows: fn(&[u8]) -> bool = may_apply_unwritten;

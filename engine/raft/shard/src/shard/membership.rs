@@ -10,7 +10,7 @@ use curia_fsm::{autopilot::get as stored_config, records::RecordOp};
 use curia_membership::{
     Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View, autopilot,
     describe_changes,
-    handover::{DiskWatch, others_are_faster},
+    handover::{DiskWatch, faster_successor},
     recovery,
 };
 use wire::{Index, Member, PeerSet, ServerId};
@@ -270,6 +270,22 @@ impl Shard {
         }
     }
 
+    /// Begins a transfer because a write has been pending for so long. Unlike an election, it fails no request.
+    pub(crate) fn hand_over_for_disk(
+        &mut self,
+        now_ns: u64,
+        pending_ns: u64,
+        effects: &mut Effects,
+    ) {
+        if self.replica.is_leader()
+            && !self.is_transferring()
+            && now_ns >= self.membership.pause_until_ns
+            && let Some(to) = self.successor_for_disk(now_ns, pending_ns, effects)
+        {
+            self.begin_transfer(now_ns, to, None, effects);
+        }
+    }
+
     /// Whether this server leaves the leadership to the others, because a write has been pending for so long.
     pub(crate) fn steps_down_for_disk(
         &self,
@@ -277,23 +293,26 @@ impl Shard {
         pending_ns: u64,
         effects: &mut Effects,
     ) -> bool {
-        if !self.replica.is_leader() {
-            return true;
-        }
-        let helps = others_are_faster(
-            &self.view(now_ns),
-            &self.membership.roster,
-            pending_ns / 1000,
-        );
-        if helps {
-            self.report_step_down_for_disk(effects);
-            effects.notices.push(Notice::Warn(format!(
-                "shard {}: giving up leadership: a write has waited {} ms for this server's disk",
-                self.shard,
-                pending_ns / 1_000_000
-            )));
-        }
-        helps
+        !self.replica.is_leader()
+            || (self.successor_for_disk(now_ns, pending_ns, effects)).is_some()
+    }
+
+    /// A voter that should lead instead, if there is one. Reports that this server gives up its leadership.
+    fn successor_for_disk(
+        &self,
+        now_ns: u64,
+        pending_ns: u64,
+        effects: &mut Effects,
+    ) -> Option<ServerId> {
+        let view = self.view(now_ns);
+        let to = faster_successor(&view, &self.membership.roster, pending_ns / 1000)?;
+        self.report_step_down_for_disk(effects);
+        effects.notices.push(Notice::Warn(format!(
+            "shard {}: giving up leadership: a write has waited {} ms for this server's disk",
+            self.shard,
+            pending_ns / 1_000_000
+        )));
+        Some(to)
     }
 
     fn system_peer_set(&self) -> Option<&PeerSet> {
