@@ -7,6 +7,7 @@
 //! |---|---|
 //! | a follower or quorum confirmed it at time T | they answered what it sent at T or later, in this term |
 //! | no other server can be elected yet (a lease) | no server leads in a later term while the lease lasts |
+//! | its lease lasts until T | a quorum has answered stamps whose promises last until T, with any drift that is allowed |
 //! | a read may be served | no server led in a later term when the read came; a quorum has answered since |
 //! | it may keep its lease | it has told no follower to campaign in this term |
 //! | it is the leader | it has heard from a quorum within two election timeouts |
@@ -40,6 +41,8 @@ pub struct Leases {
     hold: bool,
     /// By leader, shard and term.
     answers: AHashMap<(usize, ShardId, u64), Answers>,
+    /// By leader, shard and term: until when each follower's promises back a lease, on the leader's clock.
+    backed: AHashMap<(usize, ShardId, u64), Answers>,
     /// By follower and shard.
     promises: Seats<Promise>,
     /// How often each server has ticked without standing still.
@@ -52,8 +55,9 @@ pub struct Leases {
 #[derive(Clone, Default)]
 struct Promise {
     boot: u32,
-    /// The newest requests, ascending: the leader's term and stamp, and the promise's end on the follower's clock.
-    asked: VecDeque<((u64, u64), u64)>,
+    /// The newest requests, ascending: the leader's term and stamp, the promise's end on the follower's clock, and
+    /// its length.
+    asked: VecDeque<((u64, u64), u64, u64)>,
     /// The latest end among the answered ones, and its term.
     given: (u64, u64),
 }
@@ -66,12 +70,18 @@ const PROMISE_NS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NS;
 /// late by a tick or two.
 const UNHEARD_TICKS_MAX: u64 = 2 * ELECTION_TICKS as u64 + 2;
 
+/// What a promise lasts at least on a leader's clock that is 9 % slow, if the follower's is 9 % fast, ns.
+fn backed_ns(promise_ns: u64) -> u64 {
+    promise_ns * 91 / 109
+}
+
 impl Leases {
     /// Of servers that have said nothing yet.
     pub fn new(plan: &Plan) -> Self {
         Self {
             hold: plan.lease_holds,
             answers: AHashMap::default(),
+            backed: AHashMap::default(),
             promises: Seats::default(),
             ticks: [0; PLACES_MAX],
             words: Seats::default(),
@@ -97,10 +107,14 @@ impl Leases {
                 *stamp = envelope.echo.max(*stamp);
                 let promise = &mut self.promises[(at, shard)];
                 let mut asked = promise.asked.iter().filter(|_| promise.boot == server.boot);
-                if let Some((_, until_ns)) = asked.find(|it| it.0 == (message.term, envelope.echo))
-                {
+                let found = asked.find(|it| it.0 == (message.term, envelope.echo));
+                let promise_ns = found.map_or(PROMISE_NS_MAX, |it| it.2);
+                if let Some((_, until_ns, _)) = found {
                     promise.given = promise.given.max((*until_ns, message.term));
                 }
+                let backed = self.backed.entry((leader, shard, message.term));
+                let until_ns = &mut backed.or_default()[at];
+                *until_ns = (envelope.echo + backed_ns(promise_ns)).max(*until_ns);
                 Ok(())
             }
             _ if named_promise_ns(message) > Some(PROMISE_NS_MAX) => Err(format!(
@@ -177,7 +191,8 @@ impl Leases {
                 if promise.asked.len() == ASKED_MAX {
                     promise.asked.pop_front();
                 }
-                (promise.asked).push_back((stamp, server.clock_ns(now_ns) + promise_ns));
+                let until_ns = server.clock_ns(now_ns) + promise_ns;
+                promise.asked.push_back((stamp, until_ns, promise_ns));
             }
         }
     }
@@ -261,6 +276,17 @@ impl Leases {
             return Err(format!(
                 "shard {shard}: leader {at} believes that a quorum has confirmed it, and one less has"
             ));
+        }
+        if let Some(until_ns) = replica.lease_until_ns(clock_ns) {
+            let backed = self.backed.get(&(at, shard, replica.term().0));
+            let backs =
+                |other: usize| other == at || backed.is_some_and(|it| it[other] >= until_ns);
+            if !voters.has_quorum(backs) {
+                return Err(format!(
+                    "shard {shard}: leader {at} has a lease for {} us more, which outlasts the promises of every quorum",
+                    (until_ns - clock_ns) / 1000
+                ));
+            }
         }
         if !self.hold || newest <= replica.term() {
             return Ok(());

@@ -94,7 +94,7 @@ pub enum Fault {
     Reset,
     /// A leader's disk alone stalls. Sometimes its power fails while it has applied more than it has written.
     StalledLeader,
-    /// Some servers ignore the promise that a leader names and the end of its connection, as those of release 0.4 do.
+    /// Some servers name no promise, and ignore a named one and the end of a connection, as those of release 0.4 do.
     OlderServers,
 }
 
@@ -291,7 +291,7 @@ pub const SHARDS_MAX: usize = 7;
 pub const TICK_NS: u64 = 10 * MS;
 /// Least ticks before an election.
 pub const ELECTION_TICKS: usize = 10;
-/// Drift that the lease allows for, parts per million either way (design §5 says 10 %).
+/// Drift that the lease allows for, parts per million either way.
 const DRIFT_PPM_MAX: i64 = 90_000;
 
 impl Plan {
@@ -441,7 +441,7 @@ impl Plan {
         self.has(Fault::Corrupt) || self.has(Fault::LostWrite) || self.has(Fault::Misdirected)
     }
 
-    /// Whether the server at this place follows its leader as one of release 0.4 does.
+    /// Whether the server at this place treats promises as one of release 0.4 does.
     pub fn is_older(&self, at: usize) -> bool {
         self.has(Fault::OlderServers) && (self.seed + at as u64).is_multiple_of(3)
     }

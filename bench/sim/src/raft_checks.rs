@@ -6,6 +6,7 @@
 //! | promise | check |
 //! |---|---|
 //! | not to disrupt | it campaigns only if a quorum would elect it (pre-vote, Ongaro's thesis §9.6), or its leader told it to |
+//! | only voters lead | it asks for pre-votes only if it is a voter, or has been one |
 //! | a vote | it votes for no other server in that term (Raft paper §5.2), whatever happens to it |
 //! | to hold entries | they are in its log when it starts, unless a later leader truncated them |
 //! | a vote or entries | they survive a power cut at the moment the message is sent |
@@ -86,6 +87,16 @@ impl Promises {
                 let willing = &mut self.willing.entry(candidate).or_default()[server];
                 *willing = message.term.max(*willing);
                 return Ok(());
+            }
+            MessageType::MsgRequestPreVote => {
+                // The request may have waited for the disk while its sender was demoted.
+                let mut sets = chains.voters_since(shard, server, 0);
+                return match sets.any(|voters| voters.has(server)) {
+                    true => Ok(()),
+                    false => Err(format!(
+                        "shard {shard}: server {server} asks for pre-votes, and has never been a voter"
+                    )),
+                };
             }
             MessageType::MsgRequestVote => {
                 let willing = self

@@ -474,11 +474,12 @@ impl World {
         if !meant || !self.network.is_open(from, to) {
             return Ok(());
         }
+        let is_unnamed = self.plan.is_older(from) || self.plan.is_older(to);
         let from = self.servers[from].id;
         let event = match parcel {
             Parcel::Raft(mut messages) => {
                 let named = (messages.iter_mut().map(|it| &mut it.message))
-                    .filter(|it| self.plan.is_older(to) && named_promise_ns(it).is_some());
+                    .filter(|it| is_unnamed && named_promise_ns(it).is_some());
                 named.for_each(|message| message.reject_hint = 0);
                 self.leases.arrived(shard, place_of(from), to, &messages);
                 (self.leases).asked(shard, to, &self.servers[to], self.now_ns, &messages);
