@@ -141,6 +141,8 @@ impl CheckRequest {
     }
 
     /// Becomes the request that a response redirects to. False if the response is final.
+    ///
+    /// Only 307 and 308 keep the method and the body. A given `Host` header outlasts only relative redirects.
     pub(crate) fn follow(
         &mut self,
         status: StatusCode,

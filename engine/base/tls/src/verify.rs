@@ -178,7 +178,7 @@ fn explained(verified: Signed, leaf: &[u8]) -> Signed {
 /// Accepts any server's certificate, and reads only its key.
 ///
 /// The handshake's signature is checked where ring can. It proves nothing about a server that may present any
-/// key, so other keys are accepted without it.
+/// key, so other keys are accepted without it. A server with a P-521 key must offer TLS 1.3.
 #[derive(Debug)]
 pub(crate) struct AnyServer;
 

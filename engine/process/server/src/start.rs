@@ -401,6 +401,7 @@ impl TemporaryDir {
             return Ok(None);
         }
         let made = Self::create_in(&std::env::temp_dir());
+        // A container with a read-only root file system may have no writable directory but its `-data-dir`.
         let made = match &config.dev_data_dir {
             Some(data_dir) => made.or_else(|_| {
                 std::fs::create_dir_all(data_dir).map_err(in_dir(data_dir))?;

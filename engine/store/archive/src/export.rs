@@ -1,7 +1,11 @@
 //! Leaves out of an archive the values that would fail Consul's restore.
 //!
 //! Consul validates registrations again while it restores them, and panics on an error. curia's state can
-//! hold values that fail there. Only the value is left out, never its record.
+//! hold values that fail there. Only the value is left out, never its record. These are the values:
+//!
+//! - service meta with the reserved prefix `consul-`, except `consul-wan-federation` on a mesh gateway;
+//! - service meta beyond Consul's limits, and node ids that are not UUIDs;
+//! - values of the wrong type in a service's `Proxy` and `Connect`, or in a check's `Definition`.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,16 @@
 //! A template such as `{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}` has
 //! a source of addresses, steps that sort or filter them, and a step that formats them. An unknown step
 //! is never skipped, because the server would then listen on an unintended address.
+//!
+//! | part | supported |
+//! |---|---|
+//! | functions | `GetPrivateIP`, `GetPublicIP`, `GetInterfaceIP`, and their plurals, such as `GetPrivateIPs` |
+//! | sources | `GetAllInterfaces`, `GetDefaultInterfaces`, `GetPrivateInterfaces`, `GetPublicInterfaces` |
+//! | filters | `include` and `exclude`, by `address`, `flags`, `name`, `network`, `rfc`, `size` or `type` |
+//! | other steps | `sort`, `limit`, `offset`, `unique` |
+//! | last step | `attr "address"`, `join "address" " "` |
+//!
+//! A template sees neither interfaces that are down nor link-local IPv6 addresses.
 
 use std::{cmp::Ordering, net::IpAddr};
 

@@ -124,6 +124,7 @@ impl Liveness {
 
     /// Decides whether a node may be registered at an address. A live node changes its address only after a
     /// silence of [`ABSENT_AFTER`]: a clone is refused, and a client that has moved is in before it fails.
+    /// A clone that also advertises the same address cannot be told from the original.
     ///
     /// # Errors
     /// The other address, at which the node is alive.

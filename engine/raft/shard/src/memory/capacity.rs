@@ -64,6 +64,9 @@ impl Footprint {
 
     /// The room for commands of one kind; none if it is not positive. The reserves begin at `excess` bytes above
     /// the capacity, so that a state that is too large from the start has them too.
+    ///
+    /// A reserve is about 2 % of the capacity. A growing update may thus exceed the capacity by 2 %, a session or
+    /// lock by 4 %, another update by 6 %, and a restore by 8 %.
     pub fn room_bytes(&self, need: Need, capacity: u64, excess: u64) -> i64 {
         let figures = [self.state, self.staged, self.held, capacity, excess];
         let [state, staged, held, capacity, excess] = figures.map(|it| it.min(BYTES_MAX) as i64);

@@ -161,6 +161,7 @@ impl Storage for S3 {
         let expected = digest(&mut cancel.reader(&mut archive)).map_err(unreadable)?;
         self.upload(&key, archive, cancel)
             .map_err(|why| format!("cannot upload {key} (s3:PutObject): {why}"))?;
+        // An object that cannot be read back stays in the bucket, and counts towards `-retain`.
         let (found, is_encrypted) = self
             .read_back(&key, cancel)
             .map_err(|why| format!("cannot read {key} back to verify it (s3:GetObject): {why}"))?;
