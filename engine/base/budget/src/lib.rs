@@ -45,6 +45,8 @@ pub enum Kind {
     Dns,
     /// Compressed responses. A cache.
     Compression,
+    /// The outlines of lists that client agents hold, from which deltas are made. A cache.
+    Deltas,
     /// Resolved tokens. A cache.
     Tokens,
     /// Open connections, and the blocking queries and watches on them.
@@ -65,10 +67,11 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Views,
         Self::Dns,
         Self::Compression,
+        Self::Deltas,
         Self::Tokens,
         Self::Connections,
         Self::Requests,
@@ -85,6 +88,7 @@ impl Kind {
             Self::Views => "curia.memory.budget.views_bytes",
             Self::Dns => "curia.memory.budget.dns_bytes",
             Self::Compression => "curia.memory.budget.compression_bytes",
+            Self::Deltas => "curia.memory.budget.deltas_bytes",
             Self::Tokens => "curia.memory.budget.tokens_bytes",
             Self::Connections => "curia.memory.budget.connections_bytes",
             Self::Requests => "curia.memory.budget.requests_bytes",
@@ -110,14 +114,14 @@ impl Kind {
             Self::Views | Self::Connections => 2,
             Self::Dns | Self::Requests | Self::Responses => 4,
             Self::Forwarded => 8,
-            Self::Compression | Self::Tokens => 16,
+            Self::Compression | Self::Deltas | Self::Tokens => 16,
         }
     }
 
     const fn is_cache(self) -> bool {
         matches!(
             self,
-            Self::Views | Self::Dns | Self::Compression | Self::Tokens
+            Self::Views | Self::Dns | Self::Compression | Self::Deltas | Self::Tokens
         )
     }
 }

@@ -54,7 +54,7 @@ impl LastResults {
     }
 
     /// Keeps and returns the text of a response; `None` if its base is gone, or its digest differs.
-    fn take(&self, key: &[u8], numbers: &[u128], body: &[u8]) -> Option<Bytes> {
+    pub(super) fn take(&self, key: &[u8], numbers: &[u128], body: &[u8]) -> Option<Bytes> {
         let text = match (numbers, self.last(key)) {
             ([0, ..], _) => return None,
             ([name, ..], Some((held, text))) if *name == held => return Some(text),

@@ -14,6 +14,8 @@
 
 mod agent;
 mod server;
+#[cfg(test)]
+mod tests;
 
 use curia_link::BUFFERED_BYTES_MAX;
 use http::{HeaderMap, HeaderName};

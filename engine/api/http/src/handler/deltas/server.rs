@@ -1,4 +1,7 @@
 //! A server's side: the outlines of the lists that it has sent, which all agents with the same text share.
+//!
+//! An outline from which a delta was made is of a *former* version, and is needed only until the other agents have the
+//! new one too. Those are evicted first, so a list that changes often does not end the deltas of a quiet one.
 
 use std::{
     cell::RefCell,
@@ -15,12 +18,47 @@ use http::{HeaderMap, HeaderValue};
 use super::{LIST_BYTES_MAX, LIST_BYTES_MIN, X_CURIA_DELTA, numbers};
 use crate::response::reply::{Content, Reply};
 
+/// Outlines of former versions that an executor keeps although they have used their half of the share.
+const FORMER_LISTS_MIN: usize = 16;
+
 /// The lists that one executor has sent.
 pub(crate) struct SentLists {
-    /// By name.
-    lists: RefCell<Lru<u64, Sent>>,
+    lists: RefCell<Lists>,
     /// Makes names that cannot be guessed, so that none confirms a guess of hidden rows.
     namer: RandomState,
+}
+
+/// By name. No name is in both maps.
+struct Lists {
+    latest: Lru<u64, Sent>,
+    former: Lru<u64, Sent>,
+}
+
+impl Lists {
+    fn take(&mut self, name: u64) -> Option<Sent> {
+        let found = (self.latest.remove(&name)).or_else(|| self.former.remove(&name));
+        found.map(|(_, sent)| sent)
+    }
+
+    /// The outline of a list that an agent is about to replace.
+    fn supersede(&mut self, name: u64) -> Option<Rc<Outline>> {
+        let sent = self.take(name)?;
+        let (outline, bytes) = (Rc::clone(&sent.outline), sent.bytes());
+        self.former.insert(name, sent, bytes);
+        let budget = self.former.budget().clone();
+        let has_half =
+            || budget.room_bytes(Kind::Deltas) < budget.used_bytes(Kind::Deltas) as isize;
+        while self.former.len() > FORMER_LISTS_MIN && has_half() {
+            self.former.pop();
+        }
+        Some(outline)
+    }
+
+    fn keep(&mut self, name: u64, sent: Sent) {
+        let (bytes, budget) = (sent.bytes(), self.former.budget().clone());
+        while budget.room_bytes(Kind::Deltas) < 2 * bytes as isize && self.former.pop().is_some() {}
+        self.latest.insert(name, sent, bytes);
+    }
 }
 
 struct Sent {
@@ -29,19 +67,22 @@ struct Sent {
     delta: Option<(u64, Bytes)>,
 }
 
+impl Sent {
+    fn bytes(&self) -> usize {
+        self.outline.bytes() + self.delta.as_ref().map_or(0, |(_, it)| it.len())
+    }
+}
+
 impl Default for SentLists {
     fn default() -> Self {
-        Self {
-            lists: Lru::bounded(Budget::process(), Kind::Views).into(),
-            namer: RandomState::new(),
-        }
+        Self::new(Budget::process())
     }
 }
 
 /// How a list goes to an agent that takes deltas.
 pub(crate) struct Offer {
-    header: HeaderValue,
-    delta: Option<Bytes>,
+    pub(super) header: HeaderValue,
+    pub(super) delta: Option<Bytes>,
 }
 
 impl Offer {
@@ -56,6 +97,17 @@ impl Offer {
 }
 
 impl SentLists {
+    pub(super) fn new(budget: &Budget) -> Self {
+        let lists = Lists {
+            latest: Lru::new(budget, Kind::Deltas),
+            former: Lru::bounded(budget, Kind::Deltas),
+        };
+        Self {
+            lists: lists.into(),
+            namer: RandomState::new(),
+        }
+    }
+
     /// `None` if the request with these headers gets the plain list.
     pub(crate) fn offer(&self, headers: &HeaderMap, listing: &Listing) -> Option<Offer> {
         let base = u64::try_from(*numbers(headers)?.first()?).ok()?;
@@ -68,14 +120,11 @@ impl SentLists {
             self.namer.hash_one(listing.version().digest),
             self.lists.borrow_mut(),
         );
-        let old = lists.get(&base).map(|it| Rc::clone(&it.outline));
-        let mut sent = lists.remove(&name).map_or_else(
-            || Sent {
-                outline: Rc::new(Outline::of(listing)),
-                delta: None,
-            },
-            |(_, sent)| sent,
-        );
+        let old = lists.supersede(base);
+        let mut sent = lists.take(name).unwrap_or_else(|| Sent {
+            outline: Rc::new(Outline::of(listing)),
+            delta: None,
+        });
         let (header, delta) = match old {
             None => (format!("{name:x}"), None),
             Some(old) => {
@@ -89,8 +138,7 @@ impl SentLists {
                 )
             }
         };
-        let bytes = sent.outline.bytes() + sent.delta.as_ref().map_or(0, |(_, it)| it.len());
-        lists.insert(name, sent, bytes);
+        lists.keep(name, sent);
         let header = header.try_into().ok()?;
         Some(Offer { header, delta })
     }
