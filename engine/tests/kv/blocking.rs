@@ -277,6 +277,25 @@ fn through_a_follower_all_modes_wait_there() {
     wait_for_waiters(&group[leader], 0);
 }
 
+#[test]
+fn waiters_that_a_pause_has_moved_to_the_leader_return_to_their_follower() {
+    let mut group = Group::formed(3, &[STEADY]);
+    let (leader, follower) = (group.wait_for_leader(), group.followers()[0]);
+    put(&group[follower], "f", "1");
+    let before = index_of(&group[follower], "f?consistent");
+    let waiter = Waiter::with_index(&group[follower], "f?raw", before);
+    wait_for_waiters(&group[follower], 1);
+    group[follower].pause();
+    // Longer than a follower may be behind.
+    thread::sleep(Duration::from_millis(500));
+    group[follower].resume();
+    wait_for_waiters(&group[leader], 1);
+    wait_for_waiters(&group[follower], 1);
+    wait_for_waiters(&group[leader], 0);
+    put(&group[leader], "f", "2");
+    assert_eq!(waiter.answer().text(), "2");
+}
+
 /// The leader is killed, paused or stopped while queries wait at a follower. They go on waiting, and miss nothing.
 #[test]
 fn waiters_outlive_their_leader() {

@@ -20,6 +20,7 @@ use curia_gateway::{
     metrics::{Counted, Meter},
     txn_answer::TxnAnswer,
 };
+use curia_io::random::random_u64;
 use curia_link::{LocalFuture, wan::Wan};
 use curia_membership::{
     clients::{ClientNodes, Standing},
@@ -62,6 +63,9 @@ use crate::{
 /// First and longest pause between two attempts. A change of leader ends it early.
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Least time for which a follower leaves a blocking query with the leader, ms; at most twice as long. It then tries to
+/// park the query itself again. Otherwise a short pause would give the leader all watchers until their waits end.
+const FORWARDED_WAIT_MS_MIN: u64 = 5000;
 
 /// A server's [`Cluster`](curia_gateway::Cluster) and [`ServerRequests`], on one executor.
 #[derive(Clone)]
@@ -334,13 +338,19 @@ impl Router {
         // Boxed, so that it does not enlarge the future of a local read.
         Box::pin(async {
             let (waits, query) = remaining();
-            match self
-                .forward(FrameKind::Query, shard, query.encode(), waits)
-                .await
-            {
-                Some(pieces) => rows_read(pieces, false).await,
-                None => Attempt::Again,
+            let forwarded = async {
+                let sent = self.forward(FrameKind::Query, shard, query.encode(), waits);
+                match sent.await {
+                    Some(pieces) => rows_read(pieces, false).await,
+                    None => Attempt::Again,
+                }
+            };
+            if !(waits && follower_may_answer(&query)) {
+                return forwarded.await;
             }
+            let ms = FORWARDED_WAIT_MS_MIN + random_u64() % FORWARDED_WAIT_MS_MIN;
+            let attempt = timer::timeout(Duration::from_millis(ms), forwarded).await;
+            attempt.unwrap_or(Attempt::Again)
         })
         .await
     }
