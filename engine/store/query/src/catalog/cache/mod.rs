@@ -41,6 +41,8 @@ use crate::{
 
 /// A view that nobody has read for this long is dropped, ns. The longest blocking query is shorter.
 const IDLE_NS_MAX: u64 = 15 * 60 * 1_000_000_000;
+/// A result that has not fitted into the budget is rendered again after this long, ns. Each attempt evicts other views.
+const UNFIT_NS_MAX: u64 = 60 * 1_000_000_000;
 /// The memory of a view beside its rows, its query and its changes, bytes.
 const VIEW_BYTES: usize = 512;
 
@@ -65,7 +67,8 @@ struct Views {
 
 #[derive(Debug)]
 struct View {
-    /// `None` if they did not fit into the budget. Readers then stream the result, until the log has passed.
+    /// `None` if they did not fit into the budget. Readers then stream the result, until the log has passed or
+    /// [`UNFIT_NS_MAX`] is over.
     rows: Option<Rendered>,
     log: Rc<Log>,
     /// The number of the log's changes that the rows include.
@@ -225,12 +228,14 @@ impl CatalogCache {
         let mut views = self.views.borrow_mut();
         let now_ns = views.now_ns;
         if let Some(view) = views.complete.get(key) {
-            view.used_ns = now_ns;
             match &view.rows {
                 Some(it) if view.seen == view.log.count() => {
+                    view.used_ns = now_ns;
                     return Some((Found::Complete(it.rows.clone()), Outcome::Hit));
                 }
-                None if !view.log.has_passed(view.seen) => return None,
+                None if !view.log.has_passed(view.seen) && now_ns < view.used_ns + UNFIT_NS_MAX => {
+                    return None;
+                }
                 _ => {}
             }
         }

@@ -526,13 +526,19 @@ fn a_view_beyond_its_share_is_rendered_once_for_those_who_wait_together() {
 
 #[test]
 fn a_result_beyond_the_budget_is_streamed() {
-    let (cached, budget) = limited(6 * OUTPUT_BYTES);
+    let (mut cached, budget) = limited(6 * OUTPUT_BYTES);
     let [first, second] = [(); 2].map(|()| cached.begin(&health()));
     assert!(listing(first).is_none());
     assert!(second.whole() == cached.uncached(&health()));
     assert!(budget.used_bytes(Kind::Views) < OUTPUT_BYTES);
     // Later readers get the first slice at once.
     assert!(!cached.begin(&health()).text.is_empty());
+
+    budget.set_bytes(80 * OUTPUT_BYTES);
+    for (now_ns, is_shared) in [(0, false), (UNFIT_NS_MAX - 1, false), (UNFIT_NS_MAX, true)] {
+        cached.cache.trim(now_ns);
+        assert_eq!(listing(cached.begin(&health())).is_some(), is_shared);
+    }
 }
 
 #[test]
