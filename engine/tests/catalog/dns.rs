@@ -49,6 +49,24 @@ fn reload(group: &Group, config: Value) {
 }
 
 #[test]
+fn top_counts_lookups_over_udp_and_tcp_by_address() {
+    let group = configured(1, &json!({}));
+    register(&group[0], web(1, "passing"));
+    for question in ["web.service.consul", "+tcp web.service.consul"] {
+        assert_eq!(dig(&group[0], question).data(), ["10.0.0.1"]);
+    }
+    for _ in 0..100 {
+        dig(&group[0], "web.service.consul");
+    }
+    let top = get(&group[0], "/v1/operator/top", ROOT).json();
+    let mut clients = top["Clients"].as_array().unwrap().iter();
+    let row = clients.find(|it| it["Route"] == "DNS");
+    let row = row.unwrap_or_else(|| panic!("{top}"));
+    assert!(row["Requests"].as_u64() >= Some(102), "{row}");
+    assert!(row["SentBytes"].as_u64() > Some(102 * 40), "{row}");
+}
+
+#[test]
 fn every_kind_of_lookup_over_udp_and_tcp() {
     let ttls = json!({"node_ttl": "7s", "service_ttl": {"w*": "5s"}, "soa": {"min_ttl": 9}});
     let group = configured(1, &json!({"dns_config": ttls, "alt_domain": "corp.test"}));

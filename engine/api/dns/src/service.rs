@@ -6,6 +6,7 @@
 use std::{io, net::TcpListener, rc::Rc, time::Duration};
 
 use curia_config::dns::DnsOptions;
+use curia_gateway::metrics::Meter;
 use curia_io::{Interest, Readiness};
 use curia_runtime::{
     accept::{Acceptor, accept_clients},
@@ -30,6 +31,9 @@ pub(crate) const REQUESTS_MAX: usize = 4096;
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// How long a TCP client may take to send a request, or to receive a response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The route of lookups in the list of the heaviest clients.
+static ROUTE: &str = "DNS";
 
 /// The UDP and TCP sockets of one address.
 pub struct Listener {
@@ -64,6 +68,8 @@ impl Listener {
 /// The DNS interface of an agent.
 pub struct DnsService {
     resolver: Resolver,
+    /// Has the accounts of the clients. A lookup brings no token, so a client is an address.
+    meter: Meter,
     /// Each UDP request in progress holds a clone.
     requests: Rc<()>,
     /// Each TCP connection holds a clone.
@@ -97,6 +103,7 @@ impl DnsService {
         options: DnsOptions,
     ) -> io::Result<Rc<Self>> {
         let service = Rc::new(Self {
+            meter: sources.meter.clone(),
             resolver: Resolver::new(sources, options),
             requests: Rc::default(),
             connections: Rc::default(),
@@ -174,17 +181,22 @@ impl DnsService {
             return socket.send(&responses, &mut batch.peers);
         }
         let counted = vec![Rc::clone(&self.requests); count];
+        // The whole batch counts for its first client.
+        let account = self.meter.account("", Some(batch.requests[0].client()));
         let (service, socket) = (Rc::clone(self), Rc::clone(socket));
         let answering = async move {
             let responses = service
                 .resolver
                 .respond(&batch.route, &batch.requests)
                 .await;
+            count_responses(&responses);
             socket.send(&responses, &mut batch.peers);
             drop(counted);
         };
+        let own = pacing::set_account(Some(account));
         // Boxed, because the executor copies a task's future several times.
         pacing::spawn(Work::Dns, Box::pin(answering));
+        pacing::set_account(own);
     }
 
     fn accept(self: &Rc<Self>, socket: Socket) {
@@ -203,6 +215,7 @@ impl DnsService {
     async fn serve_tcp(&self, socket: Socket) -> io::Result<()> {
         let peer = socket.peer_addr()?.as_socket();
         let source = peer.ok_or(io::ErrorKind::InvalidInput)?.ip().to_canonical();
+        pacing::set_account(Some(self.meter.account("", Some(source))));
         socket.set_tcp_nodelay(true)?;
         let mut stream = Stream::new(socket)?;
         loop {
@@ -215,11 +228,20 @@ impl DnsService {
                 Err(Some(rejection)) => vec![rejection],
                 Err(None) => return Ok(()),
             };
+            count_responses(&responses);
             for response in responses {
                 in_time(write_message(&mut stream, &response)).await?;
             }
             reactor::let_others_run().await;
         }
+    }
+}
+
+/// Adds responses to the account of the running task.
+fn count_responses(responses: &[Vec<u8>]) {
+    for response in responses {
+        pacing::count_request(ROUTE);
+        pacing::count_sent(response.len());
     }
 }
 
