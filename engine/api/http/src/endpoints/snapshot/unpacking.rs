@@ -31,9 +31,10 @@ pub(super) fn read_rows<T>(
             bytes_max,
         };
         let mut rows = BufWriter::with_capacity(PIECE_BYTES, sender);
-        let meta = container::unpack(packed, &mut rows)?;
+        let meta = container::unpack(packed, &mut rows);
+        // The rows in the buffer count towards the limit, whatever follows them.
         rows.flush()?;
-        Ok::<_, ConvertError>(meta)
+        Ok::<_, ConvertError>(meta?)
     };
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("curia-archive".into());
