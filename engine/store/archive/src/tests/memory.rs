@@ -20,6 +20,8 @@ use super::*;
 
 /// The first nodes of the trees of all tables and indexes, and the state machine's buffers.
 const FIXED_BYTES: isize = 96 << 10;
+/// The same for the staged state of a restore, which also allocates the directory of the services' point index.
+const STAGED_BYTES: isize = FIXED_BYTES + (32 << 10);
 /// What a command that is never refused may add: the first nodes of some trees, and a lock-delay.
 const UNRESERVED_BYTES_MAX: isize = 12 << 10;
 
@@ -121,7 +123,7 @@ proptest! {
                 }
                 let staged = fsm.staged().map(|it| it.memory().live as isize);
                 let counted = fsm.store().memory().live as isize + staged.unwrap_or(0);
-                let fixed = FIXED_BYTES * (1 + isize::from(staged.is_some()));
+                let fixed = FIXED_BYTES + STAGED_BYTES * isize::from(staged.is_some());
                 prop_assert!(allocated <= fixed + counted.min(reserved), "{allocated} of {counted} and {reserved}");
             }
         }
