@@ -8,6 +8,7 @@ use std::{fmt::Write, fs};
 
 use curia_state::{
     Tables,
+    records::Session,
     schema::{AclAuthMethods, AclBindingRules, AclTokens, Checks, Kvs, Nodes, Services, Sessions},
 };
 use wire::{Command, Index, KvCommand, KvVerb, Term};
@@ -17,6 +18,7 @@ use crate::{
     catalog::RegisterRequest,
     records::RecordOp,
     restore::{piecewise, stage},
+    sessions::{SessionRequest, SessionVerb},
 };
 
 /// The text of the logs so far, and the state of the last one.
@@ -111,6 +113,17 @@ impl Logs {
             ..RegisterRequest::default()
         };
         self.ok(RecordOp::Register(request).encode());
+    }
+
+    /// Creates or destroys a session of that node.
+    pub(super) fn session(&mut self, op: SessionVerb, number: u8, session: Session) {
+        let session = Session {
+            id: uuid(number),
+            node: "n".into(),
+            behavior: "release".into(),
+            ..session
+        };
+        self.ok(RecordOp::Session(SessionRequest { op, session }).encode());
     }
 }
 

@@ -6,6 +6,7 @@ mod replay;
 mod replay_level_2;
 mod replay_level_4;
 mod replay_level_6;
+mod replay_level_7;
 mod txns;
 
 use curia_state::{

@@ -23,19 +23,9 @@ use crate::{
     login::{self, LoginCommand},
     records::RecordOp,
     restore::piecewise,
-    sessions::{SessionRequest, SessionVerb, Tick, shards::OutboxStep},
+    sessions::{SessionVerb, Tick, shards::OutboxStep},
     watermark::IndexRaise,
 };
-
-fn session(logs: &mut Logs, op: SessionVerb, number: u8, session: Session) {
-    let session = Session {
-        id: uuid(number),
-        node: "n".into(),
-        behavior: "release".into(),
-        ..session
-    };
-    logs.ok(RecordOp::Session(SessionRequest { op, session }).encode());
-}
 
 /// A session that only the health of an archive's server can end survives the restore.
 fn grace_for_a_former_server(logs: &mut Logs) {
@@ -57,10 +47,10 @@ fn grace_for_a_former_server(logs: &mut Logs) {
         node_checks: vec!["serfHealth".into()],
         ..Session::default()
     };
-    session(logs, SessionVerb::Create, 1, on_gossip);
+    logs.session(SessionVerb::Create, 1, on_gossip);
     logs.ok(kv(KvVerb::Lock, "held", Some(1)));
     let archive = logs.archive();
-    session(logs, SessionVerb::Destroy, 1, Session::default());
+    logs.session(SessionVerb::Destroy, 1, Session::default());
     let (restore, until_s) = ("r".to_owned(), 1_800_000_000);
     logs.ok(ClusterFact::RestoreGrace { restore, until_s }.encode());
     logs.restore(archive);
@@ -141,7 +131,7 @@ fn sessions_with_many_locks_expire_in_their_recorded_order() {
             ttl_ms: 1000,
             ..Session::default()
         };
-        session(&mut logs, SessionVerb::Create, number, with_ttl);
+        logs.session(SessionVerb::Create, number, with_ttl);
         for lock in 0..locks {
             logs.ok(kv(KvVerb::Lock, &format!("{number}/{lock}"), Some(number)));
         }
