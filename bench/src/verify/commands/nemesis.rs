@@ -33,6 +33,7 @@ use crate::{
             fill, final_checks,
             final_checks::Counts,
             http::{Http, NODE},
+            membership,
             network::Place,
             production::{Checked, Production, catalog, locks, tokens},
             rust_client::{self, Workload},
@@ -102,6 +103,10 @@ pub struct Options {
     /// The executable of the previous release, for every second server and one client agent.
     #[arg(long, value_name = "BINARY", conflicts_with = "shards")]
     previous: Option<PathBuf>,
+    /// Starts all servers with --previous, and upgrades them one by one when the fault `kill` hits them. The run lasts
+    /// until all are upgraded, and the feature level must then rise.
+    #[arg(long, requires = "previous")]
+    upgrade: bool,
     /// Plants this fault in every agent, and succeeds only if its checker fails: RevokedTokenExtended,
     /// LockDelaySkipped or StaleServiceKept. Needs a curia with the feature `simulation`.
     #[arg(long, value_name = "FAULT", requires = "production", value_parser = planted)]
@@ -212,6 +217,11 @@ pub fn run(options: &Options) -> Result<()> {
                 "none of these --faults kills a server: add `kill`, or pass --kills 0 and --seconds".into(),
             ));
         }
+        if options.upgrade && !faults.contains(&Fault::Kill) {
+            return Err(Error::Usage(
+                "--upgrade needs the fault `kill`: add it to --faults".into(),
+            ));
+        }
         let share = |total: u64| {
             total * (nth as u64 + 1) / sizes.len() as u64 - total * nth as u64 / sizes.len() as u64
         };
@@ -228,6 +238,7 @@ pub fn run(options: &Options) -> Result<()> {
             production: options.production,
             rust_client: options.rust_client,
             previous: options.previous.clone(),
+            upgrade: options.upgrade,
             plant: options.plant,
             memory_mb: options.memory_mb,
             fill: options.fill.clone(),
@@ -351,6 +362,7 @@ struct Run {
     production: bool,
     rust_client: bool,
     previous: Option<PathBuf>,
+    upgrade: bool,
     plant: Option<Planted>,
     memory_mb: Option<u64>,
     fill: Vec<fill::Data>,
@@ -377,7 +389,9 @@ impl Run {
         ];
         let mut checked = self.rust_client.then(rust_client::Checked::default);
         (servers.flags).extend(checked.map(|_| rust_client::SERVER_FLAG.into()));
-        servers.previous.clone_from(&self.previous);
+        if let Some(previous) = &self.previous {
+            servers.use_previous(previous, self.upgrade);
+        }
         servers.env = vec![("RUST_BACKTRACE".into(), "1".into())];
         (servers.env).extend(
             self.plant
@@ -401,6 +415,7 @@ impl Run {
             register_node(&servers)?;
             while schedule.done.kills < self.kills
                 || began.elapsed().as_secs() < self.seconds
+                || servers.is_upgrading()
                 || rounds == 0
             {
                 rounds += 1;
@@ -433,6 +448,9 @@ impl Run {
                     counts.operations,
                     began.elapsed().as_secs_f64()
                 ));
+            }
+            if self.upgrade {
+                membership::wait_for_level(&mut servers)?;
             }
             if let Some(memory_mb) = self.memory_mb {
                 filled = fill::run(&mut servers, memory_mb, &self.fill, |it| {
@@ -586,6 +604,7 @@ fn table(rows: &[Row]) -> Table {
             "s",
             "kills",
             "leaders",
+            "upgrades",
             "faults",
             "transfers",
             "removals",
@@ -620,6 +639,7 @@ fn table(rows: &[Row]) -> Table {
             format!("{:.0}", row.seconds),
             row.done.kills.to_string(),
             row.done.leaders_killed.to_string(),
+            row.done.upgrades.to_string(),
             faults.join(", "),
             row.done.transfers.to_string(),
             row.done.removals.to_string(),

@@ -1,4 +1,4 @@
-//! Transfers leadership, removes servers, and waits for the peer set to settle.
+//! Transfers leadership, removes servers, and waits for the peer set and the feature level to settle.
 
 use std::{thread::sleep, time::Duration};
 
@@ -35,6 +35,16 @@ pub fn settle(servers: &mut Servers) -> Result<()> {
     })?;
     sleep(COMMIT_DURABLE);
     Ok(())
+}
+
+/// Waits until the servers, which all run the current build, have raised the feature level to that build's.
+pub fn wait_for_level(servers: &mut Servers) -> Result<()> {
+    servers.wait("the feature level did not rise", CHANGE_MAX, |servers| {
+        match operator::feature_level(&servers.nodes()[0])? {
+            operator::FEATURE_LEVEL => Ok(()),
+            level => Err(Error::Server(format!("it is {level}"))),
+        }
+    })
 }
 
 /// Asks the server at `through` for a leadership transfer, and returns whether it succeeded. Under faults

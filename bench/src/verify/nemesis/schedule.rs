@@ -48,6 +48,8 @@ pub struct Done {
     pub kills: u64,
     /// Leaders among them.
     pub leaders_killed: u64,
+    /// Servers that were killed with the previous release, and started with the current one.
+    pub upgrades: u64,
     /// Leadership transfers that succeeded.
     pub transfers: u64,
     /// Servers that were removed from the peer set by leave, remove-peer or force-leave.
@@ -214,6 +216,9 @@ impl Schedule {
         };
         self.kill_these(servers, &victims)?;
         self.done.count(Fault::Kill);
+        if servers.is_upgrading() && self.dice.once_in(2) {
+            self.done.upgrades += u64::from(servers.upgrade_one(&victims));
+        }
         self.rest(0, 500);
         if self.dice.once_in(4) {
             // They restart only when the background fault has ended.

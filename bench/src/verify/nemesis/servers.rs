@@ -47,6 +47,8 @@ pub struct Server {
     pub agent: Agent,
     /// It was told to leave, so it may exit with success.
     pub leaving: bool,
+    /// Whether it runs the previous release.
+    is_previous: bool,
     node: Node,
     starts: u64,
     /// What its data lies on; `None` for the host's file system.
@@ -67,8 +69,10 @@ pub struct Servers {
     pub env: Vec<(String, String)>,
     /// The executable.
     pub binary: PathBuf,
-    /// The executable of the previous release, which every second server runs.
-    pub previous: Option<PathBuf>,
+    /// The executable of the previous release; see [`Self::use_previous`].
+    previous: Option<PathBuf>,
+    /// Whether servers of the previous release change to the current one during the run.
+    is_upgrade: bool,
     nodes: Vec<Node>,
     all: Vec<Server>,
     /// The size at which the cluster formed.
@@ -118,6 +122,7 @@ impl Servers {
                 memory: None,
                 starts: 0,
                 leaving: false,
+                is_previous: false,
             });
         }
         let mut servers = Self {
@@ -130,6 +135,7 @@ impl Servers {
             endpoints: Endpoints::default(),
             env: Vec::new(),
             previous: None,
+            is_upgrade: false,
         };
         servers.publish();
         Ok(servers)
@@ -143,16 +149,36 @@ impl Servers {
             starts: server.starts,
             is_client: false,
             is_secondary: false,
-            is_previous: self.previous_of(server).is_some(),
+            is_previous: server.is_previous,
         };
         self.endpoints
             .set_servers(self.all.iter().map(endpoint).collect());
     }
 
-    fn previous_of(&self, server: &Server) -> Option<&PathBuf> {
-        self.previous
-            .as_ref()
-            .filter(|_| server.node.position % 2 == 1)
+    /// Gives every second server the previous release, or all of them for an upgrade. Call it before the first start.
+    pub fn use_previous(&mut self, binary: &Path, is_upgrade: bool) {
+        (self.previous, self.is_upgrade) = (Some(binary.to_owned()), is_upgrade);
+        for server in &mut self.all {
+            server.is_previous = is_upgrade || server.node.position % 2 == 1;
+        }
+        self.publish();
+    }
+
+    /// The executable of the previous release, if the run has one.
+    pub fn previous(&self) -> Option<&PathBuf> {
+        self.previous.as_ref()
+    }
+
+    /// Whether a server has yet to be upgraded.
+    pub fn is_upgrading(&self) -> bool {
+        self.is_upgrade && self.all.iter().any(|server| server.is_previous)
+    }
+
+    /// In an upgrade, gives one of these stopped servers the current build. Returns whether one still needed that.
+    pub fn upgrade_one(&mut self, stopped: &[usize]) -> bool {
+        let old = stopped.iter().find(|at| self.all[**at].is_previous);
+        let old = old.filter(|_| self.is_upgrade);
+        old.map(|at| self.all[*at].is_previous = false).is_some()
     }
 
     /// The list for clients, which follows every change.
@@ -242,10 +268,8 @@ impl Servers {
         }
         self.all[position].starts += 1;
         self.publish();
-        let binary = self
-            .previous_of(&self.all[position])
-            .unwrap_or(&self.binary)
-            .clone();
+        let previous = self.previous().filter(|_| self.all[position].is_previous);
+        let binary = previous.unwrap_or(&self.binary).clone();
         let Server {
             agent,
             ahead_s,
@@ -395,6 +419,21 @@ fn moved(ip: Ipv4Addr) -> Ipv4Addr {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_upgrade_changes_one_stopped_server_at_a_time() {
+        let (home, binary) = (tempfile::tempdir().unwrap(), Path::new("/bin/true"));
+        let mut servers =
+            Servers::new(binary, home.path(), [127, 0, 88], 3, false, |_| Ok(None)).unwrap();
+        servers.use_previous(binary, false);
+        assert!(!servers.is_upgrading() && !servers.upgrade_one(&[1]));
+
+        servers.use_previous(binary, true);
+        let upgraded = [(); 3].map(|()| servers.upgrade_one(&[0, 2]));
+        assert_eq!(upgraded, [true, true, false]);
+        assert!(servers.is_upgrading());
+        assert!(servers.upgrade_one(&[1]) && !servers.is_upgrading());
+    }
 
     #[test]
     fn clients_see_the_addresses_after_an_addition_a_removal_and_a_move() {

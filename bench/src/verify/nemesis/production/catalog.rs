@@ -102,7 +102,7 @@ pub fn wait_converged(
     fleet: &mut Fleet,
     acknowledged: &[Acknowledged],
 ) -> Result<u64> {
-    let patience = match servers.previous {
+    let patience = match servers.previous() {
         Some(_) => CONVERGE_PREVIOUS_MAX,
         None => CONVERGE_MAX,
     };

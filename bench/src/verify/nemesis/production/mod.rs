@@ -134,7 +134,7 @@ impl Production {
         if self.restores {
             let registrars = Registrars::start(&servers.endpoints(), !round.seed);
             // Below feature level 4, a restore in a secondary ends its replication until an operator confirms.
-            let secondary = (servers.previous.is_none()).then(|| self.fleet.secondary_server());
+            let secondary = (servers.previous().is_none()).then(|| self.fleet.secondary_server());
             let of_secondary = secondary.map(|at| Archive::save(servers, Some(at)));
             let of_secondary = of_secondary.transpose()?;
             // Sessions outlast this one, and few outlast the one from among the faults.
@@ -153,7 +153,7 @@ impl Production {
         }
         let (holds, (issued, uses)) = (round.lockers.finish(), round.revocations.finish());
         // Below feature level 4, a restore gives a lock to the archive's holder at once.
-        let exempt = if servers.previous.is_some() {
+        let exempt = if servers.previous().is_some() {
             &restores[..]
         } else {
             &[]

@@ -140,7 +140,7 @@ impl Workload {
                 config = Config::agent(&agent).map_err(|error| failed("connect", &error))?;
                 config.token = RUST_CLIENT_TOKEN.into();
                 // Only an agent or a server of the previous release makes the client go to the server port.
-                config.tls = servers.previous.as_ref().map(|_| fleet.tls.clone());
+                config.tls = servers.previous().map(|_| fleet.tls.clone());
             }
             (config.timeout, config.bind) = (TIMEOUT, bind.map(Into::into));
             let connect = || runtime.block_on(Client::connect(config.clone()));
