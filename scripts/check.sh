@@ -11,7 +11,7 @@ scripts/need shellcheck shellcheck --version
 step format cargo fmt --all -- --check
 step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --check
 step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,stages,toolchain,quick,campaign} \
-  scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,record-data} \
+  scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,build-pgo,record-data} \
   scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 step ruff scripts/lint-python scripts/test-migrate
 step install-seaweedfs scripts/install-seaweedfs

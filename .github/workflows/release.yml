@@ -12,18 +12,21 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     # A package needs a C library as new as the one that it was built with. This is also the Dockerfile's base.
-    container: rust:1-bookworm
-    timeout-minutes: 60
+    container:
+      image: rust:1-bookworm
+      # The default profile forbids io_uring, and what the training leaves out is optimised for size.
+      options: --security-opt seccomp=unconfined
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - name: Install the compiler of rust-toolchain.toml
-        run: rustup toolchain install --profile minimal
+        run: rustup toolchain install --profile minimal && rustup component add llvm-tools
       - name: Build
         run: |
           git config --global --add safe.directory "$PWD"
-          scripts/package packages
+          scripts/package --pgo packages
       - name: Compare the version with the tag
         run: test "$(target/dist/curia version | head -n 1)" = "curia $GITHUB_REF_NAME"
       - name: Run a server from each package
