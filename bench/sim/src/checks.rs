@@ -10,12 +10,13 @@
 //! | those that a follower answers | it has applied every entry that any server had applied when they came |
 //! | a leader's `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
 //! | reads under a lease | the lease lasted until after they came; for a parked query, until after it was last seen parked |
+//! | a leader's answers to a repair | its log reaches its commit index, whatever its own disk has written |
 //! | turns | none exceeds its budget by a step or more |
 //!
 //! The second to fourth checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
-use curia_shard::{Answered, BEHIND_NS_MAX, Effects, Proof, Reply, Ticket};
+use curia_shard::{Answered, BEHIND_NS_MAX, Effects, Proof, Reply, Ticket, Transfer};
 use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
@@ -133,6 +134,22 @@ impl Checks {
     }
 }
 
+/// A damaged tail is replaced by the leader's log, so that must hold every committed entry.
+fn check_repair_answers(at: usize, effects: &Effects) -> Result<(), Broken> {
+    for (_, shard, transfer) in &effects.transfers {
+        if let Transfer::EntriesChunk(chunk, _) = transfer
+            && chunk.leader
+            && chunk.last_index < chunk.commit
+        {
+            return Err(format!(
+                "shard {shard}: leader {at} offers a repair the entries up to {}, and has committed {}",
+                chunk.last_index, chunk.commit
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl World {
     /// Looks at what a turn has left behind. `changed`: shards in which something was applied;
     /// `installed`: a state was replaced.
@@ -149,6 +166,7 @@ impl World {
                 effects.work
             ));
         }
+        check_repair_answers(at, effects)?;
         self.note_parked(at);
         // With a small budget, the last woken query is taken some turns after the change.
         if !changed.is_empty() || effects.work.total() > 0 {

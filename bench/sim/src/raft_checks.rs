@@ -182,6 +182,12 @@ impl Promises {
                     state.term, state.vote
                 ));
             }
+            if state.commit > found.last_index {
+                return Err(format!(
+                    "shard {shard}: server {server} has stored the commit index {} and entries only up to {}",
+                    state.commit, found.last_index
+                ));
+            }
             let Some((term, index)) = &self.held[(server, *shard)] else {
                 continue;
             };

@@ -13,7 +13,7 @@
 //! far; if there is none yet, one is written.
 
 use curia_consensus::Replica;
-use curia_fault::buggify;
+use curia_fault::{buggify, mutant};
 use curia_snapshot::names::SnapshotName;
 use curia_wal::Log;
 use raft::{GetEntriesContext, Storage, eraftpb::Entry};
@@ -192,9 +192,12 @@ pub fn wire_entry(entry: curia_wal::Entry) -> WireEntry {
 }
 
 /// The last entry that may be read. Entries added in this turn are not in the store yet; no peer can have
-/// acknowledged them.
+/// acknowledged them. But a peer may have acknowledged entries that this server's disk has not written.
 fn last_index(replica: &Replica) -> Index {
-    replica.last_index().min(replica.store().last())
+    match mutant!(RepairOmitsUnwritten) {
+        true => replica.persisted_index(),
+        false => replica.last_index().min(replica.store().last()),
+    }
 }
 
 fn cached_wire_entry(entry: &Entry) -> WireEntry {

@@ -101,6 +101,8 @@ mutants! {
     UnwrittenEvicted: "what is needed is kept", "The entry cache forgets applied entries that are not written yet.";
     ClusterStepUnwritten: "stored state follows the log", "A leader applies a change of the peer set, the level or the whole state before its own write.";
     SnapshotOfUnwritten: "stored state follows the log", "A leader begins a snapshot with entries that it has not written.";
+    CommitStoredEarly: "stored state follows the log", "The commit index is written before the entries that it covers.";
+    RepairOmitsUnwritten: "a repair restores what was acknowledged", "A leader repairs a damaged tail only with the entries that it has written.";
     LeaseFromReceipt: "no stale read", "The lease counts from when the answer came, not from when the heartbeat went.";
     LeaseKeptAcrossTerms: "no stale read", "What was echoed in one term counts in the next.";
     EchoOfOlderTerm: "no stale read", "An answer of an older term confirms a leader.";

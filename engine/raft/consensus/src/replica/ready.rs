@@ -40,7 +40,10 @@ impl Replica {
             let shard = self.config.shard;
             let state = ready.hs().map(hard_state);
             if let Some(state) = state {
-                let commit = log.hard_state(shard).commit;
+                let commit = match mutant!(CommitStoredEarly) {
+                    true => state.commit,
+                    false => log.hard_state(shard).commit,
+                };
                 log.put_hard_state(shard, HardState { commit, ..state }, ready.must_sync());
             }
             if !ready.snapshot().is_empty() {

@@ -63,6 +63,8 @@ struct Node {
     events: Vec<Event>,
     writing: Vec<(u64, Begun)>,
     later: Vec<(u64, Event)>,
+    /// Its build lacks the newest feature level.
+    is_outdated: bool,
     down_until: u64,
     installs: u64,
 }
@@ -231,7 +233,7 @@ impl World {
                 profile: curia_membership::Profile {
                     name: format!("s{at}"),
                     address: format!("10.0.0.{at}:8300"),
-                    feature_level: curia_fsm::FEATURE_LEVEL,
+                    feature_level: curia_fsm::FEATURE_LEVEL - u32::from(self.nodes[at].is_outdated),
                     ..Default::default()
                 },
                 failed_after_ns: 2000 * MS,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_io::{BLOCK_BYTES, Disk, mem::Survival};
-use curia_wal::Log;
+use curia_wal::{Log, RecoveredShard};
 use wire::{Index, PeerSet, ShardId};
 
 use super::{network::Network, outbox::Delivery, requests, restores::Restores};
@@ -32,10 +32,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// An idle cluster at the newest feature level, whose first server leads.
-    pub fn new(servers: usize, shards: u16) -> Self {
+    /// An idle cluster whose first server leads. It has the newest feature level, unless one server is `outdated`.
+    pub fn new(servers: usize, shards: u16, outdated: Option<usize>) -> Self {
         let mut world = World::with_shards(1, servers, shards, 0, u64::MAX);
         world.has_delays = false;
+        if let Some(at) = outdated {
+            world.nodes[at].is_outdated = true;
+            world.start(at, false);
+        }
         let mut cluster = Self {
             world,
             network: Network::default(),
@@ -50,8 +54,8 @@ impl Cluster {
             node.events.push(Event::PeerSets(vec![Some(peers.clone())]));
         }
         assert!(cluster.elect(0), "the first server is elected");
-        let is_raised =
-            |it: &Self| it.all_shards(0, |it| it.fsm().feature_level() == curia_fsm::FEATURE_LEVEL);
+        let level = curia_fsm::FEATURE_LEVEL - u32::from(outdated.is_some());
+        let is_raised = |it: &Self| it.all_shards(0, |it| it.fsm().feature_level() == level);
         assert!(cluster.run_until(ELECTION_MS, is_raised));
         assert_eq!(cluster.write(SHARD, requests::register_node()), "ok");
         cluster.run(SETTLE_MS);
@@ -125,11 +129,30 @@ impl Cluster {
         leads
     }
 
+    /// Completes the oldest write of a stalled disk.
+    pub fn flush(&mut self, at: usize) {
+        let node = &mut self.world.nodes[at];
+        assert!(!node.writing.is_empty(), "no write is in flight");
+        let (_, begun) = node.writing.remove(0);
+        node.events.push(Event::Log(node.log_disk.finish(begun)));
+        self.run(1);
+    }
+
     /// A power loss, which no unflushed write survives.
     pub fn crash(&mut self, at: usize) {
         let node = &self.world.nodes[at];
         for disk in [&node.log_disk, &node.snapshot_disk] {
             disk.crash_as(Survival::Nothing, &mut || 0);
+        }
+        for found in Log::peek(&node.log_disk, identity(at))
+            .unwrap()
+            .shards
+            .values()
+        {
+            assert!(
+                found.checkpoint.hard_state.commit <= found.last_index || found.hard_state_in_doubt,
+                "the stored commit index passes the stored log: {found:?}"
+            );
         }
         self.world.crash(at, 0);
         self.stalled.remove(&at);
@@ -182,11 +205,22 @@ impl Cluster {
 
     /// Stops a server, and flips a bit in the batch with its newest term and vote.
     pub fn damage_vote(&mut self, at: usize) {
+        let vote_again = |log: &mut Log| log.put_hard_state(SHARD, log.hard_state(SHARD), true);
+        self.damage(at, vote_again, |found| found.hard_state_in_doubt);
+    }
+
+    /// Stops a server, and flips a bit in the batch with its last entry.
+    pub fn damage_tail(&mut self, at: usize) {
+        let lacks_tail = |found: &RecoveredShard| found.gaps.iter().any(|gap| gap.next.is_none());
+        self.damage(at, |_| (), lacks_tail);
+    }
+
+    fn damage(&mut self, at: usize, prepare: fn(&mut Log), is_hit: fn(&RecoveredShard) -> bool) {
         self.crash(at);
-        // The mark after that batch tells the damage from a torn write.
+        // The mark after the last batch tells the damage from a torn write.
         let disk = &self.world.nodes[at].log_disk;
         let (mut log, _) = Log::recover(disk, log_config(), identity(at), false).unwrap();
-        log.put_hard_state(SHARD, log.hard_state(SHARD), true);
+        prepare(&mut log);
         log.flush_blocking(disk, 0).unwrap();
         while !log.is_shut_down() {
             let mut ops = Vec::new();
@@ -198,13 +232,13 @@ impl Cluster {
         for (file, length) in disk.list().unwrap() {
             for byte in (100..length).step_by(BLOCK_BYTES).skip(1) {
                 disk.flip(&file, byte * 8);
-                if Log::peek(disk, identity(at)).unwrap().shards[&SHARD].hard_state_in_doubt {
+                if is_hit(&Log::peek(disk, identity(at)).unwrap().shards[&SHARD]) {
                     return;
                 }
                 disk.flip(&file, byte * 8);
             }
         }
-        panic!("no batch holds the vote");
+        panic!("no batch holds what is to be damaged");
     }
 
     /// An outage recovery that this server alone survives.

@@ -12,7 +12,7 @@ mod statements;
 
 use curia_fault::mutant::{Mutant, assert_detects};
 
-use self::cluster::Cluster;
+use self::{cluster::Cluster, statements::position};
 
 /// A titled sequence of statements on a cluster of its own.
 #[derive(Default)]
@@ -57,12 +57,13 @@ fn parse(text: &str) -> Vec<Script<'_>> {
 impl Script<'_> {
     fn run(&self) {
         let words = |action| Vec::from_iter(str::split_whitespace(action));
-        let (servers, shards) = match words(self.statements[0].1)[..] {
-            ["servers", servers] => (servers, "1"),
-            ["servers", servers, "shards", shards] => (servers, shards),
-            _ => panic!("the first statement is `servers N [shards N]`"),
+        let (servers, shards, outdated) = match words(self.statements[0].1)[..] {
+            ["servers", servers] => (servers, "1", None),
+            ["servers", servers, "shards", shards] => (servers, shards, None),
+            ["servers", servers, "outdated", name] => (servers, "1", Some(position(name))),
+            _ => panic!("the first statement is `servers N [shards N | outdated SERVER]`"),
         };
-        let mut cluster = Cluster::new(servers.parse().unwrap(), shards.parse().unwrap());
+        let mut cluster = Cluster::new(servers.parse().unwrap(), shards.parse().unwrap(), outdated);
         for &(line, action, expected) in &self.statements[1..] {
             println!("{line:4}  {action}");
             let result = cluster.execute(&words(action));

@@ -109,9 +109,12 @@ impl Cluster {
             "pause" => assert!(self.paused.insert(at())),
             "stall" => assert!(self.stalled.insert(at())),
             "resume" => assert!(self.paused.remove(&at()) | self.stalled.remove(&at())),
+            "flush" => self.flush(at()),
             "crash" => self.crash(at()),
+            "upgrade" => self.world.nodes[at()].is_outdated = false,
             "start" => self.start(at()),
             "damage-vote" => self.damage_vote(at()),
+            "damage-tail" => self.damage_tail(at()),
             "recover" => self.recover(at()),
             "snapshot" => {
                 let bounds = CompactionBounds {
@@ -151,6 +154,10 @@ impl Cluster {
                 .0
                 .saturating_sub(replica.persisted_index().0))
             .to_string(),
+            ["level"] => match self.world.member(at).fsm().feature_level() {
+                curia_fsm::FEATURE_LEVEL => "newest".to_owned(),
+                _ => "earlier".to_owned(),
+            },
             ["snapshotting"] => {
                 let is_writing = self.world.member(at).snapshot_being_written().is_some();
                 let has_one = replica.snapshot_entry().0.0 > 0;
