@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Gives a voter or read replica up to any damage, if the cluster survives that. Returns whether it is forsaken.
-    fn forsake(&mut self, at: usize) -> bool {
+    pub(super) fn forsake(&mut self, at: usize) -> bool {
         let server = &self.servers[at];
         let has_final_role =
             server.node.read_replica || self.chains.all_newest().all(|it| it.is_voter(server.id));

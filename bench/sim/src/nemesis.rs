@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use curia_consensus::Replica;
 use curia_io::mem::Fault as DiskFault;
-use curia_shard::{Core, Event};
+use curia_shard::{BEHIND_NS_MAX, Core, Event};
 
 use super::{
     plan::{Fault, MS, Plan},
@@ -26,6 +26,11 @@ const ALL_SHORT: u32 = 500;
 /// The space that such a server measures lies within this range: around the least with which it accepts data.
 const USABLE_BYTES: (u64, u64) = (2 << 20, 5 << 20);
 
+/// Of a thousand writes of a follower that catches up, those after which its power fails.
+const CUT_IN_CATCH_UP: u32 = 100;
+/// Such power cuts in one run.
+const CATCH_UP_CUTS_MAX: u32 = 3;
+
 /// What ends when a fault relents.
 enum Relief {
     /// These links are open again.
@@ -36,6 +41,8 @@ enum Relief {
     Space(usize),
     /// A server's power fails for so long, ns, if it has applied more than it has written.
     PowerIfAhead(usize, u64),
+    /// The log of another server is corrupted, so that its repair meets this one's stall.
+    CorruptOther(usize),
 }
 
 /// Who does harm.
@@ -52,6 +59,8 @@ pub struct Nemesis {
     pub(super) rots: u32,
     /// How often it has looked for the write with a log's first uncommitted entry.
     pub(super) searches: u32,
+    /// How often it has cut the power of a follower that caught up.
+    catch_up_cuts: u32,
 }
 
 impl Nemesis {
@@ -67,6 +76,7 @@ impl Nemesis {
             strikes: 0,
             rots: 0,
             searches: 0,
+            catch_up_cuts: 0,
         }
     }
 
@@ -128,10 +138,7 @@ impl World {
                 let by_ns = self.nemesis.draw.spread(MS, 10_000_000 * MS);
                 self.servers[at].jump(by_ns);
             }
-            Fault::StalledDisk => {
-                let until = self.now_ns + 2 * for_ns;
-                self.servers[at].stalled_until_ns = until;
-            }
+            Fault::StalledDisk => self.stall_disk(at, 2 * for_ns),
             Fault::Reset => self.reset_leader(for_ns),
             Fault::StalledLeader => self.stall_leader(for_ns),
             Fault::FullDisk => self.fill(at, for_ns),
@@ -165,7 +172,34 @@ impl World {
                     self.crash(at, for_ns);
                 }
             }
+            Some(Relief::CorruptOther(stalled)) => {
+                let mut others = self.places(|server| server.core.is_some());
+                others.retain(|other| *other != stalled);
+                if let Some(at) = others.into_iter().find(|at| self.forsake(*at)) {
+                    self.damage(at, Fault::Corrupt);
+                }
+            }
             None => {}
+        }
+    }
+
+    /// After a write, sometimes: cuts the power of a follower that has further committed entries to write. Random cuts
+    /// hardly ever fall between the batches of one append.
+    pub(super) fn cut_power_in_catch_up(&mut self, at: usize) {
+        let (server, nemesis) = (&mut self.servers[at], &mut self.nemesis);
+        if self.calm || !self.plan.has(Fault::Crash) || nemesis.catch_up_cuts == CATCH_UP_CUTS_MAX {
+            return;
+        }
+        let is_behind = |it: &Replica| !it.is_leader() && it.commit() > it.persisted_index();
+        let catches_up = server.core.as_mut().is_some_and(|core| {
+            let log = core.log_mut();
+            let has_more = log.open_lsn().0 > log.durable_lsn().0 + 1;
+            has_more && core.members().any(|(_, it)| is_behind(it.replica()))
+        });
+        if catches_up && nemesis.draw.chance(CUT_IN_CATCH_UP) {
+            nemesis.catch_up_cuts += 1;
+            let for_ns = nemesis.draw.spread(MS, 200 * MS);
+            self.crash(at, for_ns);
         }
     }
 
@@ -194,12 +228,30 @@ impl World {
         }
     }
 
+    /// Half of the time it strikes a follower with parked queries instead, for longer than that may be behind.
+    fn stall_disk(&mut self, mut at: usize, mut for_ns: u64) {
+        let parking = self.places(|server| {
+            let mut members = server.core.iter().flat_map(Core::members);
+            members.any(|(_, it)| {
+                !it.replica().is_leader() && it.blocking_queries().is_leader_needed()
+            })
+        });
+        if !parking.is_empty() && self.nemesis.draw.chance(500) {
+            at = *self.nemesis.draw.pick(&parking);
+            for_ns += BEHIND_NS_MAX;
+        }
+        self.servers[at].stalled_until_ns = self.now_ns + for_ns;
+    }
+
     fn stall_leader(&mut self, for_ns: u64) {
         let Some(at) = self.pick_leader() else { return };
         self.servers[at].stalled_until_ns = self.now_ns + for_ns;
         if self.nemesis.draw.chance(500) {
             let after_ns = self.nemesis.draw.below(for_ns.min(100 * MS));
             self.relieve(after_ns, Relief::PowerIfAhead(at, for_ns));
+        } else if self.plan.has(Fault::Corrupt) {
+            let after_ns = self.nemesis.draw.below(for_ns.min(30 * MS));
+            self.relieve(after_ns, Relief::CorruptOther(at));
         }
     }
 

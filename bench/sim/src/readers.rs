@@ -35,8 +35,12 @@ use curia_checker::{History, Row, indexed::Version};
 
 /// Prefixes that are read: of all keys, of some, of one and its like.
 const PREFIXES: [&str; 4] = ["", "p0/", "p1/", "p2/k2"];
-/// Longest wait for a change, ms.
+/// Longest usual wait for a change, ms.
 pub const WAIT_MS_MAX: u64 = 200;
+/// A wait that outlasts the time for which a follower may be behind, ms.
+const LONG_WAIT_MS: u64 = 3 * curia_shard::BEHIND_NS_MAX / MS;
+/// Of a thousand waits, those that are so long.
+const LONG_WAITS: u32 = 300;
 
 /// A key's versions, as the KV checker has found them.
 pub type Versions = BTreeMap<String, Vec<Version>>;
@@ -135,7 +139,10 @@ impl Readers {
     fn query(&mut self, at: usize) -> Query {
         let (draw, reader) = (&mut self.draw, &self.readers[at]);
         let prefix = Bytes::from_static(reader.prefix.as_bytes());
-        let ms = draw.within(1, WAIT_MS_MAX) as u32;
+        let ms = match draw.chance(LONG_WAITS) {
+            true => LONG_WAIT_MS,
+            false => draw.within(1, WAIT_MS_MAX),
+        } as u32;
         let (mode, wait, body) = if reader.follows {
             let (from, wait) = match reader.rounds.last().filter(|_| reader.goes_on) {
                 Some(round) => {

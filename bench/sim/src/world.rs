@@ -324,6 +324,7 @@ impl World {
                 self.servers[at].pasts.complete(done.token, written);
                 self.post(at, Event::Log(done));
                 self.corrupt_first_uncommitted(at);
+                self.cut_power_in_catch_up(at);
             }
             Happening::Logged(at, boot, op) if self.is_up(at, boot) => {
                 let done = self.servers[at].log_disk.execute(op);

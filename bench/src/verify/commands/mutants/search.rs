@@ -190,6 +190,10 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
             plan.servers > 2 && any(&[Fault::Corrupt, Fault::LostWrite, Fault::Misdirected])
         }
         Mutant::LateAnswerTaken => plan.servers > 2 && any(&[Fault::Corrupt]),
+        Mutant::RepairOmitsUnwritten => {
+            plan.servers > 2 && any(&[Fault::Corrupt]) && any(&[Fault::StalledLeader])
+        }
+        Mutant::CommitStoredEarly => plan.servers > 2 && any(&[Fault::Crash]),
         Mutant::LateReadJoinsGroup | Mutant::ReadIndexIgnored => plan.servers > 1,
         // Only a change of leader replaces entries.
         Mutant::ReadIndexAsCommit => plan.servers > 2 && any(&Fault::EVENTS),
@@ -199,7 +203,8 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
         Mutant::ParkedWhileBehind | Mutant::CurrentWithoutApplying => {
-            plan.servers > 2 && plan.lease_holds && !plan.has(Fault::ClockJump)
+            let is_checked = plan.lease_holds && !plan.has(Fault::ClockJump);
+            plan.servers > 2 && plan.reads && is_checked && any(&[Fault::StalledDisk])
         }
         // Tombstones are reaped after 15 minutes, which only a clock jump reaches.
         Mutant::ReapLowersPart => any(&[Fault::ClockJump]),
