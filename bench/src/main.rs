@@ -94,8 +94,13 @@ enum Mode {
 
 fn main() -> ExitCode {
     let mode = Cli::parse().mode;
+    let runs_another_program = match mode {
+        Mode::WithoutIoUring(_) => true,
+        Mode::Simulate(_) | Mode::Mutants(_) | Mode::Images(_) => !cfg!(feature = "simulation"),
+        _ => false,
+    };
     // That program would inherit the blocked signals.
-    if !matches!(mode, Mode::WithoutIoUring(_)) {
+    if !runs_another_program {
         guard::install();
     }
     let result = match &mode {
