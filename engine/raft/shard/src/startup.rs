@@ -273,7 +273,8 @@ impl Startup {
                 chunk,
                 peers,
             } if shard == repaired => {
-                let is_newer = peers.is_some_and(|peers| repair.take_peers(log, from, &peers));
+                let is_newer =
+                    peers.is_some_and(|peers| repair.take_peers(log, from, &peers, chunk.leader));
                 is_newer || repair.take(log, disks.snapshots, from, PeerResponse::Entries(chunk))?
             }
             Event::SnapshotChunk {

@@ -15,6 +15,8 @@
 //! - *A hard state in doubt* is settled by the answers of the other voters (`votes`). The
 //!   server starts at the newest term reported, with its vote given to itself, and so cannot vote twice.
 //! - *A lost snapshot* is replaced by any snapshot that reaches as far (`snapshot`).
+//! - *A lost peer set* is replaced by the system shard's, which only says whom to ask. If that has ever changed, the
+//!   shard may not have followed yet: the hard state is then put in doubt, so that a leader's set is taken.
 //! - *A shard that has lost every record* is treated as having lost its hard state and its whole log.
 //!
 //! Invariant: the doubt is recorded in the log before the first entry is replaced by a leader's. So an
@@ -109,11 +111,13 @@ impl ShardRepair {
         first_round: u64,
         lacks_snapshot: bool,
     ) -> Self {
-        if log.recovered(shard).is_none() {
-            // Every record of the shard is lost, including its vote.
+        let stored = stored_peer_set(log, shard);
+        let is_guessed = stored.is_none() && shard.0 != 0 && joined.index != Index(0);
+        // Without any record, the vote is lost too.
+        if is_guessed || log.recovered(shard).is_none() {
             log.doubt_hard_state(shard);
         }
-        let peers = stored_peer_set(log, shard).unwrap_or_else(|| PeerSet {
+        let peers = stored.unwrap_or_else(|| PeerSet {
             // `joined` is the system shard's, and its index means nothing in another shard.
             index: if shard.0 == 0 { joined.index } else { Index(0) },
             ..joined.clone()
@@ -168,23 +172,40 @@ impl ShardRepair {
     pub fn learn(&mut self, log: &mut Log, peers: &PeerSet) -> bool {
         let is_newer = peers.is_newer_than(&self.peers) && !mutant!(RepairAsksOldVoters);
         if is_newer {
-            let round = self.voters.round().wrapping_add(1);
-            self.voters = Voters::new(self.own, &Configuration::of(peers), round);
-            self.peers = peers.clone();
-            log.put_configuration(self.shard, peers.encode());
+            self.adopt(log, peers);
         }
         is_newer
     }
 
+    fn adopt(&mut self, log: &mut Log, peers: &PeerSet) {
+        let round = self.voters.round().wrapping_add(1);
+        self.voters = Voters::new(self.own, &Configuration::of(peers), round);
+        self.peers = peers.clone();
+        log.put_configuration(self.shard, peers.encode());
+    }
+
     /// Takes the peer set that came with an answer, before [`Self::take`] takes the answer. Returns as
-    /// [`Self::learn`].
-    pub fn take_peers(&mut self, log: &mut Log, from: ServerId, theirs: &PeerSetStatus) -> bool {
+    /// [`Self::learn`]. `leads` is whether the sender is a leader.
+    pub fn take_peers(
+        &mut self,
+        log: &mut Log,
+        from: ServerId,
+        theirs: &PeerSetStatus,
+        leads: bool,
+    ) -> bool {
         let is_unsettled = theirs.changing || self.peers.is_newer_than(&theirs.committed);
         match is_unsettled {
             true => self.unsettled.insert(from),
             false => self.unsettled.remove(&from),
         };
-        self.learn(log, &theirs.committed)
+        // Two sets of one version differ only if one stands in for a lost set. A server under repair may hold such a one.
+        let version = |peers: &PeerSet| (peers.cluster_id, peers.epoch, peers.index);
+        let theirs = &theirs.committed;
+        if leads && version(theirs) == version(&self.peers) && *theirs != self.peers {
+            self.adopt(log, theirs);
+            return true;
+        }
+        self.learn(log, theirs)
     }
 
     /// The repair status, for the operator.

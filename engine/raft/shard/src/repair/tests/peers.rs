@@ -36,7 +36,7 @@ fn rounds(
             leader: from == A,
             ..Peer::leader(3, &[1, 3])
         };
-        if !repair.take_peers(log, from, status) {
+        if !repair.take_peers(log, from, status, from == A) {
             let answer = PeerResponse::Entries(peer.entries(&fetch));
             server.take(repair, log, from, answer);
         }
@@ -87,3 +87,19 @@ fn a_doubtful_vote_needs_the_peers_although_no_entry_is_lost() {
     assert_eq!(shards_to_repair(&found, &[SHARD]), [SHARD]);
 }
 curia_fault::pins!(a_doubtful_vote_needs_the_peers_although_no_entry_is_lost: DoubtForgotten);
+
+/// The system shard has replaced B by C, and this shard has not followed. With C, its quorums would be others.
+#[test]
+fn a_shard_that_has_lost_its_peer_set_takes_its_leaders_and_not_the_system_shards() {
+    let (shard, own) = (ShardId(1), configuration().initial_peer_set());
+    let server = Server::default();
+    let mut log = Log::create(&server.log_disk, log_config(), IDENTITY).unwrap();
+    log.put_hard_state(shard, HardState::default(), true);
+    let mut repair = ShardRepair::new(shard, OWN, &replaced(), &mut log, ROUND, false);
+    assert!(!repair.is_whole(&log));
+    // Another server under repair may have guessed as well.
+    assert!(!repair.take_peers(&mut log, C, &status(own.clone(), false), false));
+    assert!(repair.take_peers(&mut log, A, &status(own.clone(), false), true));
+    server.flush(&mut log);
+    assert_eq!(stored_peer_set(&server.restart(), shard), Some(own));
+}
