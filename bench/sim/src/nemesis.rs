@@ -228,7 +228,7 @@ impl World {
         }
     }
 
-    /// Half of the time it strikes a follower with parked queries instead, for longer than that may be behind.
+    /// Stalls a disk. Half of the time it takes that of a follower with parked queries, for more than `BEHIND_NS_MAX`.
     fn stall_disk(&mut self, mut at: usize, mut for_ns: u64) {
         let parking = self.places(|server| {
             let mut members = server.core.iter().flat_map(Core::members);
@@ -239,6 +239,7 @@ impl World {
         if !parking.is_empty() && self.nemesis.draw.chance(500) {
             at = *self.nemesis.draw.pick(&parking);
             for_ns += BEHIND_NS_MAX;
+            self.narrate(|| format!("it strikes server {at} instead, for {} ms", for_ns / MS));
         }
         self.servers[at].stalled_until_ns = self.now_ns + for_ns;
     }

@@ -198,7 +198,7 @@ impl ShardRepair {
             true => self.unsettled.insert(from),
             false => self.unsettled.remove(&from),
         };
-        // Two sets of one version differ only if one stands in for a lost set. A server under repair may hold such a one.
+        // Sets of one version differ only if one is a guess for a lost set. Another server under repair may have guessed too.
         let version = |peers: &PeerSet| (peers.cluster_id, peers.epoch, peers.index);
         let theirs = &theirs.committed;
         if leads && version(theirs) == version(&self.peers) && *theirs != self.peers {
