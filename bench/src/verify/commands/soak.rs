@@ -181,6 +181,8 @@ fn agent_flags(given: &Flags) -> (Flags, Vec<String>) {
         &format!("acl.tokens.initial_management={ROOT}"),
         &format!("log.segment_mb={SEGMENT_MIB}"),
         "log.scrub_interval=1m",
+        // Too little for huge pages, with which memory moves by 2 MiB at a time and hides a slow leak.
+        "limits.memory_mb=512",
         "limits.watch_history_bytes=1048576",
         "raft_snapshot_threshold=512",
         "raft_snapshot_interval=5s",

@@ -22,7 +22,6 @@ pub struct Resource {
 pub const RESOURCES: [Resource; 3] = [
     Resource {
         name: "memory, KiB",
-        // A server's allocator takes and returns 2 MiB at a time, and a client agent's single pages.
         tolerance: |before| before / 20,
         read: |pid, _| memory_kib(pid),
     },
