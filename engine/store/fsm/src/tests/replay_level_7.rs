@@ -2,7 +2,7 @@
 //!
 //! The golden files have the format of `golden_logs.rs`. Do not regenerate them: put the change behind a new level.
 
-use curia_state::records::Session;
+use curia_state::{Feature, records::Session};
 use wire::{KvVerb, texts};
 
 use super::{
@@ -138,4 +138,20 @@ fn the_recording_has_its_recorded_outcome_at_level_7() {
         IndexRaise::Start(1000).encode(),
     ];
     check_recording("level-7-recording.txt", &raising);
+}
+
+#[test]
+fn level_7_gains_no_feature() {
+    use Feature::{
+        EarlyReap, OutlivingSessions, RaisesInRestore, SharedLockDelays, SuspendedVoters,
+    };
+    let features = Feature::ALL.iter().copied().filter(|it| it.level() == 7);
+    let released = [
+        RaisesInRestore,
+        SuspendedVoters,
+        SharedLockDelays,
+        EarlyReap,
+        OutlivingSessions,
+    ];
+    assert_eq!(Vec::from_iter(features), released, "level 7 is final");
 }
