@@ -1,4 +1,4 @@
-# Builds the packages of a tag for x86-64, the only architecture that is tested, and attaches them to a draft release.
+# Builds the packages of a tag for x86-64 and arm64, and attaches them to a draft release.
 name: release
 
 on:
@@ -10,7 +10,10 @@ permissions:
 
 jobs:
   packages:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     # A package needs a C library as new as the one that it was built with. This is also the Dockerfile's base.
     container:
       image: rust:1-bookworm
@@ -33,7 +36,7 @@ jobs:
         run: scripts/test-package target/dist/curia
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
+          name: packages-${{ matrix.runner }}
           path: packages
 
   draft:

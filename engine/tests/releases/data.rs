@@ -3,7 +3,7 @@
 //! The release's own answers to a list of reads are packed with it. This build must give the same, before and
 //! after a restart at its own feature level.
 
-use std::{collections::BTreeSet, fs, fs::File, path::Path};
+use std::{collections::BTreeSet, env, fs, fs::File, path::Path};
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
@@ -62,6 +62,10 @@ fn opens(release: &str, shards: usize) {
         format!("-shards={shards}"),
         format!("-executors={}", shards.min(2)),
     ]);
+    // `scripts/test-arm64` names its emulated build.
+    if let Some(other) = env::var_os("CURIA_TEST_DATA_WITH") {
+        server.program[0] = other;
+    }
     fs::rename(home.join("data"), &server.data).unwrap();
     assert!(
         server.snapshots().len() >= shards,
