@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The check that every commit must pass: format, lints, every unit and process test, and a sample of the simulator and
-# of nemesis. scripts/check-long is the second stage, and scripts/campaign has the long runs.
+# of nemesis. scripts/check-long and scripts/check-outside are its further stages, and scripts/campaign has the long runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/stages
@@ -12,6 +12,7 @@ step format cargo fmt --all -- --check
 step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --check
 step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,stages,toolchain,quick,campaign} \
   scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,build-pgo,record-data} \
+  scripts/{check-outside,apt-suite,test-rustc,test-arm64} \
   scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 step ruff scripts/lint-python scripts/test-migrate
 step install-seaweedfs scripts/install-seaweedfs
