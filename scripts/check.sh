@@ -15,6 +15,7 @@ step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,s
   scripts/{check-outside,apt-suite,test-rustc,test-arm64} \
   scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 step ruff scripts/lint-python scripts/test-migrate
+step mypy scripts/lint-python --types scripts/public-api
 step install-seaweedfs scripts/install-seaweedfs
 background lint-ui scripts/test-ui --lint
 # The other test programs are built while the process tests run.
@@ -25,6 +26,7 @@ step tests noting_skips scripts/tests
 # The benchmarks and the tests of third-party clients are linted, and not run.
 background lint-rest cargo test --locked --workspace --all-targets --test clients --no-run --quiet
 step rustdoc env RUSTDOC="$PWD/scripts/lint-rustdoc" cargo test --locked --workspace --doc --quiet
+step public-api scripts/public-api "$CARGO_TARGET_DIR/doc"
 # Without the faults that damage or unplug disks, which the campaign has.
 step nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
   --faults kill,pause,cut,one-way,flapping,loss,delay,reset,throttle,full,clock,stop
