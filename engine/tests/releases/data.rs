@@ -45,6 +45,16 @@ fn release_0_4_with_four_shards_opens() {
     opens("0.4", 4);
 }
 
+#[test]
+fn release_0_5_opens() {
+    opens("0.5", 1);
+}
+
+#[test]
+fn release_0_5_with_four_shards_opens() {
+    opens("0.5", 4);
+}
+
 fn opens(release: &str, shards: usize) {
     let mut group = Group::empty();
     let home = group.home().to_owned();
