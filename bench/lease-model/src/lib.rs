@@ -2,7 +2,7 @@
 //!
 //! It shows that no server leads while an earlier leader has a lease, so that no two leases overlap. Each rule that
 //! this rests on can be weakened, and the search must then find an overlap. The rules are those of
-//! `engine/raft/consensus`; the simulator checks the code itself.
+//! `Lease` and `Election` in `engine/raft/consensus`; the simulator checks the code itself.
 //!
 //! | the model | stands for |
 //! |---|---|

@@ -1,121 +1,187 @@
-//! Computes reproducible election timeouts and converts elapsed time to Raft ticks.
+//! One server's part in elections: whether and when it campaigns, and the leadership that it has won.
 //!
-//! raft-rs draws election timeouts from the thread's random generator, which cannot be replayed. Here the
-//! timeout is a pure function of seed, server, term and number of campaigns. It overwrites raft-rs's
-//! value after every call that may have redrawn it; this is idempotent, so there is no need to know which
-//! call did.
+//! raft-rs asks for the votes and counts them. A campaign begins after a [seeded timeout](crate::timer), or earlier in
+//! a *vacancy*: a term whose leader is presumed dead.
 
-use xxhash_rust::xxh3::xxh3_64;
+use wire::{Index, Term};
 
-/// Seeded election timeouts of one replica.
-#[derive(Clone, Debug)]
-pub struct ElectionTimer {
-    seed: u64,
-    server: u64,
-    ticks_min: usize,
-    ticks_max: usize,
+use crate::{ElectionTimer, ReplicaConfig, invariant::invariant};
+
+/// In a vacancy, the voters ask this part of the shortest promise apart: 5 ms in a server.
+const STAGGER_DIVISOR: u64 = 24;
+
+#[derive(Clone, Copy, Debug)]
+struct Vacancy {
+    term: Term,
+    /// When this server next asks for pre-votes, ns.
+    due_ns: u64,
+    /// From then on only the election timeout begins a campaign, ns.
+    ends_ns: u64,
 }
 
-impl ElectionTimer {
-    /// Timeouts in `ticks_min..ticks_max` for this server under this seed.
-    pub fn new(seed: u64, server: u64, ticks_min: usize, ticks_max: usize) -> Self {
-        assert!(
-            ticks_min < ticks_max,
-            "an election timeout needs a range to be drawn from"
-        );
+/// What a replica adds to raft-rs's state of the election.
+#[derive(Debug)]
+pub(crate) struct Election {
+    timer: ElectionTimer,
+    /// The term for which `timeout_ticks` was drawn.
+    term: Term,
+    /// How often it was drawn again.
+    draws: u64,
+    timeout_ticks: usize,
+    /// False while the first election after an outage recovery must wait.
+    is_allowed: bool,
+    /// As the last tick has reported it.
+    is_disk_stalled: bool,
+    vacancy: Option<Vacancy>,
+    /// How long a vacancy lasts: the shortest election timeout.
+    vacancy_ns: u64,
+    /// The time between the requests of two voters in a vacancy.
+    stagger_ns: u64,
+    /// If this server led at the last drain: the end of its log when it was found elected.
+    term_start: Option<Index>,
+    wins: u64,
+}
+
+impl Election {
+    pub(crate) fn new(config: &ReplicaConfig, term: Term, shortest_promise_ns: u64) -> Self {
+        let ticks = config.election_ticks;
+        let timer = ElectionTimer::new(config.seed, config.id.0, ticks, 2 * ticks);
         Self {
-            seed,
-            server,
-            ticks_min,
-            ticks_max,
+            timeout_ticks: timer.ticks(term.0, 0),
+            timer,
+            term,
+            draws: 0,
+            is_allowed: true,
+            is_disk_stalled: false,
+            vacancy: None,
+            vacancy_ns: config.election_ns(),
+            stagger_ns: shortest_promise_ns / STAGGER_DIVISOR,
+            term_start: None,
+            wins: 0,
         }
     }
 
-    /// The timeout in ticks for `term`, after `campaigns` campaigns of this replica.
-    pub fn ticks(&self, term: u64, campaigns: u64) -> usize {
-        let mut key = [0u8; 32];
-        for (at, part) in [self.seed, self.server, term, campaigns]
-            .into_iter()
-            .enumerate()
+    /// The last term that was begun.
+    pub(crate) fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Follows raft-rs into a later term, which has a timeout of its own.
+    pub(crate) fn begin_term(&mut self, term: Term) {
+        invariant!("terms only rise", term > self.term, [self, term]);
+        self.term = term;
+        self.draw_timeout();
+    }
+
+    /// Draws a new timeout. Without one for each campaign, two servers with equal timeouts would collide forever.
+    pub(crate) fn draw_timeout(&mut self) {
+        self.draws += 1;
+        self.timeout_ticks = self.timer.ticks(self.term.0, self.draws);
+    }
+
+    /// The ticks without a leader after which this server campaigns.
+    pub(crate) fn timeout_ticks(&self) -> usize {
+        self.timeout_ticks
+    }
+
+    /// Allows or forbids campaigns.
+    pub(crate) fn set_allowed(&mut self, is_allowed: bool) {
+        self.is_allowed = is_allowed;
+    }
+
+    pub(crate) fn is_allowed(&self) -> bool {
+        self.is_allowed
+    }
+
+    /// Records the state of the disk. A sole voter has no successor: its clients wait for its disk either way.
+    pub(crate) fn note_disk(&mut self, is_stalled: bool, is_sole_voter: bool) {
+        self.is_disk_stalled = is_stalled && !is_sole_voter;
+    }
+
+    /// Whether another server should lead because of this one's disk.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        self.is_disk_stalled
+    }
+
+    /// Begins a vacancy in this term. From `free_ns` on, the voters ask for pre-votes one after another.
+    pub(crate) fn begin_vacancy(&mut self, free_ns: u64, voters_before: usize) {
+        self.vacancy = Some(Vacancy {
+            term: self.term,
+            due_ns: free_ns + (1 + voters_before as u64) * self.stagger_ns,
+            ends_ns: free_ns + self.vacancy_ns,
+        });
+    }
+
+    /// Ends a vacancy, because a leader was heard.
+    pub(crate) fn end_vacancy(&mut self) {
+        self.vacancy = None;
+    }
+
+    #[inline]
+    pub(crate) fn has_vacancy(&self) -> bool {
+        self.vacancy.is_some()
+    }
+
+    /// When this server next asks for pre-votes in a vacancy, ns.
+    #[inline]
+    pub(crate) fn campaign_due_ns(&self) -> Option<u64> {
+        self.vacancy.map(|vacancy| vacancy.due_ns)
+    }
+
+    /// Ends a vacancy that is filled or has lasted its time. In a later term an election is under way, which further
+    /// requests would disturb.
+    pub(crate) fn end_vacancy_if_over(&mut self, now_ns: u64, has_leader: bool) {
+        if let Some(vacancy) = self.vacancy
+            && (has_leader || vacancy.term != self.term || now_ns >= vacancy.ends_ns)
         {
-            key[at * 8..at * 8 + 8].copy_from_slice(&part.to_le_bytes());
-        }
-        self.ticks_min + (xxh3_64(&key) % (self.ticks_max - self.ticks_min) as u64) as usize
-    }
-}
-
-/// Converts elapsed time to Raft ticks.
-///
-/// Ticks missed during a pause (SIGSTOP, a starved host) are skipped: the sockets hold what arrived
-/// meanwhile, and a server that fed a full election timeout before reading them would campaign against a live
-/// leader. Safety does not depend on ticks: the lease is measured on a clock that includes suspended time.
-#[derive(Clone, Debug)]
-pub struct TickFeeder {
-    tick_ns: u64,
-    gap_ticks_max: u64,
-    last_ns: u64,
-}
-
-impl TickFeeder {
-    /// Ticks of `tick_ns`, starting at `now_ns`; a gap of more than `gap_ticks_max` ticks is a pause.
-    pub fn new(tick_ns: u64, gap_ticks_max: u64, now_ns: u64) -> Self {
-        Self {
-            tick_ns,
-            gap_ticks_max,
-            last_ns: now_ns,
+            self.vacancy = None;
         }
     }
 
-    /// How many ticks to feed now.
-    pub fn due(&mut self, now_ns: u64) -> u64 {
-        let ticks = now_ns.saturating_sub(self.last_ns) / self.tick_ns;
-        if ticks > self.gap_ticks_max {
-            self.last_ns = now_ns;
-            return 1;
+    /// In a vacancy, waits until each other voter has had the time to ask.
+    pub(crate) fn postpone_campaign(&mut self, now_ns: u64, voters: usize) {
+        if let Some(vacancy) = &mut self.vacancy {
+            vacancy.due_ns = vacancy.due_ns.max(now_ns + voters as u64 * self.stagger_ns);
         }
-        self.last_ns += ticks * self.tick_ns;
-        ticks
     }
 
-    /// When the next tick is due.
-    pub fn next_ns(&self) -> u64 {
-        self.last_ns + self.tick_ns
+    /// Records that this server was elected, and has an entry of its term at `term_start`.
+    pub(crate) fn begin_leadership(&mut self, term_start: Index) {
+        self.term_start = Some(term_start);
+        self.wins += 1;
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    pub(crate) fn end_leadership(&mut self) {
+        self.term_start = None;
+    }
 
-    #[test]
-    fn timeouts_are_replayable_and_spread() {
-        let timer = ElectionTimer::new(7, 1, 10, 20);
-        let other = ElectionTimer::new(7, 2, 10, 20);
-        let draws: Vec<_> = (0..200)
-            .map(|campaigns| timer.ticks(3, campaigns))
-            .collect();
-        assert_eq!(
-            draws,
-            (0..200)
-                .map(|campaigns| timer.ticks(3, campaigns))
-                .collect::<Vec<_>>()
+    /// The entry that this leader must apply before it serves reads; `None` if it did not lead at the last drain.
+    #[inline]
+    pub(crate) fn term_start(&self) -> Option<Index> {
+        self.term_start
+    }
+
+    /// How often this server was elected since it started.
+    pub(crate) fn wins(&self) -> u64 {
+        self.wins
+    }
+
+    /// Checks the election against raft-rs's term and role, and the end of this server's promise.
+    pub(crate) fn check_invariants(&self, term: Term, is_leader: bool, promise_ends_ns: u64) {
+        invariant!(
+            "the timeout was drawn for the current term",
+            self.term == term,
+            [self, term]
         );
-        assert!(draws.iter().all(|t| (10..20).contains(t)));
-        for value in 10..20 {
-            assert!(draws.contains(&value), "{value} was never drawn");
-        }
-        assert!((0..50).any(|campaigns| timer.ticks(3, campaigns) != other.ticks(3, campaigns)));
-    }
-
-    #[test]
-    fn a_pause_feeds_one_tick_only() {
-        let mut feeder = TickFeeder::new(10, 5, 0);
-        assert_eq!(feeder.due(9), 0);
-        assert_eq!(feeder.due(10), 1);
-        assert_eq!(feeder.due(35), 2);
-        assert_eq!(feeder.next_ns(), 40);
-        assert_eq!(feeder.due(10_000), 1);
-        assert_eq!(feeder.due(10_009), 0);
-        assert_eq!(feeder.due(10_010), 1);
+        invariant!(
+            "each change of role is recorded",
+            self.term_start.is_some() == is_leader,
+            [self, is_leader]
+        );
+        invariant!(
+            "no campaign is due within a promise",
+            self.vacancy.is_none_or(|it| it.due_ns >= promise_ends_ns),
+            [self, promise_ends_ns]
+        );
     }
 }

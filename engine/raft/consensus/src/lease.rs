@@ -10,128 +10,226 @@
 //! echoed a stamp no older than the read's arrival had no newer leader when the read arrived (ReadIndex,
 //! Raft thesis §6.4).
 
-use std::collections::BTreeMap;
-
-use arrayvec::ArrayVec;
 use curia_fault::mutant;
-use wire::limits::MEMBERS_MAX;
+use raft::eraftpb::{Message, MessageType};
+use wire::{ServerId, Term};
 
-/// The stamps that the voters have echoed to this leader in its current term.
-#[derive(Clone, Debug, Default)]
-pub struct QuorumClock {
-    echoed: BTreeMap<u64, u64>,
-}
-
-impl QuorumClock {
-    /// Clears all stamps: at each change of term or role.
-    pub fn reset(&mut self) {
-        self.echoed.clear();
-    }
-
-    /// Records that `voter` echoed a stamp of this term.
-    pub fn echo(&mut self, voter: u64, sent_at_ns: u64) {
-        let newest = self.echoed.entry(voter).or_default();
-        *newest = (*newest).max(sent_at_ns);
-    }
-
-    /// The newest stamp that a server has echoed.
-    pub fn echoed_ns(&self, server: u64) -> Option<u64> {
-        self.echoed.get(&server).copied()
-    }
-
-    /// The newest stamp that a quorum has echoed, the leader itself counting as echoing `now_ns`.
-    /// `None` when no quorum has echoed anything. `is_quorum` tests a set of voters.
-    pub fn quorum_stamp_ns(
-        &self,
-        own: u64,
-        now_ns: u64,
-        voters: &[u64],
-        is_quorum: impl Fn(&[u64]) -> bool,
-    ) -> Option<u64> {
-        // Every `default` read calls this, so it does not allocate. The arrays are filled and read in place:
-        // a leader runs this in most turns.
-        let mut stamps = ArrayVec::<(u64, u64), MEMBERS_MAX>::new();
-        for &voter in voters {
-            let stamp = match voter == own {
-                true => Some(now_ns),
-                false => self.echoed_ns(voter),
-            };
-            stamps.extend(stamp.map(|stamp| (stamp, voter)));
-        }
-        stamps.sort_unstable_by(|a, b| b.cmp(a));
-        let mut set = ArrayVec::<u64, MEMBERS_MAX>::new();
-        for &(stamp, voter) in &stamps {
-            set.push(voter);
-            if is_quorum(&set) {
-                return Some(stamp);
-            }
-        }
-        None
-    }
-}
+use crate::{
+    QuorumClock, ReplicaConfig,
+    invariant::invariant,
+    promise::{NamedPromise, PromiseRange},
+};
 
 /// The longest tick used to compute a lease, ns. `raft_multiplier` lengthens ticks and is changed server by
 /// server: a leader must not rely on a promise that a follower with shorter ticks does not make.
 pub const LEASE_TICK_NS_MAX: u64 = 50_000_000;
 
 /// Length of the lease that rests on a promise, ns: promise ÷ 1.2, for the 9 % that either clock may be off.
-pub fn lease_ns(promise_ns: u64) -> u64 {
+fn lease_ns(promise_ns: u64) -> u64 {
     if mutant!(LeaseTooLong) {
         return 2 * promise_ns;
     }
     promise_ns * 10 / 12
 }
 
+/// One server's two sides of the lease: what it may rely on as a leader, and what it has promised as a follower.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    own_id: ServerId,
+    clock: QuorumClock,
+    named_promise: NamedPromise,
+    /// The last term in which this leader told a follower to campaign.
+    given_up_in: Term,
+    /// The latest time at which a quorum confirmed this leader, ns.
+    confirmed_ns: u64,
+    /// The end of this server's promises not to vote, ns.
+    own_promise_ends_ns: u64,
+    /// The longest promise that it gives: an election timeout less one tick.
+    own_promise_ns_max: u64,
+}
+
+impl Lease {
+    pub(crate) fn new(config: &ReplicaConfig) -> Self {
+        let range = PromiseRange::new(config.election_ticks as u64, config.tick_ns);
+        Self {
+            own_id: config.id,
+            clock: QuorumClock::default(),
+            named_promise: NamedPromise::new(range),
+            given_up_in: Term(0),
+            confirmed_ns: 0,
+            own_promise_ends_ns: 0,
+            own_promise_ns_max: config.election_ns() - config.tick_ns,
+        }
+    }
+
+    /// The shortest promise that a leader names, ns.
+    pub(crate) fn shortest_promise_ns(&self) -> u64 {
+        self.named_promise.range().shortest_ns
+    }
+
+    /// Checks the lease against raft-rs's current term and its vote in that term.
+    pub(crate) fn check_invariants(&self, term: Term, vote: u64) {
+        invariant!(
+            "only the server that was elected in this term has echoes",
+            self.clock.is_empty() || vote == self.own_id.0,
+            [self, term, vote]
+        );
+        let kept_ns = self.shortest_promise_ns()..=self.own_promise_ns_max;
+        invariant!(
+            "a server names only a promise that it would keep",
+            kept_ns.contains(&self.named_promise.current_ns()),
+            [self]
+        );
+    }
+
+    /// Checks a message that is about to leave.
+    pub(crate) fn check_message(&self, message: &Message) {
+        let is_transfer = message.get_msg_type() == MessageType::MsgTimeoutNow;
+        invariant!(
+            "the lease is given up before a follower is told to campaign",
+            !is_transfer || self.given_up_in >= Term(message.term),
+            [self, message.term]
+        );
+    }
+}
+
+/// The follower's side.
+impl Lease {
+    /// Promises not to vote for as long as the leader has named. One that names nothing counts on an election timeout.
+    /// A later promise never shortens an earlier one.
+    pub(crate) fn give_promise(&mut self, now_ns: u64, named_ns: Option<u64>) {
+        let unnamed_ns = match mutant!(UnnamedPromiseShort) {
+            true => self.shortest_promise_ns(),
+            false => self.own_promise_ns_max,
+        };
+        let ends_ns = now_ns + named_ns.unwrap_or(unnamed_ns).min(self.own_promise_ns_max);
+        self.own_promise_ends_ns = match mutant!(PromiseShortened) {
+            true => ends_ns,
+            false => self.own_promise_ends_ns.max(ends_ns),
+        };
+    }
+
+    /// After a restart: assumes that the earlier process has promised not to vote until `ends_ns`.
+    pub(crate) fn assume_promise(&mut self, ends_ns: u64) {
+        self.own_promise_ends_ns = self.own_promise_ends_ns.max(ends_ns);
+    }
+
+    /// The time from which this server may vote and campaign, ns.
+    pub(crate) fn own_promise_ends_ns(&self) -> u64 {
+        self.own_promise_ends_ns
+    }
+
+    /// Whether the promise allows a vote for this request. That of a transfer passes: its leader has given up the lease.
+    pub(crate) fn allows_vote(&self, now_ns: u64, request: &Message) -> bool {
+        now_ns >= self.own_promise_ends_ns || request.context == raft::CAMPAIGN_TRANSFER
+    }
+
+    /// A planted fault: ends the promise early.
+    pub(crate) fn plant_broken_promise(&mut self) {
+        self.own_promise_ends_ns = 0;
+    }
+}
+
+/// The leader's side.
+impl Lease {
+    /// Begins a leadership without a lease. The votes have confirmed it, but promise nothing.
+    pub(crate) fn begin_leadership(&mut self, now_ns: u64) {
+        self.forget_echoes();
+        self.confirmed_ns = now_ns;
+    }
+
+    /// At each change of term: an echo counts only in the term of its stamp.
+    pub(crate) fn forget_echoes(&mut self) {
+        if !mutant!(LeaseKeptAcrossTerms) {
+            self.clock.reset();
+        }
+    }
+
+    /// Names the promise that this leader asks for in an append or a heartbeat.
+    pub(crate) fn name_promise_in(&self, message: &mut Message) {
+        self.named_promise.name_in(message);
+    }
+
+    /// Records the stamp that a response of this term echoes. Only a heartbeat shows the round trip: an append also
+    /// waits for the follower's disk.
+    pub(crate) fn take_echo(
+        &mut self,
+        now_ns: u64,
+        from: ServerId,
+        echo: u64,
+        kind: MessageType,
+        voters: &[u64],
+    ) {
+        // This leader has sent no such stamp.
+        if echo == 0 || echo > now_ns {
+            return;
+        }
+        let stamp_ns = match mutant!(LeaseFromReceipt) {
+            true => now_ns,
+            false => echo,
+        };
+        if kind != MessageType::MsgHeartbeatResponse {
+            return self.clock.echo(from.0, stamp_ns);
+        }
+        let before = self.quorum_stamp_ns(now_ns, voters);
+        self.clock.echo(from.0, stamp_ns);
+        if self.quorum_stamp_ns(now_ns, voters) > before {
+            self.named_promise.adapt(now_ns, stamp_ns);
+        }
+    }
+
+    /// The newest stamp that `server` has echoed in this term.
+    pub(crate) fn echoed_ns(&self, server: ServerId) -> Option<u64> {
+        self.clock.echoed_ns(server.0)
+    }
+
+    /// The newest stamp that a majority of `voters` has echoed in this term.
+    pub(crate) fn quorum_stamp_ns(&self, now_ns: u64, voters: &[u64]) -> Option<u64> {
+        let half = voters.len() / 2;
+        let is_quorum =
+            |set: &[u64]| set.len() > half || mutant!(LeaseFromAnybody) && set.len() > 1;
+        self.clock
+            .quorum_stamp_ns(self.own_id.0, now_ns, voters, is_quorum)
+    }
+
+    /// Remembers the quorum's stamp for [`Self::confirmed_ns`], which outlasts the term.
+    pub(crate) fn note_confirmation(&mut self, now_ns: u64, voters: &[u64]) {
+        if let Some(stamp_ns) = self.quorum_stamp_ns(now_ns, voters) {
+            self.confirmed_ns = self.confirmed_ns.max(stamp_ns);
+        }
+    }
+
+    /// The latest time at which a quorum confirmed this server as its leader, ns.
+    pub(crate) fn confirmed_ns(&self) -> u64 {
+        self.confirmed_ns
+    }
+
+    /// Gives the lease up for the rest of `term`.
+    pub(crate) fn give_up(&mut self, term: Term) {
+        self.given_up_in = term;
+    }
+
+    /// The end of the lease of this server, which leads in `term`; `None` if it has no lease now.
+    #[inline]
+    pub(crate) fn until_ns(&self, now_ns: u64, term: Term, voters: &[u64]) -> Option<u64> {
+        if self.given_up_in == term && !mutant!(LeaseKeptInTransfer) {
+            return None;
+        }
+        let stamp_ns = self.quorum_stamp_ns(now_ns, voters)?;
+        let until_ns = stamp_ns + lease_ns(self.named_promise.since(stamp_ns));
+        (until_ns > now_ns).then_some(until_ns)
+    }
+
+    /// Whether a lease that ends at `until_ns` is in its second half.
+    #[inline]
+    pub(crate) fn ends_soon(&self, now_ns: u64, until_ns: u64) -> bool {
+        until_ns < now_ns + lease_ns(self.named_promise.current_ns()) / 2
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn majority_of(n: usize) -> impl Fn(&[u64]) -> bool {
-        move |set| set.len() > n / 2
-    }
-
-    #[test]
-    fn the_stamp_is_that_of_the_slowest_member_of_the_fastest_quorum() {
-        let voters = [1, 2, 3, 4, 5];
-        let mut clock = QuorumClock::default();
-        assert_eq!(clock.quorum_stamp_ns(1, 100, &voters, majority_of(5)), None);
-        clock.echo(2, 50);
-        assert_eq!(clock.quorum_stamp_ns(1, 100, &voters, majority_of(5)), None);
-        clock.echo(3, 40);
-        assert_eq!(
-            clock.quorum_stamp_ns(1, 100, &voters, majority_of(5)),
-            Some(40)
-        );
-        clock.echo(4, 60);
-        assert_eq!(
-            clock.quorum_stamp_ns(1, 100, &voters, majority_of(5)),
-            Some(50)
-        );
-        clock.echo(4, 10);
-        assert_eq!(
-            clock.quorum_stamp_ns(1, 100, &voters, majority_of(5)),
-            Some(50),
-            "stamps only rise"
-        );
-        clock.reset();
-        assert_eq!(clock.quorum_stamp_ns(1, 100, &voters, majority_of(5)), None);
-    }
-
-    #[test]
-    fn a_sole_voter_is_its_own_quorum() {
-        let clock = QuorumClock::default();
-        assert_eq!(clock.quorum_stamp_ns(1, 77, &[1], majority_of(1)), Some(77));
-    }
-
-    #[test]
-    fn an_echo_of_a_server_that_is_no_voter_does_not_count() {
-        let mut clock = QuorumClock::default();
-        clock.echo(9, 99);
-        assert_eq!(
-            clock.quorum_stamp_ns(1, 100, &[1, 2, 3], majority_of(3)),
-            None
-        );
-    }
 
     #[test]
     fn the_lease_ends_before_the_promise_with_clocks_that_drift_apart() {

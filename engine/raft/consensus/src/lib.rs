@@ -16,22 +16,28 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 mod configuration;
+mod contact;
 mod election;
 mod entries;
+mod invariant;
 mod lease;
+mod pending_writes;
 mod promise;
+mod quorum_clock;
 mod released_names;
 mod replica;
 mod split;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 pub use configuration::Configuration;
-pub use election::{ElectionTimer, TickFeeder};
 pub use entries::{EntryStore, SnapshotDescriptor, WantedEntries};
-pub use lease::{LEASE_TICK_NS_MAX, QuorumClock};
+pub use lease::LEASE_TICK_NS_MAX;
 pub use promise::{PromiseRange, named_promise_ns};
+pub use quorum_clock::QuorumClock;
 pub use replica::{
     Fork, Outgoing, Output, ProposeError, RUN_BYTES_MAX, Replica, ReplicaConfig, RoleChange,
     UNWRITTEN_BYTES_MAX,
 };
+pub use timer::{ElectionTimer, TickFeeder};

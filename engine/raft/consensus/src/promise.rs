@@ -85,6 +85,11 @@ impl NamedPromise {
         self.range
     }
 
+    /// The promise that the next message names, ns.
+    pub(crate) fn current_ns(&self) -> u64 {
+        self.promise_ns
+    }
+
     /// Names the promise in an append or a heartbeat.
     pub(crate) fn name_in(&self, message: &mut Message) {
         message.reject_hint = self.promise_ns;
@@ -156,7 +161,7 @@ mod tests {
     fn one_long_pause_does_not_lengthen_the_promise() {
         let mut promise = NamedPromise::new(PromiseRange::new(10, LEASE_TICK_NS_MAX));
         promise.adapt(60_000 * MS, 1);
-        assert_eq!(promise.since(u64::MAX), 120 * MS);
+        assert_eq!(promise.current_ns(), 120 * MS);
     }
 
     #[test]

@@ -21,16 +21,16 @@ const SHARD: ShardId = ShardId(0);
 const SEED: u64 = 7;
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
-struct Rig {
-    replica: Replica,
-    log: Log,
+pub(crate) struct Rig {
+    pub(crate) replica: Replica,
+    pub(crate) log: Log,
     disk: MemDisk,
     now: u64,
 }
 
 impl Rig {
     /// Server 1 of `voters`, after its first start.
-    fn new(voters: u64) -> Self {
+    pub(crate) fn new(voters: u64) -> Self {
         Self::with_ticks(voters, 1_000_000)
     }
 

@@ -89,10 +89,12 @@ impl Replica {
     pub(super) fn name_term_start(&self, message: &mut Message) {
         if message.get_msg_type() == MessageType::MsgSnapshot
             && message.term == self.node.raft.term
-            && self.commit() >= self.term_start
-            && (self.store().term_of(self.term_start.0)).is_none_or(|it| it == message.term)
+            && let Some(term_start) = self.election.term_start()
+            && self.commit() >= term_start
+            && (self.store().term_of(term_start.0)).is_none_or(|it| it == message.term)
         {
-            (message.index, message.log_term) = (self.term_start.0, message.term);
+            message.index = term_start.0;
+            message.log_term = message.term;
         }
     }
 }

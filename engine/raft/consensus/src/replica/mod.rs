@@ -1,19 +1,18 @@
 //! One server's replica of one Raft group.
 //!
-//! A thin wrapper around raft-rs's `RawNode` that adds only what raft-rs leaves to its user: which bytes
-//! go into the log batch and which messages wait for them, seeded election timeouts, the lease, and the
-//! period after a start in which the server grants no vote.
+//! A wrapper around raft-rs's `RawNode` that adds what raft-rs leaves to its user. The [`Lease`], the [`Election`]
+//! and the [`PendingWrites`] each keep their own state and rules, and know neither the node nor each other. The
+//! files of this module connect them to the node.
 
 mod fork;
 mod gather;
+mod invariants;
 mod peers;
 mod ready;
 mod transfer;
 mod unwritten;
 mod vacancy;
 mod window;
-
-use std::collections::VecDeque;
 
 use bytes::Bytes;
 use curia_fault::{buggify, mutant};
@@ -26,13 +25,12 @@ use raft::{
 };
 pub use unwritten::UNWRITTEN_BYTES_MAX;
 use unwritten::Unwritten;
-use vacancy::{Claim, Vacancy};
+use vacancy::Claim;
 use wire::{Index, Lsn, PeerSet, RaftEnvelope, ServerId, ShardId, Term, limits};
 
 use crate::{
-    Configuration, ElectionTimer, EntryStore, LEASE_TICK_NS_MAX, QuorumClock, WantedEntries,
-    lease::lease_ns,
-    promise::{NamedPromise, PromiseRange, named_promise_ns},
+    Configuration, EntryStore, LEASE_TICK_NS_MAX, WantedEntries, contact::Contact,
+    election::Election, lease::Lease, pending_writes::PendingWrites, promise::named_promise_ns,
 };
 
 /// Payload of the committed entries that one drain hands out, bytes; a longer entry comes alone. Applying them
@@ -60,6 +58,13 @@ pub struct ReplicaConfig {
     /// Whether this server held raft state before it started: if so it may have promised a lease,
     /// and grants no vote for one election timeout.
     pub restarted: bool,
+}
+
+impl ReplicaConfig {
+    /// The shortest election timeout, ns.
+    pub(crate) fn election_ns(&self) -> u64 {
+        self.election_ticks as u64 * self.tick_ns
+    }
 }
 
 /// A message that may be sent now.
@@ -106,16 +111,14 @@ pub enum ProposeError {
     Backlog,
 }
 
-/// A `Ready` whose bytes are not durable yet.
-#[derive(Debug)]
-struct Unpersisted {
-    lsn: Lsn,
-    number: u64,
-}
-
 /// One raft group member.
 pub struct Replica {
     config: ReplicaConfig,
+    node: RawNode<EntryStore>,
+    lease: Lease,
+    election: Election,
+    pending: PendingWrites,
+    contact: Contact,
     configuration: Configuration,
     /// This server's address, which `configuration` shows even while `peers` has an earlier one.
     own_address: Option<String>,
@@ -125,55 +128,18 @@ pub struct Replica {
     /// Index and term of the newest change of the peer set that was seen; it may have been truncated since.
     last_change: (u64, u64),
     voters: Vec<u64>,
-    may_campaign: bool,
-    /// The term in which this leader told a follower to campaign. It has no lease in that term.
-    handed_over: u64,
-    node: RawNode<EntryStore>,
-    timer: ElectionTimer,
     /// For each message in `node.raft.msgs`, the stamp it echoes.
     echoes: Vec<u64>,
-    unpersisted: VecDeque<Unpersisted>,
-    /// The state machine's applied index, without a snapshot that is still `installed`.
+    /// The state machine's applied index, without a snapshot whose checkpoint is not durable.
     applied: Index,
     unwritten: Unwritten,
     /// Entries in the last run that was handed out.
     run_entries: u64,
-    /// Messages that wait for the disk, or for the state machine.
-    held: Vec<Outgoing>,
     /// Appends that leave when the batch with their entries is written.
     gathered: Gathered,
     window: window::Window,
-    /// A snapshot that the state machine holds and whose checkpoint is not durable yet.
-    installed: Option<Index>,
-    /// Newest (term, vote) that was put into a batch.
-    promised: (u64, u64),
-    /// The batch with the newest term or vote.
-    hard_state_lsn: Lsn,
-    /// The batch with the newest entries.
-    entries_lsn: Lsn,
-    clock: QuorumClock,
-    promise: NamedPromise,
-    term_start: Index,
-    /// The end of this server's promises not to vote, ns.
-    silent_until_ns: u64,
-    vacancy: Option<Vacancy>,
-    /// As the last tick has reported it.
-    disk_stalled: bool,
-    campaigns: u64,
-    /// The cached election timeout: (term, campaigns, ticks).
-    drawn: (u64, u64, usize),
-    elections: u64,
-    was_leader: bool,
     /// The commit index last broadcast to the followers.
     commit_broadcast: Index,
-    seen_term: u64,
-    last_contact_ns: u64,
-    /// The leader's commit index when contact resumed after an election timeout of silence; `u64::MAX` until
-    /// an append reports it.
-    missed: Index,
-    /// On the leader: the latest time at which a quorum confirmed its leadership, ns.
-    confirmed_ns: u64,
-    last_leader: ServerId,
     fork: Option<Fork>,
 }
 
@@ -230,13 +196,6 @@ impl Replica {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node =
             RawNode::new(&raft_config, store, &logger).expect("the raft configuration is valid");
-        let timer = ElectionTimer::new(
-            config.seed,
-            config.id.0,
-            config.election_ticks,
-            2 * config.election_ticks,
-        );
-        let election_ns = config.election_ticks as u64 * config.tick_ns;
         let voters: Vec<u64> = configuration
             .voters()
             .map(|member| member.raft_id.0)
@@ -246,58 +205,35 @@ impl Replica {
         let owes_no_lease = peers.index.0 == 0 || node.raft.vote == config.id.0;
         let may_campaign = !peers.is_recovering() || peers.members.len() == 1;
         let sole = voters == [config.id.0] && owes_no_lease && may_campaign;
+        let mut lease = Lease::new(&config);
+        if config.restarted && !sole && !mutant!(VoteInSilence) {
+            lease.assume_promise(now_ns + config.election_ns());
+        }
+        let term = Term(node.raft.term);
+        let mut election = Election::new(&config, term, lease.shortest_promise_ns());
+        election.set_allowed(may_campaign);
         let mut replica = Self {
-            silent_until_ns: if config.restarted && !sole && !mutant!(VoteInSilence) {
-                now_ns + election_ns
-            } else {
-                0
-            },
-            promise: NamedPromise::new(PromiseRange::new(
-                config.election_ticks as u64,
-                config.tick_ns,
-            )),
-            vacancy: None,
-            disk_stalled: false,
+            lease,
+            election,
+            pending: PendingWrites::new(term, node.raft.vote),
+            contact: Contact::new(config.election_ns()),
             config,
+            node,
             configuration,
             own_address: None,
             peers,
             peers_unsaved: false,
             last_change,
             voters,
-            may_campaign,
-            handed_over: 0,
-            node,
-            timer,
             echoes: Vec::new(),
-            unpersisted: VecDeque::new(),
             applied,
             unwritten: Unwritten::new(applied.0),
             run_entries: 1,
-            held: Vec::new(),
             gathered: Gathered::default(),
             window: window::Window::default(),
-            installed: None,
-            promised: (0, 0),
-            hard_state_lsn: Lsn(0),
-            entries_lsn: Lsn(0),
-            clock: QuorumClock::default(),
-            term_start: Index(u64::MAX),
-            campaigns: 0,
-            // Matches no real term, so `after_input` computes the first timeout.
-            drawn: (u64::MAX, 0, 0),
-            elections: 0,
-            was_leader: false,
             commit_broadcast: Index(0),
-            seen_term: 0,
-            last_contact_ns: 0,
-            missed: Index(u64::MAX),
-            confirmed_ns: 0,
-            last_leader: ServerId::default(),
             fork: None,
         };
-        replica.seen_term = replica.node.raft.term;
-        replica.promised = (replica.node.raft.term, replica.node.raft.vote);
         if sole {
             replica.campaign();
         }
@@ -315,20 +251,14 @@ impl Replica {
     /// overwrites the election timeout it may have drawn.
     fn after_input(&mut self, echo: u64) {
         self.echoes.resize(self.node.raft.msgs.len(), echo);
-        let raft = &mut self.node.raft;
-        if raft.term != self.seen_term {
-            self.seen_term = raft.term;
-            self.campaigns += 1;
-            if !mutant!(LeaseKeptAcrossTerms) {
-                self.clock.reset();
-            }
+        let term = self.term();
+        if term != self.election.term() {
+            self.election.begin_term(term);
+            self.lease.forget_echoes();
         }
-        if (self.drawn.0, self.drawn.1) != (raft.term, self.campaigns) {
-            let ticks = self.timer.ticks(raft.term, self.campaigns);
-            self.drawn = (raft.term, self.campaigns, ticks);
-        }
-        let ticks = buggify!(ElectionsCollide, self.config.election_ticks, self.drawn.2);
-        raft.set_randomized_election_timeout(ticks);
+        let drawn = self.election.timeout_ticks();
+        let ticks = buggify!(ElectionsCollide, self.config.election_ticks, drawn);
+        self.node.raft.set_randomized_election_timeout(ticks);
     }
 
     /// Advances the replica by one tick. Due ticks are fed *before* the messages of a turn: fed after, they
@@ -338,10 +268,8 @@ impl Replica {
     pub fn tick(&mut self, disk_stalled: bool) {
         self.broadcast_commit();
         self.gathered.hurry();
-        // A sole voter has no successor: its clients wait for its disk either way.
-        let alone = self.voters == [self.config.id.0];
-        self.disk_stalled = disk_stalled && !alone;
-        if self.disk_stalled {
+        self.election.note_disk(disk_stalled, self.is_sole_voter());
+        if self.election.is_disk_stalled() {
             if self.is_leader() {
                 let term = self.node.raft.term;
                 self.node.raft.become_follower(term, raft::INVALID_ID);
@@ -349,15 +277,14 @@ impl Replica {
         } else if !self.is_leader() && !self.can_campaign() {
             // The time still counts: it ends raft-rs's refusal to vote while it knows a leader.
             self.node.raft.election_elapsed += 1;
-        } else if self.installed.is_none() {
+        } else if !self.pending.holds_snapshot() {
             // Until the checkpoint of a snapshot is durable raft-rs does not know that it was applied,
             // and would stop the server if it campaigned: entries before the snapshot are not there.
             let elapsed = self.node.raft.election_elapsed;
             self.node.tick();
-            // A campaign or pre-vote began: draw a new timeout, or two servers with equal timeouts would
-            // collide forever.
-            if !self.is_leader() && self.node.raft.election_elapsed <= elapsed {
-                self.campaigns += 1;
+            let has_campaigned = !self.is_leader() && self.node.raft.election_elapsed <= elapsed;
+            if has_campaigned {
+                self.election.draw_timeout();
             }
             // A non-voter never campaigns, and would report a dead leader for ever.
             let raft = &mut self.node.raft;
@@ -372,8 +299,11 @@ impl Replica {
     /// log is durable by then.
     fn can_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        let alone = self.voters == [self.config.id.0];
-        self.may_campaign && (!alone || log.persisted == log.last_index())
+        self.election.is_allowed() && (!self.is_sole_voter() || log.persisted == log.last_index())
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.voters == [self.config.id.0]
     }
 
     /// Whether this leader's commit index has advanced since it was last broadcast.
@@ -451,7 +381,8 @@ impl Replica {
         if !(changes.iter()).all(|((index, _), change)| peers::is_valid_change(*index, change)) {
             return;
         }
-        let (named_ns, claim) = (named_promise_ns(&message), Claim::of(&message));
+        let named_ns = named_promise_ns(&message);
+        let claim = Claim::of(&message);
         if claim.is_some_and(|claim| self.outranks(claim)) {
             return;
         }
@@ -463,30 +394,18 @@ impl Replica {
         }
         let current = term == self.node.raft.term;
         if current && self.node.raft.leader_id == from.0 {
-            let election_ns = self.config.election_ticks as u64 * self.config.tick_ns;
-            if now_ns > self.last_contact_ns + election_ns {
-                self.missed = Index(u64::MAX);
-            }
-            if self.missed == Index(u64::MAX) {
-                self.missed = committed.unwrap_or(self.missed);
-            }
-            self.last_contact_ns = now_ns;
-            self.last_leader = from;
-            self.vacancy = None;
+            self.contact.note_message(now_ns, from, committed);
+            self.election.end_vacancy();
             // The response grants a lease. raft-rs keeps that promise only while it knows the leader, and
             // forgets it on any message of a later term.
             if sent_at != 0 && !mutant!(PromiseForgotten) {
-                self.give_promise(now_ns, named_ns);
+                self.lease.give_promise(now_ns, named_ns);
             }
         }
         self.after_input(if current { sent_at } else { 0 });
         let current = current || mutant!(EchoOfOlderTerm);
-        if answers && current && self.is_leader() && echo != 0 && echo <= now_ns {
-            let echo = match mutant!(LeaseFromReceipt) {
-                true => now_ns,
-                false => echo,
-            };
-            self.take_echo(now_ns, from, echo, kind);
+        if answers && current && self.is_leader() {
+            self.lease.take_echo(now_ns, from, echo, kind, &self.voters);
         }
         if mutant!(CommitOfOlderTerm) && self.is_leader() {
             let (replicated, _) = self.node.raft.mut_prs().maximal_committed_index();
@@ -494,37 +413,10 @@ impl Replica {
         }
     }
 
-    /// Promises not to vote for as long as the leader has named. One that names nothing counts on an election timeout.
-    fn give_promise(&mut self, now_ns: u64, named_ns: Option<u64>) {
-        let longest_ns = (self.config.election_ticks as u64 - 1) * self.config.tick_ns;
-        let unnamed_ns = match mutant!(UnnamedPromiseShort) {
-            true => self.promise.range().shortest_ns,
-            false => longest_ns,
-        };
-        let until_ns = now_ns + named_ns.unwrap_or(unnamed_ns).min(longest_ns);
-        self.silent_until_ns = match mutant!(PromiseShortened) {
-            true => until_ns,
-            false => self.silent_until_ns.max(until_ns),
-        };
-    }
-
-    /// Records a follower's echo. Only a heartbeat shows the round trip: an append also waits for the follower's disk.
-    fn take_echo(&mut self, now_ns: u64, from: ServerId, echo: u64, kind: MessageType) {
-        if kind != MessageType::MsgHeartbeatResponse {
-            return self.clock.echo(from.0, echo);
-        }
-        let before = self.quorum_stamp_ns(now_ns);
-        self.clock.echo(from.0, echo);
-        if self.quorum_stamp_ns(now_ns) > before {
-            self.promise.adapt(now_ns, echo);
-        }
-    }
-
-    /// Whether a vote request is considered. A transfer passes the silence: its leader has given up the lease.
+    /// Whether a vote request is considered.
     fn may_vote_for(&self, now_ns: u64, request: &Message) -> bool {
-        let is_transfer = request.context == raft::CAMPAIGN_TRANSFER;
-        self.peers.member(ServerId(request.from)).is_some()
-            && (now_ns >= self.silent_until_ns || is_transfer)
+        let is_member = self.peers.member(ServerId(request.from)).is_some();
+        is_member && self.lease.allows_vote(now_ns, request)
     }
 
     /// Whether raft-rs may see a message: false for invalid ones that it would abort on or trust.
@@ -617,7 +509,7 @@ impl Replica {
     /// notified once the checkpoint is durable: it aborts on an applied index beyond the persisted one.
     pub fn applied(&mut self, index: Index) {
         if self.is_undurable_snapshot(index) {
-            self.installed = Some(index);
+            self.pending.hold_snapshot(index);
             return;
         }
         self.applied = index;
@@ -669,20 +561,17 @@ impl Replica {
     /// `None` when this server is not the leader, has no recent confirmation from a quorum, has begun a
     /// leadership transfer in this term, or has not yet applied an entry of its own term.
     pub fn lease_until_ns(&self, now_ns: u64) -> Option<u64> {
-        let handed_over = self.handed_over == self.node.raft.term && !mutant!(LeaseKeptInTransfer);
-        if !self.reads_ready() || handed_over {
+        if !self.reads_ready() {
             return None;
         }
-        let stamp_ns = self.quorum_stamp_ns(now_ns)?;
-        let until = stamp_ns + lease_ns(self.promise.since(stamp_ns));
-        (until > now_ns).then_some(until)
+        self.lease.until_ns(now_ns, self.term(), &self.voters)
     }
 
     /// Whether a lease that ends at `until_ns` is in its second half, where reads renew it.
     #[doc(hidden)]
     #[inline]
     pub fn lease_ends_soon(&self, now_ns: u64, until_ns: u64) -> bool {
-        until_ns < now_ns + lease_ns(self.promise.since(u64::MAX)) / 2
+        self.lease.ends_soon(now_ns, until_ns)
     }
 
     /// The newest send stamp that a quorum has echoed in this term.
@@ -690,16 +579,14 @@ impl Replica {
         if !self.is_leader() {
             return None;
         }
-        let voters = self.voters.len();
-        self.clock
-            .quorum_stamp_ns(self.config.id.0, now_ns, &self.voters, |set| {
-                set.len() > voters / 2 || mutant!(LeaseFromAnybody) && set.len() > 1
-            })
+        self.lease.quorum_stamp_ns(now_ns, &self.voters)
     }
 
     /// Whether this server leads and has applied an entry of its own term.
+    #[inline]
     pub fn reads_ready(&self) -> bool {
-        self.is_leader() && (self.applied >= self.term_start || mutant!(ReadBeforeOwnTerm))
+        let has_applied = matches!(self.election.term_start(), Some(it) if self.applied >= it);
+        self.is_leader() && (has_applied || mutant!(ReadBeforeOwnTerm))
     }
 
     /// Sets the limit on entries kept from before a snapshot (`raft_trailing_logs`).
@@ -788,17 +675,17 @@ impl Replica {
 
     /// How often this server was elected since it started.
     pub fn elections(&self) -> u64 {
-        self.elections
+        self.election.wins()
     }
 
     /// The leader that this server last heard from, and when, ns; `None` for never since its start.
     pub fn last_heard(&self) -> Option<(ServerId, u64)> {
-        (self.last_contact_ns != 0).then_some((self.last_leader, self.last_contact_ns))
+        self.contact.last()
     }
 
     /// As the leader: newest stamp of this clock that a server has echoed in this term, ns.
     pub fn echoed_ns(&self, server: ServerId) -> Option<u64> {
-        self.clock.echoed_ns(server.0)
+        self.lease.echoed_ns(server)
     }
 
     /// On the leader: how long `server` has not responded, ns; `None` if it has not in this term. Excludes
@@ -818,13 +705,13 @@ impl Replica {
 
     /// When this server last heard from its leader; 0 for never.
     pub fn last_contact_ns(&self) -> u64 {
-        self.last_contact_ns
+        self.contact.last_ns()
     }
 
     /// Whether this server was cut off from its leader, or has just started, and has not yet applied what was
     /// committed meanwhile. Only an append reports that commit index, so without writes this stays true.
     pub fn is_behind(&self) -> bool {
-        !self.is_leader() && self.applied_index() < self.missed
+        !self.is_leader() && self.contact.is_behind(self.applied)
     }
 
     /// Length of a tick, ns.

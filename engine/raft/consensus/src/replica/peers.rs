@@ -207,7 +207,9 @@ impl Replica {
         voters.sort_unstable();
         assert_eq!(counted, voters, "raft-rs counts the peer set's voters");
         self.node.mut_store().set_conf_state(conf_state);
-        self.may_campaign |= !peers.is_recovering();
+        if !peers.is_recovering() {
+            self.election.set_allowed(true);
+        }
         self.peers = peers;
         self.after_input(0);
     }
@@ -222,6 +224,6 @@ impl Replica {
     /// Allows or forbids campaigns, for the first election after an outage recovery.
     #[doc(hidden)]
     pub fn set_may_campaign(&mut self, may_campaign: bool) {
-        self.may_campaign = may_campaign;
+        self.election.set_allowed(may_campaign);
     }
 }

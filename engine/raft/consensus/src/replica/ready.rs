@@ -11,7 +11,7 @@ use curia_wal::{EntryRef, HardState, Log};
 use raft::eraftpb::{Entry, Message, MessageType};
 use wire::{Index, Lsn, RaftEnvelope, ServerId, Term};
 
-use super::{Outgoing, Output, RUN_BYTES_MAX, Replica, RoleChange, Unpersisted, hard_state};
+use super::{Outgoing, Output, RUN_BYTES_MAX, Replica, RoleChange, hard_state};
 use crate::{promise::is_stamped, split::split_append};
 
 impl Replica {
@@ -48,7 +48,8 @@ impl Replica {
             }
             if !ready.snapshot().is_empty() {
                 let meta = ready.snapshot().get_metadata();
-                let (index, term) = (Index(meta.index), Term(meta.term));
+                let index = Index(meta.index);
+                let term = Term(meta.term);
                 let conf_state = meta.get_conf_state().clone();
                 self.node.mut_store().install(index, term, conf_state);
                 self.unwritten.install(index.0);
@@ -92,7 +93,12 @@ impl Replica {
             self.run_entries = self.run_entries.max(out.committed.len() as u64);
         }
         (self.gathered).release(log.gathers(), self.commit(), &mut out.send);
-        self.release(log.durable_lsn(), out);
+        if self.pending.holds_messages() {
+            let is_far_behind = self.is_far_behind();
+            self.pending
+                .release(log.durable_lsn(), is_far_behind, &mut out.send);
+        }
+        self.check_invariants();
     }
 
     /// Determines which batch each message of a `Ready` must wait for.
@@ -100,34 +106,11 @@ impl Replica {
         &mut self,
         now_ns: u64,
         ready: &mut raft::Ready,
-        entries: bool,
+        has_entries: bool,
         log: &Log,
         out: &mut Output,
     ) {
-        let open = log.open_lsn();
-        if ready.must_sync() {
-            if entries {
-                self.entries_lsn = open;
-            }
-            // `must_sync` is true for any `Ready` with entries, but messages other than append responses
-            // promise only a new term or vote.
-            let promised = ready.hs().map(|state| (state.term, state.vote));
-            if promised.is_some_and(|promised| promised != self.promised) {
-                self.promised = promised.unwrap_or_default();
-                if !mutant!(VoteBeforeFlush) {
-                    self.hard_state_lsn = open;
-                }
-            }
-            if !ready.snapshot().is_empty() && !mutant!(InstallAckedEarly) {
-                self.entries_lsn = open;
-                self.hard_state_lsn = open;
-            }
-        }
-        let lsn = self.entries_lsn.max(self.hard_state_lsn);
-        self.unpersisted.push_back(Unpersisted {
-            lsn,
-            number: ready.number(),
-        });
+        self.pending.push(ready, has_entries, log.open_lsn());
         let at_once = ready.take_messages();
         let mut kept = std::mem::take(&mut self.echoes);
         let mut echoes = kept.drain(..);
@@ -141,13 +124,14 @@ impl Replica {
                 self.limit_appends(&message);
             }
             for message in split_append(message) {
-                let outgoing = self.outgoing(now_ns, message, echo, self.hard_state_lsn);
+                let requires = self.pending.required_of_leader();
+                let outgoing = self.outgoing(now_ns, message, echo, requires);
                 if outgoing.requires > log.durable_lsn() {
                     // A sole voter leads before its new term is durable.
-                    self.held.push(outgoing);
+                    self.pending.hold(outgoing);
                 } else if outgoing.envelope.message.get_msg_type() == MessageType::MsgAppend {
                     // Without new entries it tells the commit index, or lets a follower catch up.
-                    if !entries {
+                    if !has_entries {
                         self.gathered.hurry();
                     }
                     self.gathered.push(outgoing);
@@ -162,12 +146,9 @@ impl Replica {
             if message.get_msg_type() == MessageType::MsgAppend {
                 continue;
             }
-            let requires = match message.get_msg_type() {
-                MessageType::MsgAppendResponse if !mutant!(FollowerAcksBeforeFlush) => lsn,
-                _ => self.hard_state_lsn,
-            };
+            let requires = self.pending.required_of_follower(message.get_msg_type());
             let outgoing = self.outgoing(now_ns, message, echo, requires);
-            self.held.push(outgoing);
+            self.pending.hold(outgoing);
         }
         drop(echoes);
         self.echoes = kept;
@@ -194,9 +175,10 @@ impl Replica {
     }
 
     fn outgoing(&self, now_ns: u64, mut message: Message, echo: u64, requires: Lsn) -> Outgoing {
+        self.lease.check_message(&message);
         let sent_at = match message.get_msg_type() {
             _ if is_stamped(&message) => {
-                self.promise.name_in(&mut message);
+                self.lease.name_promise_in(&mut message);
                 now_ns
             }
             // Not a timestamp: identifies the requesting process.
@@ -215,76 +197,40 @@ impl Replica {
     }
 
     fn note_role(&mut self, now_ns: u64, out: &mut Output) {
-        let leads = self.is_leader();
-        if leads && !self.was_leader {
-            self.elections += 1;
-            if !mutant!(LeaseKeptAcrossTerms) {
-                self.clock.reset();
+        let was_leader = self.election.term_start().is_some();
+        if self.is_leader() {
+            if !was_leader {
+                self.election.begin_leadership(self.last_index());
+                self.lease.begin_leadership(now_ns);
+                out.roles.push(RoleChange::Elected(self.term()));
             }
-            self.term_start = self.last_index();
-            self.confirmed_ns = now_ns;
-            out.roles.push(RoleChange::Elected(self.term()));
-        }
-        if let Some(stamp) = self.quorum_stamp_ns(now_ns) {
-            self.confirmed_ns = stamp.max(self.confirmed_ns);
-        }
-        if !leads && self.was_leader {
-            self.term_start = Index(u64::MAX);
+            self.lease.note_confirmation(now_ns, &self.voters);
+        } else if was_leader {
+            self.election.end_leadership();
             if self.leader().is_none() {
-                // Another leader may have committed writes since a quorum last confirmed this one.
-                self.last_contact_ns = self.confirmed_ns;
-                self.last_leader = self.config.id;
+                let confirmed_ns = self.lease.confirmed_ns();
+                self.contact.note_deposed(self.config.id, confirmed_ns);
             }
             out.roles.push(RoleChange::Deposed);
         }
-        self.was_leader = leads;
     }
 
     /// Records that the log is durable up to `durable`: raft-rs may count those entries, and held messages
     /// may be sent. Call [`Self::drain`] afterwards.
     pub fn on_durable(&mut self, durable: Lsn) {
-        let mut number = None;
-        while self
-            .unpersisted
-            .front()
-            .is_some_and(|ready| ready.lsn <= durable)
-        {
-            number = self.unpersisted.pop_front().map(|ready| ready.number);
-        }
-        if let Some(number) = number {
+        if let Some(number) = self.pending.take_durable(durable) {
             self.node.on_persist_ready(number);
             self.after_input(0);
-            if let Some(index) = self.installed.take() {
+            if let Some(index) = self.pending.take_snapshot() {
                 self.applied(index);
             }
         }
     }
 
-    fn release(&mut self, durable: Lsn, out: &mut Output) {
-        if self.held.is_empty() {
-            return;
-        }
-        // A follower that applies more slowly than it receives would fill its memory. Without acknowledgements,
-        // the leader stops at its limit of appends in flight.
-        let is_behind = self.is_far_behind();
-        let may_leave = |outgoing: &mut Outgoing| {
-            let kind = outgoing.envelope.message.get_msg_type();
-            outgoing.requires <= durable && !(is_behind && kind == MessageType::MsgAppendResponse)
-        };
-        out.send.extend(self.held.extract_if(.., may_leave));
-    }
-
     /// Makes the last `Ready` and all held messages also wait for batch `lsn` (the checkpoint of an installed
     /// snapshot).
     pub fn also_requires(&mut self, lsn: Lsn) {
-        self.entries_lsn = self.entries_lsn.max(lsn);
-        self.hard_state_lsn = self.hard_state_lsn.max(lsn);
-        if let Some(last) = self.unpersisted.back_mut() {
-            last.lsn = last.lsn.max(lsn);
-        }
-        for held in &mut self.held {
-            held.requires = held.requires.max(lsn);
-        }
+        self.pending.also_require(lsn);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Transfers leadership to a follower (Raft thesis §3.10).
 //!
 //! The caller stops proposing, and tells an up-to-date follower to campaign at once. That follower's vote
-//! requests are marked, and pass the silence that protects the leader's lease.
+//! requests are marked, and pass the promise that protects the leader's lease.
 //!
 //! Invariant: the lease is given up for the rest of the term before the message leaves. The message may arrive
 //! at any later time, even after the transfer was abandoned.
@@ -17,7 +17,7 @@ impl Replica {
         let ready =
             self.is_leader() && self.peers.is_voter(to) && self.matched(to) == self.last_index();
         if ready {
-            self.handed_over = self.node.raft.term;
+            self.lease.give_up(self.term());
             self.node.raft.send_timeout_now(to.0);
             self.after_input(0);
         }
@@ -26,6 +26,6 @@ impl Replica {
 
     /// Whether this server may campaign when its leader tells it to.
     pub(super) fn can_take_over(&self) -> bool {
-        self.can_campaign() && self.installed.is_none() && !self.has_pending_snapshot()
+        self.can_campaign() && !self.pending.holds_snapshot() && !self.has_pending_snapshot()
     }
 }

@@ -19,19 +19,6 @@ use wire::ServerId;
 
 use super::Replica;
 
-/// The voters ask this part of the shortest promise apart: 5 ms in a server.
-const STAGGER_DIVISOR: u64 = 24;
-
-/// A term whose leader is presumed dead.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Vacancy {
-    term: u64,
-    /// When this server next asks for pre-votes, ns.
-    due_ns: u64,
-    /// From then on only the election timeout begins a campaign, ns.
-    ends_ns: u64,
-}
-
 /// A request for a pre-vote, ordered by its claim: the newer log, and then the lower id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Claim(u64, u64, Reverse<u64>);
@@ -56,41 +43,37 @@ impl Replica {
         // raft-rs refuses all votes while it knows a leader.
         self.node.raft.leader_id = raft::INVALID_ID;
         if mutant!(HintEndsPromise) {
-            self.silent_until_ns = 0;
+            self.lease.plant_broken_promise();
         }
         let free_ns = match mutant!(CampaignWithinPromise) {
             true => now_ns,
-            false => now_ns.max(self.silent_until_ns),
+            false => now_ns.max(self.lease.own_promise_ends_ns()),
         };
         let is_before = |id: &&u64| **id != server.0 && **id < self.config.id.0;
-        let place = 1 + self.voters.iter().filter(is_before).count() as u64;
-        self.vacancy = Some(Vacancy {
-            term: self.node.raft.term,
-            due_ns: free_ns + place * self.stagger_ns(),
-            ends_ns: free_ns + self.config.election_ticks as u64 * self.config.tick_ns,
-        });
+        let voters_before = self.voters.iter().filter(is_before).count();
+        self.election.begin_vacancy(free_ns, voters_before);
     }
 
     /// When [`Self::campaign_if_due`] must be called next, ns.
     #[doc(hidden)]
     pub fn campaign_due_ns(&self) -> Option<u64> {
-        self.vacancy.map(|vacancy| vacancy.due_ns)
+        self.election.campaign_due_ns()
     }
 
-    /// Asks for pre-votes if the leader was lost and it is this server's turn. Call it after a turn's messages.
+    /// Asks for pre-votes if the leader was lost and this server is next. Call it after a turn's messages.
     #[doc(hidden)]
     #[inline]
     pub fn campaign_if_due(&mut self, now_ns: u64) {
-        let Some(vacancy) = self.vacancy else { return };
-        // In a later term an election is under way, which further requests would disturb.
-        let is_filled = self.leader().is_some() || self.node.raft.term != vacancy.term;
-        if is_filled || now_ns >= vacancy.ends_ns {
-            self.vacancy = None;
-        } else if now_ns >= vacancy.due_ns {
-            self.postpone_campaign(now_ns);
+        if !self.election.has_vacancy() {
+            return;
+        }
+        let has_leader = self.leader().is_some();
+        self.election.end_vacancy_if_over(now_ns, has_leader);
+        if self.campaign_due_ns().is_some_and(|it| now_ns >= it) {
+            self.election.postpone_campaign(now_ns, self.voters.len());
             // raft-rs's `campaign` would also elect a non-voter.
             let is_voter = self.node.raft.promotable() || mutant!(NonVoterCampaigns);
-            if is_voter && self.can_take_over() && !self.disk_stalled {
+            if is_voter && self.can_take_over() && !self.election.is_disk_stalled() {
                 self.campaign();
                 self.after_input(0);
             }
@@ -102,7 +85,9 @@ impl Replica {
     pub(super) fn outranks(&self, theirs: Claim) -> bool {
         let (index, term) = self.last_entry();
         let own = Claim(term.0, index.0, Reverse(self.config.id.0));
-        self.vacancy.is_some() && self.node.raft.state == StateRole::PreCandidate && own > theirs
+        self.election.has_vacancy()
+            && self.node.raft.state == StateRole::PreCandidate
+            && own > theirs
     }
 
     /// Lets a server go first, if raft-rs has just granted its pre-vote.
@@ -111,24 +96,12 @@ impl Replica {
         let is_granted = raft.msgs.last().is_some_and(|answer| {
             answer.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !answer.reject
         });
-        if self.vacancy.is_none() || !is_granted {
+        if !self.election.has_vacancy() || !is_granted {
             return;
         }
         if raft.state == StateRole::PreCandidate {
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
-        self.postpone_campaign(now_ns);
-    }
-
-    /// Waits until each other voter has had its turn.
-    fn postpone_campaign(&mut self, now_ns: u64) {
-        let round_ns = self.voters.len() as u64 * self.stagger_ns();
-        if let Some(vacancy) = &mut self.vacancy {
-            vacancy.due_ns = vacancy.due_ns.max(now_ns + round_ns);
-        }
-    }
-
-    fn stagger_ns(&self) -> u64 {
-        self.promise.range().shortest_ns / STAGGER_DIVISOR
+        self.election.postpone_campaign(now_ns, self.voters.len());
     }
 }
