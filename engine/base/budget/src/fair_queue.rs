@@ -1,4 +1,4 @@
-//! A queue that takes turns between tokens, their addresses, and the applications behind a client agent.
+//! A queue that alternates between tokens, their addresses, and the applications behind a client agent.
 //!
 //! This is start-time fair queuing. An item's tag is that of its client's last item, or else of the last item served,
 //! plus the inverse of the client's part of its token's share. Items leave in the order of their tags.
@@ -68,12 +68,16 @@ fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) -> bool {
         return false;
     };
     *count.get_mut() -= 1;
-    *count.get() == 0 && count.remove() == 0
+    let was_last = *count.get() == 0;
+    if was_last {
+        count.remove();
+    }
+    was_last
 }
 
 /// An item's place in its queue. Earlier places are less.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Turn {
+pub struct Place {
     tag: u64,
     arrival: u64,
 }
@@ -81,7 +85,7 @@ pub struct Turn {
 /// Items that wait, each for a client.
 #[derive(Debug)]
 pub struct FairQueue<T> {
-    items: BTreeMap<Turn, (ClientId, T)>,
+    items: BTreeMap<Place, (ClientId, T)>,
     /// For each client that waits: its last tag, and the number of its items.
     clients: BTreeMap<ClientId, (u64, usize)>,
     /// For each host that waits: the number of its clients.
@@ -123,12 +127,12 @@ impl<T> FairQueue<T> {
     }
 
     /// The items, in the order in which they leave.
-    pub fn iter(&self) -> impl Iterator<Item = (Turn, &T)> {
-        self.items.iter().map(|(turn, (_, item))| (*turn, item))
+    pub fn iter(&self) -> impl Iterator<Item = (Place, &T)> {
+        self.items.iter().map(|(place, (_, item))| (*place, item))
     }
 
     /// Adds an item.
-    pub fn push(&mut self, client: ClientId, item: T) -> Turn {
+    pub fn push(&mut self, client: ClientId, item: T) -> Place {
         let (last_tag, count) = self.clients.entry(client).or_default();
         let addresses = self.tokens.entry(client.token).or_default();
         let applications = self.hosts.entry(client.host()).or_default();
@@ -137,15 +141,15 @@ impl<T> FairQueue<T> {
         *last_tag = self.served.max(*last_tag) + *addresses * *applications;
         *count += 1;
         self.arrivals += 1;
-        let turn = Turn {
+        let place = Place {
             tag: *last_tag,
             arrival: self.arrivals,
         };
-        self.items.insert(turn, (client, item));
-        turn
+        self.items.insert(place, (client, item));
+        place
     }
 
-    /// Takes the item whose turn it is.
+    /// Takes the first item.
     pub fn pop(&mut self) -> Option<T> {
         self.serve(*self.items.keys().next()?)
     }
@@ -156,14 +160,14 @@ impl<T> FairQueue<T> {
     }
 
     /// Takes an item that is being served.
-    pub fn serve(&mut self, turn: Turn) -> Option<T> {
-        self.served = self.served.max(turn.tag);
-        self.remove(turn)
+    pub fn serve(&mut self, place: Place) -> Option<T> {
+        self.served = self.served.max(place.tag);
+        self.remove(place)
     }
 
     /// Takes an item that no longer waits.
-    pub fn remove(&mut self, turn: Turn) -> Option<T> {
-        let (client, item) = self.items.remove(&turn)?;
+    pub fn remove(&mut self, place: Place) -> Option<T> {
+        let (client, item) = self.items.remove(&place)?;
         if let Entry::Occupied(mut waiting) = self.clients.entry(client) {
             waiting.get_mut().1 -= 1;
             if waiting.get().1 == 0 {
@@ -179,8 +183,8 @@ impl<T> FairQueue<T> {
     /// Keeps the items that `keeps` accepts.
     pub fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
         let gone = self.iter().filter(|(_, item)| !keeps(item));
-        for turn in Vec::from_iter(gone.map(|(turn, _)| turn)) {
-            self.remove(turn);
+        for place in Vec::from_iter(gone.map(|(place, _)| place)) {
+            self.remove(place);
         }
     }
 }
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_take_turns_and_then_the_addresses_of_a_token() {
+    fn tokens_alternate_and_then_the_addresses_of_a_token() {
         let queue = &mut FairQueue::new();
         assert_eq!(order(queue, &["a1x", "a1y", "a1z", "b1"]), "a1x b1 a1y a1z");
         assert_eq!(
@@ -217,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_applications_of_an_address_take_turns_within_its_share() {
+    fn the_applications_of_an_address_alternate_within_its_share() {
         let queue = &mut FairQueue::new();
         assert_eq!(
             order(queue, &["a1/x", "a1/x", "a1/x", "a1/x", "a1/y"]),

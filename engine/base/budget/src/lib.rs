@@ -24,7 +24,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-pub use fair_queue::{ClientId, FairQueue, Turn};
+pub use fair_queue::{ClientId, FairQueue, Place};
 pub use lru::{Lru, RECENT_ENTRIES_MAX};
 
 /// The size of a budget without a limit, bytes. No sum of charges overflows with it.
@@ -39,7 +39,7 @@ pub const HELD_BYTES_MIN: usize = 16 * 1024;
 /// What memory is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Rendered results of catalog queries, and what is derived from them. A cache.
+    /// Cached results of catalog queries, and what is derived from them. It has the name of its gauge.
     Views,
     /// DNS answers. A cache.
     Dns,
@@ -198,7 +198,7 @@ impl Budget {
 
     /// Whether clients that do not read their results hold so much that they should be disconnected.
     pub fn has_too_much_unread(&self) -> bool {
-        // They may also hold former versions of a view, which no eviction frees.
+        // They may also hold former versions of a cached result, which no eviction frees.
         let is_pinned = -self.room_bytes(Kind::Views) > self.used_bytes(Kind::Views) as isize / 4;
         is_pinned || !self.has_room(Kind::Responses) || !self.has_room(Kind::Forwarded)
     }

@@ -12,7 +12,7 @@ use std::{
 use ahash::{AHashMap, RandomState};
 use curia_budget::ClientId;
 use curia_membership::survey::{ClientLoad, TOP_CLIENTS_MAX};
-use curia_runtime::pacing::{Account, Totals};
+use curia_runtime::pacing::{Account, AccountHolder, Totals};
 
 use super::{Meter, Meters};
 
@@ -149,7 +149,11 @@ impl Meter {
             table.sweep();
         }
         let id = ClientId::new(token as u32, HASHER.hash_one(address) as u32, application);
-        let account = Account::new(id, accessor.is_empty().then_some(address));
+        let holder = match accessor.is_empty() {
+            true => AccountHolder::Tokenless { address },
+            false => AccountHolder::Token,
+        };
+        let account = Account::new(id, holder);
         let entry = Entry {
             account: Arc::clone(&account),
             accessor: accessor.into(),

@@ -12,12 +12,24 @@ use curia_budget::ClientId;
 
 use super::{PACER, current};
 
+/// Whose requests an [`Account`] stands for.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum AccountHolder {
+    /// A client with a valid token.
+    #[default]
+    Token,
+    /// All requests from one address whose token is missing or not known yet.
+    Tokenless {
+        /// `None` if the connection has no IP address.
+        address: Option<IpAddr>,
+    },
+}
+
 /// What one client has caused on one executor. Only that executor writes to it.
 #[derive(Debug, Default)]
 pub struct Account {
     id: ClientId,
-    /// Its address, if it stands for all requests from there without a known token.
-    tokenless: Option<Option<IpAddr>>,
+    holder: AccountHolder,
     work_ns: AtomicU64,
     bytes: AtomicU64,
     watchers: AtomicU64,
@@ -40,11 +52,11 @@ fn add(cell: &AtomicU64, more: u64) {
 }
 
 impl Account {
-    /// An empty account. One without a token has its address in `tokenless`.
-    pub fn new(id: ClientId, tokenless: Option<Option<IpAddr>>) -> Arc<Self> {
+    /// An empty account.
+    pub fn new(id: ClientId, holder: AccountHolder) -> Arc<Self> {
         Arc::new(Self {
             id,
-            tokenless,
+            holder,
             ..Self::default()
         })
     }
@@ -106,7 +118,7 @@ pub fn set_account(account: Option<Arc<Account>>) -> Option<Arc<Account>> {
 
 /// Changes the running task's account if it has no token, to that which `find` gives for its address.
 pub fn identify(find: impl FnOnce(Option<IpAddr>) -> Arc<Account>) {
-    if let Some(address) = with_account(|account| account.tokenless).flatten() {
+    if let Some(AccountHolder::Tokenless { address }) = with_account(|account| account.holder) {
         set_account(Some(find(address)));
     }
 }

@@ -9,7 +9,7 @@
 //! A request passes through several tasks, each of which wakes the next. So while tasks wait for their share, a round
 //! has further passes for such *follow-ups*. Otherwise each step of a short request would wait for a share of costly work.
 //!
-//! Within a kind, the waiting tasks of different clients take turns. A task's client is that of its [`Account`].
+//! Within a kind, the waiting tasks of different clients alternate. A task's client is that of its [`Account`].
 //!
 //! Invariants: a kind exceeds its share by at most one poll; the tasks of one client and kind are woken in the order in
 //! which they began to wait; no kind waits for the queue of another.
@@ -32,9 +32,10 @@ use std::{
 
 use account::with_account;
 pub use account::{
-    Account, Totals, Watcher, client, count_request, count_sent, identify, set_account,
+    Account, AccountHolder, Totals, Watcher, client, count_request, count_sent, identify,
+    set_account,
 };
-use curia_budget::Turn;
+use curia_budget::Place;
 pub use long_rounds::{describe_shard_work, longest_round};
 use pin_project_lite::pin_project;
 use queue::Queue;
@@ -166,9 +167,9 @@ pub fn set(work: Work) -> bool {
     changes
 }
 
-/// As [`set`], and then waits for the task's turn among those of its new kind.
+/// As [`set`], and then waits until the queue of the new kind lets the task run.
 pub async fn enter(work: Work) {
-    if set(work) && !with_queue(work, |queue| queue.is_turn_of(None, work.share_ns())) {
+    if set(work) && !with_queue(work, |queue| queue.may_run(None, work.share_ns())) {
         reactor::yield_round().await;
     }
 }
@@ -219,16 +220,16 @@ pub fn spawn(work: Work, task: impl Future + 'static) {
 pin_project! {
     /// A task's future that runs within the share of its kind. It must be polled whenever its task is woken.
     pub struct Paced<F> {
-        place: Place,
+        state: TaskState,
         #[pin]
         task: F,
     }
 }
 
-struct Place {
+struct TaskState {
     work: Work,
-    /// While the task waits for its turn.
-    ticket: Option<Turn>,
+    /// In the queue of its kind, while the task waits.
+    place: Option<Place>,
     account: Option<Arc<Account>>,
     skips_queue: bool,
 }
@@ -236,54 +237,53 @@ struct Place {
 impl<F> Paced<F> {
     /// Paces `task`, which begins as `work`.
     pub fn new(work: Work, task: F) -> Self {
-        let place = Place {
+        let state = TaskState {
             work,
-            ticket: None,
+            place: None,
             account: with_account(Arc::clone),
             skips_queue: false,
         };
-        Self { place, task }
+        Self { state, task }
     }
 
-    /// Makes the first poll part of the spawning task's turn, so that what the two do stays in order.
+    /// Makes the first poll part of the spawning task's poll, so that what the two do stays in order.
     pub fn starting_at_once(mut self) -> Self {
-        self.place.skips_queue = true;
+        self.state.skips_queue = true;
         self
     }
 }
 
-impl Place {
+impl TaskState {
     /// Whether the task may run now. If not, a later round wakes it.
-    fn take_turn(&mut self, waker: &Waker) -> bool {
-        let (work, ticket) = (self.work, self.ticket);
+    fn run_or_queue(&mut self, waker: &Waker) -> bool {
+        let work = self.work;
+        let place = self.place;
         if std::mem::take(&mut self.skips_queue)
-            || with_queue(work, |queue| queue.is_turn_of(ticket, work.share_ns()))
+            || with_queue(work, |queue| queue.may_run(place, work.share_ns()))
         {
             self.leave(true);
             return true;
         }
-        if ticket.is_none() {
+        if place.is_none() {
             // Without a ring there are no rounds.
             let Ok(ring) = reactor::ring() else {
                 return true;
             };
             ring.mark_busy();
             let client = self.account.as_ref().map(|it| it.id()).unwrap_or_default();
-            self.ticket = Some(with_queue(work, |queue| queue.join(client, waker.clone())));
+            self.place = Some(with_queue(work, |queue| queue.join(client, waker.clone())));
         }
         false
     }
 
     fn leave(&mut self, is_served: bool) {
-        if let Some(ticket) = self.ticket.take() {
-            drop(with_queue(self.work, |queue| {
-                queue.leave(ticket, is_served)
-            }));
+        if let Some(place) = self.place.take() {
+            drop(with_queue(self.work, |queue| queue.leave(place, is_served)));
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for TaskState {
     fn drop(&mut self) {
         self.leave(false);
     }
@@ -294,15 +294,15 @@ impl<F: Future> Future for Paced<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
-        if !this.place.take_turn(cx.waker()) {
+        if !this.state.run_or_queue(cx.waker()) {
             return Poll::Pending;
         }
         // glommio polls a new task within the one that spawns it.
-        let spawner = switch(Some(this.place.work));
-        let spawners_account = PACER.with(|pacer| pacer.account.replace(this.place.account.take()));
+        let spawner = switch(Some(this.state.work));
+        let spawners_account = PACER.with(|pacer| pacer.account.replace(this.state.account.take()));
         let polled = this.task.poll(cx);
-        this.place.work = switch(spawner).unwrap_or(this.place.work);
-        this.place.account = PACER.with(|pacer| pacer.account.replace(spawners_account));
+        this.state.work = switch(spawner).unwrap_or(this.state.work);
+        this.state.account = PACER.with(|pacer| pacer.account.replace(spawners_account));
         polled
     }
 }

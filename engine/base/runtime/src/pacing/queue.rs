@@ -5,7 +5,7 @@
 
 use std::task::Waker;
 
-use curia_budget::{ClientId, FairQueue, Turn};
+use curia_budget::{ClientId, FairQueue, Place};
 
 /// Most rounds in a row that a kind is left out of. A poll may seem long only because its thread lost the CPU.
 pub(super) const DEBT_ROUNDS_MAX: u64 = 16;
@@ -15,7 +15,7 @@ const WOKEN_EXTRA: usize = 16;
 pub(super) struct Queue {
     waiting: FairQueue<Waker>,
     /// The last task that was woken for this round.
-    last_woken: Option<Turn>,
+    last_woken: Option<Place>,
     debt_ns: u64,
     /// In this round.
     spent_ns: u64,
@@ -41,12 +41,10 @@ impl Queue {
         self.debt_ns == 0 && !self.has_waiting()
     }
 
-    /// Whether a task may run. One without a ticket comes after all that wait.
-    pub(super) fn is_turn_of(&self, ticket: Option<Turn>, share_ns: u64) -> bool {
+    /// Whether a task may run. One without a place comes after all that wait.
+    pub(super) fn may_run(&self, place: Option<Place>, share_ns: u64) -> bool {
         self.debt_ns + self.spent_ns < share_ns
-            && ticket.map_or(!self.has_waiting(), |ticket| {
-                Some(ticket) <= self.last_woken
-            })
+            && place.map_or(!self.has_waiting(), |place| Some(place) <= self.last_woken)
     }
 
     pub(super) fn charge(&mut self, took_ns: u64) {
@@ -54,14 +52,14 @@ impl Queue {
         self.polls += 1;
     }
 
-    pub(super) fn join(&mut self, client: ClientId, waker: Waker) -> Turn {
+    pub(super) fn join(&mut self, client: ClientId, waker: Waker) -> Place {
         self.waiting.push(client, waker)
     }
 
-    pub(super) fn leave(&mut self, ticket: Turn, is_served: bool) -> Option<Waker> {
+    pub(super) fn leave(&mut self, place: Place, is_served: bool) -> Option<Waker> {
         match is_served {
-            true => self.waiting.serve(ticket),
-            false => self.waiting.remove(ticket),
+            true => self.waiting.serve(place),
+            false => self.waiting.remove(place),
         }
     }
 
@@ -79,9 +77,9 @@ impl Queue {
         self.debt_ns = debt_ns.min(share_ns.saturating_mul(DEBT_ROUNDS_MAX));
         self.last_woken = None;
         if self.debt_ns < share_ns {
-            for (ticket, waker) in self.waiting.iter().take(polls + polls / 4 + WOKEN_EXTRA) {
+            for (place, waker) in self.waiting.iter().take(polls + polls / 4 + WOKEN_EXTRA) {
                 waker.wake_by_ref();
-                self.last_woken = Some(ticket);
+                self.last_woken = Some(place);
             }
         }
         spent_ns

@@ -20,10 +20,10 @@ thread_local! {
     static WAITING: RefCell<Weak<Waiting>> = const { RefCell::new(Weak::new()) };
 }
 
-/// Waits until the caller may render its next slice. Clients take turns, and other tasks run between them.
+/// Waits until the caller may render its next slice. Clients alternate, and other tasks run between them.
 pub async fn slice_turn() {
     super::note_long();
-    let (sender, turn) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let served = WAITING.with_borrow(Weak::upgrade);
     let waiting = served.clone().unwrap_or_default();
     waiting.borrow_mut().push(super::client(), sender);
@@ -34,7 +34,7 @@ pub async fn slice_turn() {
     }
     drop((served, waiting));
     // The sender is dropped only with the executor.
-    let _ = turn.await;
+    let _ = receiver.await;
 }
 
 async fn serve(waiting: Rc<Waiting>) {
