@@ -1,6 +1,6 @@
 //! The endpoints of a service: of each instance only what DNS records are made from.
 //!
-//! One view serves all record types and tags. A row has the fields of a health result by position, so one decoder
+//! One cached result serves all record types and tags. A row has the fields of a health result by position, so one decoder
 //! reads both:
 //!
 //! ```text

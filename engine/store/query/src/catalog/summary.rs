@@ -1,6 +1,6 @@
 //! The summaries of `/v1/internal/ui`: a service or a node with the counts of its instances and checks.
 //!
-//! For a token that may read all nodes, the summary of a service is a row of a view, which only changes of that
+//! For a token that may read all nodes, the summary of a service is a row of a cached result, which only changes of that
 //! service render again. Other tokens count the [inventory](super::inventory) with the same types.
 
 use std::{collections::BTreeSet, mem, rc::Rc};

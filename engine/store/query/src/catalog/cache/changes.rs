@@ -1,4 +1,4 @@
-//! The logs of changed rows, one for each subject that has a view.
+//! The logs of changed rows, one for each subject that has a cached result.
 //!
 //! A result is ordered by *owner*, and a row depends on the records of its owner only. In a list of service names the
 //! owner is the name; in every other list it is the node. A change adds its owners to the logs of the subjects that it
@@ -213,7 +213,7 @@ impl Log {
     }
 }
 
-/// The logs of one shard. The views of a subject own its log.
+/// The logs of one shard. The cached results of a subject own its log.
 #[derive(Debug, Default)]
 pub(super) struct Logs {
     by_subject: AHashMap<(u8, u64), Weak<Log>>,

@@ -1,13 +1,13 @@
-//! Keeps the *views* of the catalog: the rendered rows of a query, with the log of its subject's changes.
+//! Keeps the *cached results* of the catalog: the rendered rows of a query, with the log of its subject's changes.
 //!
-//! A view replaces only the rendering. The shard checks the read mode and computes the index for each request, and
-//! ACLs filter the rows afterwards, so a view does not depend on who asks.
+//! A cached result replaces only the rendering. The shard checks the read mode and computes the index for each request, and
+//! ACLs filter the rows afterwards, so a cached result does not depend on who asks.
 //!
 //! A write only appends to the [logs](changes) of the subjects that it touches. A read renders the rows that have
-//! changed since the view was last used ([`job`]). Consul's index of a result plays no part in this. Views draw on the
+//! changed since the result was last used ([`job`]). Consul's index of a result plays no part in this. Results draw on the
 //! memory budget, which is their only limit.
 //!
-//! Invariant: a result from a view has the same rows as one rendered from the current state. For this, every applied
+//! Invariant: a cached result has the same rows as one rendered from the current state. For this, every applied
 //! change must reach [`CatalogCache::changed`], the end of its run [`CatalogCache::applied`], and a replaced state
 //! [`CatalogCache::replaced`].
 
@@ -39,26 +39,26 @@ use crate::{
     wan::WanQuery,
 };
 
-/// A view that nobody has read for this long is dropped, ns. The longest blocking query is shorter.
+/// A cached result that nobody has read for this long is dropped, ns. The longest blocking query is shorter.
 const IDLE_NS_MAX: u64 = 15 * 60 * 1_000_000_000;
-/// A result that has not fitted into the budget is rendered again after this long, ns. Each attempt evicts other views.
+/// A result that has not fitted into the budget is rendered again after this long, ns. Each attempt evicts others.
 const UNFIT_NS_MAX: u64 = 60 * 1_000_000_000;
-/// The memory of a view beside its rows, its query and its changes, bytes.
-const VIEW_BYTES: usize = 512;
+/// The memory of a cached result beside its rows, its query and its changes, bytes.
+const CACHED_RESULT_BYTES: usize = 512;
 
-/// The views of one shard.
+/// The cached results of one shard.
 #[derive(Debug)]
 pub struct CatalogCache {
-    views: Rc<RefCell<Views>>,
+    results: Rc<RefCell<CachedResults>>,
     logs: RefCell<Logs>,
     stats: Cell<CacheStats>,
     first_trim_ns: Option<u64>,
 }
 
-/// The views, by encoded query. No query is in both maps.
+/// The cached results, by encoded query. No query is in both maps.
 #[derive(Debug)]
-struct Views {
-    complete: Lru<Bytes, View>,
+struct CachedResults {
+    complete: Lru<Bytes, CachedResult>,
     /// Owned by their readers, so that they release the state when those have all gone.
     in_progress: BTreeMap<Bytes, Weak<RefCell<Rendering>>>,
     /// The time from the first [`CatalogCache::trim`] to the last, ns.
@@ -66,7 +66,7 @@ struct Views {
 }
 
 #[derive(Debug)]
-struct View {
+struct CachedResult {
     /// `None` if they did not fit into the budget. Readers then stream the result, until the log has passed or
     /// [`UNFIT_NS_MAX`] is over.
     rows: Option<Rendered>,
@@ -76,17 +76,17 @@ struct View {
     used_ns: u64,
 }
 
-impl Views {
+impl CachedResults {
     fn insert(&mut self, key: Bytes, rows: Option<Rendered>, log: Rc<Log>, seen: u64) {
         log.widen(rows.as_ref().map_or(0, |it| it.visited));
-        let (used_ns, bytes) = (self.now_ns, VIEW_BYTES + key.len());
-        let view = View {
+        let (used_ns, bytes) = (self.now_ns, CACHED_RESULT_BYTES + key.len());
+        let cached = CachedResult {
             rows,
             log,
             seen,
             used_ns,
         };
-        self.complete.insert(key, view, bytes);
+        self.complete.insert(key, cached, bytes);
     }
 }
 
@@ -99,9 +99,9 @@ pub struct CacheStats {
     pub updates: u64,
     /// Reads that rendered the whole result.
     pub misses: u64,
-    /// Complete views.
+    /// Complete results.
     pub entries: usize,
-    /// The memory of all views, with the former versions that readers hold; bytes.
+    /// The memory of all cached results, with the former versions that readers hold; bytes.
     pub bytes: usize,
 }
 
@@ -120,10 +120,10 @@ impl Default for CatalogCache {
 }
 
 impl CatalogCache {
-    /// A cache without views, which draws on `budget`.
+    /// An empty cache, which draws on `budget`.
     pub fn new(budget: &Budget) -> Self {
         Self {
-            views: Rc::new(RefCell::new(Views {
+            results: Rc::new(RefCell::new(CachedResults {
                 complete: Lru::new(budget, Kind::Views),
                 in_progress: BTreeMap::new(),
                 now_ns: 0,
@@ -135,10 +135,10 @@ impl CatalogCache {
     }
 
     fn budget(&self) -> Budget {
-        self.views.borrow().complete.budget().clone()
+        self.results.borrow().complete.budget().clone()
     }
 
-    /// Forgets all views, because the state was replaced.
+    /// Forgets all cached results, because the state was replaced.
     pub fn replaced(&mut self) {
         let stats = self.stats.get();
         *self = Self::new(&self.budget());
@@ -160,22 +160,22 @@ impl CatalogCache {
         self.logs.get_mut().applied(tables);
     }
 
-    /// At intervals: drops the views that are idle, and those for which the budget no longer has room.
+    /// At intervals: drops the results that are idle, and those for which the budget no longer has room.
     pub fn trim(&mut self, now_ns: u64) {
-        let views = &mut *self.views.borrow_mut();
-        // Views from before the first call count as used at that call.
+        let results = &mut *self.results.borrow_mut();
+        // Results from before the first call count as used at that call.
         let now_ns = now_ns - *self.first_trim_ns.get_or_insert(now_ns);
-        views.now_ns = now_ns;
-        let is_idle = |(_, view): (&Bytes, &View)| view.used_ns + IDLE_NS_MAX <= now_ns;
-        while views.complete.oldest().is_some_and(is_idle) {
-            views.complete.pop();
+        results.now_ns = now_ns;
+        let is_idle = |(_, cached): (&Bytes, &CachedResult)| cached.used_ns + IDLE_NS_MAX <= now_ns;
+        while results.complete.oldest().is_some_and(is_idle) {
+            results.complete.pop();
         }
-        views.complete.trim();
+        results.complete.trim();
     }
 
     /// The counters since the start, and the current size.
     pub fn stats(&self) -> CacheStats {
-        let complete = &self.views.borrow().complete;
+        let complete = &self.results.borrow().complete;
         CacheStats {
             entries: complete.len(),
             bytes: complete.budget().used_bytes(Kind::Views),
@@ -225,26 +225,28 @@ impl CatalogCache {
 
     /// The rows of a plan; `None` if they are to be streamed.
     fn rows(&self, key: &[u8], plan: &Plan, tables: &Tables) -> Option<(Found, Outcome)> {
-        let mut views = self.views.borrow_mut();
-        let now_ns = views.now_ns;
-        if let Some(view) = views.complete.get(key) {
-            match &view.rows {
-                Some(it) if view.seen == view.log.count() => {
-                    view.used_ns = now_ns;
+        let mut results = self.results.borrow_mut();
+        let now_ns = results.now_ns;
+        if let Some(cached) = results.complete.get(key) {
+            match &cached.rows {
+                Some(it) if cached.seen == cached.log.count() => {
+                    cached.used_ns = now_ns;
                     return Some((Found::Complete(it.rows.clone()), Outcome::Hit));
                 }
-                None if !view.log.has_passed(view.seen) && now_ns < view.used_ns + UNFIT_NS_MAX => {
+                None if !cached.log.has_passed(cached.seen)
+                    && now_ns < cached.used_ns + UNFIT_NS_MAX =>
+                {
                     return None;
                 }
                 _ => {}
             }
         }
-        let outdated = views.complete.remove(key);
-        let in_progress = views.in_progress.get(key).and_then(Weak::upgrade);
-        drop(views);
-        if let Some((key, view)) = outdated {
-            let owners = view.log.owners(view.seen, Owner::of(plan));
-            return self.start(key, plan, view.rows.zip(owners), tables);
+        let outdated = results.complete.remove(key);
+        let in_progress = results.in_progress.get(key).and_then(Weak::upgrade);
+        drop(results);
+        if let Some((key, cached)) = outdated {
+            let owners = cached.log.owners(cached.seen, Owner::of(plan));
+            return self.start(key, plan, cached.rows.zip(owners), tables);
         }
         let joined = in_progress.and_then(|it| self.join(it, plan, tables));
         // A copy, because the key may be part of a much longer frame.
@@ -269,17 +271,17 @@ impl CatalogCache {
         };
         let log = || self.logs.borrow_mut().of(plan, tables, &budget);
         if let Some(result) = result {
-            let (found, mut views) = (
+            let (found, mut results) = (
                 Found::Complete(result.rows.clone()),
-                self.views.borrow_mut(),
+                self.results.borrow_mut(),
             );
             // Any rendering of this query is of an earlier state.
-            views.in_progress.remove(&key);
+            results.in_progress.remove(&key);
             // Anyone can ask for countless names that do not exist, and each costs only a lookup.
             if result.visited > 0 || Owner::of(plan) == Owner::Name {
                 let log = log();
                 let seen = log.count();
-                views.insert(key, Some(result), log, seen);
+                results.insert(key, Some(result), log, seen);
             }
             return Some((found, outcome));
         }
@@ -291,10 +293,10 @@ impl CatalogCache {
             jobs: [(job, tables.frozen(), Rc::clone(&slot))].into(),
             seen: log.count(),
             log,
-            views: Rc::downgrade(&self.views),
+            results: Rc::downgrade(&self.results),
             budget,
         }));
-        (self.views.borrow_mut().in_progress).insert(key, Rc::downgrade(&rendering));
+        (self.results.borrow_mut().in_progress).insert(key, Rc::downgrade(&rendering));
         Some((Found::InProgress(rendering, slot), outcome))
     }
 

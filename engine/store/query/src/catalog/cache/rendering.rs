@@ -3,7 +3,7 @@
 //! Whichever reader is polled takes the next step. A reader that arrives after a further change queues a job that
 //! updates the version before it, so a result that changes faster than it is rendered is still rendered only once.
 //!
-//! A rendering evicts other views as it grows. The largest may go beyond the share of views, as far as the whole
+//! A rendering evicts other results as it grows. The largest may go beyond the cache's share, as far as the whole
 //! budget has room, and is then not kept. One that does not fit is given up, and each reader streams its list alone.
 
 use std::{
@@ -17,7 +17,7 @@ use curia_budget::{Budget, Kind};
 use curia_state::Tables;
 
 use super::{
-    Views,
+    CachedResults,
     changes::Log,
     job::{Job, Rendered},
 };
@@ -37,7 +37,7 @@ pub(super) struct Rendering {
     /// The number of the log's changes that the last job includes.
     pub(super) seen: u64,
     /// Where the result goes, unless the state was replaced meanwhile.
-    pub(super) views: Weak<RefCell<Views>>,
+    pub(super) results: Weak<RefCell<CachedResults>>,
     pub(super) budget: Budget,
 }
 
@@ -48,7 +48,7 @@ impl Rendering {
         let Some((job, tables, slot)) = this.jobs.front_mut() else {
             return false;
         };
-        let views = this.views.upgrade();
+        let results = this.results.upgrade();
         // `None` if nothing is to be remembered.
         let rows = match job.step(tables, this.old.as_ref()) {
             Some(result) => {
@@ -62,7 +62,9 @@ impl Rendering {
             }
             None => {
                 let (bytes, budget) = (job.count_bytes(), &this.budget);
-                views.iter().for_each(|it| it.borrow_mut().complete.trim());
+                results
+                    .iter()
+                    .for_each(|it| it.borrow_mut().complete.trim());
                 let used = budget.used_bytes(Kind::Views);
                 let is_largest = 2 * bytes >= used;
                 let fits = |all| used + budget.pinned_bytes() <= all;
@@ -74,14 +76,14 @@ impl Rendering {
         };
         this.jobs.clear();
         this.old = None;
-        if let Some(views) = views {
-            let mut views = views.borrow_mut();
+        if let Some(results) = results {
+            let mut results = results.borrow_mut();
             // Any other is of a later state.
             let is_own = |it: &Weak<_>| it.as_ptr() == Rc::as_ptr(shared);
-            if views.in_progress.get(&this.key).is_some_and(is_own) {
-                views.in_progress.remove(&this.key);
+            if results.in_progress.get(&this.key).is_some_and(is_own) {
+                results.in_progress.remove(&this.key);
                 if let Some(rows) = rows {
-                    views.insert(this.key.clone(), rows, Rc::clone(&this.log), this.seen);
+                    results.insert(this.key.clone(), rows, Rc::clone(&this.log), this.seen);
                 }
             }
         }
@@ -91,8 +93,8 @@ impl Rendering {
 
 impl Drop for Rendering {
     fn drop(&mut self) {
-        if let Some(views) = self.views.upgrade() {
-            let in_progress = &mut views.borrow_mut().in_progress;
+        if let Some(results) = self.results.upgrade() {
+            let in_progress = &mut results.borrow_mut().in_progress;
             if (in_progress.get(&self.key)).is_some_and(|it| it.strong_count() == 0) {
                 in_progress.remove(&self.key);
             }

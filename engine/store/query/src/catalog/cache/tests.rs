@@ -183,7 +183,7 @@ proptest! {
     }
 
     #[test]
-    fn the_views_for_summaries_and_dns_are_the_uncached_results(
+    fn the_cached_results_for_summaries_and_dns_are_the_uncached_results(
         steps in prop::collection::vec((varied_command(), any::<u8>()), 1..40),
     ) {
         let mut cached = Cached::new();
@@ -197,7 +197,7 @@ proptest! {
     }
 }
 
-/// The queries with views that only servers send.
+/// The queries with cached results that only servers send.
 fn internal_queries() -> Vec<Bytes> {
     let summaries = [true, false].map(|is_brief| InventoryQuery::ServiceSummaries { is_brief });
     let inventories = [InventoryQuery::Brief, InventoryQuery::NodeSummaries];
@@ -460,7 +460,7 @@ fn only_the_names_that_may_have_changed_are_rendered() {
 }
 
 #[test]
-fn a_view_is_rendered_again_once_its_log_has_passed() {
+fn a_cached_result_is_rendered_again_once_its_log_has_passed() {
     for (over, outcome) in [(0, "update"), (1, "miss")] {
         let mut cached = Cached::web(2, 0);
         cached.read(&health());
@@ -471,7 +471,7 @@ fn a_view_is_rendered_again_once_its_log_has_passed() {
 }
 
 #[test]
-fn other_services_and_missing_names_cost_a_view_nothing() {
+fn other_services_and_missing_names_cost_a_cached_result_nothing() {
     let mut cached = Cached::web(3, 0);
     cached.read(&health());
     for number in 0..2 * CHANGES_MIN {
@@ -504,7 +504,7 @@ fn a_filtered_list_of_names_and_a_summary_follow_the_changed_services() {
 
 const OUTPUT_BYTES: usize = 10_000;
 
-/// The service `web` with about 100 KB of rows, under a budget of which views may take half.
+/// The service `web` with about 100 KB of rows, under a budget of which cached results may take half.
 fn limited(budget_bytes: usize) -> (Cached, Budget) {
     let (mut cached, budget) = (Cached::web(10, OUTPUT_BYTES), Budget::new(budget_bytes));
     cached.cache = CatalogCache::new(&budget);
@@ -512,7 +512,7 @@ fn limited(budget_bytes: usize) -> (Cached, Budget) {
 }
 
 #[test]
-fn a_view_beyond_its_share_is_rendered_once_for_those_who_wait_together() {
+fn a_cached_result_beyond_its_share_is_rendered_once_for_those_who_wait_together() {
     let (cached, budget) = limited(16 * OUTPUT_BYTES);
     let [first, second] = [(); 2].map(|()| cached.begin(&health()));
     let first = listing(first).unwrap();
@@ -542,7 +542,7 @@ fn a_result_beyond_the_budget_is_streamed() {
 }
 
 #[test]
-fn the_least_recently_used_view_is_evicted_and_an_idle_one_dropped() {
+fn the_least_recently_used_cached_result_is_evicted_and_an_idle_one_dropped() {
     let numbered = |number: usize| {
         let mut question = health();
         question.narrow.filter = format!("Service.Port != {}", number + 1);
