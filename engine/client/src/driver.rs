@@ -40,7 +40,7 @@ pub(crate) fn attempt_timeout(connect_timeout: Duration) -> Duration {
 /// Interval at which a connected follower is asked for the current leader.
 const LEADER_ASKED_EVERY: Duration = Duration::from_secs(1);
 /// Limits receives per turn, so that a long answer does not starve the executor's other tasks.
-const RECEIVES_PER_TURN: usize = 16;
+const RECEIVES_PER_POLL: usize = 16;
 
 /// Runs until the client is closed. Signals `ready` at the first successful connection.
 pub(crate) async fn drive(shared: Rc<Shared>, mut ready: Option<oneshot::Sender<()>>) {
@@ -89,8 +89,8 @@ async fn connect(
         .await
         .ok_or(Lost::Silent)??
     {
-        Turn::Greeted(hello) => *hello,
-        Turn::Drained(_) => return Err(Lost::Elsewhere),
+        Transition::Greeted(hello) => *hello,
+        Transition::Drained(_) => return Err(Lost::Elsewhere),
     };
     let leads = match route.answered(&hello, Instant::now()) {
         Verdict::Stay { leads } => leads,
@@ -114,13 +114,13 @@ async fn run(
     leads: bool,
 ) -> Lost {
     enum Next {
-        Turn(Result<Turn, Lost>),
+        Pumped(Result<Transition, Lost>),
         Leader(String),
     }
     let opened = Instant::now();
     let answered = Cell::new(false);
     let lost = loop {
-        let moving = async { Next::Turn(pump(shared, &mut stream, &answered).await) };
+        let moving = async { Next::Pumped(pump(shared, &mut stream, &answered).await) };
         let asking = async { Next::Leader(other_leader(shared, hello, leads).await) };
         match moving.or(asking).await {
             Next::Leader(leader) => {
@@ -129,14 +129,14 @@ async fn run(
                     state.session.drain(leader);
                 }
             }
-            Next::Turn(Ok(Turn::Greeted(_))) => unreachable!("a session is greeted once"),
-            Next::Turn(Ok(Turn::Drained(leader))) => {
+            Next::Pumped(Ok(Transition::Greeted(_))) => unreachable!("a session is greeted once"),
+            Next::Pumped(Ok(Transition::Drained(leader))) => {
                 if route.follow(&leader, Instant::now()) {
                     break Lost::Elsewhere;
                 }
                 break Lost::Refused("this server does not lead and knows no leader".into());
             }
-            Next::Turn(Err(lost)) => break lost,
+            Next::Pumped(Err(lost)) => break lost,
         }
     };
     if answered.get() || opened.elapsed() > ATTEMPT_MAX {
@@ -173,7 +173,7 @@ async fn other_leader(shared: &Shared, hello: &Hello, leads: bool) -> String {
 }
 
 /// Why `pump` returned, other than a lost connection.
-enum Turn {
+enum Transition {
     Greeted(Box<Hello>),
     /// All sent requests are answered. Holds the leader's address, empty if unknown.
     Drained(String),
@@ -184,21 +184,21 @@ async fn pump(
     shared: &Shared,
     stream: &mut Connection,
     answered: &Cell<bool>,
-) -> Result<Turn, Lost> {
+) -> Result<Transition, Lost> {
     poll_fn(|cx| {
         let mut state = shared.state.borrow_mut();
         if state.closed || state.hung {
             return Poll::Ready(Err(Lost::Silent));
         }
         // Receive first: an answer may allow more to be sent in this turn.
-        if let Poll::Ready(turn) = receive(&mut state, stream, answered, cx) {
-            return Poll::Ready(turn);
+        if let Poll::Ready(transition) = receive(&mut state, stream, answered, cx) {
+            return Poll::Ready(transition);
         }
         if let Poll::Ready(Err(lost)) = send(&mut state, stream, cx) {
             return Poll::Ready(Err(lost));
         }
         if let Some(leader) = state.session.drained() {
-            return Poll::Ready(Ok(Turn::Drained(leader.to_owned())));
+            return Poll::Ready(Ok(Transition::Drained(leader.to_owned())));
         }
         state.driver = Some(cx.waker().clone());
         Poll::Pending
@@ -206,17 +206,17 @@ async fn pump(
     .await
 }
 
-/// Receives until the socket has no more, at most `RECEIVES_PER_TURN` times.
+/// Receives until the socket has no more, at most `RECEIVES_PER_POLL` times.
 fn receive(
     state: &mut State,
     stream: &mut Connection,
     answered: &Cell<bool>,
     cx: &mut Context<'_>,
-) -> Poll<Result<Turn, Lost>> {
-    for _ in 0..RECEIVES_PER_TURN {
+) -> Poll<Result<Transition, Lost>> {
+    for _ in 0..RECEIVES_PER_POLL {
         while let Some(event) = state.session.next_event()? {
             match event {
-                Event::Hello(hello) => return Poll::Ready(Ok(Turn::Greeted(hello))),
+                Event::Hello(hello) => return Poll::Ready(Ok(Transition::Greeted(hello))),
                 Event::Ended(caller, outcome) => {
                     answered.set(answered.get() || !matches!(outcome, Outcome::Again));
                     complete(caller, outcome);

@@ -57,7 +57,7 @@ pub fn visit(servers: &mut Servers, has_acls: bool) -> Result<u64> {
 /// How often any server has acquired or lost the leadership of any shard.
 fn leader_changes(servers: &Servers) -> usize {
     let changes = (0..servers.count())
-        .map(|at| servers.said(at, ": cluster leadership "))
+        .map(|at| servers.count_in_log(at, ": cluster leadership "))
         .sum();
     assert!(changes > 0, "the first election is in a server's log");
     changes

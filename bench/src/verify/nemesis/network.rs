@@ -51,18 +51,18 @@ impl Place {
         let mounts = unshare(libc::CLONE_NEWNS)
             .and_then(|()| tool("mount", &["--make-rprivate", "/"]).map(drop));
         let mut place = Self {
-            network: said("network namespace", network),
-            mounts: said("mount namespace", mounts),
+            network: is_possible("network namespace", network),
+            mounts: is_possible("mount namespace", mounts),
             ..Self::bare()
         };
         if place.network {
             let probe = Ipv4Addr::new(127, 255, 255, 1);
             let tried = place.narrow(probe, probe).and_then(|()| place.heal());
-            place.queues = said("queues (tc htb)", tried);
+            place.queues = is_possible("queues (tc htb)", tried);
             let tried = place.lose(probe, probe, 1).and_then(|()| place.heal());
-            place.filter = said("loss of packets (nft, of the package nftables)", tried);
+            place.filter = is_possible("loss of packets (nft, of the package nftables)", tried);
             let tried = place.try_reset(probe).and_then(|()| place.heal());
-            place.resets = said("resets of connections (nft, and ss --kill)", tried);
+            place.resets = is_possible("resets of connections (nft, and ss --kill)", tried);
         }
         place
     }
@@ -104,7 +104,10 @@ impl Place {
                 self.meets(Need::Disk) && Path::new(super::disk::THROTTLE_GROUPS).is_dir()
             }
             Need::Quota => self.mounts && super::quota::Quota::is_possible(),
-            Need::Time => said_once(tool("unshare", &["--time", "--boottime", "86400", "true"])),
+            Need::Time => is_possible(
+                "time namespace",
+                tool("unshare", &["--time", "--boottime", "86400", "true"]).map(drop),
+            ),
             Need::Recorder => self.meets(Need::Disk) && Path::new("/dev/fuse").exists(),
         }
     }
@@ -226,14 +229,11 @@ fn tc(line: &str) -> io::Result<()> {
     tool("tc", &Vec::from_iter(line.split(' '))).map(drop)
 }
 
-fn said(what: &str, tried: std::result::Result<(), impl Display>) -> bool {
+/// Whether an attempt has succeeded. Prints the reason if not.
+fn is_possible(what: &str, tried: std::result::Result<(), impl Display>) -> bool {
     tried
         .inspect_err(|error| eprintln!("not possible here: {what}: {error}"))
         .is_ok()
-}
-
-fn said_once(tried: io::Result<String>) -> bool {
-    said("time namespace", tried.map(drop))
 }
 
 /// A file of the kernel's that takes what is written to it as a command.

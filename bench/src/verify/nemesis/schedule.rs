@@ -420,15 +420,19 @@ impl Schedule {
         let one = leader.unwrap_or(one);
         // A server logs each of them once per shortage, and may notice it before a write fails.
         let lines = ["No space left on device", "no space left, so writes"];
-        let said =
-            |servers: &Servers| -> usize { lines.iter().map(|line| servers.said(one, line)).sum() };
-        let (before, deadline) = (said(servers), Instant::now() + NOTICED_MAX);
+        let logged = |servers: &Servers| -> usize {
+            lines
+                .iter()
+                .map(|line| servers.count_in_log(one, line))
+                .sum()
+        };
+        let (before, deadline) = (logged(servers), Instant::now() + NOTICED_MAX);
         // Again and again, since what the server removes makes room.
-        while said(servers) == before && Instant::now() < deadline {
+        while logged(servers) == before && Instant::now() < deadline {
             needed(&mut servers.at(one).disk)?.fill()?;
             self.rest(20, 50);
         }
-        self.done.out_of_space += u64::from(said(servers) > before);
+        self.done.out_of_space += u64::from(logged(servers) > before);
         self.rest(300, 3000);
         Ok(())
     }
@@ -483,11 +487,11 @@ impl Schedule {
     fn rot(&mut self, servers: &mut Servers) -> Result<()> {
         const TRIES_MAX: usize = 6;
         let rotten = self.rotten;
-        let said = |servers: &Servers| servers.said(rotten, "repaired: shard=");
+        let logged = |servers: &Servers| servers.count_in_log(rotten, "repaired: shard=");
         for _ in 0..TRIES_MAX {
-            let before = said(servers);
+            let before = logged(servers);
             self.flip_bits(servers)?;
-            if said(servers) > before {
+            if logged(servers) > before {
                 self.done.repairs += 1;
                 break;
             }

@@ -359,17 +359,17 @@ impl Servers {
     /// That it answers proves nothing: it does so while it still reads them.
     pub fn start_ends(&mut self, position: usize, patience: Duration) -> Result<bool> {
         const SERVING: &str = ": serving: cluster=";
-        let before = self.said(position, SERVING);
+        let before = self.count_in_log(position, SERVING);
         self.start(position)?;
         let ended = poll(patience, || match self.all[position].agent.ended() {
-            None if self.said(position, SERVING) == before => Err(()),
+            None if self.count_in_log(position, SERVING) == before => Err(()),
             status => Ok(status.is_some()),
         });
         Ok(ended == Ok(true))
     }
 
-    /// How often a server has said something.
-    pub fn said(&self, position: usize, what: &str) -> usize {
+    /// How often a server has logged a text.
+    pub fn count_in_log(&self, position: usize, what: &str) -> usize {
         self.all[position].agent.log_text().matches(what).count()
     }
 

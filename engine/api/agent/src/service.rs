@@ -280,7 +280,7 @@ impl Agent {
     async fn set_token(self: &Rc<Self>, kind: TokenKind, secret: Secret) -> AgentReply {
         let agent = Rc::clone(self);
         let setting = async move {
-            let Ok(_turn) = agent.writing.acquire_permit(1).await else {
+            let Ok(_permit) = agent.writing.acquire_permit(1).await else {
                 return AgentReply::Gone;
             };
             if let Some(file) = agent.tokens.file_with(kind, &secret) {
@@ -366,7 +366,7 @@ impl Agent {
     }
 
     async fn write(&self) -> Result<(), String> {
-        let Ok(_turn) = self.writing.acquire_permit(1).await else {
+        let Ok(_permit) = self.writing.acquire_permit(1).await else {
             return Err("the agent is stopping".to_owned());
         };
         // An earlier flush may have included these changes.

@@ -314,7 +314,7 @@ impl Contender {
     ) -> Result<Contention> {
         if let Some(queue) = &self.queue
             && !(queue.join(session).await?
-                && (stop.unless(queue.wait_for_turn(session)).await).unwrap_or(Ok(false))?)
+                && (stop.unless(queue.wait_until_first(session)).await).unwrap_or(Ok(false))?)
         {
             return Ok(Contention::Interrupted);
         }

@@ -62,7 +62,7 @@ impl Queue {
     }
 
     /// Waits until the session is first. Returns `false` if it has lost its place.
-    pub(crate) async fn wait_for_turn(&self, session: &Live) -> Result<bool> {
+    pub(crate) async fn wait_until_first(&self, session: &Live) -> Result<bool> {
         let mut backoff = Backoff::default();
         loop {
             match self.advance(session).await {

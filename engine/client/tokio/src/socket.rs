@@ -33,7 +33,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Why polling a socket ended, other than a lost connection.
-enum Turn {
+enum Transition {
     Greeted(Box<Hello>),
     /// All sent writes are answered. Holds the leader's address, empty if unknown.
     Drained(String),
@@ -112,23 +112,27 @@ impl Socket {
     pub(crate) async fn greet(&mut self, connection: &Connection) -> Result<Hello, Lost> {
         connection.state().session.connected();
         match poll_fn(|cx| self.poll(connection, cx)).await? {
-            Turn::Greeted(hello) => Ok(*hello),
-            Turn::Drained(_) => unreachable!("only an open session drains"),
+            Transition::Greeted(hello) => Ok(*hello),
+            Transition::Drained(_) => unreachable!("only an open session drains"),
         }
     }
 
     /// Transfers frames until the session has drained. Returns the leader's address, empty if unknown.
     pub(crate) async fn transfer(&mut self, connection: &Connection) -> Result<String, Lost> {
         match poll_fn(|cx| self.poll(connection, cx)).await? {
-            Turn::Drained(leader) => Ok(leader),
-            Turn::Greeted(_) => unreachable!("a session is greeted once"),
+            Transition::Drained(leader) => Ok(leader),
+            Transition::Greeted(_) => unreachable!("a session is greeted once"),
         }
     }
 
-    fn poll(&mut self, connection: &Connection, cx: &mut Context<'_>) -> Poll<Result<Turn, Lost>> {
+    fn poll(
+        &mut self,
+        connection: &Connection,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Transition, Lost>> {
         let state = &mut *connection.state();
-        if let Poll::Ready(turn) = self.receive(state, cx) {
-            return Poll::Ready(turn);
+        if let Poll::Ready(transition) = self.receive(state, cx) {
+            return Poll::Ready(transition);
         }
         state.session.flush_abandoned();
         // tokio runs a woken task next. Yielding once lets the other runnable callers add their frames to this send.
@@ -144,17 +148,21 @@ impl Socket {
             let _ = caller.send(Outcome::Again);
         }
         if let Some(leader) = state.session.drained() {
-            return Poll::Ready(Ok(Turn::Drained(leader.to_owned())));
+            return Poll::Ready(Ok(Transition::Drained(leader.to_owned())));
         }
         state.driver = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    fn receive(&mut self, state: &mut State, cx: &mut Context<'_>) -> Poll<Result<Turn, Lost>> {
+    fn receive(
+        &mut self,
+        state: &mut State,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Transition, Lost>> {
         for _ in 0..RECEIVES_PER_POLL {
             while let Some(event) = state.session.next_event()? {
                 match event {
-                    Event::Hello(hello) => return Poll::Ready(Ok(Turn::Greeted(hello))),
+                    Event::Hello(hello) => return Poll::Ready(Ok(Transition::Greeted(hello))),
                     Event::Ended(caller, outcome) => drop(caller.send(outcome)),
                 }
             }

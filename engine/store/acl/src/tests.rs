@@ -374,7 +374,7 @@ fn the_mesh_and_peerings_follow_the_operator() {
 // ------------------------------------------------------------------------------ the model
 
 /// What the rules say of a name: those for it, else those for its longest prefix.
-fn said<'a>(rules: &'a [Rule], resource: Resource, name: &str) -> Vec<&'a Rule> {
+fn matching_rules<'a>(rules: &'a [Rule], resource: Resource, name: &str) -> Vec<&'a Rule> {
     let of: Vec<&Rule> = rules
         .iter()
         .filter(|rule| rule.resource == resource)
@@ -402,11 +402,11 @@ fn model_allows(
     name: &str,
     wanted: Access,
 ) -> bool {
-    let said = said(rules, resource, name);
-    let Some(most) = said.iter().map(|rule| rule.access).max() else {
+    let matching = matching_rules(rules, resource, name);
+    let Some(most) = matching.iter().map(|rule| rule.access).max() else {
         return fallback == Fallback::Allow;
     };
-    let denied = said.iter().any(|rule| rule.access == Access::Deny);
+    let denied = matching.iter().any(|rule| rule.access == Access::Deny);
     !denied && most >= wanted
 }
 
@@ -493,9 +493,9 @@ proptest! {
         let authorizer = Authorizer::new(&policies, fallback);
         for name in &names {
             for resource in [Resource::Key, Resource::Node] {
-                let said = said(&rules, resource, name);
-                let access = said.iter().map(|rule| rule.access).reduce(Access::merged);
-                let deciding = said.into_iter().find(|rule| Some(rule.access) == access);
+                let matching = matching_rules(&rules, resource, name);
+                let access = matching.iter().map(|rule| rule.access).reduce(Access::merged);
+                let deciding = matching.into_iter().find(|rule| Some(rule.access) == access);
                 let named = authorizer.deciding_rule(resource, name.as_bytes());
                 prop_assert_eq!(named.as_ref(), deciding);
                 for wanted in [Access::Read, Access::List, Access::Write] {

@@ -128,7 +128,7 @@ where
 }
 
 /// All that an archive keeps, and what follows from it.
-fn said(fsm: &Fsm) -> BTreeMap<&'static str, Vec<Value>> {
+fn contents_of(fsm: &Fsm) -> BTreeMap<&'static str, Vec<Value>> {
     use curia_state::schema::*;
     let tables = fsm.store().tables();
     let mut keys = Vec::new();
@@ -433,9 +433,9 @@ proptest! {
     ) {
         let (saved, mut fsm) = (after(&saved), after(&before));
         let state = rows(&saved);
-        let had = said(&fsm);
+        let had = contents_of(&fsm);
         prop_assert_eq!(restore(&mut fsm, &state, piece_bytes), Ok(Vec::new()));
-        let (expected, found) = (said(&saved), said(&fsm));
+        let (expected, found) = (contents_of(&saved), contents_of(&fsm));
         for (what, expected) in &expected {
             prop_assert_eq!(&found[what], expected, "{}", what);
         }
@@ -452,7 +452,7 @@ proptest! {
         // Once more changes nothing that is shown.
         let digests = (found, index(tables));
         prop_assert_eq!(restore(&mut fsm, &state, PIECE_BYTES), Ok(Vec::new()));
-        prop_assert_eq!(said(&fsm), digests.0);
+        prop_assert_eq!(contents_of(&fsm), digests.0);
         prop_assert!(index(fsm.store().tables()) > digests.1);
     }
 }
@@ -663,8 +663,8 @@ fn rows_that_cannot_be_kept_are_refused_by_name() {
             .map_err(|error| error.to_string())
     };
     let says = |rows: &[u8], why: &str| {
-        let said = read(rows).unwrap_err();
-        assert!(said.contains(why), "{said}");
+        let error = read(rows).unwrap_err();
+        assert!(error.contains(why), "{error}");
     };
     assert_eq!(read(b""), Ok(Vec::new()));
     assert_eq!(
@@ -713,26 +713,31 @@ fn an_archive_of_consuls_is_restored() {
     let notes = restore(&mut fsm, &state, PIECE_BYTES);
     let mesh = ["FederationState (1)", "Intention (1)"].map(left_out);
     assert_eq!(notes, Ok(mesh.to_vec()));
-    let said = said(&fsm);
+    let contents = contents_of(&fsm);
     let names = |what: &str, field: &str| -> Vec<Value> {
-        said[what].iter().map(|row| row[field].clone()).collect()
+        contents[what]
+            .iter()
+            .map(|row| row[field].clone())
+            .collect()
     };
-    assert_eq!(said["keys"].len(), 6);
+    assert_eq!(contents["keys"].len(), 6);
     assert_eq!(names("nodes", "Node"), ["n1", "old1"]);
     assert_eq!(names("services", "ID"), ["p1", "web1", "consul"]);
     assert_eq!(names("sessions", "TTL"), ["600s"]);
-    assert_eq!(said["sessions"][0]["TtlMs"], 600_000);
+    assert_eq!(contents["sessions"][0]["TtlMs"], 600_000);
     assert_eq!(names("session checks", "CheckID"), ["serfHealth"]);
     assert_eq!(names("queries", "Name"), ["q"]);
     assert_eq!(names("policies", "Name"), ["global-management", "p"]);
-    assert_eq!(said["tokens"].len(), 4);
+    assert_eq!(contents["tokens"].len(), 4);
     let definition = r#"{"HTTP":"http://x","Header":{"A":["b"]},"Interval":"10s","Timeout":"1s"}"#;
-    assert_eq!(said["checks"][0]["Definition"], definition);
+    assert_eq!(contents["checks"][0]["Definition"], definition);
     let proxy =
         r#"{"Config":{"l":[1,2.5,true,null],"x":1,"y":"z"},"DestinationServiceName":"web","#;
-    let held = said["services"][0]["Proxy"].as_str().expect("text");
+    let held = contents["services"][0]["Proxy"].as_str().expect("text");
     assert!(held.starts_with(proxy), "{held}");
-    let resolver = said["config entries"][2]["Body"].as_str().expect("text");
+    let resolver = contents["config entries"][2]["Body"]
+        .as_str()
+        .expect("text");
     assert!(
         resolver.starts_with(r#"{"ConnectTimeout":"15s","Kind":"service-resolver","#),
         "{resolver}"
@@ -745,7 +750,7 @@ fn an_archive_of_consuls_is_restored() {
         restore(&mut other, &rows(&fsm), PIECE_BYTES),
         Ok(Vec::new())
     );
-    assert_eq!(self::said(&other), said);
+    assert_eq!(contents_of(&other), contents);
 }
 
 /// What real Consuls were seen to restore. `CURIA_WRITE_GOLDEN=1` writes it anew: try it with one then.
@@ -836,7 +841,10 @@ fn output_that_is_no_text_is_restored() {
         \x83\xa7CheckID\xa1c\xa6Status\xa7passing\xa6Output\xa3\xa2\xa9x";
     let mut fsm = Fsm::new();
     assert_eq!(restore(&mut fsm, state, PIECE_BYTES), Ok(Vec::new()));
-    assert_eq!(said(&fsm)["checks"][0]["Output"], "\u{fffd}\u{fffd}x");
+    assert_eq!(
+        contents_of(&fsm)["checks"][0]["Output"],
+        "\u{fffd}\u{fffd}x"
+    );
 }
 
 /// A time in a config entry, as intentions from before Consul 1.9 have, is read and written as a Go
@@ -854,7 +862,7 @@ fn times_in_config_entries_go_there_and_back() {
     let state = [&head[..], &[entry.len() as u8], &entry[..]].concat();
     let mut fsm = Fsm::new();
     assert_eq!(restore(&mut fsm, &state, PIECE_BYTES), Ok(Vec::new()));
-    let shown = said(&fsm);
+    let shown = contents_of(&fsm);
     let body = shown["config entries"][0]["Body"].as_str().expect("text");
     let source = r#"{"LegacyCreateTime":"2026-12-21T17:27:31.920281835Z","LegacyUpdateTime":null,"#;
     assert!(body.contains(source), "{body}");
@@ -863,5 +871,5 @@ fn times_in_config_entries_go_there_and_back() {
     assert!(saved.windows(time.len()).any(|bytes| bytes == &time[..]));
     let mut other = Fsm::new();
     assert_eq!(restore(&mut other, &saved, PIECE_BYTES), Ok(Vec::new()));
-    assert_eq!(said(&other), shown);
+    assert_eq!(contents_of(&other), shown);
 }

@@ -60,8 +60,8 @@ pub struct Fronts {
     loads: Box<[Load]>,
     logs: u16,
     is_count_chosen: bool,
-    http_turn: AtomicUsize,
-    port_turn: AtomicUsize,
+    http_placed: AtomicUsize,
+    port_placed: AtomicUsize,
 }
 
 impl Fronts {
@@ -71,8 +71,8 @@ impl Fronts {
             loads: (0..executors).map(|_| Load::default()).collect(),
             logs: logs.max(1),
             is_count_chosen,
-            http_turn: AtomicUsize::new(0),
-            port_turn: AtomicUsize::new(0),
+            http_placed: AtomicUsize::new(0),
+            port_placed: AtomicUsize::new(0),
         }
     }
 
@@ -93,17 +93,17 @@ impl Fronts {
         !self.is_count_chosen && self.logs == 1
     }
 
-    fn in_turn(&self, turn: &AtomicUsize, fronts_max: u16) -> u16 {
+    fn round_robin(&self, placed: &AtomicUsize, fronts_max: u16) -> u16 {
         let fronts = (self.executors() - self.first()).min(fronts_max);
-        self.first() + (turn.fetch_add(1, Relaxed) % usize::from(fronts)) as u16
+        self.first() + (placed.fetch_add(1, Relaxed) % usize::from(fronts)) as u16
     }
 
     /// The executor for a native client, a link, or the requests that a peer forwards.
     pub fn for_server_port(&self) -> u16 {
         match self.is_count_chosen {
-            true => self.in_turn(&self.port_turn, u16::MAX),
+            true => self.round_robin(&self.port_placed, u16::MAX),
             false if self.is_adaptive() && self.first() == 0 => 0,
-            false => self.in_turn(&self.port_turn, PORT_FRONTS_PER_LOG_MAX * self.logs),
+            false => self.round_robin(&self.port_placed, PORT_FRONTS_PER_LOG_MAX * self.logs),
         }
     }
 
@@ -125,7 +125,7 @@ impl Fronts {
         let takes = |load: &Load| !load.is_shedding() && load.connections() < CONNECTIONS_KEPT_MAX;
         match self.loads.iter().position(takes) {
             Some(executor) if self.is_adaptive() => executor as u16,
-            _ => self.in_turn(&self.http_turn, u16::MAX),
+            _ => self.round_robin(&self.http_placed, u16::MAX),
         }
     }
 

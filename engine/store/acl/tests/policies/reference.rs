@@ -118,7 +118,7 @@ impl Reference {
         together
     }
 
-    fn said_of(&self, word: &str, name: &str) -> Option<Level> {
+    fn level_of(&self, word: &str, name: &str) -> Option<Level> {
         match word {
             "acl" | "keyring" | "operator" => self.together(word, false, ""),
             // "Where no rule speaks of the mesh or of peerings, the operator's counts."
@@ -137,7 +137,7 @@ impl Reference {
 
     /// "The default policy decides where no rule does, but never on ACLs themselves."
     pub fn allows(&self, word: &str, name: &str, wanted: Level) -> bool {
-        match self.said_of(word, name) {
+        match self.level_of(word, name) {
             Some(level) => level >= wanted,
             None => self.default_allow && word != "acl",
         }

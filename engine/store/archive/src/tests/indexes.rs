@@ -105,7 +105,7 @@ proptest! {
             take(&mut rebuilt, &step);
         }
         rebuilt.store().tables().check();
-        prop_assert_eq!(said(&rebuilt), said(&saved));
+        prop_assert_eq!(contents_of(&rebuilt), contents_of(&saved));
         prop_assert_eq!(exact_rows(&rebuilt), exact_rows(&saved));
         prop_assert!(rebuilt.store().switch_index() > index(saved.store().tables()));
     }
@@ -136,7 +136,7 @@ proptest! {
         take(piecewise, &switch);
         take(model, &commit);
         piecewise.store().tables().check();
-        prop_assert_eq!(said(piecewise), said(model));
+        prop_assert_eq!(contents_of(piecewise), contents_of(model));
         prop_assert_eq!(modify_indexes(piecewise), modify_indexes(model));
     }
 }

@@ -74,13 +74,13 @@ fn negative_numbers_are_restored_as_zero() {
         notes,
         fields.map(|field| format!("restored negative values as 0: {field}"))
     );
-    let said = said(&fsm);
-    assert_eq!(said["sessions"][0]["LockDelay"], 0);
+    let contents = contents_of(&fsm);
+    assert_eq!(contents["sessions"][0]["LockDelay"], 0);
     assert_eq!(
-        said["services"][0]["Weights"],
+        contents["services"][0]["Weights"],
         json!({"Passing": u64::MAX, "Warning": 0})
     );
-    assert_eq!(said["autopilot"][0]["ServerStabilizationTime"], 7);
+    assert_eq!(contents["autopilot"][0]["ServerStabilizationTime"], 7);
 }
 
 #[test]
@@ -89,9 +89,9 @@ fn invalid_utf8_is_replaced_in_lists_and_maps() {
         \xa7Service\x82\xa2ID\xa1s\xa4Tags\x92\xa2a\xfc\xc0";
     let mut fsm = Fsm::new();
     assert_eq!(restore(&mut fsm, state, PIECE_BYTES), Ok(Vec::new()));
-    let said = said(&fsm);
-    assert_eq!(said["nodes"][0]["Meta"], json!({"k": "\u{fffd}"}));
-    assert_eq!(said["services"][0]["Tags"], json!(["a\u{fffd}", ""]));
+    let contents = contents_of(&fsm);
+    assert_eq!(contents["nodes"][0]["Meta"], json!({"k": "\u{fffd}"}));
+    assert_eq!(contents["services"][0]["Tags"], json!(["a\u{fffd}", ""]));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn what_has_no_effect_in_curia_is_counted() {
     for (note, end) in notes.iter().zip(expected) {
         assert!(note.ends_with(end), "{note}");
     }
-    assert_eq!(said(&fsm)["tokens"].len(), 1);
+    assert_eq!(contents_of(&fsm)["tokens"].len(), 1);
 }
 
 #[test]
@@ -243,8 +243,9 @@ fn a_record_over_a_limit_is_skipped_with_its_dependents() {
         .map(|kind| format!("skipped records that depend on a skipped record: {kind} (1)"));
     let truncated = ["truncated check outputs that exceed curia's size limits (1)".to_owned()];
     assert_eq!(notes, [&over[..], &dependent[..], &truncated[..]].concat());
-    let said = said(&fsm);
-    let counts = ["nodes", "services", "checks", "sessions", "queries"].map(|of| said[of].len());
+    let contents = contents_of(&fsm);
+    let counts =
+        ["nodes", "services", "checks", "sessions", "queries"].map(|of| contents[of].len());
     assert_eq!(counts, [1, 1, 1, 0, 0]);
 }
 
@@ -299,9 +300,9 @@ fn ended_sessions_are_counted_with_what_they_held() {
     assert_eq!(notes[1..], held);
     let mut fsm = Fsm::new();
     restore(&mut fsm, &state, PIECE_BYTES).expect("restored");
-    let said = said(&fsm);
+    let contents = contents_of(&fsm);
     assert_eq!(
-        ["sessions", "keys", "queries"].map(|of| said[of].len()),
+        ["sessions", "keys", "queries"].map(|of| contents[of].len()),
         [1, 3, 0]
     );
 }
@@ -310,7 +311,7 @@ fn ended_sessions_are_counted_with_what_they_held() {
 fn service_meta_that_consul_refuses_is_not_saved() {
     let saved = |kind: &str, meta: &Value| {
         let (fsm, _) = restored(&[service_row(json!({"ID": "s", "Kind": kind, "Meta": meta}))]);
-        assert_eq!(&said(&fsm)["services"][0]["Meta"], meta);
+        assert_eq!(&contents_of(&fsm)["services"][0]["Meta"], meta);
         registrations(&fsm)[1]["Service"]["Meta"].clone()
     };
     let meta = json!({"Consul-x": "1", "consul-x": "1", "consul-wan-federation": "1"});
