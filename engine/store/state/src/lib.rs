@@ -18,6 +18,7 @@ pub mod index;
 mod kv;
 pub mod locality;
 mod memory;
+pub mod metadata;
 pub mod point;
 mod prefetch;
 pub mod records;

@@ -5,20 +5,16 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
+pub use curia_state::metadata::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
 use curia_state::{
     locality,
+    metadata::{self, ReservedKeys},
     records::{Check, Node, Service},
 };
 use wire::Uuid;
 
 use super::{RegisterRequest, same_name};
 
-/// Most metadata pairs of a node or service (Consul `metaMaxKeyPairs`).
-pub const META_PAIRS_MAX: usize = 64;
-/// Longest metadata key, bytes (Consul `metaKeyMaxLength`).
-pub const META_KEY_BYTES_MAX: usize = 128;
-/// Longest metadata value, bytes (Consul `metaValueMaxLength`).
-pub const META_VALUE_BYTES_MAX: usize = 512;
 /// Longest output of a check that an agent reports, bytes (Consul `check_output_max_size`). Output that is
 /// registered directly with the catalog is not truncated, as in Consul.
 pub const CHECK_OUTPUT_BYTES_MAX: usize = 4096;
@@ -146,35 +142,7 @@ pub(crate) fn meta_with_locality(of: &str, pairs: &BTreeMap<String, String>) -> 
 
 /// Validates node or service metadata, or a filter on it. `of` names the object in errors.
 pub fn check_meta(of: &str, pairs: &BTreeMap<String, String>) -> Result<(), String> {
-    if pairs.len() > META_PAIRS_MAX {
-        return Err(format!(
-            "{of} metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
-        ));
-    }
-    for (key, value) in pairs {
-        pair(key, value)
-            .map_err(|why| format!("Couldn't load metadata pair ('{key}', '{value}'): {why}"))?;
-    }
-    Ok(())
-}
-
-fn pair(key: &str, value: &str) -> Result<(), String> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-';
-    if key.is_empty() {
-        Err("Key cannot be blank".to_owned())
-    } else if !key.bytes().all(allowed) {
-        Err("Key contains invalid characters".to_owned())
-    } else if key.len() > META_KEY_BYTES_MAX {
-        Err(format!(
-            "Key is too long (limit: {META_KEY_BYTES_MAX} characters)"
-        ))
-    } else if value.len() > META_VALUE_BYTES_MAX {
-        Err(format!(
-            "Value is too long (limit: {META_VALUE_BYTES_MAX} characters)"
-        ))
-    } else {
-        Ok(())
-    }
+    metadata::check(of, pairs, ReservedKeys::Allow)
 }
 
 /// Truncates a check's output to [`CHECK_OUTPUT_BYTES_MAX`], noting the original length if it was longer.
