@@ -7,6 +7,9 @@
 //! Fields are named after the keys of the configuration, which `docs/reference/configuration.md` describes.
 #![allow(missing_docs)]
 
+mod conversions;
+pub mod definitions;
+
 use std::{
     collections::BTreeMap,
     ffi::OsString,
@@ -22,7 +25,6 @@ use curia_config::{
     self as own, AutopilotOptions, BootstrapMode, Changes, DataDir, HttpAddress, LogCompletion,
     UnixSocketOptions,
     acl::{AclTokens, DefaultPolicy, DownPolicy},
-    definitions::{CheckDefinition, ServiceDefinition},
     dns::DnsOptions,
     http_limits::HttpLimits,
     http_rules::Network,
@@ -39,6 +41,12 @@ use curia_server::Signals;
 use curia_state::records::ConfigEntry;
 use http::{HeaderName, HeaderValue};
 use wire::NodeId;
+
+pub use self::conversions::{parse_check, parse_service, service_json};
+use self::{
+    conversions::{own_check, own_service, released_check, released_service, validated},
+    definitions::{CheckDefinition, ServiceDefinition},
+};
 
 /// A checked and complete configuration of `curia agent`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -188,7 +196,7 @@ macro_rules! convert_agent {
             dev, bootstrap, retry_join, join_programs, retry_interval, node_name, node_id, node_meta,
             datacenter, primary_datacenter, server_bind, gossip_port, server_advertise, wan_advertise,
             tagged_addresses, http_addresses, unix_sockets, data_dir, executors, executors_chosen,
-            crossing_batch_max, shards, rpc_hold_timeout, watch_history_bytes, http, services, checks, watches,
+            crossing_batch_max, shards, rpc_hold_timeout, watch_history_bytes, http, watches,
             config_entries, autopilot, telemetry, pid_file, log_level, log_json, syslog, watched_paths,
             log_file, warnings;
             $($field: $value),*
@@ -215,6 +223,8 @@ impl From<own::AgentConfig> for AgentConfig {
                 response_headers, block_endpoints, allow_write_http_from, ui;
                 dns: own.dns
             }),
+            services: own.services.into_iter().map(released_service).collect(),
+            checks: own.checks.into_iter().map(released_check).collect(),
             outputs: own.outputs.into(),
             acl: acl(own.acl, security)
         })
@@ -249,6 +259,8 @@ impl From<AgentConfig> for own::AgentConfig {
             http_rules: convert!(released.http_rules => own::http_rules::HttpRules {
                 response_headers, block_endpoints, allow_write_http_from, ui
             }),
+            services: released.services.into_iter().map(own_service).collect(),
+            checks: released.checks.into_iter().map(own_check).collect(),
             outputs: convert!(released.outputs => own::options::OutputOptions {
                 bytes_max, discard, scripts;
                 update_interval: released.outputs.told_after
@@ -385,8 +397,13 @@ impl AgentConfig {
     /// Takes over from `new` what can change while the server runs, and says what differed.
     pub fn reload(&mut self, new: Self) -> Changes {
         let mut own = self.to_own();
-        let changes = own.reload(new.into());
-        *self = own.into();
+        let changes = own.reload(new.clone().into());
+        // The conversion drops settings without effect, such as the TLS options of a check without TLS.
+        *self = Self {
+            services: new.services,
+            checks: new.checks,
+            ..own.into()
+        };
         changes
     }
 }
@@ -412,8 +429,8 @@ pub fn parse_agent(args: impl IntoIterator<Item = OsString>) -> Result<AgentConf
 
 /// Runs an agent until it is signalled. The error is one sentence for the operator.
 pub fn run_agent(config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
-    let source = Box::new(move || source().map(Into::into));
-    curia_server::run_agent(config.into(), signals, source)
+    let source = Box::new(move || source().map(Into::into).map(validated));
+    curia_server::run_agent(validated(config.into()), signals, source)
 }
 
 /// Opens the log file, if there is to be one.

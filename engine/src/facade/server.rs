@@ -19,11 +19,12 @@ pub mod config {
         AutopilotOptions, BootstrapMode, CROSSING_BATCH_DEFAULT, CROSSING_BATCH_MAX, Changes,
         DataDir, EXECUTORS_MAX, GOSSIP_PORT, HttpAddress, LogCompletion, SEGMENT_MB_MAX,
         SEGMENT_MB_MIN, SERVER_PORT, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST, UnixSocketOptions,
-        WATCH_HISTORY_BYTES_MIN, definitions, dns, http_limits, join_program, log_file, standby,
-        wan, watched,
+        WATCH_HISTORY_BYTES_MIN, dns, http_limits, join_program, log_file, standby, wan, watched,
     };
 
-    pub use crate::released_config::{AgentConfig, LogOptions, MembershipOptions, RaftOptions};
+    pub use crate::released_config::{
+        AgentConfig, LogOptions, MembershipOptions, RaftOptions, definitions,
+    };
 
     pub mod acl {
         pub use curia_config::acl::{AclTokens, DefaultPolicy, DownPolicy, Secret};
@@ -63,7 +64,13 @@ pub mod monitor {
 }
 
 pub mod agent {
-    pub use curia_registry::{configured, events, local, tokens};
+    pub use curia_registry::{events, local, tokens};
+    pub mod configured {
+        pub use curia_definitions::registration::Parsed;
+        pub use curia_registry::configured::Configured;
+
+        pub use crate::released_config::{parse_check, parse_service, service_json};
+    }
     pub mod request {
         pub use curia_registry::request::{list_events as events_heard, *};
     }

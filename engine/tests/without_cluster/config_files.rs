@@ -7,8 +7,8 @@
 use std::{collections::BTreeMap, ffi::OsString, fs, time::Duration};
 
 use curia_cli::parse_agent;
-use curia_config::{AgentConfig, BootstrapMode, acl::DefaultPolicy, definitions::CheckKind};
-use curia_registry::configured::Configured;
+use curia_config::{AgentConfig, BootstrapMode, acl::DefaultPolicy};
+use curia_registry::{configured::Configured, local::CheckKind};
 use serde_json::json;
 
 fn load(name: &str, text: &str, more: &[&str]) -> Result<AgentConfig, String> {
@@ -187,15 +187,15 @@ service {
         panic!("{:?}", config.services)
     };
     assert_eq!(
-        (&*service.id, service.port, service.weight_passing),
+        (&*service.id, service.port, service.weights.passing),
         ("redis", 80, 5)
     );
     assert_eq!(service.tagged_addresses["wan"], ("198.18.0.23".into(), 80));
     assert_eq!(service.meta["meta"], "for my service");
-    let CheckKind::Http { headers, .. } = &service.checks[0].kind else {
+    let CheckKind::Http(http) = &service.checks[0].kind else {
         panic!("{:?}", service.checks)
     };
-    assert_eq!(headers["x-foo"], ["bar", "baz"]);
+    assert_eq!(http.headers["x-foo"], ["bar", "baz"]);
     assert_eq!(service.checks[1].id, "service:redis:2");
 
     let several = r#"
@@ -275,8 +275,8 @@ fn a_service_in_the_apis_spelling() {
                   "DeregisterCriticalServiceAfter": "90m"}}}"#;
     let config = dev("web.json", text);
     assert_eq!(config.services[0].id, "web-1");
-    let after = config.services[0].checks[0].deregister_critical_service_after;
-    assert_eq!(after, Some(Duration::from_secs(5400)));
+    let after = config.services[0].checks[0].deregister_after_ns;
+    assert_eq!(Duration::from_nanos(after), Duration::from_secs(5400));
 }
 
 #[test]

@@ -12,7 +12,6 @@
 pub mod acl;
 pub mod audit;
 pub mod changes;
-pub mod definitions;
 pub mod dns;
 pub mod http_limits;
 pub mod http_rules;
@@ -34,8 +33,8 @@ use std::{
 
 use acl::AclOptions;
 pub use changes::Changes;
+use curia_definitions::registration::{CheckDefinition, ServiceDefinition};
 use curia_state::records::ConfigEntry;
-use definitions::{CheckDefinition, ServiceDefinition};
 use http_limits::HttpLimits;
 use http_rules::HttpRules;
 pub use options::{AutopilotOptions, MembershipOptions};
@@ -164,7 +163,7 @@ pub struct AgentConfig {
     pub node_name: String,
     /// `-node-id`: replaces the one that is made at the first start. Never nil.
     pub node_id: Option<NodeId>,
-    /// `node_meta`: at most [`definitions::META_PAIRS_MAX`] pairs. Also holds `locality`, under the keys
+    /// `node_meta`: valid [metadata](curia_state::metadata). Also holds `locality`, under the keys
     /// `curia:region` and `curia:zone`.
     pub node_meta: BTreeMap<String, String>,
     /// `-datacenter`: lower-case letters, digits, `-` and `_`.

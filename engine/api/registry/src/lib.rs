@@ -7,5 +7,6 @@ pub mod consul_dir;
 pub mod events;
 pub mod local;
 pub mod request;
-pub mod target;
 pub mod tokens;
+
+pub use curia_definitions::registration::target;

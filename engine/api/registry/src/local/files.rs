@@ -21,13 +21,13 @@
 //! service. If both define the same id, the configuration wins and the file is deleted. A file that belongs
 //! to a service or check that no longer exists is deleted too.
 
-use curia_state::locality;
-use serde_json::{Map, Value, json};
+use curia_definitions::registration::render::{stored_check, stored_service};
+use serde_json::{Value, json};
 use wire::texts;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{
-    AgentError, CheckDefinition, CheckKind, Local, Origin, ServiceDefinition, Status, TlsOptions,
+    AgentError, CheckDefinition, CheckKind, Local, Origin, ServiceDefinition, Status,
     state::maintenance,
 };
 
@@ -138,13 +138,13 @@ impl Local {
                 let service = self.services.get(id)?;
                 let kept = service.origin == Origin::Client;
                 kept.then(
-                    || json!({"Version": VERSION, "Service": service_json(&service.definition)}),
+                    || json!({"Version": VERSION, "Service": stored_service(&service.definition)}),
                 )?
             }
             Place::Check(id) => {
                 let check = self.checks.get(id)?;
                 let kept = check.origin == Origin::Client;
-                kept.then(|| json!({"Version": VERSION, "Check": check_json(&check.definition)}))?
+                kept.then(|| json!({"Version": VERSION, "Check": stored_check(&check.definition)}))?
             }
             Place::Status(id) => {
                 let check = self.checks.get(id)?;
@@ -300,89 +300,4 @@ fn maintenance_from(check: &Value) -> Result<CheckDefinition, FileError> {
 /// Hash of a document, as `X-Consul-ContentHash` has it.
 pub fn content_hash(document: &[u8]) -> String {
     format!("{:016x}", xxh3_64(document))
-}
-
-/// A definition as a client would send it, without checks.
-fn service_json(service: &ServiceDefinition) -> Value {
-    let addresses: Map<String, Value> = service
-        .tagged_addresses
-        .iter()
-        .map(|(name, (address, port))| (name.clone(), json!({"Address": address, "Port": port})))
-        .collect();
-    let mut document = json!({
-        "Kind": service.kind,
-        "ID": service.id,
-        "Name": service.name,
-        "Tags": service.tags,
-        "Address": service.address,
-        "Port": service.port,
-        "SocketPath": service.socket_path,
-        "TaggedAddresses": addresses,
-        "Meta": locality::without(&service.meta),
-        "Weights": {"Passing": service.weights.passing, "Warning": service.weights.warning},
-        "EnableTagOverride": service.enable_tag_override,
-        "Proxy": service.proxy,
-        "Connect": service.connect,
-        "Token": service.token,
-    });
-    if let Some(locality) = locality::of(&service.meta) {
-        document["Locality"] = json!(locality);
-    }
-    document
-}
-
-/// A definition as a client would send it.
-fn check_json(check: &CheckDefinition) -> Value {
-    let mut document = json!({
-        "Type": check.kind.name(),
-        "ID": check.id,
-        "Name": check.name,
-        "Notes": check.notes,
-        "ServiceID": check.service_id,
-        "Status": check.status.as_str(),
-        "Interval": check.interval_ns,
-        "Timeout": check.timeout_ns,
-        "SuccessBeforePassing": check.thresholds.success_before_passing,
-        "FailuresBeforeWarning": check.thresholds.failures_before_warning,
-        "FailuresBeforeCritical": check.thresholds.failures_before_critical,
-        "DeregisterCriticalServiceAfter": check.deregister_after_ns,
-        "OutputMaxSize": check.output_bytes_max,
-        "Token": check.token,
-    });
-    match &check.kind {
-        CheckKind::Ttl { ttl_ns } => document["TTL"] = json!(ttl_ns),
-        CheckKind::Tcp(check) => {
-            document["TCP"] = json!(check.address);
-            if let Some(tls) = &check.tls {
-                document["TCPUseTLS"] = json!(true);
-                write_tls(&mut document, tls);
-            }
-        }
-        CheckKind::Grpc(check) => {
-            document["GRPC"] = json!(check.target);
-            if let Some(tls) = &check.tls {
-                document["GRPCUseTLS"] = json!(true);
-                write_tls(&mut document, tls);
-            }
-        }
-        CheckKind::Script { args } => document["Args"] = json!(args),
-        CheckKind::Alias { service_id } => document["AliasService"] = json!(service_id),
-        CheckKind::Maintenance => {}
-        CheckKind::Http(request) => {
-            document["HTTP"] = json!(request.url);
-            document["Method"] = json!(request.method);
-            document["Header"] = json!(request.headers);
-            document["Body"] = json!(request.body);
-            document["DisableRedirects"] = json!(request.disable_redirects);
-            write_tls(&mut document, &request.tls);
-        }
-    }
-    document
-}
-
-fn write_tls(document: &mut Value, tls: &TlsOptions) {
-    if *tls != TlsOptions::default() {
-        document["TLSServerName"] = json!(tls.server_name);
-        document["TLSSkipVerify"] = json!(tls.skip_verify);
-    }
 }

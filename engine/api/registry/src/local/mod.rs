@@ -1,10 +1,8 @@
 //! The agent's local services, checks and check statuses, without sockets, clocks or file I/O.
 //!
 //! ```text
-//! definition   service and check definitions
-//! parser       the one parser of definitions, for requests and files
-//! limits       limits on metadata, names and counts
-//! status       passing, warning, critical; thresholds; output truncation
+//! limits       limits on counts
+//! status       results in a row; output truncation
 //! state        the registrations, and the effect of each request on them
 //! scripts      which script checks may be registered and run
 //! timers       TTL check deadlines, and reaping of critical services
@@ -16,10 +14,8 @@
 //! change until its file is written, so that nothing is acknowledged before it is on disk. Times are
 //! milliseconds of a monotonic clock that the caller passes in.
 
-mod definition;
 mod files;
 mod limits;
-pub(crate) mod parser;
 mod rows;
 mod scripts;
 mod state;
@@ -28,17 +24,15 @@ mod status;
 mod tests;
 mod timers;
 
-pub use definition::{
-    CheckDefinition, CheckKind, GrpcCheck, HttpCheck, ServiceDefinition, TcpCheck, TlsOptions,
-    Weights,
+pub use curia_definitions::registration::{
+    AgentError, CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, DecodeError, GrpcCheck, HttpCheck,
+    ID_BYTES_MAX, OUTPUT_BYTES_MAX, ServiceDefinition, Status, TAGS_BYTES_MAX, TAGS_MAX, TcpCheck,
+    TlsOptions, Weights,
 };
+pub use curia_state::metadata::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
 pub use files::{FileError, Item, Kept, Place, Stored, content_hash};
-pub use limits::{
-    CHECK_OUTPUT_BYTES, CHECKS_MAX, ID_BYTES_MAX, META_KEY_BYTES_MAX, META_PAIRS_MAX,
-    META_VALUE_BYTES_MAX, OUTPUT_BYTES_MAX, SERVICES_MAX, TAGS_BYTES_MAX, TAGS_MAX,
-};
-pub use parser::DecodeError;
+pub use limits::{CHECKS_MAX, SERVICES_MAX};
 pub use rows::{CheckRow, HealthRow, ServiceHealth, ServiceRow, go_duration, worst};
 pub use scripts::script_refusal;
-pub use state::{AgentError, Check, Local, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, Service};
-pub use status::{Standing, Status};
+pub use state::{Check, Local, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, Service};
+pub use status::Standing;

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_config::options::OutputOptions;
+use curia_definitions::registration::Thresholds;
 use curia_syntax::go_compat::quote;
 
 use super::{
-    CHECK_OUTPUT_BYTES, CHECKS_MAX, CheckDefinition, CheckKind, SERVICES_MAX, ServiceDefinition,
-    Status,
+    AgentError, CHECK_OUTPUT_BYTES, CHECKS_MAX, CheckDefinition, CheckKind, SERVICES_MAX,
+    ServiceDefinition, Status,
     files::{Item, Place},
     limits::FOUND_BYTES_MAX,
     status::{Standing, trimmed},
@@ -25,35 +26,6 @@ pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 
 const NODE_REASON: &str = "Maintenance mode is enabled for this node, but no reason was provided. This is a default message.";
 const SERVICE_REASON: &str = "Maintenance mode is enabled for this service, but no reason was provided. This is a default message.";
-
-/// Why a request to the agent was not carried out.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AgentError {
-    /// The request says something that cannot be.
-    #[error("{0}")]
-    Invalid(String),
-    /// No service has this id.
-    #[error(
-        "Unknown service ID {}. Ensure that the service ID is passed, not the service name.",
-        quote(.0)
-    )]
-    UnknownService(String),
-    /// No check has this id.
-    #[error(
-        "Unknown check ID {}. Ensure that the check ID is passed, not the check name.",
-        quote(.0)
-    )]
-    UnknownCheck(String),
-    /// A check is to be of a service that is not here.
-    #[error("ServiceID {} does not exist", quote(.0))]
-    NoSuchService(String),
-    /// The check is not a TTL check.
-    #[error("CheckID {} does not have associated TTL", quote(.0))]
-    NoTtl(String),
-    /// There is no room for more.
-    #[error("this agent has {0} already, which is the limit")]
-    Full(String),
-}
 
 /// The source of a registration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -675,7 +647,7 @@ pub(super) fn maintenance(id: String, reason: &str, default: &str) -> CheckDefin
         kind: CheckKind::Maintenance,
         interval_ns: 0,
         timeout_ns: 0,
-        thresholds: super::status::Thresholds::default(),
+        thresholds: Thresholds::default(),
         deregister_after_ns: 0,
         output_bytes_max: super::CHECK_OUTPUT_BYTES,
         token: String::new(),

@@ -7,8 +7,7 @@
 use std::fmt::Display;
 
 use clap::{ArgAction, Args, Subcommand};
-use curia_config::definitions::ServiceDefinition;
-use curia_registry::configured::service_json;
+use curia_definitions::registration::{ServiceDefinition, render::service_request};
 use serde_json::{Map, Value, json};
 
 use super::document_file;
@@ -159,7 +158,7 @@ fn brief(service: &ServiceDefinition) -> Value {
             fields.retain(|_, value| !unsaid.contains(value));
         }
     };
-    let mut service = service_json(service);
+    let mut service = service_request(service);
     let checks = service.get_mut("Checks").and_then(Value::as_array_mut);
     checks.into_iter().flatten().for_each(shorten);
     shorten(&mut service);
@@ -322,7 +321,7 @@ mod tests {
         assert_eq!(reported, ["service.prot: unknown key (did you mean port?)"]);
         let text = "service { name = \"web\" port = 80 checks { ttl = \"10s\" } }";
         let (services, _) = config::services(text).unwrap();
-        let sent = service_json(&services[0]);
+        let sent = service_request(&services[0]);
         assert_eq!((&sent["ID"], &sent["Port"]), (&json!("web"), &json!(80)));
         assert_eq!(sent["Checks"][0]["TTL"], json!(10_000_000_000_u64));
     }

@@ -5,11 +5,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use curia_config::{audit::AuditOptions, log_file::Mode, options::LogFileOptions};
+use curia_definitions::fields::Fields;
 use serde_json::Value;
 
 use super::{
     definitions::Findings,
-    fields::Fields,
     layer::{Layer, Sourced},
 };
 
@@ -18,16 +18,6 @@ const FIXED: [(&str, &str); 3] = [
     ("type", "file"),
     ("format", "json"),
     ("delivery_guarantee", "best-effort"),
-];
-const SINK_KEYS: [&str; 8] = [
-    "type",
-    "format",
-    "delivery_guarantee",
-    "path",
-    "mode",
-    "rotate_bytes",
-    "rotate_duration",
-    "rotate_max_files",
 ];
 /// For a sink without a limit of size or age, as in Consul's `log_rotate_duration`.
 const AGE_DEFAULT: Duration = Duration::from_secs(24 * 3600);
@@ -52,7 +42,7 @@ pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOp
     let mut chosen = None;
     for (value, at) in sinks.into_values() {
         match chosen {
-            None => chosen = sink(value, &at, &mut found),
+            None => chosen = found.read_object(value, &at, sink),
             Some(_) => found.error(format!("{at}: there can be only one sink")),
         }
     }
@@ -74,15 +64,14 @@ pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOp
 }
 
 /// The options of one sink; `None` if it has no path.
-fn sink(value: &Value, at: &str, out: &mut Findings) -> Option<AuditOptions> {
-    let mut fields = Fields::open(value, at, out)?;
+fn sink(fields: &Fields<'_>) -> Option<AuditOptions> {
     for (key, only) in FIXED {
-        if fields.text(key).is_some_and(|it| it != only) {
+        if fields.optional_text(key).is_some_and(|it| it != only) {
             fields.error(key, &format!("must be {only:?}"));
         }
     }
     let path = fields
-        .text("path")
+        .optional_text("path")
         .filter(|it| !it.is_empty() && !it.ends_with('/'));
     if path.is_none() {
         fields.error("path", "must name a file");
@@ -94,9 +83,9 @@ fn sink(value: &Value, at: &str, out: &mut Findings) -> Option<AuditOptions> {
     };
     let mode = fields.read("mode", "permissions such as \"0600\"", octal);
     let bytes = fields.read("rotate_bytes", "a number of bytes", Value::as_u64);
-    let age = fields.duration("rotate_duration");
+    let age = fields.optional_duration("rotate_duration");
     let older = fields.read("rotate_max_files", "a whole number", Value::as_i64);
-    fields.close(&[], &SINK_KEYS);
+    fields.close(&[]);
     let bytes_max = bytes.filter(|it| *it > 0);
     // A rotation that was not asked for would use up `rotate_max_files`.
     let age_default = bytes_max.map_or(AGE_DEFAULT, |_| Duration::MAX);

@@ -21,7 +21,6 @@
 //!   definitions    services and checks
 //!   scripts        script checks
 //!   watches        watch definitions
-//!     fields         the fields of one watch
 //!   entries        config entries
 //! ```
 //!
@@ -34,7 +33,6 @@ mod check;
 mod definitions;
 mod dns;
 mod entries;
-mod fields;
 pub(crate) mod flags;
 mod host;
 mod interfaces;
@@ -58,7 +56,8 @@ mod watches;
 use std::path::{Path, PathBuf};
 
 use check::{Purpose, check};
-use curia_config::{AgentConfig, definitions::ServiceDefinition};
+use curia_config::AgentConfig;
+use curia_definitions::registration::ServiceDefinition;
 use definitions::{Findings, definitions};
 use flags::{AgentFlags, FOREIGN_FLAGS};
 use keys::{KEYS, Kind};

@@ -1,7 +1,7 @@
 //! Validates the keys that enable script checks, and the script checks of configuration files against them.
 
-use curia_config::{AgentConfig, definitions::CheckKind, options::ScriptChecks};
-use curia_registry::local::{Origin, script_refusal};
+use curia_config::{AgentConfig, options::ScriptChecks};
+use curia_registry::local::{CheckKind, Origin, script_refusal};
 
 use super::{definitions::Findings, layer::Layer};
 

@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use curia_config::{acl::Secret, options::WatchDefinition};
+use curia_definitions::fields::Fields;
 use serde_json::Value;
 
 use super::{
     definitions::Findings,
-    fields::Fields,
     layer::{Layer, Sourced},
 };
 use crate::{
@@ -23,6 +23,27 @@ use crate::{
         handler::{Configured, Post},
     },
 };
+
+/// The keys of all types of watches.
+const KEYS: [&str; 17] = [
+    "type",
+    "key",
+    "prefix",
+    "service",
+    "service_id",
+    "tag",
+    "passingonly",
+    "state",
+    "name",
+    "filter",
+    "stale",
+    "token",
+    "datacenter",
+    "handler_type",
+    "handler",
+    "args",
+    "http_handler_config",
+];
 
 /// Fields of a watch that mean nothing here.
 const IGNORED: [&str; 2] = ["namespace", "partition"];
@@ -72,60 +93,11 @@ fn name(flags: &WatchFlags) -> String {
 
 fn configured(value: &Value, at: &str, out: &mut Findings) -> Option<Configured> {
     let before = out.errors.len();
-    let mut fields = Fields::open(value, at, out)?;
-    let mut said = |key| fields.text(key).unwrap_or_default();
-    let (kind, handler) = (said("type"), said("handler"));
-    let service = match &*kind {
-        "agent_service" => said("service_id"),
-        _ => said("service"),
-    };
-    let (key, prefix, state) = (said("key"), said("prefix"), said("state"));
-    let (name, filter) = (said("name"), said("filter"));
-    let (token, datacenter) = (said("token"), said("datacenter"));
-    let some = |text: String| Some(text).filter(|text| !text.is_empty());
-    let mut flags = WatchFlags {
-        kind,
-        key,
-        prefix,
-        service,
-        tag: fields.texts("tag"),
-        passingonly: fields.flag("passingonly").map(|only| only.to_string()),
-        state,
-        name,
-        filter,
-        shell: !handler.is_empty(),
-        args: fields.texts("args"),
-        agent: None,
-        client: ClientFlags {
-            token: some(token),
-            datacenter: some(datacenter),
-            stale: fields.flag("stale").unwrap_or(false),
-            ..ClientFlags::default()
-        },
-    };
-    let post = post(&mut fields);
-    fields.close(
-        &IGNORED,
-        &[
-            "type",
-            "key",
-            "prefix",
-            "service",
-            "service_id",
-            "tag",
-            "passingonly",
-            "state",
-            "name",
-            "filter",
-            "stale",
-            "token",
-            "datacenter",
-            "handler_type",
-            "handler",
-            "args",
-            "http_handler_config",
-        ],
-    );
+    let Entry {
+        mut flags,
+        handler,
+        post,
+    } = out.read_object(value, at, entry)?;
     if out.errors.len() > before {
         return None;
     }
@@ -149,13 +121,67 @@ fn configured(value: &Value, at: &str, out: &mut Findings) -> Option<Configured>
     Some(Configured { flags, post })
 }
 
+/// The fields of a watch, before their combination is checked.
+struct Entry {
+    flags: WatchFlags,
+    /// A shell command; empty for none.
+    handler: String,
+    post: Option<Post>,
+}
+
+fn entry(fields: &Fields<'_>) -> Option<Entry> {
+    let kind = fields.text("type");
+    let handler = fields.text("handler");
+    let service = match &*kind {
+        "agent_service" => fields.text("service_id"),
+        _ => fields.text("service"),
+    };
+    let key = fields.text("key");
+    let prefix = fields.text("prefix");
+    let state = fields.text("state");
+    let name = fields.text("name");
+    let filter = fields.text("filter");
+    let token = fields.text("token");
+    let datacenter = fields.text("datacenter");
+    let some = |text: String| Some(text).filter(|text| !text.is_empty());
+    let flags = WatchFlags {
+        kind,
+        key,
+        prefix,
+        service,
+        tag: fields.texts("tag"),
+        passingonly: fields
+            .optional_flag("passingonly")
+            .map(|only| only.to_string()),
+        state,
+        name,
+        filter,
+        shell: !handler.is_empty(),
+        args: fields.texts("args"),
+        agent: None,
+        client: ClientFlags {
+            token: some(token),
+            datacenter: some(datacenter),
+            stale: fields.flag("stale"),
+            ..ClientFlags::default()
+        },
+    };
+    let post = post(fields);
+    fields.close_with_hints(&IGNORED, &KEYS);
+    Some(Entry {
+        flags,
+        handler,
+        post,
+    })
+}
+
 /// The handler that is reached by HTTP, if it is one. `None` after an error, too.
-fn post(fields: &mut Fields<'_>) -> Option<Post> {
-    let handler_type = fields.text("handler_type");
-    let given = fields.take("http_handler_config");
-    let value = match (handler_type.as_deref(), given) {
+fn post(fields: &Fields<'_>) -> Option<Post> {
+    let handler_type = fields.optional_text("handler_type");
+    let given = fields.raw("http_handler_config");
+    let fields = match (handler_type.as_deref(), given) {
         (None | Some("script"), None) => return None,
-        (Some("http"), Some(value)) => value,
+        (Some("http"), Some(_)) => fields.object("http_handler_config")?,
         (Some("http"), None) => {
             let why = "Handler type 'http' requires 'http_handler_config' to be set";
             fields.error("handler_type", why);
@@ -171,22 +197,22 @@ fn post(fields: &mut Fields<'_>) -> Option<Post> {
             return None;
         }
     };
-    let at = format!("{}.http_handler_config", fields.at);
-    let mut fields = Fields::open(&value, &at, fields.out)?;
-    let method = fields.text("method").filter(|method| !method.is_empty());
+    let method = fields
+        .optional_text("method")
+        .filter(|method| !method.is_empty());
     let post = Post {
-        url: fields.text("path").unwrap_or_default(),
+        url: fields.text("path"),
         method: method.unwrap_or_else(|| "POST".into()),
-        timeout: fields.duration("timeout").unwrap_or(POST_TIMEOUT),
-        headers: fields.headers(),
-        tls_skip_verify: fields.flag("tls_skip_verify").unwrap_or(false),
+        timeout: fields.optional_duration("timeout").unwrap_or(POST_TIMEOUT),
+        headers: fields.headers("header"),
+        tls_skip_verify: fields.flag("tls_skip_verify"),
     };
     if post.url.is_empty() {
         fields.error("path", "Requires 'path' to be set");
     } else if !post.url.starts_with("http://") && !post.url.starts_with("https://") {
         fields.error("path", "must begin with http:// or https://");
     }
-    fields.close(
+    fields.close_with_hints(
         &[],
         &["path", "method", "timeout", "header", "tls_skip_verify"],
     );
@@ -294,6 +320,9 @@ mod tests {
                 json!({"type": "nodes", "args": args, "keey": "a"}),
                 "w.keey: unknown key (did you mean key?)",
             ),
+            (json!([]), "w: must be an object"),
+            (json!({"Type": 1}), "w.type: must be text"),
+            (json!({"Other": null}), "w.Other: unknown key"),
         ] {
             let (read_here, out) = read(&entry);
             assert!(read_here.is_none(), "{entry}");

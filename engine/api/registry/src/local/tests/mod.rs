@@ -8,7 +8,7 @@ use curia_config::options::OutputOptions;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{state::AgentError, *};
+use super::*;
 
 /// What a check is, as far as the model goes: service, name, TTL (ms), status, output, deadline.
 #[derive(Clone, Debug, PartialEq)]

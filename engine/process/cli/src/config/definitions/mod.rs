@@ -3,10 +3,11 @@
 //! Each is parsed by the agent's own parser, so a mistake is reported at startup and by `curia validate`,
 //! with its file and position.
 
-use curia_config::definitions::{
-    CheckDefinition, META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX, ServiceDefinition,
+use curia_definitions::{
+    fields::{self, Fields, Source},
+    registration::{CheckDefinition, Parsed, ServiceDefinition, parse_check, parse_service},
 };
-use curia_registry::configured::{Parsed, parse_check, parse_service};
+use curia_state::metadata::{META_PAIRS_MAX, PairError, ReservedKeys, check_pair};
 use serde_json::Value;
 
 use super::{
@@ -94,6 +95,20 @@ impl Findings {
     pub(super) fn error(&mut self, text: String) {
         self.errors.push(ConfigError(text));
     }
+
+    /// Reads the watch or audit sink at the position `at`, and adds its mistakes and warnings.
+    pub(super) fn read_object<T>(
+        &mut self,
+        value: &Value,
+        at: &str,
+        read: fn(&Fields<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let (found, findings) = fields::read(value, Source::StrictFile, at, read);
+        self.errors
+            .extend(findings.errors.into_iter().map(ConfigError));
+        self.warnings.extend(findings.warnings);
+        found
+    }
 }
 
 /// Consul's rules for a node's metadata.
@@ -106,27 +121,13 @@ pub(super) fn check_meta<'m>(
         ));
     }
     for (key, value) in meta {
-        let fine = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
-        if key.is_empty() {
-            return Err("Key cannot be blank".into());
-        } else if !key.bytes().all(fine) {
-            return Err(format!(
-                "Couldn't load metadata pair ('{key}', …): Key contains invalid characters: use \
-                 letters, digits, '-' and '_'"
-            ));
-        } else if key.len() > META_KEY_BYTES_MAX {
-            return Err(format!(
-                "{key}: Key is too long (limit: {META_KEY_BYTES_MAX} characters)"
-            ));
-        } else if key.starts_with("consul-") {
-            return Err(format!(
-                "{key}: Key prefix 'consul-' is reserved for internal use"
-            ));
-        } else if value.len() > META_VALUE_BYTES_MAX {
-            return Err(format!(
-                "{key}: Value is too long (limit: {META_VALUE_BYTES_MAX} characters)"
-            ));
-        }
+        check_pair(key, value, ReservedKeys::Refuse).map_err(|why| match why {
+            PairError::BlankKey => why.to_string(),
+            PairError::InvalidKey => format!(
+                "Couldn't load metadata pair ('{key}', …): {why}: use letters, digits, '-' and '_'"
+            ),
+            _ => format!("{key}: {why}"),
+        })?;
     }
     Ok(())
 }

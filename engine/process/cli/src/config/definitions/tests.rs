@@ -1,8 +1,9 @@
 //! Tests of parsing service and check definitions, and of the error for each mistake.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use curia_config::definitions::{CheckKind, CheckStatus};
+use curia_definitions::registration::{CheckKind, Status, render::service_request};
+use curia_state::metadata::{META_KEY_BYTES_MAX, META_VALUE_BYTES_MAX};
 use serde_json::json;
 
 use super::*;
@@ -45,7 +46,7 @@ fn a_service_with_its_checks_in_both_spellings() {
     assert_eq!(found.services, read(api).0.services);
     let service = &found.services[0];
     assert_eq!(service.tagged_addresses["lan"], ("10.0.0.1".into(), 80));
-    assert_eq!((service.weight_passing, service.weight_warning), (5, 0));
+    assert_eq!((service.weights.passing, service.weights.warning), (5, 0));
     let [ttl, http] = &service.checks[..] else {
         panic!("two checks")
     };
@@ -53,28 +54,25 @@ fn a_service_with_its_checks_in_both_spellings() {
         (&*ttl.id, &*ttl.name, &*ttl.service_id),
         ("service:web-1:1", "Service 'web' check", "web-1")
     );
-    assert_eq!(ttl.status, CheckStatus::Passing);
+    assert_eq!(ttl.status, Status::Passing);
     assert_eq!(
         ttl.kind,
         CheckKind::Ttl {
-            ttl: Duration::from_secs(90)
+            ttl_ns: 90_000_000_000
         }
     );
     assert_eq!(
-        (http.failures_before_warning, http.failures_before_critical),
+        (
+            http.thresholds.failures_before_warning,
+            http.thresholds.failures_before_critical
+        ),
         (3, 3)
     );
-    assert_eq!(
-        http.deregister_critical_service_after,
-        Some(Duration::from_secs(5400))
-    );
-    let CheckKind::Http {
-        method, timeout, ..
-    } = &http.kind
-    else {
+    assert_eq!(http.deregister_after_ns, 5_400_000_000_000);
+    let CheckKind::Http(request) = &http.kind else {
         panic!("an HTTP check")
     };
-    assert_eq!((&**method, *timeout), ("GET", Duration::ZERO));
+    assert_eq!((&*request.method, http.timeout_ns), ("GET", 0));
 }
 
 #[test]
@@ -92,15 +90,15 @@ fn a_block_is_a_list_of_one_and_names_are_ids() {
         out.warnings,
         ["service[0].connect.sidecar_service: has no effect on a curia agent",]
     );
-    let sent = curia_registry::configured::service_json(&found.services[0]);
+    let sent = service_request(&found.services[0]);
     assert_eq!(
         [&sent["Locality"], &sent["Meta"]],
         [&json!({"Region": "r"}), &json!({})]
     );
-    assert_eq!(found.services[0].connect, serde_json::Value::Null);
+    assert_eq!(found.services[0].connect, None);
     assert_eq!(found.services[0].kind, "connect-proxy");
     assert_eq!(
-        found.services[0].proxy,
+        found.services[0].proxy.clone().unwrap(),
         json!({
             "DestinationServiceName": "x", "Config": {"a_b": 1},
             "Upstreams": [{"DestinationName": "y"}], "MeshGateway": {"Mode": "local"},
@@ -279,7 +277,7 @@ fn files_are_taken_as_generators_write_them() {
         panic!("one check")
     };
     assert_eq!(
-        (&*check.id, check.failures_before_critical),
+        (&*check.id, check.thresholds.failures_before_critical),
         ("service:web", 3)
     );
 }

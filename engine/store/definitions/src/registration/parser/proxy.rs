@@ -1,11 +1,10 @@
 //! Parses a service's `Proxy` and `Connect`, which are kept as JSON in the API's spelling.
 
-use curia_definitions::service_fields;
 use serde_json::Value;
 
-use super::{
-    Source,
-    fields::{Fields, folded, undecodable},
+use crate::{
+    fields::{Fields, Source, folded, undecodable},
+    service_fields,
 };
 
 /// Fields of a proxy that are lists, of one block too; of any other a block is an object.

@@ -1,20 +1,15 @@
-//! The service and check definitions of configuration files.
+//! The released shapes of the service and check definitions of configuration files.
 //!
 //! They are Consul's `services`, `service`, `checks` and `check`, as the agent's parser has validated them:
 //! with its defaults, and within its bounds on intervals and output sizes.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::acl::Secret;
+use curia_config::acl::Secret;
+pub use curia_state::metadata::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
 
-/// Most pairs of a node's or service's metadata.
-pub const META_PAIRS_MAX: usize = 64;
-/// Longest key of metadata, bytes.
-pub const META_KEY_BYTES_MAX: usize = 128;
-/// Longest value of metadata, bytes.
-pub const META_VALUE_BYTES_MAX: usize = 512;
 /// Output of a check that is kept unless it says otherwise, bytes.
-pub const CHECK_OUTPUT_BYTES: u32 = 4096;
+pub const CHECK_OUTPUT_BYTES: u32 = curia_definitions::registration::CHECK_OUTPUT_BYTES as u32;
 
 /// A service to register at the start (`services`, `service`).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,17 +1,18 @@
-//! Service and check definitions, as the agent holds them.
+//! Service and check definitions, as the configuration and the agent hold them.
 //!
 //! The format is that of Consul's `PUT /v1/agent/…/register`. A parsed definition is valid and needs no
-//! further checks.
+//! further checks. `Debug` hides its token, so that a configuration may be printed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use serde_json::Value;
 
 use super::{
-    AgentError,
-    parser::{self, DecodeError, Source, parse_or_refuse},
-    status::{Status, Thresholds},
+    AgentError, DecodeError, Status, Thresholds,
+    parser::{self, parse_or_refuse},
+    render,
 };
+use crate::fields::Source;
 
 /// Weights of a service's instance in DNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +33,7 @@ impl Default for Weights {
 }
 
 /// A service to register. Consul: `structs.ServiceDefinition`.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct ServiceDefinition {
     /// Empty for an ordinary service.
     pub kind: String,
@@ -48,9 +49,9 @@ pub struct ServiceDefinition {
     pub port: u16,
     /// Path of a Unix socket.
     pub socket_path: String,
-    /// Address and port by name, those that follow from the address included.
+    /// Address and port by name. A configuration lacks [the default ones](super::add_default_addresses).
     pub tagged_addresses: BTreeMap<String, (String, u16)>,
-    /// At most [`META_PAIRS_MAX`](super::META_PAIRS_MAX) pairs, and the [locality](curia_state::locality).
+    /// Valid [metadata](curia_state::metadata), and the [locality](curia_state::locality).
     pub meta: BTreeMap<String, String>,
     /// In DNS.
     pub weights: Weights,
@@ -67,7 +68,7 @@ pub struct ServiceDefinition {
 }
 
 /// A check to register. Consul: `structs.CheckDefinition`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct CheckDefinition {
     /// Unique on this agent.
     pub id: String,
@@ -249,4 +250,25 @@ impl CheckDefinition {
             self.token = token.to_owned();
         }
     }
+}
+
+impl fmt::Debug for ServiceDefinition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let service = hide_token(render::stored_service(self));
+        write!(f, "ServiceDefinition({service}, {:?})", self.checks)
+    }
+}
+
+impl fmt::Debug for CheckDefinition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let check = hide_token(render::stored_check(self));
+        write!(f, "CheckDefinition({check})")
+    }
+}
+
+fn hide_token(mut document: Value) -> Value {
+    if document["Token"] != "" {
+        document["Token"] = "hidden".into();
+    }
+    document
 }

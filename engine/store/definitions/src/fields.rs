@@ -1,31 +1,68 @@
-//! Reads the fields of a definition's objects as leniently as Consul does.
+//! Reads the fields of a service, check, watch or audit sink as leniently as Consul does.
 //!
 //! Names match in any case, with or without underscores (`EnableTagOverride`, `enable_tag_override`). `null`
 //! counts as absent. A mistake is recorded and the field counts as absent, so that parsing continues.
 
-use std::{cell::RefCell, collections::BTreeMap, ops::RangeInclusive};
+use std::{cell::RefCell, collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use curia_syntax::{durations::parse_duration, go_compat::duration_error, suggest::nearest};
 use serde_json::Value;
 
-use super::{DecodeError, Findings, Source};
-use crate::local::AgentError;
+/// What a duration must be, for messages.
+const DURATION: &str = "a duration such as \"10s\"";
+
+/// Where a definition comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// The agent's API.
+    Request,
+    /// A configuration file, where a block may be a list of one and unknown keys are mistakes.
+    File,
+    /// A watch or an audit sink in a configuration file. As `File`, except that `null` and `[]` are not objects,
+    /// an unknown key is a mistake even if it is `null`, and a message spells a known key as the manual does.
+    StrictFile,
+    /// The data directory. Rules that an earlier release lacked do not apply.
+    Stored,
+}
+
+/// What is wrong with a definition.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// Mistakes that make it invalid.
+    pub errors: Vec<String>,
+    /// Only for files: mistakes that leave the definition out and let the server start.
+    pub unusable: Vec<String>,
+    /// Only for files: keys without effect.
+    pub warnings: Vec<String>,
+}
+
+/// Passes the fields of `value` to `read`, unless it is not an object. `at` is its position in a file.
+pub fn read<T>(
+    value: &Value,
+    source: Source,
+    at: &str,
+    read: impl FnOnce(&Fields<'_>) -> Option<T>,
+) -> (Option<T>, Findings) {
+    let findings = RefCell::default();
+    let found = Fields::open(value, source, at.to_owned(), &findings).and_then(|all| read(&all));
+    (found, findings.into_inner())
+}
 
 /// The fields of one object.
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     /// By folded name: the name as written, and the value.
     members: BTreeMap<String, (&'a str, &'a Value)>,
     /// The names that were asked for. In a file, any other is a mistake.
     known: RefCell<Vec<&'static str>>,
     /// Position of the object, such as `service.checks[0]`.
     path: String,
-    pub(super) source: Source,
+    pub(crate) source: Source,
     findings: &'a RefCell<Findings>,
 }
 
 impl<'a> Fields<'a> {
     /// The fields of `value`, which must be an object.
-    pub(super) fn open(
+    fn open(
         value: &'a Value,
         source: Source,
         path: String,
@@ -39,10 +76,12 @@ impl<'a> Fields<'a> {
             findings,
         };
         match fields.unwrapped(value) {
-            Value::Null => {}
+            Value::Null if !fields.is_strict() => {}
             Value::Object(members) => {
-                for (name, value) in members.iter().filter(|(_, value)| !value.is_null()) {
-                    fields.members.insert(folded(name), (name.as_str(), value));
+                for (name, value) in members {
+                    if fields.is_strict() || !value.is_null() {
+                        fields.members.insert(folded(name), (name.as_str(), value));
+                    }
                 }
             }
             other => {
@@ -59,8 +98,12 @@ impl<'a> Fields<'a> {
         Some(fields)
     }
 
-    pub(super) fn in_file(&self) -> bool {
-        self.source == Source::File
+    pub(crate) fn in_file(&self) -> bool {
+        matches!(self.source, Source::File | Source::StrictFile)
+    }
+
+    fn is_strict(&self) -> bool {
+        self.source == Source::StrictFile
     }
 
     /// In a file, a block may be written as a list.
@@ -73,9 +116,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Position of a field, with its name as written.
+    /// Position of a field, with its name as written unless the source is strict.
     fn path_of(&self, name: &str) -> String {
-        let member = self.members.get(&folded(name));
+        let member = self
+            .members
+            .get(&folded(name))
+            .filter(|_| !self.is_strict());
         let name = member.map_or(name, |(written, _)| *written);
         match &*self.path {
             "" => name.to_owned(),
@@ -92,17 +138,22 @@ impl<'a> Fields<'a> {
     }
 
     /// Records a mistake of the object, in the words for its source.
-    pub(super) fn refuse(&self, in_request: &str, in_file: &str) {
+    pub(crate) fn refuse(&self, in_request: &str, in_file: &str) {
         self.record(&self.path, in_request, in_file);
     }
 
     /// Records a mistake of one field, likewise.
-    pub(super) fn refuse_field(&self, name: &str, in_request: &str, in_file: &str) {
+    pub(crate) fn refuse_field(&self, name: &str, in_request: &str, in_file: &str) {
         self.record(&self.path_of(name), in_request, in_file);
     }
 
+    /// Records a mistake of one field that has the same words for every source.
+    pub fn error(&self, name: &str, why: &str) {
+        self.refuse_field(name, why, why);
+    }
+
     /// Records a mistake that must not keep a server from starting, because released versions start with it.
-    pub(super) fn unusable(&self, why: &str) {
+    pub(crate) fn unusable(&self, why: &str) {
         let mut findings = self.findings.borrow_mut();
         match self.in_file() {
             true => findings.unusable.push(format!("{}: {why}", self.path)),
@@ -111,13 +162,13 @@ impl<'a> Fields<'a> {
     }
 
     /// Warns that a field means nothing here.
-    pub(super) fn no_effect(&self, name: &str) {
+    pub(crate) fn no_effect(&self, name: &str) {
         let text = format!("{}: has no effect on a curia agent", self.path_of(name));
         self.findings.borrow_mut().warnings.push(text);
     }
 
     /// Errors in the whole definition so far.
-    pub(super) fn error_count(&self) -> usize {
+    pub(crate) fn error_count(&self) -> usize {
         self.findings.borrow().errors.len()
     }
 
@@ -135,58 +186,97 @@ impl<'a> Fields<'a> {
     }
 
     /// The value of a field as it is.
-    pub(super) fn raw(&self, name: &'static str) -> Option<&'a Value> {
+    pub fn raw(&self, name: &'static str) -> Option<&'a Value> {
         self.known.borrow_mut().push(name);
-        self.members.get(&folded(name)).map(|(_, value)| *value)
+        let (_, value) = *self.members.get(&folded(name))?;
+        (!value.is_null()).then_some(value)
     }
 
     /// The value of a field that holds one block.
-    pub(super) fn block(&self, name: &'static str) -> Option<&'a Value> {
+    pub(crate) fn block(&self, name: &'static str) -> Option<&'a Value> {
         Some(self.unwrapped(self.raw(name)?)).filter(|value| !value.is_null())
     }
 
-    fn read<T: Default>(
+    /// A field as `read` converts it. If that fails, the mistake says that the field must be `wanted`.
+    pub fn read<T>(
         &self,
         name: &'static str,
         wanted: &str,
         read: impl FnOnce(&Value) -> Option<T>,
-    ) -> T {
-        let Some(value) = self.raw(name) else {
-            return T::default();
-        };
-        read(value).unwrap_or_else(|| {
+    ) -> Option<T> {
+        let value = self.raw(name)?;
+        let converted = read(value);
+        if converted.is_none() {
             self.wrong(name, wanted, value);
-            T::default()
-        })
+        }
+        converted
     }
 
-    pub(super) fn text(&self, name: &'static str) -> String {
-        self.read(name, "a string", text)
+    /// A string, if it is given.
+    pub fn optional_text(&self, name: &'static str) -> Option<String> {
+        let wanted = if self.is_strict() { "text" } else { "a string" };
+        self.read(name, wanted, text)
     }
 
-    pub(super) fn flag(&self, name: &'static str) -> bool {
+    /// A string; empty when absent.
+    pub fn text(&self, name: &'static str) -> String {
+        self.optional_text(name).unwrap_or_default()
+    }
+
+    /// A boolean, if it is given.
+    pub fn optional_flag(&self, name: &'static str) -> Option<bool> {
         self.read(name, "true or false", Value::as_bool)
     }
 
-    pub(super) fn texts(&self, name: &'static str) -> Vec<String> {
+    /// A boolean; false when absent.
+    pub fn flag(&self, name: &'static str) -> bool {
+        self.optional_flag(name).unwrap_or_default()
+    }
+
+    /// A list of strings. In a file, one string is a list too.
+    pub fn texts(&self, name: &'static str) -> Vec<String> {
         self.read(name, "a list of strings", |value| {
             texts(value).filter(|_| value.is_array() || self.in_file())
         })
+        .unwrap_or_default()
     }
 
-    pub(super) fn pairs(&self, name: &'static str) -> BTreeMap<String, String> {
-        self.read(name, "an object of strings", |value| {
-            map(self.unwrapped(value), text)
+    pub(crate) fn pairs(&self, name: &'static str) -> BTreeMap<String, String> {
+        self.map(name, "an object of strings", text)
+    }
+
+    /// The values of HTTP headers, by name.
+    pub fn headers(&self, name: &'static str) -> BTreeMap<String, Vec<String>> {
+        self.map(name, "an object of lists of strings", texts)
+    }
+
+    fn map<T>(
+        &self,
+        name: &'static str,
+        wanted: &str,
+        read: fn(&Value) -> Option<T>,
+    ) -> BTreeMap<String, T> {
+        self.read(name, wanted, |value| match self.unwrapped(value) {
+            Value::Null if !self.is_strict() => Some(BTreeMap::new()),
+            Value::Object(members) => members
+                .iter()
+                .map(|(name, value)| Some((name.clone(), read(value)?)))
+                .collect(),
+            _ => None,
+        })
+        .unwrap_or_default()
+    }
+
+    /// A duration in Go's format that is not negative, if it is given.
+    pub fn optional_duration(&self, name: &'static str) -> Option<Duration> {
+        self.read(name, DURATION, |value| {
+            let nanos = parse_duration(value.as_str()?)?;
+            Some(Duration::from_nanos(u64::try_from(nanos).ok()?))
         })
     }
 
-    pub(super) fn headers(&self, name: &'static str) -> BTreeMap<String, Vec<String>> {
-        let wanted = "an object of lists of strings";
-        self.read(name, wanted, |value| map(self.unwrapped(value), texts))
-    }
-
     /// A whole number within `range`. `outside` words the refusal of a request with another.
-    pub(super) fn number(
+    pub(crate) fn number(
         &self,
         name: &'static str,
         range: RangeInclusive<i64>,
@@ -206,8 +296,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A duration in nanoseconds; 0 when absent or empty. Only the API takes a number or a negative one.
-    pub(super) fn duration_ns(&self, name: &'static str) -> u64 {
-        let wanted = "a duration such as \"10s\"";
+    pub(crate) fn duration_ns(&self, name: &'static str) -> u64 {
         let Some(value) = self.raw(name) else {
             return 0;
         };
@@ -225,9 +314,9 @@ impl<'a> Fields<'a> {
             (Some(_), _) if !self.in_file() => {}
             (None, Value::String(text)) => {
                 let why = format!("{}: {}", self.path_of(name), duration_error(text));
-                self.refuse_field(name, &undecodable(why), &format!("must be {wanted}"));
+                self.refuse_field(name, &undecodable(why), &format!("must be {DURATION}"));
             }
-            _ => self.wrong(name, wanted, value),
+            _ => self.wrong(name, DURATION, value),
         }
         0
     }
@@ -237,12 +326,17 @@ impl<'a> Fields<'a> {
     }
 
     /// The fields of a member that is an object.
-    pub(super) fn object(&self, name: &'static str) -> Option<Self> {
-        self.child(self.block(name)?, self.path_of(name))
+    pub fn object(&self, name: &'static str) -> Option<Self> {
+        let value = if self.is_strict() {
+            self.raw(name)
+        } else {
+            self.block(name)
+        };
+        self.child(value?, self.path_of(name))
     }
 
     /// The objects of a list, without `null`s. In a file, one object is a list too.
-    pub(super) fn objects(&self, name: &'static str) -> Vec<Self> {
+    pub(crate) fn objects(&self, name: &'static str) -> Vec<Self> {
         let path = self.path_of(name);
         match self.raw(name) {
             None => Vec::new(),
@@ -261,7 +355,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The objects of a member that maps names to objects.
-    pub(super) fn named_objects(&self, name: &'static str) -> Vec<(&'a String, Self)> {
+    pub(crate) fn named_objects(&self, name: &'static str) -> Vec<(&'a String, Self)> {
         let path = self.path_of(name);
         match self.block(name) {
             None => Vec::new(),
@@ -277,42 +371,48 @@ impl<'a> Fields<'a> {
     }
 
     /// Whether no field is set.
-    pub(super) fn is_unset(&self) -> bool {
+    pub(crate) fn is_unset(&self) -> bool {
         self.members.values().all(|(_, value)| is_unset(value))
     }
 
     /// In a file, reports the fields that were not asked for: a warning for `ignored`, else an error.
-    pub(super) fn close(&self, ignored: &[&str]) {
+    pub fn close(&self, ignored: &[&str]) {
+        self.close_with_hints(ignored, &self.known.borrow());
+    }
+
+    /// As [`close`](Self::close), with the keys to suggest for a misspelt one.
+    pub fn close_with_hints(&self, ignored: &[&str], hints: &[&str]) {
         if !self.in_file() {
             return;
         }
         let known = self.known.borrow();
+        let is_absent = if self.is_strict() {
+            Value::is_null
+        } else {
+            is_unset
+        };
         for (name, (written, value)) in &self.members {
             let same = |other: &&str| folded(other) == *name;
             if ignored.iter().any(same) {
-                if !is_unset(value) {
-                    self.no_effect(name);
+                if !is_absent(value) {
+                    self.no_effect(written);
                 }
             } else if !known.iter().any(same) {
-                let hint = nearest(written, known.iter().copied());
+                let hint = nearest(written, hints.iter().copied());
                 let hint = hint.map(|known| format!(" (did you mean {known}?)"));
-                self.refuse_field(
-                    name,
-                    "",
-                    &format!("unknown key{}", hint.unwrap_or_default()),
-                );
+                self.error(written, &format!("unknown key{}", hint.unwrap_or_default()));
             }
         }
     }
 }
 
 /// Consul's refusal of a body that does not fit its types.
-pub(super) fn undecodable(why: String) -> String {
-    AgentError::from(DecodeError(why)).to_string()
+pub(crate) fn undecodable(why: String) -> String {
+    format!("Request decode failed: {why}")
 }
 
 /// Whether a value is what generators write for an unset field: empty, zero or false.
-pub(super) fn is_unset(value: &Value) -> bool {
+pub(crate) fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(flag) => !flag,
@@ -324,7 +424,7 @@ pub(super) fn is_unset(value: &Value) -> bool {
 }
 
 /// A field's name without case and underscores.
-pub(super) fn folded(name: &str) -> String {
+pub(crate) fn folded(name: &str) -> String {
     name.chars()
         .filter(|c| *c != '_')
         .flat_map(char::to_lowercase)
@@ -346,16 +446,6 @@ fn texts(value: &Value) -> Option<Vec<String>> {
         Value::Array(list) => list.iter().map(text).collect(),
         one => text(one).map(|text| vec![text]),
     }
-}
-
-fn map<T>(value: &Value, read: fn(&Value) -> Option<T>) -> Option<BTreeMap<String, T>> {
-    if value.is_null() {
-        return Some(BTreeMap::new());
-    }
-    let members = value.as_object()?.iter();
-    members
-        .map(|(name, value)| Some((name.clone(), read(value)?)))
-        .collect()
 }
 
 /// A whole number, which generators may write as `8080.0`.

@@ -1,17 +1,20 @@
 //! Parses and validates a service definition with its checks.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use core::net::IpAddr;
+use std::collections::BTreeMap;
 
-use curia_state::{locality, locality::Locality};
+use curia_state::{
+    locality::{self, Locality},
+    metadata::{self, ReservedKeys},
+};
 
 use super::{
-    Source,
     check::{check_of_service, limit_name},
-    fields::{Fields, undecodable},
     proxy::{connect, proxy},
 };
-use crate::local::{
-    CheckDefinition, ServiceDefinition, TAGS_BYTES_MAX, TAGS_MAX, Weights, limits::check_meta,
+use crate::{
+    fields::{Fields, Source, undecodable},
+    registration::{CheckDefinition, ServiceDefinition, TAGS_BYTES_MAX, TAGS_MAX, Weights},
 };
 
 /// Fields of a service that mean nothing here.
@@ -65,7 +68,12 @@ fn validate(service: &ServiceDefinition, fields: &Fields<'_>) {
     {
         fields.unusable("Invalid service address");
     }
-    if let Err(why) = check_meta(&service.kind, &service.meta) {
+    let reserved = match &*service.kind {
+        "mesh-gateway" => ReservedKeys::AllowOnly("consul-wan-federation"),
+        _ => ReservedKeys::Refuse,
+    };
+    // Consul's message says "Node" of a service too.
+    if let Err(why) = metadata::check("Node", &service.meta, reserved) {
         fields.refuse_field("meta", &format!("Invalid Service Meta: {why}"), &why);
     }
     let count = service.tags.len();
@@ -102,8 +110,8 @@ fn tagged_addresses(fields: &Fields<'_>) -> BTreeMap<String, (String, u16)> {
     addresses
 }
 
-/// Consul's tagged addresses that follow from the service's address.
-fn add_default_addresses(service: &mut ServiceDefinition) {
+/// Adds Consul's tagged addresses that follow from the service's address.
+pub fn add_default_addresses(service: &mut ServiceDefinition) {
     let names = match service.address.parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"],
         Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"],

@@ -6,13 +6,14 @@
 use curia_syntax::go_compat::quote;
 use http::{HeaderName, HeaderValue, Method};
 
-use super::fields::{Fields, is_unset};
 use crate::{
-    local::{
+    fields::{Fields, is_unset},
+    registration::{
         CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, GrpcCheck, HttpCheck, OUTPUT_BYTES_MAX,
-        Status, TcpCheck, TlsOptions, limits::check_name, status::Thresholds,
+        Status, TcpCheck, Thresholds, TlsOptions,
+        limits::check_name,
+        target::{CheckUrl, UrlError, has_port, redacted},
     },
-    target::{CheckUrl, UrlError, has_port, redacted},
 };
 
 /// Checks run at most this often, as in Consul.
@@ -120,6 +121,8 @@ fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
         _ => &IGNORED,
     });
     let (kind, interval_ns) = kind?;
+    // The API shows a timeout. A file gives none to a check that never runs.
+    let has_timeout = interval_ns > 0 || !fields.in_file();
     Some(CheckDefinition {
         id: if check_id.is_empty() { id } else { check_id },
         name,
@@ -128,7 +131,7 @@ fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
         status: status?,
         kind,
         interval_ns,
-        timeout_ns,
+        timeout_ns: if has_timeout { timeout_ns } else { 0 },
         thresholds,
         deregister_after_ns,
         output_bytes_max,

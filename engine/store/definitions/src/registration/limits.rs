@@ -1,0 +1,24 @@
+//! Limits on one service or check definition.
+
+/// Longest id or name of a service or check, bytes.
+pub const ID_BYTES_MAX: usize = 512;
+/// Tags of a service at most.
+pub const TAGS_MAX: usize = 256;
+/// All tags of a service at most, bytes: each of its checks repeats them in the catalog.
+pub const TAGS_BYTES_MAX: usize = 128 << 10;
+/// Output of a check that is kept where its definition does not say otherwise, bytes. Consul:
+/// `DefaultBufSize`.
+pub const CHECK_OUTPUT_BYTES: usize = 4096;
+/// Output of a check that is kept at most, whatever its definition says, bytes.
+pub const OUTPUT_BYTES_MAX: usize = 64 << 10;
+
+/// Refuses what is longer than an id or a name may be.
+pub(super) fn check_name(what: &str, text: &str) -> Result<(), String> {
+    if text.len() > ID_BYTES_MAX {
+        return Err(format!(
+            "{what} of {} bytes is too long, at most {ID_BYTES_MAX} bytes",
+            text.len()
+        ));
+    }
+    Ok(())
+}
