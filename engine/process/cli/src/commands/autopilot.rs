@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::autopilot_state::{self, MayStop, State};
 use crate::{
     client::{Client, flags::ClientFlags, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::{go_json::none, output::say},
 };
 
@@ -101,7 +101,7 @@ fn configuration(client: &Client) -> Result<Map<String, Value>, CliError> {
     client
         .get(PATH, &[])
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error querying Autopilot configuration: {why}")))
+        .context("Error querying Autopilot configuration")
 }
 
 /// `Name = value`; texts in quotes, but for durations.
@@ -156,9 +156,7 @@ fn set(flags: &SetConfig) -> Result<(), CliError> {
     let updated = client
         .put(PATH, &[index], Value::Object(wanted).to_string().as_bytes())
         .and_then(|reply| reply.took_effect())
-        .map_err(|CliError(why)| {
-            CliError(format!("Error setting Autopilot configuration: {why}"))
-        })?;
+        .context("Error setting Autopilot configuration")?;
     match updated {
         true => say("Configuration updated!"),
         false => Err(CliError(

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::{none, only},
         output::{Format, indented, say},
@@ -107,7 +107,7 @@ pub(super) fn state(flags: &State) -> Result<(), CliError> {
     let state: Value = Client::new(&flags.client)?
         .get("/v1/operator/autopilot/state", &[])
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error querying Autopilot state: {why}")))?;
+        .context("Error querying Autopilot state")?;
     say(match as_json {
         true => indented(&state.to_string(), "    "),
         false => pretty(&state).join("\n"),
@@ -193,9 +193,7 @@ pub(super) fn may_stop(flags: &MayStop) -> Result<ExitCode, CliError> {
             429 => serde_json::from_slice(&reply.body).map_err(|_| reply.refusal()),
             _ => reply.json(),
         })
-        .map_err(|CliError(why)| {
-            CliError(format!("Error checking server {}: {why}", quote(name)))
-        })?;
+        .context(format_args!("Error checking server {}", quote(name)))?;
     let (verdict, code) = match safe {
         true => ("Safe", ExitCode::SUCCESS),
         false => ("Not safe", ExitCode::from(NOT_SAFE)),

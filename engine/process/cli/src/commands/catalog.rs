@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::{key_value, none, null_is_empty},
         output::{columns, pairs, say, write_out},
@@ -98,7 +98,7 @@ fn datacenters(flags: &CatalogDatacenters) -> Result<(), CliError> {
     let names: Vec<String> = Client::new(&flags.client)?
         .get("/v1/catalog/datacenters", &[])
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error listing datacenters: {why}")))?;
+        .context("Error listing datacenters")?;
     say(names.join("\n"))
 }
 
@@ -142,7 +142,7 @@ fn nodes(flags: &CatalogNodes) -> Result<(), CliError> {
     let mut nodes: Vec<Node> = Client::new(&flags.client)?
         .get(&path, &query)
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error listing {what}: {why}")))?;
+        .context(format_args!("Error listing {what}"))?;
     // A node with several instances of the service is one node.
     let mut seen = std::collections::HashSet::new();
     nodes.retain(|node| seen.insert(node.node.clone()));
@@ -199,7 +199,7 @@ fn services(flags: &CatalogServices) -> Result<(), CliError> {
         None => client
             .get("/v1/catalog/services", &query)
             .and_then(|reply| reply.json())
-            .map_err(|CliError(why)| CliError(format!("Error listing services: {why}")))?,
+            .context("Error listing services")?,
         Some(node) => of_node(&client, node, &query)?,
     };
     if services.is_empty() {
@@ -230,7 +230,7 @@ fn of_node(
     let found: Option<OfNode> = client
         .get(&path_of("/v1/catalog/node", node), query)
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error listing services for node: {why}")))?;
+        .context("Error listing services for node")?;
     let mut services: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for instance in found.unwrap_or_default().services.into_values() {
         let tags = services.entry(instance.service).or_default();

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::none,
         output::{Format, columns, indented, say},
@@ -52,13 +52,14 @@ struct Event {
 pub(crate) fn run(flags: &EventsFlags) -> Result<(), CliError> {
     none(&flags.args)?;
     let is_json = flags.format.json()?;
-    let getting = |why: String| CliError(format!("Error getting events: {why}"));
+    let getting = "Error getting events";
     let body = Client::new(&flags.client)?
         .get("/v1/operator/events", &[])
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| getting(why))?;
+        .context(getting)?;
     let listing: Listing = serde_json::from_slice(&body)
-        .map_err(|error| getting(format!("unexpected response from the server: {error}")))?;
+        .context("unexpected response from the server")
+        .context(getting)?;
     if !listing.unreachable.is_empty() {
         let names = escape_controls(&listing.unreachable.join(", "));
         eprintln!(

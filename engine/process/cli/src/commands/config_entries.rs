@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::document_file;
 use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::{none, only},
         output::{indented, say},
@@ -156,12 +156,10 @@ fn list(flags: &ConfigList) -> Result<(), CliError> {
     let entries: Option<Vec<Value>> = Client::new(&flags.client)?
         .get(&path_of("/v1/config", &flags.kind), &query)
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| {
-            CliError(format!(
-                "Error listing config entries for kind {:?}: {why}",
-                flags.kind
-            ))
-        })?;
+        .context(format_args!(
+            "Error listing config entries for kind {:?}",
+            flags.kind
+        ))?;
     for entry in entries.unwrap_or_default() {
         say(entry["Name"].as_str().unwrap_or_default())?;
     }
@@ -179,12 +177,10 @@ fn read(flags: &ConfigRead) -> Result<(), CliError> {
     let body = Client::new(&flags.client)?
         .get(&path(&flags.kind, &flags.name), &[])
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| {
-            CliError(format!(
-                "Error reading config entry {}/{}: {why}",
-                flags.kind, flags.name
-            ))
-        })?;
+        .context(format_args!(
+            "Error reading config entry {}/{}",
+            flags.kind, flags.name
+        ))?;
     say(indented(&String::from_utf8_lossy(&body), "    "))
 }
 
@@ -210,15 +206,14 @@ fn identity(entry: &mut Value) -> Result<(String, String), CliError> {
 }
 
 fn write(flags: &ConfigWrite) -> Result<(), CliError> {
-    let failed =
-        |CliError(why): CliError| CliError(format!("Failed to decode config entry input: {why}"));
+    let failed = "Failed to decode config entry input";
     let file = only(&flags.args, "FILE")?;
     if flags.modify_index != 0 && !flags.cas {
         return Err(CliError("Cannot specify -modify-index without -cas".into()));
     }
     let text = document_file::text(file)?;
-    let mut entry = document_file::parse(&text).map_err(failed)?;
-    let (kind, name) = identity(&mut entry).map_err(failed)?;
+    let mut entry = document_file::parse(&text).context(failed)?;
+    let (kind, name) = identity(&mut entry).context(failed)?;
     let query = match flags.cas {
         true => vec![format!("cas={}", flags.modify_index)],
         false => Vec::new(),
@@ -226,9 +221,7 @@ fn write(flags: &ConfigWrite) -> Result<(), CliError> {
     let written = Client::new(&flags.client)?
         .put("/v1/config", &query, entry.to_string().as_bytes())
         .and_then(|reply| reply.took_effect())
-        .map_err(|CliError(why)| {
-            CliError(format!("Error writing config entry {kind}/{name}: {why}"))
-        })?;
+        .context(format_args!("Error writing config entry {kind}/{name}"))?;
     match written {
         true => say(format!("Config entry written: {kind}/{name}")),
         false => Err(CliError(format!("Config entry not updated: {kind}/{name}"))),
@@ -255,7 +248,7 @@ fn delete(flags: &ConfigDelete) -> Result<(), CliError> {
     let body = Client::new(&flags.client)?
         .delete(&path(&flags.kind, &flags.name), &query)
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Error deleting config entry {entry}: {why}")))?;
+        .context(format_args!("Error deleting config entry {entry}"))?;
     match flags.cas && body.trim_ascii() == b"false" {
         true => Err(CliError(format!("Config entry not deleted: {entry}"))),
         false => say(format!("Config entry deleted: {entry}")),

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::output::say,
 };
 
@@ -85,6 +85,6 @@ pub(crate) fn run(flags: &EventFlags) -> Result<(), CliError> {
             payload.as_bytes(),
         )
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error firing event: {why}")))?;
+        .context("Error firing event")?;
     say(format!("Event ID: {}", fired.id))
 }

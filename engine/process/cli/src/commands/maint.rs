@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::{go_json::none, output::say},
 };
 
@@ -89,7 +89,7 @@ pub(crate) fn run(flags: &MaintFlags) -> Result<(), CliError> {
     Client::new(&flags.client)?
         .put(&path, &query, b"")
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Error {doing} {what} maintenance: {why}")))?;
+        .context(format_args!("Error {doing} {what} maintenance"))?;
     match &*flags.service {
         "" => say(format!("Node maintenance is now {done}")),
         id => say(format!("Service maintenance is now {done} for {id:?}")),
@@ -100,7 +100,7 @@ fn list(client: &Client) -> Result<(), CliError> {
     let checks: BTreeMap<String, Check> = client
         .get("/v1/agent/checks", &[])
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error getting checks: {why}")))?;
+        .context("Error getting checks")?;
     for check in checks.into_values() {
         let (what, name) = match &*check.check_id {
             NODE_CHECK => ("Node:\n  Name:  ", &check.node),

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::{none, null_is_empty},
         output::{columns, pairs, write_out},
@@ -136,7 +136,7 @@ pub(crate) fn members(flags: &MembersFlags) -> Result<ExitCode, CliError> {
     let mut members: Vec<Member> = Client::new(&flags.client)?
         .get("/v1/agent/members", &query)
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error retrieving members: {why}")))?;
+        .context("Error retrieving members")?;
     // An agent lists itself, so only ACLs can empty the unfiltered list.
     if members.is_empty() && query.is_empty() {
         eprintln!(
@@ -205,7 +205,7 @@ pub(crate) fn info(flags: &InfoFlags) -> Result<(), CliError> {
     let itself: Itself = Client::new(&flags.client)?
         .get("/v1/agent/self", &[])
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error querying agent: {why}")))?;
+        .context("Error querying agent")?;
     let mut out = String::new();
     for (group, facts) in itself.stats {
         out.push_str(&format!("{group}:\n"));

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::{none, only},
         output::say,
@@ -104,7 +104,7 @@ pub(crate) fn leave(flags: &LeaveFlags) -> Result<(), CliError> {
     Client::new(&flags.client)?
         .put("/v1/agent/leave", &[], b"")
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Error leaving: {why}")))?;
+        .context("Error leaving")?;
     say("Graceful leave complete")
 }
 
@@ -115,5 +115,5 @@ pub(crate) fn force_leave(flags: &ForceLeaveFlags) -> Result<(), CliError> {
         .put(&path_of("/v1/agent/force-leave", node), &query, b"")
         .and_then(|reply| reply.success())
         .map(drop)
-        .map_err(|CliError(why)| CliError(format!("Error force leaving: {why}")))
+        .context("Error force leaving")
 }

@@ -13,7 +13,7 @@ use clap::Args;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::none,
         output::{say, write_out},
@@ -51,7 +51,6 @@ const ENDED: &str = "\nRemote side ended the monitor! This usually means that th
 
 pub(crate) fn run(flags: &MonitorFlags) -> Result<ExitCode, CliError> {
     none(&flags.args)?;
-    let starting = |CliError(why)| CliError(format!("Error starting monitor: {why}"));
     let mut query = vec![pair("loglevel", &flags.log_level)];
     if flags.log_json {
         query.push("logjson".into());
@@ -60,7 +59,7 @@ pub(crate) fn run(flags: &MonitorFlags) -> Result<ExitCode, CliError> {
     child::take_signals(events.clone())?;
     let lines = Client::new(&flags.client)?
         .stream("/v1/agent/monitor", &query)
-        .map_err(starting)?;
+        .context("Error starting monitor")?;
     thread::spawn(move || read(lines, &events));
     loop {
         match news.recv() {

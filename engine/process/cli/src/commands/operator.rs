@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::none,
         output::{columns, say},
@@ -44,21 +44,18 @@ pub(crate) fn run(command: &RaftCommand) -> Result<(), CliError> {
 
 fn remove_peer(flags: &RemovePeer) -> Result<(), CliError> {
     none(&flags.args)?;
-    let removing = |why: &str| CliError(format!("Error removing peer: {why}"));
-    let (by, value) = match (&*flags.address, &*flags.id) {
-        ("", "") => {
-            return Err(removing(
-                "an address or id is required for the peer to remove",
-            ));
-        }
-        (address, "") => ("address", address),
-        ("", id) => ("id", id),
-        _ => return Err(removing("cannot give both an address and id")),
+    let removing = "Error removing peer";
+    let peer = match (&*flags.address, &*flags.id) {
+        ("", "") => Err("an address or id is required for the peer to remove"),
+        (address, "") => Ok(("address", address)),
+        ("", id) => Ok(("id", id)),
+        _ => Err("cannot give both an address and id"),
     };
+    let (by, value) = peer.context(removing)?;
     Client::new(&flags.client)?
         .delete("/v1/operator/raft/peer", &[pair(by, value)])
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| removing(&why))?;
+        .context(removing)?;
     say(format!("Removed peer with {by} {}", quote(value)))
 }
 
@@ -68,21 +65,19 @@ fn transfer_leader(flags: &TransferLeader) -> Result<(), CliError> {
     Client::new(&flags.client)?
         .post("/v1/operator/raft/transfer-leader", &query, b"")
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Error transferring leadership: {why}")))?;
+        .context("Error transferring leadership")?;
     say("Success")
 }
 
 fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
-    let getting = |CliError(why)| CliError(format!("Error getting peers: {why}"));
+    let getting = "Error getting peers";
     let body = Client::new(&flags.client)?
         .get("/v1/operator/raft/configuration", &[])
         .and_then(|reply| reply.success())
-        .map_err(getting)?;
-    let configuration: Configuration = serde_json::from_slice(&body).map_err(|error| {
-        getting(CliError(format!(
-            "unexpected response from the server: {error}"
-        )))
-    })?;
+        .context(getting)?;
+    let configuration: Configuration = serde_json::from_slice(&body)
+        .context("unexpected response from the server")
+        .context(getting)?;
     print!("{}", table(&configuration));
     Ok(())
 }

@@ -4,14 +4,14 @@ use clap::Args;
 
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
 };
 
 pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
     Client::new(&flags.client)?
         .put("/v1/agent/reload", &[], b"")
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Error reloading: {why}")))?;
+        .context("Error reloading")?;
     println!("Configuration reload triggered");
     Ok(())
 }

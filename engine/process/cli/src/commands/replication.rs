@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::none,
         output::{columns, say},
@@ -71,7 +71,7 @@ fn status(flags: &ReplicationStatus) -> Result<(), CliError> {
     let listing: Listing = Client::new(&flags.client)?
         .get("/v1/operator/replication", &[])
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error reading replication status: {why}")))?;
+        .context("Error reading replication status")?;
     let (primary, state) = (&listing.primary_datacenter, &listing.state);
     say(format!(
         "Primary datacenter: {primary}\nState:              {state}"
@@ -109,7 +109,7 @@ fn confirm(flags: &ReplicationConfirm) -> Result<(), CliError> {
             b"",
         )
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error confirming replication: {why}")))?;
+        .context("Error confirming replication")?;
     let primary = listing.primary_datacenter;
     say(format!(
         "Replication from datacenter {primary} is confirmed"

@@ -14,7 +14,7 @@ use super::document_file;
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
     config,
-    error::CliError,
+    error::{CliError, Context},
     format::{go_json::key_value, output::say},
 };
 
@@ -135,9 +135,7 @@ fn register(flags: &ServicesRegister) -> Result<(), CliError> {
                     .for_each(|it| eprintln!("Warning: {it}"))
             })
             .and_then(|reply| reply.success())
-            .map_err(|CliError(why)| {
-                CliError(format!("Error registering service {name:?}: {why}"))
-            })?;
+            .context(format_args!("Error registering service {name:?}"))?;
         say(format!("Registered service: {name}"))?;
     }
     Ok(())
@@ -246,11 +244,9 @@ fn ids(paths: &[String]) -> Result<Vec<String>, CliError> {
     };
     let mut ids = Vec::new();
     for file in &files_at(paths)? {
-        let wrong =
-            |CliError(why): CliError| CliError(format!("Error reading service {file}: {why}"));
         let document = document_file::agent_text(file)
             .and_then(|text| document_file::parse(&text))
-            .map_err(wrong)?;
+            .context(format_args!("Error reading service {file}"))?;
         let before = ids.len();
         for (key, value) in document.as_object().into_iter().flatten() {
             if !["service", "services"]
@@ -293,9 +289,7 @@ fn deregister(flags: &ServicesDeregister) -> Result<(), CliError> {
         client
             .put(&path_of("/v1/agent/service/deregister", &id), &[], b"")
             .and_then(|reply| reply.success())
-            .map_err(|CliError(why)| {
-                CliError(format!("Error deregistering service {id:?}: {why}"))
-            })?;
+            .context(format_args!("Error deregistering service {id:?}"))?;
         say(format!("Deregistered service: {id}"))?;
     }
     Ok(())

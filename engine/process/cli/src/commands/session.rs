@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::{none, null_is_empty, only},
         output::{Format, columns, indented, say, write_out},
@@ -130,19 +130,19 @@ pub(crate) fn run(command: &SessionCommand) -> Result<(), CliError> {
         SessionCommand::Create(flags) => create(flags),
         SessionCommand::Destroy(flags) => {
             let id = only(&flags.args, "ID")?;
-            let failed = |CliError(why)| CliError(format!("Error destroying session: {why}"));
             let reply =
                 Client::new(&flags.client)?.put(&path_of("/v1/session/destroy", id), &[], b"");
-            reply.and_then(|reply| reply.success()).map_err(failed)?;
+            reply
+                .and_then(|reply| reply.success())
+                .context("Error destroying session")?;
             say(format!("Session destroyed: {id}"))
         }
         SessionCommand::Renew(flags) => {
             let id = only(&flags.args, "ID")?;
-            let failed = |CliError(why)| CliError(format!("Error renewing session: {why}"));
             let rows: Vec<Row> = Client::new(&flags.client)?
                 .put(&path_of("/v1/session/renew", id), &[], b"")
                 .and_then(|reply| reply.json())
-                .map_err(failed)?;
+                .context("Error renewing session")?;
             match rows.first() {
                 Some(row) if !row.ttl.is_empty() => {
                     say(format!("Session renewed: {id} (TTL {})", row.ttl))
@@ -159,15 +159,15 @@ fn list(flags: &SessionList) -> Result<(), CliError> {
         Some(node) => path_of("/v1/session/node", node),
         None => "/v1/session/list".into(),
     };
-    let listing = |CliError(why)| CliError(format!("Error listing sessions: {why}"));
+    let listing = "Error listing sessions";
     let reply = Client::new(&flags.client)?
         .get(&path, &[])
-        .map_err(listing)?;
+        .context(listing)?;
     if flags.format.json()? {
-        let body = reply.success().map_err(listing)?;
+        let body = reply.success().context(listing)?;
         return say(indented(&String::from_utf8_lossy(&body), "    "));
     }
-    let rows: Vec<Row> = reply.json().map_err(listing)?;
+    let rows: Vec<Row> = reply.json().context(listing)?;
     let heading = ["ID", "Name", "Node", "TTL", "Behavior"];
     let mut table = vec![heading.map(String::from).to_vec()];
     table.extend(rows.into_iter().map(|row| {
@@ -183,13 +183,13 @@ fn list(flags: &SessionList) -> Result<(), CliError> {
 
 fn info(flags: &SessionOne) -> Result<(), CliError> {
     let id = only(&flags.args, "ID")?;
-    let reading = |CliError(why)| CliError(format!("Error reading session: {why}"));
+    let reading = "Error reading session";
     let reply = Client::new(&flags.client)?
         .get(&path_of("/v1/session/info", id), &[])
-        .map_err(reading)?;
-    let body = reply.success().map_err(reading)?;
+        .context(reading)?;
+    let body = reply.success().context(reading)?;
     let rows: Vec<Row> = serde_json::from_slice::<Option<_>>(&body)
-        .map_err(|error| reading(CliError(error.to_string())))?
+        .context(reading)?
         .unwrap_or_default();
     let Some(row) = rows.first() else {
         return Err(CliError(format!("Error! No session exists with id: {id}")));
@@ -264,6 +264,6 @@ fn create(flags: &SessionCreate) -> Result<(), CliError> {
             Value::Object(body).to_string().as_bytes(),
         )
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error creating session: {why}")))?;
+        .context("Error creating session")?;
     say(created.id)
 }

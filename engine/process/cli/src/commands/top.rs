@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::{
         go_json::none,
         output::{Format, columns, indented, say},
@@ -42,13 +42,14 @@ struct Listing {
 pub(crate) fn run(flags: &TopFlags) -> Result<(), CliError> {
     none(&flags.args)?;
     let is_json = flags.format.json()?;
-    let getting = |why: String| CliError(format!("Error getting the heaviest clients: {why}"));
+    let getting = "Error getting the heaviest clients";
     let body = Client::new(&flags.client)?
         .get("/v1/operator/top", &[])
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| getting(why))?;
+        .context(getting)?;
     let listing: Listing = serde_json::from_slice(&body)
-        .map_err(|error| getting(format!("unexpected response from the server: {error}")))?;
+        .context("unexpected response from the server")
+        .context(getting)?;
     if !listing.unreachable.is_empty() {
         let names = escape_controls(&listing.unreachable.join(", "));
         eprintln!(

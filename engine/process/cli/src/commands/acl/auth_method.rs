@@ -9,7 +9,10 @@ use super::{
     kind::{AUTH_METHOD, Asked, Description, Shown},
     show,
 };
-use crate::{error::CliError, format::output::indented};
+use crate::{
+    error::{CliError, Context},
+    format::output::indented,
+};
 
 /// Lists, reads, creates, updates and deletes auth methods, with which a JWT is exchanged for a token.
 #[derive(Debug, Subcommand)]
@@ -132,9 +135,8 @@ pub(super) fn run(command: &MethodCommand) -> Result<(), CliError> {
             let mut method = fields.merged_into(if *no_merge { json!({}) } else { current })?;
             method["Name"] = name.into();
             let updated = client.put_json(&AUTH_METHOD.path(name), &method);
-            let failed =
-                |CliError(why)| CliError(format!("Error updating auth method {name:?}: {why}"));
-            fields.shown.print(&updated.map_err(failed)?, pretty)
+            let updated = updated.context(format_args!("Error updating auth method {name:?}"))?;
+            fields.shown.print(&updated, pretty)
         }
         MethodCommand::Delete(MethodDelete { name, asked }) => {
             AUTH_METHOD.delete(asked, |_| name.get().map(str::to_owned))

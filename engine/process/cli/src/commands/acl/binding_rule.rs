@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     client::{Client, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::go_json::key_value,
 };
 
@@ -145,9 +145,8 @@ pub(super) fn run(command: &RuleCommand) -> Result<(), CliError> {
                 false => BINDING_RULE.current(&client, &id)?,
             })?;
             let updated = client.put_json(&BINDING_RULE.path(&id), &rule);
-            let failed =
-                |CliError(why)| CliError(format!("Error updating binding rule {id:?}: {why}"));
-            fields.shown.print(&updated.map_err(failed)?, pretty)
+            let updated = updated.context(format_args!("Error updating binding rule {id:?}"))?;
+            fields.shown.print(&updated, pretty)
         }
         RuleCommand::Delete(RuleDelete { id, asked }) => {
             BINDING_RULE.delete(asked, |client| id.whole(client))

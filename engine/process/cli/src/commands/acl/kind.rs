@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::show::Shape;
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::{go_json::none, output::say},
 };
 
@@ -127,8 +127,7 @@ impl Kind {
 
     /// The whole of an id of which the beginning was given.
     pub(super) fn whole_id(&self, client: &Client, part: &str) -> Result<String, CliError> {
-        self.begins_with(client, part)
-            .map_err(|error| self.undetermined(error))
+        self.begins_with(client, part).context(self.undetermined())
     }
 
     /// The whole of an id by which something is linked to.
@@ -140,9 +139,8 @@ impl Kind {
                 self.noun
             )));
         }
-        self.begins_with(client, part).map_err(|CliError(why)| {
-            CliError(format!("Error resolving {} ID {part}: {why}", self.noun))
-        })
+        self.begins_with(client, part)
+            .context(format_args!("Error resolving {} ID {part}", self.noun))
     }
 
     fn begins_with(&self, client: &Client, part: &str) -> Result<String, CliError> {
@@ -166,8 +164,8 @@ impl Kind {
         }
     }
 
-    fn undetermined(&self, CliError(why): CliError) -> CliError {
-        CliError(format!("Error determining {} ID: {why}", self.noun))
+    fn undetermined(&self) -> String {
+        format!("Error determining {} ID", self.noun)
     }
 
     /// The id of what is named by id, or else by name.
@@ -180,7 +178,7 @@ impl Kind {
                 .get(&path_of(&format!("{}/name", self.one), name), &[])
                 .and_then(|reply| reply.json())
                 .map(|Listed { id }| id)
-                .map_err(|error| self.undetermined(error)),
+                .context(self.undetermined()),
             (id, _) => self.whole_id(client, id),
         }
     }
@@ -201,13 +199,11 @@ impl Kind {
         shown: &Shown,
         pretty: impl Fn(&[T], bool) -> String,
     ) -> Result<(), CliError> {
-        let failed =
-            |CliError(why)| CliError(format!("Failed to retrieve the {} list: {why}", self.noun));
         let all = shown
             .client()?
             .get(self.all, query)
             .and_then(|reply| reply.success())
-            .map_err(failed)?;
+            .context(format_args!("Failed to retrieve the {} list", self.noun))?;
         shown.print(&all, |all: &Vec<T>, meta| pretty(all, meta))
     }
 
@@ -223,9 +219,7 @@ impl Kind {
         let one = client
             .get(&self.path(id), query)
             .and_then(|reply| reply.success())
-            .map_err(|CliError(why)| {
-                CliError(format!("Error reading {} {id:?}: {why}", self.noun))
-            })?;
+            .context(format_args!("Error reading {} {id:?}", self.noun))?;
         shown.print(&one, pretty)
     }
 
@@ -238,12 +232,7 @@ impl Kind {
         client
             .get(&self.path(id), &[])
             .and_then(|reply| reply.json())
-            .map_err(|CliError(why)| {
-                CliError(format!(
-                    "Error when retrieving current {}: {why}",
-                    self.noun
-                ))
-            })
+            .context(format_args!("Error when retrieving current {}", self.noun))
     }
 
     /// Makes one and shows it.
@@ -257,9 +246,7 @@ impl Kind {
         let made = client
             .put(self.one, &[], body.to_string().as_bytes())
             .and_then(|reply| reply.warned().success())
-            .map_err(|CliError(why)| {
-                CliError(format!("Failed to create new {}: {why}", self.noun))
-            })?;
+            .context(format_args!("Failed to create new {}", self.noun))?;
         shown.print(&made, pretty)
     }
 
@@ -276,7 +263,7 @@ impl Kind {
         client
             .delete(&self.path(&id), &[])
             .and_then(|reply| reply.success())
-            .map_err(|CliError(why)| CliError(format!("Error deleting {noun} {id:?}: {why}")))?;
+            .context(format_args!("Error deleting {noun} {id:?}"))?;
         let (first, rest) = noun.split_at(1);
         let noun = first.to_uppercase() + rest;
         say(format!("{noun} {id:?} deleted successfully"))

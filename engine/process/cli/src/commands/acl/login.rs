@@ -16,7 +16,7 @@ use serde_json::json;
 use super::auth_method::required;
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::go_json::{key_value, none},
 };
 
@@ -104,7 +104,7 @@ pub(crate) fn login(flags: &LoginFlags) -> Result<(), CliError> {
     tried.map_err(unwritable)?;
     let Token { secret } = (client.post("/v1/acl/login", &[], body.as_bytes()))
         .and_then(|reply| reply.json())
-        .map_err(|CliError(why)| CliError(format!("Error logging in: {why}")))?;
+        .context("Error logging in")?;
     let (temporary, mut out) = create_beside(sink).map_err(unwritable)?;
     let written = (out.write_all(secret.as_bytes()))
         .and_then(|()| out.sync_all())
@@ -137,8 +137,7 @@ fn create_beside(sink: &str) -> io::Result<(String, File)> {
 pub(crate) fn logout(flags: &LogoutFlags) -> Result<(), CliError> {
     none(&flags.args)?;
     let reply = Client::new(&flags.client)?.post("/v1/acl/logout", &[], b"");
-    (reply.and_then(|reply| reply.success()).map(drop))
-        .map_err(|CliError(why)| CliError(format!("Error destroying token: {why}")))
+    (reply.and_then(|reply| reply.success()).map(drop)).context("Error destroying token")
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::output::say,
 };
 
@@ -99,6 +99,6 @@ fn set_agent_token(flags: &SetAgentToken) -> Result<(), CliError> {
             json!({ "Token": secret }).to_string().as_bytes(),
         )
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Failed to set agent token {kind:?}: {why}")))?;
+        .context(format_args!("Failed to set agent token {kind:?}"))?;
     say(format!("ACL token {kind:?} set successfully"))
 }

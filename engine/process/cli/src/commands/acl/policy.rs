@@ -9,7 +9,7 @@ use super::{
     show,
     show::Policy,
 };
-use crate::error::CliError;
+use crate::error::{CliError, Context};
 
 /// Lists, reads, creates, updates and deletes policies.
 #[derive(Debug, Subcommand)]
@@ -127,10 +127,10 @@ pub(super) fn run(command: &PolicyCommand) -> Result<(), CliError> {
 
 /// The rules of a flag: text, `@FILE`, or `-` for standard input.
 fn rules_of(text: &str) -> Result<String, CliError> {
-    let loading = |CliError(why)| CliError(format!("Error loading rules: {why}"));
+    let loading = "Error loading rules";
     match text.strip_prefix('@') {
-        Some(file) => document_file::text(file).map_err(loading),
-        None if text == "-" => document_file::text(text).map_err(loading),
+        Some(file) => document_file::text(file).context(loading),
+        None if text == "-" => document_file::text(text).context(loading),
         None => Ok(text.to_owned()),
     }
 }
@@ -177,6 +177,6 @@ fn update(flags: &PolicyUpdate) -> Result<(), CliError> {
     }
     let updated = client
         .put_json(&POLICY.path(&id), &policy)
-        .map_err(|CliError(why)| CliError(format!("Error updating policy {id:?}: {why}")))?;
+        .context(format_args!("Error updating policy {id:?}"))?;
     flags.shown.print(&updated, show::policy)
 }

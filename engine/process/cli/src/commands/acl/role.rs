@@ -10,7 +10,7 @@ use super::{
     show::Role,
     template_flags::{CreateTemplated, UpdateTemplated},
 };
-use crate::error::CliError;
+use crate::error::{CliError, Context};
 
 /// Lists, reads, creates, updates and deletes roles.
 #[derive(Debug, Subcommand)]
@@ -156,6 +156,6 @@ fn update(flags: &RoleUpdate) -> Result<(), CliError> {
     flags.templated.apply(&mut role.grants.templated_policies)?;
     let updated = client
         .put_json(&ROLE.path(&id), &role)
-        .map_err(|CliError(why)| CliError(format!("Error updating role {id:?}: {why}")))?;
+        .context(format_args!("Error updating role {id:?}"))?;
     flags.shown.print(&updated, show::role)
 }

@@ -7,7 +7,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{kind::Shown, show, template_flags::VariableFlags};
-use crate::{client::path_of, error::CliError};
+use crate::{
+    client::path_of,
+    error::{CliError, Context},
+};
 
 /// Lists, reads and previews the built-in policy templates.
 #[derive(Debug, Subcommand)]
@@ -87,7 +90,7 @@ fn get(shown: &Shown, path: &str) -> Result<Vec<u8>, CliError> {
     let reply = shown.client()?.get(path, &[]);
     reply
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Failed to read templated policies: {why}")))
+        .context("Failed to read templated policies")
 }
 
 fn preview(flags: &TemplatePreview) -> Result<(), CliError> {
@@ -104,11 +107,7 @@ fn preview(flags: &TemplatePreview) -> Result<(), CliError> {
     let reply = flags.shown.client()?.post(&path, &[], body.as_bytes());
     let policy = reply
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| {
-            CliError(format!(
-                "Failed to generate the templated policy preview: {why}"
-            ))
-        })?;
+        .context("Failed to generate the templated policy preview")?;
     flags.shown.print(&policy, show::policy)
 }
 

@@ -7,7 +7,7 @@ use super::{
     super::document_file,
     show::{TemplatedPolicy, Variables},
 };
-use crate::error::CliError;
+use crate::error::{CliError, Context};
 
 /// The variables of a template.
 #[derive(Args, Debug, Default)]
@@ -111,7 +111,7 @@ impl VariableFlags {
                 "-var sets a variable of a template: give the template's name as well".into(),
             )),
             (None, Some(file)) => in_document(&document_file::text(file)?)
-                .map_err(|CliError(why)| CliError(format!("Failed to parse {file}: {why}"))),
+                .context(format_args!("Failed to parse {file}")),
             (None, None) => Ok(Vec::new()),
         }
     }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
 };
 
 /// Lists, reads, creates, updates, clones and deletes tokens.
@@ -201,7 +201,7 @@ pub(crate) fn bootstrap(flags: &Bootstrap) -> Result<(), CliError> {
     let made = Client::new(&flags.client)?
         .put("/v1/acl/bootstrap", &[], &body)
         .and_then(|reply| reply.success())
-        .map_err(|CliError(why)| CliError(format!("Failed ACL bootstrapping: {why}")))?;
+        .context("Failed ACL bootstrapping")?;
     flags.shape.print(&made, show::token)
 }
 
@@ -295,7 +295,7 @@ fn update(flags: &TokenUpdate) -> Result<(), CliError> {
     add_links(&mut token.roles, links(&ROLE, &client, ids, names)?);
     let updated = client
         .put_json(&TOKEN.path(&id), &token)
-        .map_err(|CliError(why)| CliError(format!("Failed to update token {id}: {why}")))?;
+        .context(format_args!("Failed to update token {id}"))?;
     flags.shown.print(&updated, show::token)
 }
 
@@ -308,6 +308,6 @@ fn clone(flags: &TokenClone) -> Result<(), CliError> {
     };
     let made = client
         .put_json(&format!("{}/clone", TOKEN.path(&id)), &body)
-        .map_err(|CliError(why)| CliError(format!("Error cloning token: {why}")))?;
+        .context("Error cloning token")?;
     flags.shown.print(&made, show::token)
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use super::{fail, key_of, number, report_outcome};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path},
-    error::CliError,
+    error::{CliError, Context},
 };
 
 /// Deletes a key, or all keys with a prefix.
@@ -80,6 +80,6 @@ pub(super) fn run(flags: &KvDelete) -> Result<(), CliError> {
     let deleted = Client::new(&flags.client)?
         .delete(&kv_path(&key), &query)
         .and_then(|reply| reply.took_effect())
-        .map_err(|CliError(why)| CliError(format!("Error! Did not delete {what} {key}: {why}")))?;
+        .context(format_args!("Error! Did not delete {what} {key}"))?;
     report_outcome(deleted, &did, did_not)
 }

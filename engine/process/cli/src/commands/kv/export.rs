@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{fail, key_of};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path, kv_row::Row},
-    error::CliError,
+    error::{CliError, Context},
     format::output::write_out,
 };
 
@@ -48,13 +48,13 @@ pub(super) fn run(flags: &KvExport) -> Result<(), CliError> {
             "Too many arguments (expected 1, got {n}); flags come before PREFIX"
         ));
     }
-    let querying = |CliError(why)| CliError(format!("Error querying Consul agent: {why}"));
+    let querying = "Error querying Consul agent";
     let reply = Client::new(&flags.client)?
         .get(&kv_path(&key_of(&flags.args)), &["recurse".into()])
-        .map_err(querying)?;
+        .context(querying)?;
     let rows: Vec<Row> = match reply.status {
         404 => Vec::new(),
-        _ => reply.json().map_err(querying)?,
+        _ => reply.json().context(querying)?,
     };
     let entries: Vec<Entry> = rows
         .into_iter()

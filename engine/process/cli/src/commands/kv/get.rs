@@ -5,7 +5,7 @@ use clap::Args;
 use super::{fail, key_of};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path, kv_row::Row, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::output::write_out,
 };
 
@@ -65,8 +65,8 @@ pub(super) fn run(flags: &KvGet) -> Result<(), CliError> {
     } else {
         Vec::new()
     };
-    let querying = |CliError(why)| CliError(format!("Error querying Consul agent: {why}"));
-    let reply = client.get(&kv_path(&key), &query).map_err(querying)?;
+    let querying = "Error querying Consul agent";
+    let reply = client.get(&kv_path(&key), &query).context(querying)?;
     if reply.status == 404 {
         return match many {
             true => Ok(()),
@@ -75,12 +75,12 @@ pub(super) fn run(flags: &KvGet) -> Result<(), CliError> {
     }
     let mut out = Vec::new();
     if flags.keys {
-        for key in reply.json::<Vec<String>>().map_err(querying)? {
+        for key in reply.json::<Vec<String>>().context(querying)? {
             out.extend_from_slice(key.as_bytes());
             out.push(b'\n');
         }
     } else {
-        let rows: Vec<Row> = reply.json().map_err(querying)?;
+        let rows: Vec<Row> = reply.json().context(querying)?;
         print_rows(flags, &rows, &mut out)?;
     }
     write_out(&out)

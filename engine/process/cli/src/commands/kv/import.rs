@@ -16,7 +16,7 @@ use serde_json::{Map, Value, value::RawValue};
 use super::{export::Entry, fail, from_base64, read_data};
 use crate::{
     client::{Client, check_key, flags::ClientFlags, kv_path},
-    error::CliError,
+    error::{CliError, Context},
     format::{encoding::decode, go_json::whole, output::say},
 };
 
@@ -195,38 +195,30 @@ fn write(client: &Client, batch: &[Entry]) -> Result<(), CliError> {
             },
         })
         .collect();
-    let failed = |CliError(why): CliError| {
-        CliError(format!(
-            "Error! Failed writing data for keys {} to {}: {why}",
-            first.key, last.key
-        ))
-    };
+    let failed = format!(
+        "Error! Failed writing data for keys {} to {}",
+        first.key, last.key
+    );
     let body = serde_json::to_vec(&ops)
-        .map_err(|error| failed(CliError(format!("cannot encode them: {error}"))))?;
-    let reply = client.put("/v1/txn", &[], &body).map_err(failed)?;
+        .context("cannot encode them")
+        .context(&failed)?;
+    let reply = client.put("/v1/txn", &[], &body).context(&failed)?;
     match reply.status {
         // Too much for a server with tighter limits; or one of them is refused, and is to be named.
         400..500 => batch.iter().try_for_each(|entry| write_one(client, entry)),
-        _ => reply.success().map(drop).map_err(failed),
+        _ => reply.success().map(drop).context(&failed),
     }
 }
 
 fn write_one(client: &Client, entry: &Entry) -> Result<(), CliError> {
-    let failed = |CliError(why)| {
-        CliError(format!(
-            "Error! Failed writing data for key {}: {why}",
-            entry.key
-        ))
-    };
-    let value = STANDARD
-        .decode(&entry.value)
-        .map_err(|error| failed(CliError(error.to_string())))?;
+    let failed = format!("Error! Failed writing data for key {}", entry.key);
+    let value = STANDARD.decode(&entry.value).context(&failed)?;
     let query = match entry.flags {
         0 => Vec::new(),
         flags => vec![format!("flags={flags}")],
     };
     let reply = client.put(&kv_path(&entry.key), &query, &value);
-    reply.and_then(|reply| reply.success()).map_err(failed)?;
+    reply.and_then(|reply| reply.success()).context(&failed)?;
     Ok(())
 }
 

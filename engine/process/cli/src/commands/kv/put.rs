@@ -5,7 +5,7 @@ use clap::Args;
 use super::{fail, from_base64, key_of, number, read_data, report_outcome};
 use crate::{
     client::{Client, check_key, flags::ClientFlags, kv_path, pair},
-    error::CliError,
+    error::{CliError, Context},
     format::encoding::decode,
 };
 
@@ -118,6 +118,6 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
     let written = Client::new(&flags.client)?
         .put(&kv_path(&key), &query, &data)
         .and_then(|reply| reply.took_effect())
-        .map_err(|CliError(why)| CliError(format!("Error! Failed writing data: {why}")))?;
+        .context("Error! Failed writing data")?;
     report_outcome(written, &did, did_not)
 }

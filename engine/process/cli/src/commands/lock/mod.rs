@@ -34,7 +34,7 @@ use self::{
 };
 use crate::{
     client::{Client, check_key, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::{durations, output::say},
     process::{
         child,
@@ -368,7 +368,7 @@ impl Holder<'_> {
         let mut session = Session::create(client, &terms, move |why| {
             let _ = lost.send(Event::News(News::Lost(why)));
         })
-        .map_err(|CliError(why)| CliError(format!("Lock acquisition failed: {why}")))?;
+        .context("Lock acquisition failed")?;
         let lock = Lock::new(wanted, client, session.id.clone());
         self.verbose(format!("Setting up lock at path: {}/.lock", wanted.prefix));
         let held = self.acquire(wanted, &lock);
@@ -377,9 +377,9 @@ impl Holder<'_> {
         let lost = matches!(end, End::Lost(_));
         // A server that does not hear of the one will not hear of the other; the TTL does it then.
         if released.is_ok() || !lost {
-            let destroyed = session.destroy().map_err(|CliError(why)| {
-                CliError(format!("The lock's session was not destroyed: {why}"))
-            });
+            let destroyed = session
+                .destroy()
+                .context("The lock's session was not destroyed");
             released = released.and(destroyed);
         }
         if let End::Lost(why) = end {
@@ -393,9 +393,8 @@ impl Holder<'_> {
     }
 
     fn release(&self, lock: &Lock) -> Result<(), CliError> {
-        let failed = |what: &str, CliError(why)| CliError(format!("Lock {what} failed: {why}"));
-        lock.release().map_err(|error| failed("release", error))?;
-        match lock.clean_up().map_err(|error| failed("cleanup", error))? {
+        lock.release().context("Lock release failed")?;
+        match lock.clean_up().context("Lock cleanup failed")? {
             Cleanup::Done => self.verbose("Cleanup succeeded"),
             Cleanup::InUse => self.verbose("Cleanup aborted, lock in use"),
         }

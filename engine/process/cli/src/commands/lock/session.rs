@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::{
     client::{Client, path_of},
-    error::CliError,
+    error::{CliError, Context},
     format::durations,
 };
 
@@ -71,7 +71,7 @@ impl Session {
         let created: Created = client
             .put("/v1/session/create", &[], body.to_string().as_bytes())
             .and_then(|reply| reply.json())
-            .map_err(|CliError(why)| CliError(format!("failed to create session: {why}")))?;
+            .context("failed to create session")?;
         let (keeper, stop) = mpsc::channel();
         let (renewing, id) = (client.clone(), created.id.clone());
         thread::spawn(move || {

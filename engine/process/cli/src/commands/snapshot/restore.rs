@@ -7,7 +7,7 @@ use clap::Args;
 use super::{TRANSFER_TIMEOUT, file_of, open, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::output::say,
 };
 
@@ -52,7 +52,7 @@ pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
             200 => Ok(reply.warnings),
             _ => Err(reply.refusal()),
         })
-        .map_err(|CliError(why)| CliError(format!("Error restoring snapshot: {why}")))?;
+        .context("Error restoring snapshot")?;
     for warning in warnings {
         eprintln!("Warning: {warning}");
     }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{TRANSFER_TIMEOUT, file_of, files::keep, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
-    error::CliError,
+    error::{CliError, Context},
     format::output::say,
 };
 
@@ -43,25 +43,23 @@ pub(crate) struct Save {
 
 pub(super) fn run(flags: &Save) -> Result<(), CliError> {
     let file = file_of(&flags.args)?;
-    let saving = |CliError(why)| CliError(format!("Error saving snapshot: {why}"));
     let client = Client::new(&flags.client)?;
     let file = match &*flags.append_filename {
         "" => file.to_owned(),
         parts => {
             let itself = client.get("/v1/agent/self", &[]);
             let itself = itself.and_then(|reply| reply.json());
-            let itself: Value = itself.map_err(|CliError(why)| {
-                CliError(format!(
-                    "Error connecting to Consul agent and fetching datacenter/version: {why}"
-                ))
-            })?;
+            let itself: Value = itself
+                .context("Error connecting to Consul agent and fetching datacenter/version")?;
             name_with(file, parts, &itself)
         }
     };
     let client = client.with_timeout(TRANSFER_TIMEOUT);
     let progress = Progress::on_terminal();
     progress.wait("Waiting for the server to make the snapshot");
-    let (index, archive) = client.download("/v1/snapshot").map_err(saving)?;
+    let (index, archive) = client
+        .download("/v1/snapshot")
+        .context("Error saving snapshot")?;
     let mut archive = progress.read("Downloading", None, archive);
     keep(&mut archive, Path::new(&file), &progress)?;
     progress.clear();

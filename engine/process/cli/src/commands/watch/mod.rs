@@ -6,7 +6,7 @@ use std::{process::ExitCode, sync::mpsc, thread};
 
 use crate::{
     client::Client,
-    error::CliError,
+    error::{CliError, Context},
     format::output::{indented, say},
     process::{child, child::Event},
     watch::{WatchFlags, follow, handle, source::Source},
@@ -18,9 +18,10 @@ pub(crate) fn run(flags: &WatchFlags) -> Result<ExitCode, CliError> {
     }
     let source = Source::new(flags)?;
     let client = Client::new(&flags.client)?;
-    let querying = |CliError(why)| CliError(format!("Error querying Consul agent: {why}"));
     // The first query runs at once, so that a wrong address is reported.
-    let first = source.ask(&client, None).map_err(querying)?;
+    let first = source
+        .ask(&client, None)
+        .context("Error querying Consul agent")?;
     if flags.args.is_empty() {
         say(indented(&first.text, "    "))?;
         return Ok(ExitCode::SUCCESS);
