@@ -10,7 +10,7 @@ use std::{
 use curia_cli::process::signals::SignalFd;
 use curia_config::{AgentConfig, changes::Source};
 use curia_runtime::inherited;
-use curia_server::{Signals, confine_read_capability, run_agent};
+use curia_server::{Signals, StartError, confine_read_capability, run_agent};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 #[global_allocator]
@@ -59,7 +59,7 @@ fn main() -> ExitCode {
 }
 
 /// Starts an agent and runs it until it is signalled.
-fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
+fn start_agent(config: AgentConfig, source: Source) -> Result<(), StartError> {
     refuse_planted_faults()?;
     allocator::limit_libc_arenas();
     if curia_server::uses_huge_pages(&config) {
@@ -71,7 +71,7 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     // A disk may keep this waiting. Until signals are taken they end the process.
     let log_file = curia_cli::logging::logger::open_file(&config)?;
     // Before any thread is started: threads inherit what is blocked.
-    let cannot = |error| format!("cannot take signals: {error}");
+    let cannot = |error| StartError::new("cannot take signals", error);
     let taken = SignalFd::new().map_err(cannot)?;
     let signals = Signals {
         stop: taken.reader().map_err(cannot)?,
@@ -84,7 +84,8 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     }
     abort_on_panic();
     if !config.is_client {
-        allocator::start_purging().map_err(|error| format!("cannot start a thread: {error}"))?;
+        allocator::start_purging()
+            .map_err(|error| StartError::new("cannot start a thread", error))?;
     }
     let done = run_agent(config, signals, source);
     log::logger().flush();

@@ -431,6 +431,7 @@ pub fn parse_agent(args: impl IntoIterator<Item = OsString>) -> Result<AgentConf
 pub fn run_agent(config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
     let source = Box::new(move || source().map(Into::into).map(validated));
     curia_server::run_agent(validated(config.into()), signals, source)
+        .map_err(|error| error.to_string())
 }
 
 /// Opens the log file, if there is to be one.

@@ -75,7 +75,9 @@ use crate::{
     startup::{
         bootstrap::BootstrapState,
         connector::Connector,
-        discovery, host,
+        discovery,
+        error::{Context, StartError},
+        host,
         recover::{ExecutorSpec, Opened, RepairTransport, profile, snapshot_config, tick},
         systemd,
     },
@@ -150,7 +152,7 @@ pub struct Executor {
     /// Only on a client agent.
     connector: OnceCell<Connector>,
     /// The fatal error of another executor.
-    failure: RefCell<String>,
+    failure: RefCell<Option<StartError>>,
     has_failed: Latch,
 }
 
@@ -162,10 +164,11 @@ impl Executor {
         place: ExecutorSpec,
         status_cache: &StatusCache,
         ends: ChannelEnds,
-    ) -> Result<Rc<Self>, String> {
+    ) -> Result<Rc<Self>, StartError> {
         let rung = Signal::default();
         let ring = reactor::start(ends.bell(), rung.clone());
-        let ring = ring.map_err(|error| host::io_uring_error(&error))?;
+        let ring =
+            ring.map_err(|error| StartError::explained(host::io_uring_error(&error), error))?;
         let core_channels = CoreChannels::new(ends);
         let greeter = greeter(&config, &place, core_channels.index(), status_cache.clone());
         let peers = PeerPool::new(greeter.clone(), core_channels.index() < place.logs());
@@ -260,7 +263,7 @@ impl Executor {
         data: DataDir,
         listeners: Listeners,
         signals: Signals,
-    ) -> Result<(), String> {
+    ) -> Result<(), StartError> {
         self.greet();
         curia_runtime::spawn_local(Arc::clone(self.event_loop.status_cache.meter().meters()).run())
             .detach();
@@ -275,7 +278,7 @@ impl Executor {
         started.await.transpose()?;
         for server in listeners.server {
             let server_port = Rc::clone(&self.port);
-            let server = Acceptor::new(server).map_err(|error| error.to_string())?;
+            let server = Acceptor::new(server).map_err(StartError::of)?;
             let meter = self.event_loop.status_cache.meter().clone();
             curia_runtime::spawn_local(accept(server, move |socket| {
                 meter.count(Counted::Connection);
@@ -286,7 +289,7 @@ impl Executor {
         let service = self.service.clone();
         let make_room = move |socket: &Socket| service.make_room_for(socket);
         for listener in listeners.http {
-            let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
+            let listener = Acceptor::new(listener).map_err(StartError::of)?;
             let service = self.service.clone();
             let refuse = move |socket: &Socket| service.refuse_at_once(socket);
             let executor = Rc::clone(&self);
@@ -295,7 +298,7 @@ impl Executor {
                 .detach();
         }
         for listener in listeners.https {
-            let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
+            let listener = Acceptor::new(listener).map_err(StartError::of)?;
             let executor = Rc::clone(&self);
             let serve = move |socket| executor.accept_https(socket);
             curia_runtime::spawn_local(accept_clients(listener, serve, make_room.clone(), |_| {}))
@@ -371,7 +374,7 @@ impl Executor {
         };
         if let Err(why) = serving.or(self.stopped()).await {
             self.core_channels.run_on(0, |first: Rc<Self>| {
-                first.failure.replace(why);
+                first.failure.replace(Some(why));
                 first.has_failed.set();
             });
         }
@@ -386,7 +389,7 @@ impl Executor {
     }
 
     /// Finds the cluster, and serves until the log is idle after a shutdown.
-    async fn join_and_serve(self: &Rc<Self>, mut data: DataDir) -> Result<(), String> {
+    async fn join_and_serve(self: &Rc<Self>, mut data: DataDir) -> Result<(), StartError> {
         let joined = self.place.joined()?;
         let restarted = joined.is_some();
         let joined = match joined {
@@ -401,7 +404,7 @@ impl Executor {
         (self.place.directory).with(|directory| directory.learn(ShardId(0), &system));
         discovery::refuse_copy(&self.config, &self.greeter, &system)
             .await
-            .map_err(|why| format!("-data-dir: {}: {why}", self.place.path.display()))?;
+            .context(format_args!("-data-dir: {}", self.place.path.display()))?;
         let cluster = system.clone();
         self.core_channels.run_on_others(|other: Rc<Self>| {
             other.router.set_shards(cluster.shards);
@@ -438,7 +441,7 @@ impl Executor {
         opened: Opened,
         system: &PeerSet,
         restarted: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), StartError> {
         let is_first = self.core_channels.index() == 0;
         self.router.set_shards(system.shards);
         self.event_loop.follow_directory();
@@ -561,10 +564,11 @@ impl Executor {
     }
 
     /// Ends when a stopping server has waited long enough, or another executor has failed.
-    async fn stopped(&self) -> Result<(), String> {
+    async fn stopped(&self) -> Result<(), StartError> {
         (self.stopping.wait().or(self.has_failed.wait())).await;
         if !self.stopping.is_set() {
-            return Err(self.failure.take());
+            let failure = self.failure.take();
+            return Err(failure.expect("a failure is stored before its latch is set"));
         }
         self.service.stop();
         sleep(STOP_TIMEOUT).await;

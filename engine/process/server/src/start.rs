@@ -19,10 +19,7 @@ use std::{
     time::Duration,
 };
 
-use curia_cluster::{
-    departure::Departure,
-    identity::{DataDir, IdentityError},
-};
+use curia_cluster::{departure::Departure, identity::DataDir};
 use curia_config::{
     AgentConfig, BootstrapMode, DataDir as WhereData, HttpAddress, changes::Source,
 };
@@ -53,9 +50,11 @@ use crate::{
     signals::Signals,
     standby,
     startup::{
-        cluster_key, host, https,
+        cluster_key,
+        error::{Cause, Context, StartError},
+        host, https,
         outage::apply_peers_file,
-        recover::{ExecutorSpec, in_dir},
+        recover::ExecutorSpec,
     },
     wan::pool_file,
     watch_handlers::Watches,
@@ -67,7 +66,11 @@ const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 
 /// Runs a server until it is signalled; `source` reads its configuration again. The error is one
 /// sentence for the operator.
-pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
+pub fn run_agent(
+    mut config: AgentConfig,
+    signals: Signals,
+    source: Source,
+) -> Result<(), StartError> {
     let descriptors = getrlimit(Resource::Nofile);
     let choice = host::prepare(config.executors, config.io_backend)?;
     let backend = choice.backend;
@@ -101,46 +104,46 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
     let mut data = open_data_dir(&path, &config, wanted_logs)?;
     data.hold_until_exit()
-        .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
+        .context(format_args!("-data-dir: {}", path.display()))?;
     if config.is_client && data.identity().cluster_id.is_some() {
-        return Err(format!(
+        return Err(StartError::from(format!(
             "-data-dir: {} holds the data of a server; add -server, or give this client agent another -data-dir",
             path.display()
-        ));
+        )));
     }
-    prepare_rejoin(&mut data, &mut config).map_err(|why| format!("-data-dir: {why}"))?;
+    prepare_rejoin(&mut data, &mut config).context("-data-dir")?;
     if temporary.is_none() && !config.is_client {
         host::check_file_system(&path);
     }
     let logs = data.identity().logs.len();
     config.executors = crate::startup::memory::executors(&config, logs as u16);
     if logs > usize::from(config.executors) {
-        return Err(format!(
+        return Err(StartError::from(format!(
             "-executors={}: the data directory has {logs} logs, each of which needs an executor; start with -executors={logs} or more",
             config.executors
-        ));
+        )));
     }
     https::serve_watches(&mut config, data.path());
     let (listeners, _socket_files) = ports.map_or_else(|| listen(&mut config), Ok)?;
     https::warn_of_exposure(&config);
     cluster_key::warn_if_removed(&config, data.path());
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
-    let watches = Watches::start(&config, descriptors)
-        .map_err(|error| format!("watches: cannot start a thread: {error}"))?;
+    let watches = Watches::start(&config, descriptors).context("watches: cannot start a thread")?;
     let reload = Reload::new(as_read, Box::new(move || source()), watches.clone());
     let status_cache = StatusCache::new(config.acl.enabled, config.executors);
     let event_file = (!config.is_client).then(|| status_cache.events().persist(data.path()));
-    let event_file =
-        (event_file.transpose()).map_err(|error| format!("cannot start a thread: {error}"))?;
+    let event_file = (event_file.transpose()).context("cannot start a thread")?;
     let audit = config.audit.as_ref();
     let audit = audit.map(|options| AuditLog::start(options, data.path(), config.executors));
-    let audit =
-        (audit.transpose()).map_err(|error| format!("audit: cannot start a thread: {error}"))?;
+    let audit = (audit.transpose()).context("audit: cannot start a thread")?;
     let (audit, audit_writer) = audit.unzip();
     let mut ends = mesh(config.executors)
-        .map_err(|error| format!("cannot make an eventfd: {error}"))?
+        .context("cannot make an eventfd")?
         .into_iter();
-    let first = ends.next().ok_or("-executors=0: at least one is needed")?;
+    let first = ends
+        .next()
+        .ok_or("at least one is needed")
+        .context("-executors=0")?;
     let place = ExecutorSpec {
         path: data.path().to_owned(),
         identity: data.identity().clone(),
@@ -149,7 +152,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
             config.acl.tokens.clone(),
             config.acl.enabled && config.acl.enable_token_persistence,
         )
-        .map_err(|error| format!("-data-dir: {}: {error}", data.path().display()))?,
+        .context(format_args!("-data-dir: {}", data.path().display()))?,
         buckets: Arc::default(),
         memory: Arc::new(crate::startup::memory::MemoryLimit::find(
             &config,
@@ -176,7 +179,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     choice.log();
     let workers = ends
         .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends, backend))
-        .collect::<Result<Vec<_>, String>>()?;
+        .collect::<Result<Vec<_>, StartError>>()?;
     watches.run(config.watches.clone());
     let executor = make_executor(&config, &place, 0, backend)?;
     let main_config = config.clone();
@@ -198,32 +201,31 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
 }
 
 /// Opens the data directory. Its datacenter is fixed only once the agent has joined a cluster.
-fn open_data_dir(path: &Path, config: &AgentConfig, logs: u16) -> Result<DataDir, String> {
+fn open_data_dir(path: &Path, config: &AgentConfig, logs: u16) -> Result<DataDir, StartError> {
     let open = |datacenter: &str| DataDir::open(path, config.node_id, datacenter, logs);
-    let failed = |error: IdentityError| format!("-data-dir: {error}");
     let wanted = &config.datacenter;
     let identity = DataDir::peek(path).ok();
     let Some(old) = identity.filter(|it| it.datacenter != *wanted && it.cluster_id.is_none())
     else {
-        return open(wanted).map_err(failed);
+        return open(wanted).context("-data-dir");
     };
-    let mut data = open(&old.datacenter).map_err(failed)?;
+    let mut data = open(&old.datacenter).context("-data-dir")?;
     let known_servers = path.join(KNOWN_SERVERS_FILE);
     if known_servers.try_exists().unwrap_or(true) {
-        return Err(format!(
+        return Err(StartError::from(format!(
             "-datacenter={wanted}: this agent has joined a cluster in datacenter {}; correct -datacenter, or \
              delete {} to move the agent",
             old.datacenter,
             known_servers.display()
-        ));
+        )));
     }
-    data.change_datacenter(wanted).map_err(failed)?;
+    data.change_datacenter(wanted).context("-data-dir")?;
     log::info!(target: "agent", "this agent has no cluster, and changes its datacenter from {} to {wanted}", old.datacenter);
     Ok(data)
 }
 
 /// Binds every port and socket of the configuration, and replaces port 0 by the chosen port.
-fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), String> {
+fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), StartError> {
     let mut listeners = Listeners {
         server: Vec::new(),
         http: Vec::new(),
@@ -233,7 +235,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
     };
     if config.listens_for_servers() {
         let server = bind_after_predecessor(config.server_bind, "-bind, -server-port")
-            .map_err(|error| error.to_string())?;
+            .map_err(StartError::of)?;
         listeners.server.push(server);
     }
     let mut files = Vec::new();
@@ -251,14 +253,14 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
                 if wildcard.is_some_and(|any| any != *address && any.port() == address.port()) => {}
             HttpAddress::Tcp(address) => {
                 let http = bind_after_predecessor(*address, "-client, -http-port")
-                    .map_err(|error| error.to_string())?;
+                    .map_err(StartError::of)?;
                 // For port 0, logs and clients get the port that the kernel chose.
-                address.set_port(http.local_addr().map_err(|error| error.to_string())?.port());
+                address.set_port(http.local_addr().map_err(StartError::of)?.port());
                 listeners.http.push(http.into());
             }
             HttpAddress::Unix(path) => {
-                let (http, file) = listen_after_predecessor(path, &config.unix_sockets)
-                    .map_err(|error| error.to_string())?;
+                let (http, file) =
+                    listen_after_predecessor(path, &config.unix_sockets).map_err(StartError::of)?;
                 listeners.http.push(http);
                 files.push(file);
             }
@@ -304,7 +306,7 @@ fn listen_for_gossip(
 }
 
 /// Prepares a server that has left its cluster to join it again as a new member, if it is meant to.
-fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), String> {
+fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), StartError> {
     let departure = Departure::read(data.path(), data.identity())?;
     let rejoins = |it: &Departure| it.rejoin || config.membership.rejoin_after_leave;
     let Some(departure) = departure.filter(rejoins) else {
@@ -313,7 +315,7 @@ fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), St
     log::info!(target: "agent.server", "this server has left its cluster, and joins it again as a new member");
     config.bootstrap = BootstrapMode::None;
     config.retry_join.extend(departure.peers);
-    data.renew().map_err(|error| error.to_string())
+    data.renew().map_err(StartError::of)
 }
 
 type Worker = JoinHandle<()>;
@@ -326,7 +328,7 @@ fn start_worker(
     status_cache: &StatusCache,
     ends: ChannelEnds,
     backend: Backend,
-) -> Result<Worker, String> {
+) -> Result<Worker, StartError> {
     let (config, reload, place) = (config.clone(), Arc::clone(reload), place.clone());
     let index = ends.index();
     let status_cache = status_cache.for_executor(index);
@@ -356,7 +358,7 @@ fn start_worker(
         .map_err(executor_error)?;
     receiver
         .recv()
-        .unwrap_or_else(|_| Err("an executor's thread ended as it started".to_owned()))?;
+        .unwrap_or_else(|_| Err("an executor's thread ended as it started".to_owned().into()))?;
     Ok(worker)
 }
 
@@ -366,15 +368,15 @@ fn make_executor(
     place: &ExecutorSpec,
     index: usize,
     backend: Backend,
-) -> Result<executor::Executor, String> {
+) -> Result<executor::Executor, StartError> {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
     let unpinned = config.executors_chosen || config.is_client || place.logs() < config.executors;
     let options = executor_options(index, unpinned, backend);
     executor::Executor::new(options).map_err(|error| match error {
         ExecutorError::IoUring(error) => {
-            format!("{}; {}", host::io_uring_error(&error), host::EPOLL_REMEDY)
+            StartError::explained(host::io_uring_error(&error), error).remedy(host::EPOLL_REMEDY)
         }
-        ExecutorError::Other(error) => executor_error(error),
+        ExecutorError::Other(_) => executor_error(error),
     })
 }
 
@@ -386,17 +388,16 @@ fn executor_options(index: usize, unpinned: bool, backend: Backend) -> executor:
     }
 }
 
-fn executor_error(error: impl std::fmt::Display) -> String {
-    format!(
-        "cannot start an executor: {error}; lower -executors, or raise the limits of threads, open files and locked memory (ulimit -u, -n, -l)"
-    )
+fn executor_error(error: impl Into<Cause>) -> StartError {
+    let remedy = "lower -executors, or raise the limits of threads, open files and locked memory (ulimit -u, -n, -l)";
+    StartError::new("cannot start an executor", error).remedy(remedy)
 }
 
 /// A data directory for `-dev`, removed at the end.
 struct TemporaryDir(PathBuf);
 
 impl TemporaryDir {
-    fn for_config(config: &AgentConfig) -> Result<Option<Self>, String> {
+    fn for_config(config: &AgentConfig) -> Result<Option<Self>, StartError> {
         if config.data_dir != WhereData::Temporary {
             return Ok(None);
         }
@@ -404,22 +405,22 @@ impl TemporaryDir {
         // A container with a read-only root file system may have no writable directory but its `-data-dir`.
         let made = match &config.dev_data_dir {
             Some(data_dir) => made.or_else(|_| {
-                std::fs::create_dir_all(data_dir).map_err(in_dir(data_dir))?;
+                std::fs::create_dir_all(data_dir).context(data_dir.display())?;
                 Self::create_in(data_dir)
             }),
             None => made,
         };
         let remedy = "-dev needs a writable directory: name one with -data-dir or TMPDIR";
-        made.map(Some).map_err(|why| format!("{why}; {remedy}"))
+        made.map(Some).map_err(|error| error.remedy(remedy))
     }
 
-    fn create_in(parent: &Path) -> Result<Self, String> {
+    fn create_in(parent: &Path) -> Result<Self, StartError> {
         let path = parent.join(format!("curia-dev-{:016x}", random_u64()));
         // Not recursive, so that a directory that another user has put there is refused.
         DirBuilder::new()
             .mode(private::DIR_MODE)
             .create(&path)
-            .map_err(in_dir(&path))?;
+            .context(path.display())?;
         Ok(Self(path))
     }
 }
@@ -436,10 +437,10 @@ impl Drop for TemporaryDir {
 struct PidFile(Option<PathBuf>);
 
 impl PidFile {
-    fn write(path: Option<&Path>) -> Result<Self, String> {
+    fn write(path: Option<&Path>) -> Result<Self, StartError> {
         if let Some(path) = path {
             std::fs::write(path, format!("{}\n", std::process::id()))
-                .map_err(|error| format!("-pid-file={}: {error}", path.display()))?;
+                .context(format_args!("-pid-file={}", path.display()))?;
         }
         Ok(Self(path.map(Path::to_owned)))
     }
@@ -451,5 +452,26 @@ impl Drop for PidFile {
             // It may be gone already; nothing depends on it.
             let _ = std::fs::remove_file(path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{error::Error, io};
+
+    use super::*;
+
+    #[test]
+    fn a_failed_step_keeps_its_source_beside_its_text() {
+        let error = PidFile::write(Some(Path::new("/dev/null/pid")))
+            .err()
+            .unwrap();
+        let error = error.remedy("choose another");
+        let source: &io::Error = error.source().unwrap().downcast_ref().unwrap();
+        assert_eq!(source.kind(), io::ErrorKind::NotADirectory);
+        assert_eq!(
+            error.to_string(),
+            format!("-pid-file=/dev/null/pid: {source}; choose another")
+        );
     }
 }

@@ -31,6 +31,7 @@ use super::{Executor, STOP_POLL, STOP_TIMEOUT};
 use crate::startup::{
     connector::{Connector, LocalAgent},
     discovery::with_port,
+    error::StartError,
     retry_join::seed,
     server_search::ServerSearch,
 };
@@ -105,21 +106,21 @@ impl LocalAgent for ClientAgent {
 }
 
 /// Without the file, the agent would attach to any cluster at `-retry-join`.
-fn read_known_servers(data_dir: &Path) -> Result<Option<KnownServers>, String> {
+fn read_known_servers(data_dir: &Path) -> Result<Option<KnownServers>, StartError> {
     let path = data_dir.join(KNOWN_SERVERS_FILE);
     match fs::read(&path) {
         Ok(bytes) => Ok(Some(KnownServers::parse(&String::from_utf8_lossy(&bytes)))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!(
-            "{}: {error}; check its owner and its permissions",
-            path.display()
-        )),
+        Err(error) => {
+            Err(StartError::new(path.display(), error)
+                .remedy("check its owner and its permissions"))
+        }
     }
 }
 
 impl Executor {
     /// Stays attached to a server until this agent is told to stop.
-    pub(super) async fn serve_as_client(&self, router: &ClientRouter) -> Result<(), String> {
+    pub(super) async fn serve_as_client(&self, router: &ClientRouter) -> Result<(), StartError> {
         let (config, upstream) = (&self.config, router.upstream());
         let search = ServerSearch::of_client(config, &self.greeter, upstream);
         let known = read_known_servers(&self.place.path)?;

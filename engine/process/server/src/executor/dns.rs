@@ -16,6 +16,7 @@ use curia_dns::{Catalog, ClientCatalog, DnsService, Listener, ServerCatalog, Sou
 use curia_http::bind_after_others;
 
 use super::Executor;
+use crate::startup::error::{Context, StartError};
 
 const FLAGS: &str = "-client, -dns-port";
 /// How long a killed predecessor's UDP port may outlast its TCP port.
@@ -60,7 +61,7 @@ fn open(address: SocketAddr) -> Result<Listener, String> {
 
 impl Executor {
     /// Serves DNS. Until the catalog can be read, lookups wait as HTTP requests do.
-    pub(super) fn start_dns(&self, listeners: Vec<Listener>) -> Result<(), String> {
+    pub(super) fn start_dns(&self, listeners: Vec<Listener>) -> Result<(), StartError> {
         let config = &self.config;
         let catalog: Box<dyn Catalog> = match &self.gateway {
             AnyRouter::Client(router) => Box::new(ClientCatalog {
@@ -83,8 +84,7 @@ impl Executor {
         };
         let options = &config.dns;
         let service = DnsService::start(listeners, sources, options.clone());
-        self.dns
-            .replace(Some(service.map_err(|error| format!("DNS: {error}"))?));
+        self.dns.replace(Some(service.context("DNS")?));
         for address in &options.addresses {
             log::info!(target: "agent.dns", "Started DNS server: address={address} network=udp,tcp");
         }

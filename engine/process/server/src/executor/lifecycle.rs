@@ -30,6 +30,7 @@ use super::{Executor, STOP_POLL};
 use crate::startup::{
     bootstrap::find_cluster,
     discovery::{ask_to_join, contact, with_port},
+    error::StartError,
     recover::create_logs,
     systemd,
 };
@@ -94,7 +95,7 @@ impl Control for WeakExecutor {
 impl Executor {
     /// Finds or forms a cluster and makes that durable. Returns the system shard's peer set, or `None` if the
     /// server was told to stop before.
-    pub(super) async fn join(&self, data: &mut DataDir) -> Result<Option<PeerSet>, String> {
+    pub(super) async fn join(&self, data: &mut DataDir) -> Result<Option<PeerSet>, StartError> {
         let refuse = |why: Option<String>| self.event_loop.refuse(why);
         let found = async {
             Some(find_cluster(&self.config, &self.bootstrap_state, &self.greeter, refuse).await)
@@ -111,11 +112,11 @@ impl Executor {
         let system = formed.peer_sets[0].clone();
         // A directory that names a cluster always has its logs. A server that rejoins still names its old one.
         if Departure::exists(data.path()) {
-            data.save().map_err(|error| error.to_string())?;
+            data.save().map_err(StartError::of)?;
         }
         create_logs(&self.config, &self.place, &formed.peer_sets)?;
         data.join_cluster(system.cluster_id, &system.encode())
-            .map_err(|error| error.to_string())?;
+            .map_err(StartError::of)?;
         Departure::remove(data.path())?;
         for (shard, peers) in (0..).map(ShardId).zip(&formed.peer_sets) {
             self.place.directory.with(|it| it.learn(shard, peers));

@@ -52,7 +52,10 @@ use self::{control::Control, gate::Gate, proxy::Proxy};
 use crate::{
     executor::{Listeners, Relayed},
     signals::Signals,
-    startup::systemd,
+    startup::{
+        error::{Cause, Context, StartError},
+        systemd,
+    },
 };
 
 const TARGET: &str = "agent.standby";
@@ -68,7 +71,7 @@ pub(crate) struct Switched {
 
 /// Keeps `CAP_DAC_READ_SEARCH` from the threads and children of an agent that is or was a standby, whose service may
 /// still grant it. Call it before any thread is started.
-pub fn confine_read_capability(config: &AgentConfig) -> Result<(), String> {
+pub fn confine_read_capability(config: &AgentConfig) -> Result<(), StartError> {
     let has_record = matches!(&config.data_dir, DataDir::At(dir) if dir.join(RECORD_FILE).exists());
     match has_record || options_of(config).is_some() {
         true => read_capability::confine().map_err(cannot_give_up),
@@ -77,43 +80,43 @@ pub fn confine_read_capability(config: &AgentConfig) -> Result<(), String> {
 }
 
 /// Gives up that capability, once Consul's data directory is no longer read.
-pub(crate) fn release_read_capability() -> Result<(), String> {
+pub(crate) fn release_read_capability() -> Result<(), StartError> {
     read_capability::release().map_err(cannot_give_up)
 }
 
-fn cannot_give_up(error: io::Error) -> String {
-    format!(
-        "cannot give up CAP_DAC_READ_SEARCH: {error}; allow the system call capset, or start the agent without \
-         that capability"
-    )
+fn cannot_give_up(error: io::Error) -> StartError {
+    StartError::new("cannot give up CAP_DAC_READ_SEARCH", error)
+        .remedy("allow the system call capset, or start the agent without that capability")
 }
 
 /// The standby's record, if the agent with this data directory is to stand by.
-pub(crate) fn record(config: &AgentConfig, data_dir: &Path) -> Result<Option<Record>, String> {
-    let (file, is_wanted) = (data_dir.join(RECORD_FILE), config.standby.is_some());
-    let failed = |why: &dyn std::fmt::Display| format!("-data-dir: {}: {why}", file.display());
+pub(crate) fn record(config: &AgentConfig, data_dir: &Path) -> Result<Option<Record>, StartError> {
+    let file = data_dir.join(RECORD_FILE);
+    let is_wanted = config.standby.is_some();
+    let object = format!("-data-dir: {}", file.display());
     let stored = match fs::read(&file) {
-        Ok(json) => Some(Record::decode(&json).map_err(|why| failed(&why))?),
+        Ok(json) => Some(Record::decode(&json).context(&object)?),
         // Opening the data directory reports any other problem.
         Err(error) if error.kind() == io::ErrorKind::NotFound || !is_wanted => None,
-        Err(error) => return Err(failed(&error)),
+        Err(error) => return Err(StartError::new(object, error)),
     };
     match stored {
         Some(record) if record.stand == Stand::Switched => Ok(None),
         Some(record) if is_wanted => Ok(Some(record)),
-        Some(_) => Err(failed(
-            &"this agent stands by, and has not seen a switch; keep the standby block, or choose a new -data-dir",
+        Some(_) => Err(StartError::new(
+            object,
+            "this agent stands by, and has not seen a switch; keep the standby block, or choose a new -data-dir",
         )),
         None if !is_wanted => Ok(None),
         // An import would replace the registrations of whoever uses it, which may be Consul.
-        None if !is_empty(data_dir)? => Err(format!(
+        None if !is_empty(data_dir)? => Err(StartError::from(format!(
             "-data-dir: {} is not empty; choose a new one for a standby, or remove the standby block",
             data_dir.display()
-        )),
+        ))),
         None => {
             let record = Record::default();
             (private::create_dir(data_dir).and_then(|()| store(data_dir, &record)))
-                .map_err(|error| failed(&error))?;
+                .context(object)?;
             Ok(Some(record))
         }
     }
@@ -148,7 +151,7 @@ impl Setup {
         listeners: &Listeners,
         signals: &Signals,
         source: &Arc<Source>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, StartError> {
         let copy = || {
             let http = listeners.http.iter().map(|it| (it, false));
             let all = http.chain(listeners.https.iter().map(|it| (it, true)));
@@ -167,7 +170,11 @@ impl Setup {
     }
 
     /// Stands by until the switch. Returns `None` if the agent is told to stop before.
-    pub(crate) fn run(self, record: Record, options: Options) -> Result<Option<Switched>, String> {
+    pub(crate) fn run(
+        self,
+        record: Record,
+        options: Options,
+    ) -> Result<Option<Switched>, StartError> {
         let (result, ended) = mpsc::channel();
         let serve = move || {
             let executor = match Executor::new(options) {
@@ -288,6 +295,6 @@ fn options_of(config: &AgentConfig) -> Option<&StandbyOptions> {
     config.standby.as_ref()
 }
 
-fn cannot(error: impl std::fmt::Display) -> String {
-    format!("cannot stand by: {error}")
+fn cannot(error: impl Into<Cause>) -> StartError {
+    StartError::new("cannot stand by", error)
 }

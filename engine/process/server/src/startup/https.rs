@@ -7,18 +7,20 @@ use curia_http::bind_after_predecessor;
 use curia_io::private;
 use socket2::Socket;
 
+use super::error::StartError;
+
 /// The socket in the data directory for the watches of an agent that serves only HTTPS.
 const WATCH_SOCKET: &str = "watches.sock";
 
 /// Binds the addresses of HTTPS.
-pub fn listen(config: &AgentConfig) -> Result<Vec<Socket>, String> {
+pub fn listen(config: &AgentConfig) -> Result<Vec<Socket>, StartError> {
     let mut listeners = Vec::new();
     let addresses = &config.security.https_addresses;
     // A wildcard's socket has the port at every address of both families.
     let wildcard = addresses.iter().find(|it| it.ip().is_unspecified());
     for address in wildcard.map_or(&addresses[..], std::slice::from_ref) {
         let listener = bind_after_predecessor(*address, "addresses.https, ports.https");
-        listeners.push(listener.map_err(|error| error.to_string())?.into());
+        listeners.push(listener.map_err(StartError::of)?.into());
         log::info!(target: "agent", "serving HTTPS: address={address}");
     }
     Ok(listeners)

@@ -13,6 +13,8 @@ use curia_runtime::{memory::limit_bytes, timer::sleep, worker_thread::WorkerThre
 use curia_shard::{Core, Enforcement, ServerMemory, budget_bytes};
 use curia_state::HISTORY_BYTES_DEFAULT;
 
+use super::error::{Context, StartError};
+
 /// The empty file that marks a data directory whose state was too large for its memory before the upgrade.
 const ONLY_WARNS_FILE: &str = "memory-only-warns";
 /// The time between two readings of a detected limit.
@@ -83,11 +85,9 @@ pub struct MemoryLimit {
 
 impl MemoryLimit {
     /// The configured limit, or else the detected one.
-    pub fn find(config: &AgentConfig, data_dir: &Path) -> Result<Self, String> {
+    pub fn find(config: &AgentConfig, data_dir: &Path) -> Result<Self, StartError> {
         let (configured, marker) = (config.memory_bytes, data_dir.join(ONLY_WARNS_FILE));
-        let is_marked = marker
-            .try_exists()
-            .map_err(|error| format!("{}: {error}", marker.display()))?;
+        let is_marked = marker.try_exists().context(marker.display())?;
         if let Some((configured, actual)) = configured.zip(limit_bytes())
             && configured > actual
         {

@@ -5,6 +5,7 @@ pub(crate) mod cluster_key;
 pub mod connector;
 pub(crate) mod discovery;
 pub(crate) mod enrolment;
+pub(crate) mod error;
 pub(crate) mod host;
 pub(crate) mod https;
 pub(crate) mod join_program;

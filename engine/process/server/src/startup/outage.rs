@@ -16,58 +16,57 @@ use curia_runtime::{clock::boottime_ns, resolve::resolve_ips};
 use curia_shard::startup::force_peer_set;
 use curia_wal::Log;
 
-use super::recover::{ExecutorSpec, in_dir, log_config, log_identity};
+use super::{
+    error::{Context, StartError},
+    recover::{ExecutorSpec, log_config, log_identity},
+};
 
 /// Forces the peer set in the file on all shards. Without such a file, a server whose log has forked stays down.
-pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<(), String> {
+pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<(), StartError> {
     let path = place.path.join(PEERS_FILE);
     let folder = path.parent().expect("the file is in a folder");
     // Consul's outage procedure writes into this folder without creating it.
     if let Err(error) = private::create_dir(folder) {
         log::warn!(target: "agent.server", "{}: {error}; create it before an outage recovery", folder.display());
     }
-    let failed = |why: String| format!("recovery failed: {}: {why}", path.display());
+    let failed = format!("recovery failed: {}", path.display());
     let json = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return fork::refuse_start(&place.path);
+            return fork::refuse_start(&place.path).map_err(StartError::from);
         }
-        read => read.map_err(|error| failed(error.to_string()))?,
+        read => read.context(&failed)?,
     };
     log::info!(target: "agent.server", "found peers.json file, recovering Raft configuration...");
-    let mut listed = parse(&json).map_err(|why| {
-        format!(
-            "recovery failed to parse peers.json: {}: {why}",
-            path.display()
-        )
-    })?;
+    let mut listed = parse(&json)
+        .context(path.display())
+        .context("recovery failed to parse peers.json")?;
     let no_data = "this server has no data to recover; delete the file, and let the server join";
-    let joined = place.joined()?.ok_or_else(|| failed(no_data.to_owned()))?;
+    let joined = place.joined()?.ok_or(no_data).context(&failed)?;
     let mut logs = Vec::new();
     for index in 0..place.logs() {
         let dir = log_path(&place.path, index);
-        let disk = Dir::open(&dir).map_err(in_dir(&dir))?;
+        let disk = Dir::open(&dir).context(dir.display())?;
         // A damaged server could be repaired only by a leader, and the first election would wait for it.
         let found = Log::recover(&disk, log_config(config), log_identity(place, index), true)
-            .map_err(|error| {
-                failed(format!(
-                    "{}: {error}; or recover without this server",
-                    dir.display()
-                ))
-            })?;
+            .context(dir.display())
+            .context(&failed)
+            .map_err(|error| error.remedy("or recover without this server"))?;
         logs.push((dir, disk, found));
     }
     let current = newest_peer_set(&logs[0].2.1, &joined);
-    complete(&mut listed, &current, resolve_ips).map_err(failed)?;
-    let peers = recovered(&current, place.identity.server_id(), &listed).map_err(failed)?;
+    complete(&mut listed, &current, resolve_ips).context(&failed)?;
+    let peers = recovered(&current, place.identity.server_id(), &listed).context(&failed)?;
     // The system shard first: a repetition reads the epoch there.
     for (dir, disk, (mut log, found)) in logs {
         force_peer_set(&mut log, &found, &peers);
         log.flush_blocking(&disk, boottime_ns())
-            .map_err(in_dir(&dir))?;
+            .context(dir.display())?;
     }
     fork::clear(&place.path)?;
     let removed = fs::remove_file(&path).and_then(|()| fs::File::open(folder)?.sync_all());
-    removed.map_err(|error| failed(format!("{error}; delete the file")))?;
+    removed
+        .context(&failed)
+        .map_err(|error| error.remedy("delete the file"))?;
     let names: Vec<&str> = peers.members.iter().map(|it| &*it.name).collect();
     log::warn!(
         target: "agent.server",

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
@@ -31,6 +31,8 @@ use curia_shard::{
 use curia_state::{locality, records::catalog::SILENCE_NS_MAX};
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use wire::{PeerSet, ServerId, ShardId};
+
+use super::error::{Context, StartError};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.
 const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);
@@ -101,14 +103,14 @@ pub fn create_logs(
     config: &AgentConfig,
     place: &ExecutorSpec,
     peer_sets: &[PeerSet],
-) -> Result<(), String> {
-    private::create_dir(&place.images_path()).map_err(in_dir(&place.path))?;
+) -> Result<(), StartError> {
+    private::create_dir(&place.images_path()).context(place.path.display())?;
     for index in 0..place.logs() {
         create_log(config, place, index, peer_sets)?;
     }
     std::fs::File::open(&place.path)
         .and_then(|dir| dir.sync_all())
-        .map_err(in_dir(&place.path))
+        .context(place.path.display())
 }
 
 fn create_log(
@@ -116,23 +118,22 @@ fn create_log(
     place: &ExecutorSpec,
     index: u16,
     peer_sets: &[PeerSet],
-) -> Result<(), String> {
+) -> Result<(), StartError> {
     let path = log_path(&place.path, index);
-    let io = in_dir(&path);
     match std::fs::remove_dir_all(&path) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(io(error)),
+        Err(error) => return Err(StartError::new(path.display(), error)),
     }
-    private::create_dir(&path).map_err(in_dir(&path))?;
-    let disk = Dir::open(&path).map_err(in_dir(&path))?;
+    private::create_dir(&path).context(path.display())?;
+    let disk = Dir::open(&path).context(path.display())?;
     let mut log = Log::create(&disk, log_config(config), log_identity(place, index))
-        .map_err(in_dir(&path))?;
+        .context(path.display())?;
     for shard in shards_of(index, place.logs(), peer_sets.len() as u16) {
         bootstrap_log(&mut log, shard, &peer_sets[usize::from(shard.0)]);
     }
     log.flush_blocking(&disk, boottime_ns())
-        .map_err(in_dir(&path))
+        .context(path.display())
 }
 
 /// What an executor uses to reach its peers while it repairs its log.
@@ -162,12 +163,12 @@ impl Opened {
         place: &ExecutorSpec,
         index: u16,
         known: &PeerSet,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, StartError> {
         let path = log_path(&place.path, index);
         let began = Instant::now();
-        let disk = Dir::open(&path).map_err(in_dir(&path))?;
+        let disk = Dir::open(&path).context(path.display())?;
         let found = startup::recover(&disk, log_config(config), log_identity(place, index), known)
-            .map_err(in_dir(&path))?;
+            .context(path.display())?;
         let report = &found.1.report;
         log::info!(
             target: "agent.server.log",
@@ -194,10 +195,10 @@ impl Opened {
         system: &PeerSet,
         restarted: bool,
         reach: &RepairTransport<'_>,
-    ) -> Result<(Core, RealDevices), String> {
+    ) -> Result<(Core, RealDevices), StartError> {
         let id = place.identity.server_id();
         let images_path = place.images_path();
-        let snapshots = Dir::open(&images_path).map_err(in_dir(&images_path))?;
+        let snapshots = Dir::open(&images_path).context(images_path.display())?;
         let tick_ns = tick(config).as_nanos() as u64;
         let reconnect_timeout = config.membership.reconnect_timeout;
         let settings = ShardSettings {
@@ -235,7 +236,7 @@ impl Opened {
         let began = Instant::now();
         let mut members = open(&mut startup, disks, reach)
             .await
-            .map_err(in_dir(&place.path))?;
+            .context(place.path.display())?;
         let mut log = startup.into_log();
         if let Some(system) = members.get_mut(&ShardId(0)) {
             system.keep_servers(&config.datacenter);
@@ -243,22 +244,22 @@ impl Opened {
         log::info!(target: "agent.server", "state replayed: took_ms={}", began.elapsed().as_millis());
         // Recovery has read the segments into the page cache. A direct write would have to evict its pages
         // first, which io_uring leaves to a worker thread.
-        for (name, _) in self.disk.list().map_err(in_dir(&self.path))? {
-            self.disk.drop_cached(&name).map_err(in_dir(&self.path))?;
+        for (name, _) in self.disk.list().context(self.path.display())? {
+            self.disk.drop_cached(&name).context(self.path.display())?;
         }
         let options = RingOptions {
             require_direct: config.log.require_direct,
         };
         let (ring, buffers) =
             LogRing::open(Rc::clone(reach.event_loop.ring()), &self.path, options)
-                .map_err(in_dir(&self.path))?;
+                .context(self.path.display())?;
         for warning in ring.warnings() {
             log::warn!(target: "agent.server.log", "{warning}");
         }
         log.give_buffers(buffers);
-        let lane = BackgroundLane::start(&self.path, &images_path).map_err(in_dir(&self.path))?;
+        let lane = BackgroundLane::start(&self.path, &images_path).context(self.path.display())?;
         let devices = RealDevices::start(reach.event_loop, ring, lane, config.log.completion)
-            .map_err(in_dir(&self.path))?;
+            .context(self.path.display())?;
         let core_config = CoreConfig {
             tick_ns,
             election_ticks: ELECTION_TICKS as u64,
@@ -373,21 +374,15 @@ impl ExecutorSpec {
     }
 
     /// The peer set that the server had joined with before this start, if any.
-    pub fn joined(&self) -> Result<Option<PeerSet>, String> {
+    pub fn joined(&self) -> Result<Option<PeerSet>, StartError> {
         let joined = self
             .identity
             .bootstrap()
             .map(|bytes| PeerSet::decode(&bytes));
         joined
             .transpose()
-            .map_err(in_dir(&self.path.join("identity.json")))
+            .context(self.path.join("identity.json").display())
     }
-}
-
-/// Prefixes an error with the path.
-pub(crate) fn in_dir<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> String {
-    let path = path.display().to_string();
-    move |error| format!("{path}: {error}")
 }
 
 #[cfg(test)]
