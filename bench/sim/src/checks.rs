@@ -263,7 +263,7 @@ impl World {
         let member = member.expect("it answers");
         let (term, follows) = match answered.proof {
             Proof::Lease { term, .. } | Proof::Quorum(term) => (term, false),
-            Proof::None | Proof::ReadIndex => (member.replica().term(), true),
+            Proof::None | Proof::ReadIndex | Proof::Parked => (member.replica().term(), true),
         };
         if term < newest {
             return Err(format!(

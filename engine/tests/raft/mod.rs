@@ -8,3 +8,4 @@ mod kills;
 mod membership;
 mod partition;
 mod pause;
+mod unreachable_leader;

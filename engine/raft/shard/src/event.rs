@@ -247,7 +247,7 @@ pub struct Answered {
     pub ticket: Ticket,
     /// The reply or failure.
     pub result: Result<Reply, Failure>,
-    /// Why a read was allowed, for an observer.
+    /// Why a read was allowed, or that a refused one had been parked.
     pub proof: Proof,
 }
 
@@ -267,6 +267,8 @@ pub enum Proof {
     Quorum(Term),
     /// This follower had applied the leader's read index.
     ReadIndex,
+    /// Only with a refusal: the query has waited for a change here, until it lost its leader.
+    Parked,
 }
 
 /// A notification for the event loop.
@@ -457,6 +459,19 @@ impl Effects {
             ticket,
             result: Err(failure),
             proof: Proof::None,
+        });
+    }
+
+    /// Refuses a read that has lost its leader. The hold time of one that `was_parked` starts again.
+    pub(crate) fn release(&mut self, ticket: Ticket, failure: Failure, was_parked: bool) {
+        self.answers.push(Answered {
+            ticket,
+            result: Err(failure),
+            proof: if was_parked {
+                Proof::Parked
+            } else {
+                Proof::None
+            },
         });
     }
 

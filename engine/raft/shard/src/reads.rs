@@ -75,6 +75,8 @@ pub struct Asked {
     /// The body of a record query, decoded once.
     record: Option<Box<ShardQuery>>,
     kind: WorkKind,
+    /// Whether it has waited for a change on this server.
+    was_parked: bool,
 }
 
 impl Asked {
@@ -94,7 +96,13 @@ impl Asked {
             client,
             deadline_ns: now_ns + u64::from(query.wait.ms) * 1_000_000,
             query,
+            was_parked: false,
         }
+    }
+
+    /// Refuses it because this server does not lead.
+    fn refuse(&self, replica: &Replica, effects: &mut Effects) {
+        effects.release(self.ticket, not_leader(replica), self.was_parked);
     }
 
     /// Parks it, or gives it back if no change can wake it.
@@ -119,6 +127,7 @@ impl From<Waiter> for Asked {
             client: waiter.client,
             query: waiter.query,
             deadline_ns: waiter.deadline_ns,
+            was_parked: true,
         }
     }
 }
@@ -266,7 +275,7 @@ impl Reads {
             ReadMode::Default if mutant!(FollowerAnswersDefault) && !replica.is_leader() => {
                 Proof::None
             }
-            _ if !may_answer => return effects.fail(asked.ticket, not_leader(replica)),
+            _ if !may_answer => return asked.refuse(replica, effects),
             _ if !fresh_enough => return self.early.hold(read_context.now_ns, asked),
             ReadMode::Stale => Proof::None,
             // Committed entries may already be visible elsewhere: a follower may have applied them first.
@@ -315,7 +324,7 @@ impl Reads {
             let has_woken = blocking_queries.has_woken();
             if let Some(ticket) = self.released.pop_front() {
                 if blocking_queries.take(ticket).is_some() {
-                    effects.fail(ticket, not_leader(read_context.replica));
+                    effects.release(ticket, not_leader(read_context.replica), true);
                 }
             } else if (self.prefers_late || !has_woken)
                 && let Some(mut late) = blocking_queries.next_late(now_ns)
@@ -596,6 +605,7 @@ fn settle(
             Proof::None => mode == ReadMode::Stale || mutant!(FollowerAnswersDefault),
             Proof::Lease { .. } => mode == ReadMode::Default || mutant!(ConsistentUnderLease),
             Proof::Quorum(_) | Proof::ReadIndex => true,
+            Proof::Parked => false,
         },
         "a {mode:?} read has the proof that its mode needs"
     );
@@ -625,7 +635,7 @@ fn settle(
         if matches!(proof, Proof::Lease { .. } | Proof::Quorum(_))
             && !read_context.replica.is_leader()
         {
-            effects.fail(asked.ticket, not_leader(read_context.replica));
+            asked.refuse(read_context.replica, effects);
             return units;
         }
         match asked.park(blocking_queries) {

@@ -325,9 +325,14 @@ impl EventLoop {
     /// Hands over the answers of a turn.
     pub(super) fn answer(&self, answers: &mut Vec<Answered>) {
         let mut dirty = Vec::new();
-        for Answered { ticket, result, .. } in answers.drain(..) {
+        for Answered {
+            ticket,
+            result,
+            proof,
+        } in answers.drain(..)
+        {
             let origin = self.calls.callee.borrow_mut().finish(ticket);
-            match (origin, Response::from(result)) {
+            match (origin, Response::new(result, proof)) {
                 (None, _) => {}
                 (Some(Origin::Local(responder)), response) => {
                     responder.answer(response, &mut dirty)

@@ -126,7 +126,7 @@ impl NativeSink {
     fn push_now(&self, response: Response) -> Result<(), Box<Response>> {
         let has_room = |bytes| self.write_buffer.has_room(bytes);
         match response {
-            Response::Whole(Whole::Failed(failure)) => {
+            Response::Whole(Whole::Failed(failure) | Whole::Released(failure)) => {
                 self.push(&without_meta(Index(0), ReplyBody::Failed(failure)));
             }
             Response::Whole(Whole::Write(result))

@@ -9,7 +9,7 @@ use curia_gateway::{
     txn_answer::TxnAnswer,
 };
 use curia_query::{Document, shared::Listing};
-use curia_shard::{Changes, ReadAnswer, ReadBody, Reply, event::Outcome};
+use curia_shard::{Changes, Proof, ReadAnswer, ReadBody, Reply, event::Outcome};
 use curia_state::KvRow;
 use wire::{ClusterStatus, Failure, ReplyMeta};
 
@@ -32,6 +32,8 @@ pub enum Response {
 pub enum Whole {
     /// The request was refused, or its outcome is unknown.
     Failed(Failure),
+    /// A blocking query was parked, and has then lost its leader.
+    Released(Failure),
     /// The result of a command or an operation.
     Write(WriteResult),
     /// The result of a read.
@@ -143,6 +145,15 @@ impl WholeBody {
 }
 
 impl Response {
+    /// The response for a shard's answer.
+    #[inline]
+    pub(crate) fn new(outcome: Outcome, proof: Proof) -> Self {
+        match outcome {
+            Err(failure) if proof == Proof::Parked => Self::Whole(Whole::Released(failure)),
+            outcome => outcome.into(),
+        }
+    }
+
     /// The result of a write.
     pub(crate) fn into_written(self) -> Attempt<WriteResult> {
         match self {
@@ -156,7 +167,9 @@ impl Response {
     pub(crate) async fn into_read(self, waits: bool) -> Attempt<Answer<Rows>> {
         match self {
             Self::Whole(Whole::Read(meta, body)) => Attempt::Settled(Ok(body.into_answer(&meta))),
-            Self::Whole(Whole::Failed(failure)) => refused_read(failure, waits),
+            Self::Whole(Whole::Failed(failure) | Whole::Released(failure)) => {
+                refused_read(failure, waits)
+            }
             Self::Whole(Whole::Write(_)) => Attempt::Settled(Err(unexpected_reply())),
             Self::Cursor(answer) => Attempt::Settled(Ok(*answer)),
             Self::Pieces(pieces) => Box::pin(rows_read(pieces, waits)).await,

@@ -6,6 +6,7 @@ pub mod client_router;
 mod costly_writes;
 mod first_executor;
 mod force_leave;
+mod forwarded_queries;
 pub mod http;
 pub(crate) mod operations;
 mod placement;

@@ -20,7 +20,6 @@ use curia_gateway::{
     metrics::{Counted, Meter},
     txn_answer::TxnAnswer,
 };
-use curia_io::random::random_u64;
 use curia_link::{LocalFuture, wan::Wan};
 use curia_membership::{
     clients::{ClientNodes, Standing},
@@ -40,6 +39,7 @@ use wire::{
 
 use super::{
     costly_writes::CostlyWrites,
+    forwarded_queries::Probes,
     placement::{Placement, malformed},
     process::Process,
     raises::Raises,
@@ -55,6 +55,7 @@ use crate::{
             Attempt, ReplySink, WriteResult, relay_answer, rows_read, unexpected_reply,
             without_meta, written,
         },
+        response::{Response, Whole},
         rows::Rows,
     },
     transport::{cross_core::CoreChannels, peers::PeerPool},
@@ -63,9 +64,6 @@ use crate::{
 /// First and longest pause between two attempts. A change of leader ends it early.
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
-/// Least time for which a follower leaves a blocking query with the leader, ms; at most twice as long. It then tries to
-/// park the query itself again. Otherwise a short pause would give the leader all watchers until their waits end.
-const FORWARDED_WAIT_MS_MIN: u64 = 5000;
 
 /// A server's [`Cluster`](curia_gateway::Cluster) and [`ServerRequests`], on one executor.
 #[derive(Clone)]
@@ -81,6 +79,7 @@ pub(super) struct Inner {
     client_agents: ClientAgents,
     wan: Rc<Wan>,
     pub(super) raises: Raises,
+    pub(super) probes: Probes,
 }
 
 /// The failure of a request to an executor that has ended.
@@ -105,6 +104,7 @@ impl Router {
             process,
             shards: Cell::new(0),
             raises: Raises::default(),
+            probes: Probes::default(),
             hold,
             wan,
         }));
@@ -236,22 +236,11 @@ impl Router {
     }
 
     /// `Self::hold` for a read. A blocking query that loses its leader is retried on the next one with its remaining
-    /// wait, and its hold time starts again.
+    /// wait. Its hold time starts again only on evidence that a server has kept it until then.
     pub async fn hold_read(&self, shard: ShardId, query: &Query) -> Result<Answer<Rows>, Failure> {
         let begun = Instant::now();
         let deadline = Cell::new(begun + self.0.hold);
-        let attempt = || async {
-            let asked = match query.waits() {
-                true => begun.elapsed(),
-                false => Duration::ZERO,
-            };
-            let attempt = self.try_read(shard, query, begun).await;
-            let was_waiting = query.waits() && asked.as_millis() < query.wait.ms.into();
-            if was_waiting && begun.elapsed() > asked + HOLD_PAUSE_MAX {
-                deadline.set(Instant::now() + self.0.hold);
-            }
-            attempt
-        };
+        let attempt = || self.try_read(shard, query, begun, &deadline);
         self.hold_until(shard, &deadline, || is_essential_read(query), attempt)
             .await
     }
@@ -313,12 +302,13 @@ impl Router {
             || leader.server.is_some() && follower_may_answer(query)
     }
 
-    /// Tries `query` once, with what is left of a wait that has `begun`.
+    /// Tries `query` once, with what is left of a wait that has `begun`. Moves `deadline` if the query was parked.
     async fn try_read(
         &self,
         shard: ShardId,
         query: &Query,
         begun: Instant,
+        deadline: &Cell<Instant>,
     ) -> Attempt<Answer<Rows>> {
         let remaining = || {
             let mut query = query.clone();
@@ -331,26 +321,25 @@ impl Router {
         if self.may_read_here(shard, query) {
             let (waits, query) = remaining();
             let response = self.0.event_loop.call(shard, Request::Read(query)).await;
+            if matches!(response, Response::Whole(Whole::Released(_))) {
+                deadline.set(Instant::now() + self.0.hold);
+            }
             if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
                 return settled;
             }
         }
         // Boxed, so that it does not enlarge the future of a local read.
         Box::pin(async {
-            let (waits, query) = remaining();
-            let forwarded = async {
-                let sent = self.forward(FrameKind::Query, shard, query.encode(), waits);
-                match sent.await {
-                    Some(pieces) => rows_read(pieces, false).await,
-                    None => Attempt::Again,
-                }
-            };
-            if !(waits && follower_may_answer(&query)) {
-                return forwarded.await;
+            if query.waits() {
+                let (_, query) = remaining();
+                // Boxed, so that it does not enlarge the future of a read that does not block.
+                return Box::pin(self.forward_blocking(shard, &query, deadline)).await;
             }
-            let ms = FORWARDED_WAIT_MS_MIN + random_u64() % FORWARDED_WAIT_MS_MIN;
-            let attempt = timer::timeout(Duration::from_millis(ms), forwarded).await;
-            attempt.unwrap_or(Attempt::Again)
+            let sent = self.forward(FrameKind::Query, shard, query.encode(), false);
+            match sent.await {
+                Some(pieces) => rows_read(pieces, false).await,
+                None => Attempt::Again,
+            }
         })
         .await
     }

@@ -53,14 +53,13 @@ impl EarlyReads {
         }
         self.swept_ns = now_ns;
         self.reads.retain(|(wanted, ticket), (asked, until_ns)| {
-            let failure = if is_deposed && asked.query.mode != ReadMode::Stale {
-                not_leader(replica)
+            if is_deposed && asked.query.mode != ReadMode::Stale {
+                effects.release(*ticket, not_leader(replica), asked.query.waits());
             } else if now_ns > *until_ns {
-                not_applied(*wanted)
+                effects.fail(*ticket, not_applied(*wanted));
             } else {
                 return true;
-            };
-            effects.fail(*ticket, failure);
+            }
             false
         });
     }

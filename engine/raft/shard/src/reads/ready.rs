@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use curia_budget::{ClientId, FairQueue};
 use wire::Index;
 
-use super::{Asked, ReadContext, not_leader, settle};
+use super::{Asked, ReadContext, settle};
 use crate::{
     blocking::BlockingQueries,
     event::{Effects, Proof, Ticket},
@@ -130,7 +130,7 @@ impl ReadyReads {
                 let units = match proof {
                     Some(proof) => settle(asked, read_context, proof, blocking_queries, effects),
                     None => {
-                        effects.fail(asked.ticket, not_leader(read_context.replica));
+                        asked.refuse(read_context.replica, effects);
                         1
                     }
                 };

@@ -1,0 +1,116 @@
+//! Leaves a blocking query with the leader for as long as the leader shows that it has it.
+//!
+//! A parked query is as silent as one that never arrived. So while an executor has forwarded queries of a shard, it
+//! sends probes on their connection. Frames arrive in order: a leader that answers a later probe has the query.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    pin::pin,
+    rc::{Rc, Weak},
+    time::{Duration, Instant},
+};
+
+use curia_gateway::Answer;
+use curia_io::random::random_u64;
+use curia_runtime::timer::{sleep, timeout_at};
+use curia_shard::follower_may_answer;
+use wire::{FrameKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
+
+use super::router::Router;
+use crate::reply::{
+    forwarded::{Attempt, rows_read},
+    rows::Rows,
+};
+
+/// Least time for which a follower leaves a blocking query with the leader, ms; at most twice as long. It then tries to
+/// park the query itself again. Otherwise a short pause would give the leader all watchers until their waits end.
+const FORWARDED_WAIT_MS_MIN: u64 = 5000;
+/// Between the answer to a probe and the next probe.
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// How long the leader may be silent, however little of the hold time is left.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
+
+/// When the last probe that has been answered was sent.
+type LastProbe = Cell<Option<Instant>>;
+
+/// The probes of one executor. Those of a shard end with its last forwarded query.
+pub(super) type Probes = RefCell<BTreeMap<ShardId, Weak<LastProbe>>>;
+
+impl Router {
+    /// Forwards a blocking query until `deadline`, which each answered probe moves ahead by the hold time.
+    pub(super) async fn forward_blocking(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: &Cell<Instant>,
+    ) -> Attempt<Answer<Rows>> {
+        let begun = Instant::now();
+        let returns_at = (query.waits() && follower_may_answer(query)).then(|| {
+            let ms = FORWARDED_WAIT_MS_MIN + random_u64() % FORWARDED_WAIT_MS_MIN;
+            begun + Duration::from_millis(ms)
+        });
+        let end = || {
+            let gives_up_at = deadline.get().max(begun + SILENCE_MIN);
+            returns_at.map_or(gives_up_at, |at| at.min(gives_up_at))
+        };
+        let sending = self.forward(FrameKind::Query, shard, query.encode(), query.waits());
+        let Some(pieces) = timeout_at(end(), sending).await.flatten() else {
+            return Attempt::Again;
+        };
+        let sent_at = Instant::now();
+        let last_probe = self.last_probe(shard);
+        let mut answer = pin!(rows_read(pieces, false));
+        loop {
+            let attempt = timeout_at(end(), answer.as_mut()).await;
+            if let Some(probed_at) = last_probe.get().filter(|at| *at > sent_at) {
+                deadline.set(probed_at + PROBE_PAUSE + self.0.hold.max(SILENCE_MIN));
+            }
+            if attempt.is_some() || Instant::now() >= end() {
+                return attempt.unwrap_or(Attempt::Again);
+            }
+        }
+    }
+
+    /// Has the leader of `shard` probed for as long as the result is kept.
+    fn last_probe(&self, shard: ShardId) -> Rc<LastProbe> {
+        let mut probes = self.0.probes.borrow_mut();
+        if let Some(last) = probes.get(&shard).and_then(Weak::upgrade) {
+            return last;
+        }
+        let last = Rc::default();
+        probes.insert(shard, Rc::downgrade(&last));
+        drop(probes);
+        curia_runtime::spawn_local(self.clone().send_probes(shard, Rc::downgrade(&last))).detach();
+        last
+    }
+
+    async fn send_probes(self, shard: ShardId, last: Weak<LastProbe>) {
+        loop {
+            sleep(PROBE_PAUSE).await;
+            let Some(last) = last.upgrade() else { return };
+            let sent_at = Instant::now();
+            if self.leader_answers(shard).await {
+                last.set(Some(sent_at));
+            }
+        }
+    }
+
+    /// Any answer counts, also a refusal for load: a server that cannot keep a query refuses that query itself.
+    async fn leader_answers(&self, shard: ShardId) -> bool {
+        let probe = Query {
+            mode: ReadMode::Stale,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Status,
+        };
+        // Clients may have used up either of the connection's two limits.
+        for waits in [false, true] {
+            let sending = self.forward(FrameKind::Query, shard, probe.encode(), waits);
+            if let Some(mut pieces) = sending.await {
+                return pieces.next().await.is_some();
+            }
+        }
+        false
+    }
+}
