@@ -9,6 +9,8 @@
 //! The server accepts only the routes in [`curia_gateway::route_table::ROUTES`], so a route that is
 //! served but missing from the table fails [`the_table_knows_every_route`].
 
+#[path = "matrix/dns.rs"]
+mod dns;
 #[path = "matrix/parts.rs"]
 mod parts;
 

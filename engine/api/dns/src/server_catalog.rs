@@ -118,7 +118,12 @@ impl<G: Cluster> ServerCatalog<G> {
             Err(failure) if failure.kind == FailureKind::Invalid => return Ok(None),
             document => document?,
         };
-        let sees_all = sees_all(principal, &RecordQuery::Catalog(query.health()));
+        let question = RecordQuery::Catalog(query.health());
+        if sees_none(principal, &question) {
+            document.text = Bytes::from_static(b"[]").into();
+            return Ok(Some(document));
+        }
+        let sees_all = sees_all(principal, &question);
         let filter = AclFilter::CheckedServices;
         if !filter.hides_nothing(principal, sees_all) {
             if document.text.listing().await.is_none() {
