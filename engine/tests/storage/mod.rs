@@ -1,5 +1,6 @@
 //! Tests of disks and Raft snapshots.
 
+mod copied_tags;
 mod disk;
 mod memory;
 mod snapshots;

@@ -318,18 +318,33 @@ fn replay(
                 *peers = next;
             }
         }
-        if !run.is_empty() {
-            outcomes.clear();
-            let mut changed = |index, changes: &[Change]| history.record(index, changes);
-            fsm.apply_run_watched(&run, &mut outcomes, Some(&mut changed))?;
-            // The entries that follow were admitted after deleted rows had been freed.
-            (0..RELEASE_ROUNDS_MAX).all(|_| fsm.release_some(usize::MAX));
-        }
+        apply_in_runs(fsm, history, &run, &mut outcomes)?;
         store.append(&entries);
         store.shrink_cache(fsm.applied().0.0);
         next = Index(last.0 + 1);
     }
     Ok(bytes)
+}
+
+/// Applies entries in runs of about a turn's work. A run's outcomes and its undo log keep the rows that it replaces,
+/// and short commands can replace large ones.
+fn apply_in_runs(
+    fsm: &mut Fsm,
+    history: &mut History,
+    mut entries: &[(Index, Term, &[u8])],
+    outcomes: &mut Vec<Outcome>,
+) -> Result<(), OpenError> {
+    while !entries.is_empty() {
+        let end = curia_state::work::spent() + crate::work::TURN_UNITS_MAX;
+        let goes_on = |_: &[Outcome]| curia_state::work::spent() < end;
+        let mut changed = |index, changes: &[Change]| history.record(index, changes);
+        fsm.apply_run_while(entries, outcomes, Some(&mut changed), goes_on)?;
+        entries = &entries[outcomes.len()..];
+        outcomes.clear();
+        // The entries that follow were admitted after deleted rows had been freed.
+        (0..RELEASE_ROUNDS_MAX).all(|_| fsm.release_some(usize::MAX));
+    }
+    Ok(())
 }
 
 /// Removes snapshots of these shards that no checkpoint names: unfinished ones, and finished ones whose
