@@ -263,8 +263,7 @@ impl Shard {
                     return effects.fail(ticket, failure);
                 }
                 let admission = &mut self.admission;
-                if !admission.held.is_empty() || !admission.admits_any(command.bytes().len(), room)
-                {
+                if !admission.held.is_empty() || !admission.admits_any(&command, &self.fsm, room) {
                     return admission.held.push_back((now_ns, ticket, command));
                 }
                 self.commands.push(command.into_bytes());
@@ -401,6 +400,7 @@ impl Shard {
                 }
             }
         }
+        self.admission.memory.proposed(self.replica.last_index());
     }
 
     fn refusal(&self, why: ProposeError) -> Failure {
@@ -576,6 +576,7 @@ impl Shard {
             }
             self.reap_index = Index(0);
             self.reconciler.role_changed();
+            self.admission.memory.role_changed();
             self.membership.role_changed(now_ns, &self.replica);
             if !leads {
                 self.proposals.deposed(effects);

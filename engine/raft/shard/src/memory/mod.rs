@@ -7,4 +7,5 @@
 
 pub mod capacity;
 pub mod need;
+pub(crate) mod reservations;
 pub mod server;

@@ -5,8 +5,10 @@
 //!
 //! No match here has a wildcard for commands, so a new one does not compile without its need.
 
+use std::cell::Cell;
+
 use curia_fsm::{
-    catalog::{CatalogVerb, RegisterRequest},
+    catalog::{CatalogVerb, RegisterRequest, checks, services},
     command::{ClassifiedCommand, LogCommand},
     login::LoginCommand,
     records::RecordOp,
@@ -16,7 +18,7 @@ use curia_fsm::{
 use curia_state::{
     RecordRow, Tables,
     index::Key,
-    records::{Record, catalog::SERF_HEALTH},
+    records::{Check, Record, Service, catalog::SERF_HEALTH},
     table::{Table, TableDef},
 };
 use wire::{KvVerb, TxnVerb};
@@ -31,6 +33,8 @@ const MAINTENANCE_CHECKS: [&str; 2] = ["_node_maintenance", "_service_maintenanc
 const UPDATE_SLACK_BYTES: usize = 256;
 /// The same for a growing update. A check's output has up to 4 KiB.
 const GROWING_UPDATE_SLACK_BYTES: usize = UPDATE_SLACK_BYTES + 4096;
+/// Most bytes of tags that the checks of an update copy. It bounds the work of comparing them.
+const UPDATE_TAGS_BYTES_MAX: usize = 4 << 20;
 
 /// The memory that a command needs. Later kinds are refused earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +62,7 @@ impl Need {
         let classifier = Classifier {
             tables,
             command_bytes,
+            copied_bytes: Cell::new(0),
         };
         match command.content() {
             Ok(LogCommand::Kv(kv)) => {
@@ -82,6 +87,8 @@ impl Need {
 struct Classifier<'a> {
     tables: &'a Tables,
     command_bytes: usize,
+    /// The tags that the checks so far copy, bytes.
+    copied_bytes: Cell<usize>,
 }
 
 impl Classifier<'_> {
@@ -192,6 +199,13 @@ impl Classifier<'_> {
         });
         let need = self.update(service.chain(checks).chain([length(&tables.nodes, &node)]));
         let mut checks = request.check.iter().chain(&request.checks).peekable();
+        let written = Vec::from_iter(&request.service);
+        if checks
+            .clone()
+            .any(|it| self.copies_more(&request.node, it, &written))
+        {
+            return Need::Data;
+        }
         let is_agent = request.service.is_none()
             && checks.peek().is_some()
             && checks.all(|it| it.check_id == SERF_HEALTH)
@@ -205,6 +219,7 @@ impl Classifier<'_> {
     fn transaction(&self, ops: &[MixedOp]) -> Need {
         use CatalogVerb::{Cas, Set};
         let (tables, mut need, mut replaced) = (self.tables, Need::Nothing, Vec::new());
+        let mut written = Vec::new();
         for op in ops {
             match op {
                 MixedOp::Kv(op) => need = need.max(self.key(op.verb, &op.key, &op.value, op.flags)),
@@ -215,15 +230,47 @@ impl Classifier<'_> {
                 MixedOp::Service {
                     verb: Set | Cas,
                     service,
-                } => replaced.push(stored(&tables.services, service)),
+                } => {
+                    written.push(&**service);
+                    replaced.push(stored(&tables.services, service));
+                }
                 MixedOp::Check {
                     verb: Set | Cas,
                     check,
-                } => replaced.push(stored(&tables.checks, check)),
+                } => {
+                    if self.copies_more(&check.node, check, &written) {
+                        return Need::Data;
+                    }
+                    replaced.push(stored(&tables.checks, check));
+                }
                 _ => {}
             }
         }
         need.max(self.update(replaced))
+    }
+
+    /// Whether a stored check would gain more of its service's tags than an update may add. `written` are the services
+    /// that the command writes before it.
+    fn copies_more(&self, node: &str, check: &Check, written: &[&Service]) -> bool {
+        let id = match check.check_id.is_empty() {
+            true => &check.name,
+            false => &check.check_id,
+        };
+        let Some(held) = checks::get(self.tables, node, id) else {
+            return false;
+        };
+        let bytes =
+            |tags: &[String]| size_of_val(tags) + tags.iter().map(String::len).sum::<usize>();
+        let stored = || services::get(self.tables, node, &check.service_id).map(|row| &**row);
+        let service = written
+            .iter()
+            .copied()
+            .rfind(|it| it.id == check.service_id)
+            .or_else(stored);
+        let new = service.map_or(0, |it| bytes(&it.tags));
+        let old = bytes(&held.service_tags);
+        self.copied_bytes.update(|sum| sum + new.max(old));
+        new > old + GROWING_UPDATE_SLACK_BYTES || self.copied_bytes.get() > UPDATE_TAGS_BYTES_MAX
     }
 
     fn update_of<T: Record>(

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use arrayvec::ArrayVec;
-use curia_fsm::command::ClassifiedCommand;
+use curia_fsm::{Fsm, command::ClassifiedCommand};
 use curia_membership::Disk;
 use wire::{Failure, FailureKind, limits::MEMBERS_MAX};
 
@@ -77,8 +77,22 @@ impl Admission {
 
     /// Charges a command if there is room for any kind of command.
     #[inline]
-    pub fn admits_any(&mut self, bytes: usize, room: &mut LogRoom) -> bool {
-        self.left() > 0 && self.memory.admits_any() && self.charge(bytes, room)
+    pub fn admits_any(
+        &mut self,
+        command: &ClassifiedCommand,
+        fsm: &Fsm,
+        room: &mut LogRoom,
+    ) -> bool {
+        let Some(expansion) = self.memory.expansion(command, fsm) else {
+            return false;
+        };
+        let fits = self.left() > 0
+            && self.memory.admits_any(expansion)
+            && self.charge(command.bytes().len(), room);
+        if fits {
+            self.memory.reserve(expansion);
+        }
+        fits
     }
 
     #[inline]
@@ -157,23 +171,26 @@ impl Shard {
                 effects.fail(ticket, not_leader(&self.replica));
                 continue;
             }
-            let refusal = match self.check_memory(&command) {
-                Verdict::Fits => None,
-                Verdict::Waits if now_ns < since_ns + self.hold_ns() => {
+            let expansion = match self.check_memory(&command) {
+                Verdict::Fits(expansion) => expansion,
+                Verdict::Waits if now_ns >= since_ns + self.hold_ns() => {
+                    let why = "the writes that are not yet committed may take the remaining memory";
+                    effects.fail(ticket, busy(why));
+                    continue;
+                }
+                // An unknown one needs no timeout: in the log it would wait for the same entries.
+                Verdict::Waits | Verdict::Unknown => {
                     return self.admission.held.push_front((since_ns, ticket, command));
                 }
-                Verdict::Waits => Some(busy(
-                    "the writes that are not yet committed may take the remaining memory",
-                )),
-                Verdict::Refused(failure) => Some(failure),
+                Verdict::Refused(failure) => {
+                    effects.fail(ticket, failure);
+                    continue;
+                }
             };
-            if let Some(refusal) = refusal {
-                effects.fail(ticket, refusal);
-                continue;
-            }
             let (growth, hold_ns) = (command.growth(), self.hold_ns());
             let admission = &mut self.admission;
             if admission.admits(growth, command.bytes().len(), room) {
+                admission.memory.reserve(expansion);
                 self.commands.push(command.into_bytes());
                 self.proposers.push(Some(ticket));
                 continue;

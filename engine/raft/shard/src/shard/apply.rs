@@ -70,6 +70,8 @@ impl Shard {
         if allowed > 0 && effects.work.grants(WorkKind::Apply) {
             let applied = self.apply(now_ns, &committed[..allowed], effects);
             committed.drain(..applied);
+            // Held writes may have waited for these entries.
+            effects.again |= !self.admission.held.is_empty() && self.admission.memory.is_limited();
         }
         self.output.committed = committed;
     }

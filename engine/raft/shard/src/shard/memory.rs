@@ -1,7 +1,7 @@
 //! Admits a shard's writes as far as every voter has memory for them, and warns before that ends.
 //!
 //! All servers hold the same rows, so the leader compares its own measure of the state with each voter's capacity.
-//! Commands that are not applied yet count by their length. The rules are in [`crate::memory`].
+//! Commands that are not applied yet count by their length and their [`Expansion`]. The rules are in [`crate::memory`].
 //!
 //! Each measure also updates what the shard draws on the budget, and looks for memory that can be freed.
 
@@ -11,16 +11,17 @@ use arrayvec::ArrayVec;
 use curia_budget::{Charge, Kind};
 use curia_fsm::{Feature, Fsm, command::ClassifiedCommand};
 use curia_membership::Memory;
-use wire::{Failure, FailureKind, ServerId, ShardId, limits::MEMBERS_MAX};
+use wire::{Failure, FailureKind, Index, ServerId, ShardId, limits::MEMBERS_MAX};
 
 use super::Shard;
-use curia_fsm::command::growth::MEMORY_PER_PENDING_BYTE;
+use curia_fsm::command::{expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE};
 
 use crate::{
     event::{Effects, Notice},
     memory::{
         capacity::Footprint,
         need::Need,
+        reservations::Reservations,
         server::{ServerMemory, UNADMITTED_DIVISOR},
     },
     space::credit::UNLIMITED,
@@ -28,6 +29,8 @@ use crate::{
 
 /// Bytes of commands that may be pending while there is any room, so that the last writes are batched too.
 const PENDING_BYTES_MIN: i64 = 4 << 10;
+/// By how much the expansion of the last command may exceed the room, as the longest value may; bytes.
+const OVERDRAFT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of applied commands after which a shard is measured before the next tick.
 const UNMEASURED_BYTES_MAX: u64 = 1 << 20;
 /// Use of the capacity from which a server warns, percent.
@@ -48,7 +51,9 @@ const REMEDY: &str = "delete data, or give the server more memory (limits.memory
 
 /// The decision about one command.
 pub(super) enum Verdict {
-    Fits,
+    Fits(Expansion),
+    /// Its size or the room is not known until earlier entries are applied.
+    Unknown,
     /// Pending commands may take the room that is left.
     Waits,
     Refused(Failure),
@@ -91,8 +96,11 @@ struct Measure {
 pub(super) struct MemoryAdmission {
     server: Option<Arc<ServerMemory>>,
     voters: ArrayVec<Voter, MEMBERS_MAX>,
-    /// Bytes of commands that the last measure does not include.
+    /// Bytes of commands that the last measure does not include. An expansion counts as the bytes that reserve as much.
     pub pending: i64,
+    reservations: Reservations,
+    /// Whether the last measure included the entries of former leaders, which have no reservations.
+    has_measured_term: bool,
     /// Bytes of commands of any kind that may be pending.
     credit: i64,
     excess: Option<Excess>,
@@ -167,14 +175,20 @@ impl Excess {
 
 impl LeastRoom {
     /// The refusal of a command for which there is no room. `name` is the voter's.
-    fn refusal(&self, need: Need, name: &str) -> Failure {
+    fn refusal(&self, need: Need, expansion: Expansion, name: &str) -> Failure {
         let Voter { memory, used, .. } = self.voter;
         // A restore repeats a piece that lacks space, which helps only if views are the cause.
         let kind = match need == Need::Restore && self.bytes.unsigned_abs() >= used.held {
             true => FailureKind::Refused,
             false => FailureKind::NO_ROOM,
         };
-        let figures = describe(used, memory.capacity, memory.limit);
+        let mut figures = describe(used, memory.capacity, memory.limit);
+        if self.bytes > 0 {
+            figures += &format!(
+                "; this write may take {} MiB",
+                expansion.bytes.div_ceil(1 << 20)
+            );
+        }
         let why = format!(
             "no memory left for new data on server {name:?}: {figures}; {REMEDY}. Reads and deletions go on"
         );
@@ -188,6 +202,8 @@ impl Default for MemoryAdmission {
             server: None,
             voters: ArrayVec::new(),
             pending: 0,
+            reservations: Reservations::default(),
+            has_measured_term: false,
             credit: UNLIMITED,
             excess: None,
             measured_at: 0,
@@ -201,10 +217,48 @@ impl Default for MemoryAdmission {
 }
 
 impl MemoryAdmission {
-    /// Whether there is room for any kind of command.
+    /// Whether a voter has a limit.
     #[inline]
-    pub fn admits_any(&self) -> bool {
-        self.pending < self.credit
+    pub fn is_limited(&self) -> bool {
+        !self.voters.is_empty()
+    }
+
+    /// The expansion of a command that would be proposed next; `None` while it is [unknown](Verdict::Unknown).
+    #[inline]
+    pub fn expansion(&self, command: &ClassifiedCommand, fsm: &Fsm) -> Option<Expansion> {
+        if !self.is_limited() {
+            return Some(Expansion::default());
+        }
+        let reserved = self.reservations.total();
+        let expansion = Expansion::of(command, fsm.store().tables(), reserved.written);
+        let is_known = self.has_measured_term && !reserved.replaces_services;
+        (is_known || expansion.bytes == 0 && !expansion.reads_services).then_some(expansion)
+    }
+
+    /// Whether there is room for any kind of command with this expansion.
+    #[inline]
+    pub fn admits_any(&self, expansion: Expansion) -> bool {
+        self.pending < self.credit && expansion.bytes <= OVERDRAFT_BYTES_MAX
+    }
+
+    /// Counts the expansion of a command that has been admitted.
+    #[inline]
+    pub fn reserve(&mut self, expansion: Expansion) {
+        if expansion != Expansion::default() {
+            self.pending += expansion.bytes as i64 / MEMORY_PER_PENDING_BYTE;
+            self.reservations.add(expansion);
+        }
+    }
+
+    /// The commands of this turn have been proposed or refused, and the log ends at `last`.
+    pub fn proposed(&mut self, last: Index) {
+        self.reservations.close_batch(last);
+    }
+
+    /// Forgets the reservations, whose entries another leader may replace.
+    pub fn role_changed(&mut self) {
+        self.reservations = Reservations::default();
+        self.has_measured_term = false;
     }
 
     /// `None` if no voter has a limit.
@@ -308,7 +362,10 @@ impl Shard {
             .and_then(|capacity| Excess::of(state_bytes, capacity, admission.excess, leads));
 
         let gathered: usize = self.commands.iter().map(|it| it.len()).sum();
-        admission.pending = self.replica.uncommitted_bytes() as i64 + gathered as i64;
+        admission.reservations.release(self.fsm.applied().0);
+        admission.has_measured_term = leads;
+        let reserved = admission.reservations.total().bytes as i64 / MEMORY_PER_PENDING_BYTE;
+        admission.pending = self.replica.uncommitted_bytes() as i64 + gathered as i64 + reserved;
         admission.credit = admission
             .credit_for(Need::Data)
             .min(admission.credit_for(Need::Restore));
@@ -326,19 +383,34 @@ impl Shard {
     /// Whether the voters have memory for a command.
     pub(super) fn check_memory(&mut self, command: &ClassifiedCommand) -> Verdict {
         let admission = &mut self.admission.memory;
-        if admission.admits_any() {
-            return Verdict::Fits;
+        let Some(expansion) = admission.expansion(command, &self.fsm) else {
+            return Verdict::Unknown;
+        };
+        if admission.admits_any(expansion) {
+            return Verdict::Fits(expansion);
         }
-        let need = Need::of(command, self.fsm.store().tables());
-        match admission.least_room(need) {
-            Some(room) if room.bytes <= 0 => {
-                admission.refused_total += 1;
-                let member = self.replica.peer_set().member(room.voter.id);
-                Verdict::Refused(room.refusal(need, member.map_or("", |it| &it.name)))
-            }
-            _ if admission.pending < admission.credit_for(need) => Verdict::Fits,
-            _ => Verdict::Waits,
+        let tables = self.fsm.store().tables();
+        let need = Need::of(command, tables);
+        let Some(room) = admission.least_room(need) else {
+            return Verdict::Fits(expansion);
+        };
+        let required = |expansion: Expansion| match need {
+            // The estimate of a piece is too coarse to end a restore.
+            Need::Restore => 0,
+            _ => expansion.bytes.saturating_sub(OVERDRAFT_BYTES_MAX) as i64,
+        };
+        let left = room.bytes - admission.pending * MEMORY_PER_PENDING_BYTE;
+        if admission.pending < admission.credit_for(need) && required(expansion) <= left.max(0) {
+            return Verdict::Fits(expansion);
         }
+        // The pending services may be others than those of its checks, so they are no reason for a refusal.
+        let alone = Expansion::of(command, tables, Default::default());
+        if required(alone) < room.bytes {
+            return Verdict::Waits;
+        }
+        admission.refused_total += 1;
+        let member = self.replica.peer_set().member(room.voter.id);
+        Verdict::Refused(room.refusal(need, alone, member.map_or("", |it| &it.name)))
     }
 
     /// Once a tick: measures the state, and frees what can be freed. The system shard logs when the server's use

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use curia_fsm::{
-    catalog::RegisterRequest,
+    catalog::{CatalogVerb, RegisterRequest},
+    command::{ClassifiedCommand, expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE},
     records::RecordOp,
+    restore::piecewise::StagedStep,
     sessions::{SessionRequest, SessionVerb},
+    txn_catalog::{MixedOp, MixedTxn},
 };
-use curia_state::records::{Check, Session};
+use curia_state::records::{AclPolicy, Check, Service, Session};
 
 use super::*;
 use crate::{Enforcement, ServerMemory, memory::capacity::Footprint};
@@ -87,6 +90,14 @@ impl Cluster {
 
     /// Sends the commands at once, and returns how many were applied.
     fn send(&mut self, commands: impl IntoIterator<Item = Bytes>) -> usize {
+        self.post(commands);
+        self.0.steps(300);
+        assert!(self.0.asked.is_empty());
+        self.0.acknowledged.len()
+    }
+
+    /// Queues the commands for the leader's next turn.
+    fn post(&mut self, commands: impl IntoIterator<Item = Bytes>) {
         let Self(world, leader) = self;
         world.acknowledged.clear();
         for command in commands {
@@ -102,9 +113,6 @@ impl Cluster {
                 request,
             });
         }
-        world.steps(300);
-        assert!(world.asked.is_empty());
-        world.acknowledged.len()
     }
 
     fn takes(&mut self, command: Bytes) -> bool {
@@ -181,5 +189,267 @@ fn the_other_shards_and_the_views_of_a_follower_count() {
         follower.publish(ShardId(1), curia_fsm::FEATURE_LEVEL, used);
         cluster.0.steps(120);
         assert_eq!(cluster.takes(kv(KvVerb::Set, "new", 1)), fits, "{used:?}");
+    }
+}
+
+fn on_node(node: &str, request: RegisterRequest) -> Bytes {
+    let request = RegisterRequest {
+        node: node.into(),
+        address: "10.0.0.1".into(),
+        ..request
+    };
+    RecordOp::Register(request).encode()
+}
+
+/// The service with the id `web`.
+fn web(node: &str, name: &str, tags: usize, tag_bytes: usize) -> Bytes {
+    let service = Some(Service {
+        id: "web".into(),
+        service: name.into(),
+        tags: vec!["t".repeat(tag_bytes); tags],
+        ..Service::default()
+    });
+    on_node(
+        node,
+        RegisterRequest {
+            service,
+            ..Default::default()
+        },
+    )
+}
+
+fn web_check(number: usize) -> Check {
+    Check {
+        check_id: format!("c{number}"),
+        service_id: "web".into(),
+        ..Check::default()
+    }
+}
+
+fn web_checks(node: &str, numbers: std::ops::Range<usize>) -> Bytes {
+    let checks = numbers.map(web_check).collect();
+    on_node(
+        node,
+        RegisterRequest {
+            checks,
+            ..Default::default()
+        },
+    )
+}
+
+fn registered(number: usize) -> Bytes {
+    web_checks("n", number..number + 1)
+}
+
+fn set_in_txn(number: usize) -> Bytes {
+    let check = Box::new(Check {
+        node: "n".into(),
+        ..web_check(number)
+    });
+    let ops = vec![MixedOp::Check {
+        verb: CatalogVerb::Set,
+        check,
+    }];
+    RecordOp::Txn(MixedTxn { ops }).encode()
+}
+
+/// A service of whose tags each check copies 50 KB.
+fn tagged() -> Bytes {
+    web("n", "web", 100, 500)
+}
+
+#[track_caller]
+fn assert_is_just_full(memory: &ServerMemory) {
+    let state = memory.footprint().state;
+    assert!((CAPACITY..CAPACITY + 70_000).contains(&state), "{state}");
+}
+
+#[test]
+fn checks_that_copy_tags_stop_at_the_capacity_even_if_their_service_is_pending() {
+    for command in [registered, set_in_txn] {
+        for is_pending in [false, true] {
+            let mut cluster = Cluster::new(3);
+            let memory = cluster.limit(cluster.1, CAPACITY, 1);
+            cluster.post([tagged()]);
+            cluster.0.steps(if is_pending { 0 } else { 300 });
+            cluster.send((0..100).map(command));
+            assert_is_just_full(&memory);
+        }
+    }
+}
+
+#[test]
+fn new_tags_reach_stored_checks_as_data_and_leave_the_reserves() {
+    for command in [registered, set_in_txn] {
+        let mut cluster = Cluster::new(1);
+        let before = [web("n", "web", 0, 0), web_checks("n", 0..100), tagged()];
+        assert_eq!(cluster.send(before), 3);
+        let memory = cluster.limit(0, CAPACITY, 1);
+        cluster.send((0..100).map(command));
+        assert_is_just_full(&memory);
+        assert!(cluster.takes(command(0)), "it has the tags already");
+        assert!(cluster.takes(session(SessionVerb::Create)));
+    }
+}
+
+#[test]
+fn a_new_leader_admits_no_check_before_it_has_applied_earlier_terms() {
+    let mut cluster = Cluster::new(3);
+    let memories = [0, 1, 2].map(|at| cluster.limit(at, CAPACITY, 1));
+    let old = cluster.1;
+    let others = [(old + 1) % 3, (old + 2) % 3];
+    let last = cluster.0.member(old).replica().last_index();
+    cluster.post([tagged()]);
+    while others
+        .iter()
+        .any(|at| cluster.0.member(*at).replica().last_index() <= last)
+    {
+        cluster.0.steps(1);
+    }
+    cluster.0.crash(old, 100_000);
+    let elected = (0..5000).find_map(|_| {
+        cluster.0.steps(1);
+        others
+            .into_iter()
+            .find(|at| cluster.0.member(*at).replica().is_leader())
+    });
+    cluster.1 = elected.unwrap();
+    assert!(cluster.0.member(cluster.1).fsm().applied().0 <= last);
+    cluster.0.asked.clear();
+    cluster.send((0..100).map(registered));
+    assert_is_just_full(&memories[cluster.1]);
+}
+
+#[test]
+fn one_command_may_exceed_the_room_by_overdraft_bytes_max() {
+    let mut cluster = Cluster::new(1);
+    cluster.limit(0, CAPACITY, 1);
+    assert!(!cluster.takes(web("n", "web", 60_000, 0)));
+    assert!(cluster.takes(web("n", "web", 40_000, 0)));
+}
+
+#[test]
+fn the_expansion_covers_what_the_length_of_a_command_does_not() {
+    let long = "n".repeat(2000);
+    let escaped = "\0".repeat(1000);
+    let node_meta = (0..64).map(|it| (it.to_string(), String::new())).collect();
+    let passing = |number| Check {
+        status: "passing".into(),
+        ..web_check(number)
+    };
+    let checks = (0..100).map(passing).collect();
+    let session = Session {
+        id: SESSION.into(),
+        node: long.clone(),
+        node_checks: (0..100).map(|it| web_check(it).check_id).collect(),
+        ..Session::default()
+    };
+    let policies = vec![AclPolicy {
+        id: SESSION.into(),
+        name: "p".into(),
+        datacenters: vec!["d".into(); 10_000],
+        ..AclPolicy::default()
+    }];
+    let commands = [
+        web("n", "web", 5000, 0),
+        web_checks("n", 0..5),
+        set_in_txn(5),
+        web("m", &long, 0, 0),
+        web_checks("m", 0..100),
+        web(&escaped, "web", 1000, 0),
+        web_checks(&escaped, 0..20),
+        on_node(
+            &long,
+            RegisterRequest {
+                node_meta,
+                ..Default::default()
+            },
+        ),
+        web(&long, "web", 0, 0),
+        on_node(
+            &long,
+            RegisterRequest {
+                checks,
+                ..Default::default()
+            },
+        ),
+        RecordOp::Session(SessionRequest {
+            op: SessionVerb::Create,
+            session,
+        })
+        .encode(),
+        RecordOp::AclPolicySet(curia_fsm::acl::PolicySet {
+            policies,
+            create: true,
+        })
+        .encode(),
+    ];
+    let mut fsm = curia_fsm::Fsm::new();
+    // These only prepare the next command.
+    let ordinary = [4, 9];
+    for (index, bytes) in (1..).zip(commands) {
+        let command = ClassifiedCommand::trusted(bytes.clone());
+        let expansion = Expansion::of(&command, fsm.store().tables(), Default::default());
+        let by_length = MEMORY_PER_PENDING_BYTE as usize * bytes.len();
+        let before = fsm.store().memory().live;
+        let entry = (wire::Index(index), wire::Term(1), bytes);
+        fsm.apply_run(&[entry], &mut Vec::new()).unwrap();
+        let growth = fsm.store().memory().live.saturating_sub(before) as usize;
+        assert!(
+            growth <= by_length + expansion.bytes,
+            "{index}: {growth}, {expansion:?}"
+        );
+        assert!(
+            growth > by_length || ordinary.contains(&index),
+            "{index}: {growth}"
+        );
+    }
+}
+
+#[test]
+fn an_update_copies_at_most_update_tags_bytes_max() {
+    use crate::memory::need::Need;
+    let mut cluster = Cluster::new(1);
+    assert_eq!(cluster.send([tagged(), registered(0)]), 2);
+    let tables = cluster.0.member(0).fsm().store().tables();
+    let needs = [80, 81].map(|count| {
+        let checks = vec![web_check(0); count];
+        let command = on_node(
+            "n",
+            RegisterRequest {
+                checks,
+                ..Default::default()
+            },
+        );
+        Need::of(&ClassifiedCommand::trusted(command), tables)
+    });
+    assert_eq!(needs, [Need::Update, Need::Data]);
+}
+
+#[test]
+fn checks_wait_for_a_switch_and_for_a_piece_with_many_short_strings() {
+    let switch = StagedStep::Switch {
+        id: "r".into(),
+        pieces: 1,
+        servers: Vec::new(),
+    };
+    let piece = StagedStep::Load {
+        id: "r".into(),
+        number: 1,
+        bytes: vec![0xa0; 20_000],
+    };
+    for step in [switch, piece] {
+        let mut cluster = Cluster::new(3);
+        cluster.limit(cluster.1, CAPACITY, 1);
+        assert!(cluster.takes(web("n", "web", 0, 0)));
+        cluster.post([step.encode()].into_iter().chain((0..5).map(registered)));
+        let Cluster(world, leader) = &mut cluster;
+        let before = world.member(*leader).replica().last_index().0;
+        world.steps(1);
+        // A digest check may follow the step.
+        let proposed = world.member(*leader).replica().last_index().0 - before;
+        assert!((1..=2).contains(&proposed), "{proposed}");
+        world.steps(300);
+        assert_eq!(world.acknowledged.len(), 5);
     }
 }

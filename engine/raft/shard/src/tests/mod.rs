@@ -424,8 +424,11 @@ impl World {
                 assert!(ok);
                 self.acknowledged.insert(key);
             }
+            Ok(Reply::Document { .. }) => {
+                self.acknowledged.insert(key);
+            }
             Ok(_) => {
-                unreachable!("only plain writes go through tickets here")
+                unreachable!("only writes go through tickets here")
             }
             Err(failure) if failure.kind == FailureKind::OutcomeUnknown => {}
             Err(_) => {

@@ -19,7 +19,8 @@ use crate::{
 /// Longest command that counts as a lock or a session and not as data, bytes.
 pub const COORDINATION_COMMAND_BYTES_MAX: usize = 4096;
 
-/// Memory that admission reserves for each byte of a pending command that may add data.
+/// Memory that admission reserves for each byte of a pending command that may add data, beside its
+/// [expansion](super::expansion).
 pub const MEMORY_PER_PENDING_BYTE: i64 = 8;
 
 /// What a command does to the size of the state.

@@ -10,9 +10,11 @@
 //! ```
 //!
 //! A new family needs a variant of [`LogCommand`] and a name in `decode_system`. The compiler then asks for its
-//! sender, its feature, its growth and how it is applied. If it goes to other shards than 0, it needs a [`CommandClass`] too.
+//! sender, its feature, its growth, its expansion and how it is applied.
+//! If it goes to other shards than 0, it needs a [`CommandClass`] too.
 
 mod class;
+pub mod expansion;
 mod feature;
 pub mod growth;
 mod sender;
