@@ -1,7 +1,8 @@
 //! JSON requests with a token, on one keep-alive connection.
 
 use std::{
-    net::SocketAddr,
+    io::Write,
+    net::{SocketAddr, TcpStream},
     thread,
     time::{Duration, Instant},
 };
@@ -9,19 +10,41 @@ use std::{
 use curia_harness::{PATIENCE, acl::ROOT};
 use serde_json::Value;
 
-use super::{Connection, Response, request};
-use crate::{Error, Result};
+use super::{Connection, Response};
+use crate::{Context, Error, Result};
 
-/// A connection to Consul's API. Paths omit `/v1/`, and a null body is none.
-pub struct Api(Connection);
+/// A client of Consul's API at one agent. Paths omit `/v1/`, and a null body is none. If its connection fails or is
+/// closed, the next request opens another.
+pub struct Api {
+    address: SocketAddr,
+    timeout: Duration,
+    connection: Option<Connection>,
+}
 
 impl Api {
-    /// Connects.
-    pub fn open(address: SocketAddr) -> Result<Self> {
-        Connection::open(address, PATIENCE).map(Self)
+    /// Connects with its first request. `timeout` bounds that, and each read and write.
+    pub fn new(address: SocketAddr, timeout: Duration) -> Self {
+        Self {
+            address,
+            timeout,
+            connection: None,
+        }
     }
 
-    /// Sends one request.
+    /// Connects now.
+    pub fn open(address: SocketAddr) -> Result<Self> {
+        Ok(Self {
+            connection: Some(Connection::open(address, PATIENCE)?),
+            ..Self::new(address, PATIENCE)
+        })
+    }
+
+    /// The agent.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Sends one request, and accepts any status.
     pub fn exchange(
         &mut self,
         method: &str,
@@ -29,14 +52,28 @@ impl Api {
         token: &str,
         body: &Value,
     ) -> Result<Response> {
-        let body = if body.is_null() {
-            String::new()
-        } else {
-            body.to_string()
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Connection::open(self.address, self.timeout)?,
         };
-        let path = format!("/v1/{path}?token={token}");
-        self.0
-            .exchange(&request(method, &path, self.0.address, body.as_bytes()))
+        let response = connection.exchange(&self.encode(method, path, token, body, ""))?;
+        self.connection = (!response.close).then_some(connection);
+        Ok(response)
+    }
+
+    /// Sends one request about something that may not exist. Any status but 200 and 404 is an error.
+    pub fn call_optional(
+        &mut self,
+        method: &str,
+        path: &str,
+        token: &str,
+        body: &Value,
+    ) -> Result<Response> {
+        let response = self.exchange(method, path, token, body)?;
+        match response.status {
+            200 | 404 => Ok(response),
+            _ => Err(self.failure(method, path, &response.refusal())),
+        }
     }
 
     /// Sends one request, and returns its document. Any status but 200 is an error.
@@ -47,7 +84,10 @@ impl Api {
         token: &str,
         body: &Value,
     ) -> Result<Value> {
-        document(&self.exchange(method, path, token, body)?).map_err(Error::Server)
+        let response = self.exchange(method, path, token, body)?;
+        response
+            .document()
+            .map_err(|why| self.failure(method, path, &why))
     }
 
     /// The same, but repeats a request that is rate-limited, or that precedes the feature level.
@@ -55,16 +95,16 @@ impl Api {
         let started = Instant::now();
         loop {
             let response = self.exchange(method, path, token, body)?;
-            let why = match document(&response) {
+            let why = match response.document() {
                 Ok(document) => return Ok(document),
                 Err(why) => why,
             };
             let is_temporary = response.status == 429 || why.contains("feature level");
             if !is_temporary || started.elapsed() > PATIENCE {
-                return Err(Error::Server(format!("{path}: {why}")));
+                return Err(self.failure(method, path, &why));
             }
             thread::sleep(Duration::from_millis(20));
-            *self = Self::open(self.0.address)?;
+            self.connection = None;
         }
     }
 
@@ -73,14 +113,53 @@ impl Api {
         let token = self.call(method, path, ROOT, body)?;
         Ok(token["SecretID"].as_str().unwrap_or_default().to_owned())
     }
+
+    /// Sends a `GET` on a connection of its own, which the agent closes after the response.
+    pub fn start_get(&self, path: &str, token: &str) -> Result<TcpStream> {
+        let request = self.encode("GET", path, token, &Value::Null, "Connection: close\r\n");
+        let mut stream = Connection::open(self.address, self.timeout)?.stream;
+        stream
+            .write_all(&request)
+            .context(|| format!("GET {path} at {}", self.address))?;
+        Ok(stream)
+    }
+
+    fn encode(
+        &self,
+        method: &str,
+        path: &str,
+        token: &str,
+        body: &Value,
+        headers: &str,
+    ) -> Vec<u8> {
+        let body = match body {
+            Value::Null => String::new(),
+            body => body.to_string(),
+        };
+        let request = format!(
+            "{method} /v1/{path} HTTP/1.1\r\nHost: {}\r\nX-Consul-Token: {token}\r\n{headers}\
+             Content-Length: {}\r\n\r\n{body}",
+            self.address,
+            body.len()
+        );
+        request.into_bytes()
+    }
+
+    fn failure(&self, method: &str, path: &str, why: &str) -> Error {
+        Error::Server(format!("{method} {path} at {}: {why}", self.address))
+    }
 }
 
-fn document(response: &Response) -> std::result::Result<Value, String> {
-    match response.status {
-        200 => Ok(serde_json::from_slice(&response.body).unwrap_or_default()),
-        status => Err(format!(
-            "{status} {}",
-            String::from_utf8_lossy(&response.body)
-        )),
+impl Response {
+    /// With status 200 the body, which is null unless it is JSON. Otherwise the status and the body as a text.
+    pub fn document(&self) -> std::result::Result<Value, String> {
+        match self.status {
+            200 => Ok(serde_json::from_slice(&self.body).unwrap_or_default()),
+            _ => Err(self.refusal()),
+        }
+    }
+
+    fn refusal(&self) -> String {
+        format!("{} {}", self.status, String::from_utf8_lossy(&self.body))
     }
 }

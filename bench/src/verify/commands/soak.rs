@@ -12,6 +12,7 @@ use std::{
 };
 
 use clap::{Args, value_parser};
+use curia_harness::acl::ROOT;
 use serde_json::{Value, json};
 
 use crate::{
@@ -25,6 +26,7 @@ use crate::{
         },
         command::{Common, CuriaBinary, Progress},
         guard::Scratch,
+        http::Api,
         process,
         report::{
             Report,
@@ -32,10 +34,9 @@ use crate::{
         },
     },
     verify::soak::{
-        api::{Api, ROOT},
         growth::{Envelope, Growth},
         usage::{RESOURCES, SEGMENT_MIB},
-        workload::{self, ACTIVITIES, Tally},
+        workload::{self, ACTIVITIES, ANSWER_MAX, Tally},
     },
 };
 
@@ -195,12 +196,13 @@ fn agent_flags(given: &Flags) -> (Flags, Vec<String>) {
 
 /// Waits until logins are possible and every agent's node can have sessions.
 fn prepare(agents: &[Agent]) -> Result<()> {
-    let mut api = Api::new(agents[0].address);
+    let mut api = Api::new(agents[0].address, ANSWER_MAX);
     wait_until("an auth method", || workload::prepare(&mut api).map(Some))?;
     for agent in agents {
-        let (mut api, session) = (Api::new(agent.address), json!({"TTL": "10s"}));
+        let (mut api, session) = (Api::new(agent.address, ANSWER_MAX), json!({"TTL": "10s"}));
         wait_until("a session", || {
-            api.call("PUT session/create", &session).map(Some)
+            api.call_once("PUT", "session/create", ROOT, &session)
+                .map(Some)
         })?;
     }
     Ok(())
@@ -292,7 +294,12 @@ fn report_metrics(report: &mut Report, servers: &[Agent]) {
     let columns = Vec::from_iter(["metric"].into_iter().chain(names));
     let mut table = Table::new("The servers at the end", &columns);
     let all = Vec::from_iter(servers.iter().map(|server| {
-        let metrics = Api::new(server.address).call("GET agent/metrics", &Value::Null);
+        let metrics = Api::new(server.address, ANSWER_MAX).call_once(
+            "GET",
+            "agent/metrics",
+            ROOT,
+            &Value::Null,
+        );
         metrics.unwrap_or_default()
     }));
     for name in METRICS {

@@ -15,13 +15,15 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use curia_harness::acl::ROOT;
 use curia_login::signer::TestSigner;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::api::{Api, ROOT};
-use crate::{Context, Error, Result};
+use crate::{Context, Error, Result, harness::http::Api};
 
+/// How long an agent may take to answer.
+pub const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Rounds after which an activity closes its connection and moves to the next agent. No choice of a round has this period.
 const ROUNDS_PER_CONNECTION: u64 = 7;
 /// Removals that an activity postpones.
@@ -73,8 +75,8 @@ pub struct Tally {
 
 struct Worker {
     api: Api,
-    /// Agent, request and body of each postponed removal, oldest first.
-    removals: VecDeque<(SocketAddr, String, Value)>,
+    /// Agent, method, path and body of each postponed removal, oldest first.
+    removals: VecDeque<(SocketAddr, &'static str, String, Value)>,
     parked: VecDeque<TcpStream>,
     signer: TestSigner,
 }
@@ -87,16 +89,17 @@ pub fn prepare(api: &mut Api) -> Result<()> {
         "ClaimMappings": {"name": "name"},
     });
     let method = json!({"Name": "soak", "Type": "jwt", "MaxTokenTTL": "1m", "Config": config});
-    api.call("PUT acl/auth-method", &method)?;
+    api.call_once("PUT", "acl/auth-method", ROOT, &method)?;
     let rule = json!({"AuthMethod": "soak", "BindType": "service", "BindName": "${value.name}"});
-    api.call("PUT acl/binding-rule", &rule).map(drop)
+    api.call_once("PUT", "acl/binding-rule", ROOT, &rule)
+        .map(drop)
 }
 
 impl Activity {
     /// Runs rounds at the agents in turn until `stop` is set.
     pub fn run(&self, agents: &[SocketAddr], tally: &Mutex<Tally>, stop: &AtomicBool) {
         let mut worker = Worker {
-            api: Api::new(agents[0]),
+            api: Api::new(agents[0], ANSWER_MAX),
             removals: VecDeque::new(),
             parked: VecDeque::new(),
             signer: TestSigner::new(1),
@@ -105,7 +108,7 @@ impl Activity {
         for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
             if number % ROUNDS_PER_CONNECTION == 0 {
                 let turn = (number / ROUNDS_PER_CONNECTION) as usize;
-                worker.api = Api::new(agents[turn % agents.len()]);
+                worker.api = Api::new(agents[turn % agents.len()], ANSWER_MAX);
             }
             let result = (self.round)(&mut worker, number).and(worker.remove_oldest());
             let mut tally = tally.lock().expect("no thread panics");
@@ -124,17 +127,18 @@ impl Activity {
 }
 
 impl Worker {
-    fn remove_later(&mut self, request: String, body: Value) {
-        self.removals.push_back((self.api.address(), request, body));
+    fn remove_later(&mut self, method: &'static str, path: String, body: Value) {
+        self.removals
+            .push_back((self.api.address(), method, path, body));
     }
 
     fn remove_oldest(&mut self) -> Result<()> {
         while self.removals.len() > LIVE_OBJECTS {
-            let (agent, request, body) = &self.removals[0];
+            let (agent, method, path, body) = &self.removals[0];
             // Only an agent's own routes depend on the agent.
-            match request.contains(" agent/") {
-                true => Api::new(*agent).exchange(ROOT, request, body)?,
-                false => self.api.exchange(ROOT, request, body)?,
+            match path.starts_with("agent/") {
+                true => Api::new(*agent, ANSWER_MAX).call_optional(method, path, ROOT, body)?,
+                false => self.api.call_optional(method, path, ROOT, body)?,
             };
             self.removals.pop_front();
         }
@@ -145,32 +149,34 @@ impl Worker {
 fn keys(worker: &mut Worker, number: u64) -> Result<()> {
     let (folder, key) = (format!("kv/k{number}/"), format!("kv/k{number}/value"));
     let removal = match number % 3 {
-        0 => format!("DELETE {folder}?recurse"),
-        _ => format!("DELETE {key}"),
+        0 => format!("{folder}?recurse"),
+        _ => key.clone(),
     };
-    worker.remove_later(removal, Value::Null);
+    worker.remove_later("DELETE", removal, Value::Null);
     let value = json!("v".repeat((number * 997 % 4096) as usize));
-    worker.api.call(&format!("PUT {key}"), &value)?;
+    worker.api.call_once("PUT", &key, ROOT, &value)?;
     let read = match number % 5 {
-        0 => format!("GET {folder}?keys"),
-        1 => format!("GET {key}?consistent"),
-        _ => format!("GET {key}"),
+        0 => format!("{folder}?keys"),
+        1 => format!("{key}?consistent"),
+        _ => key.clone(),
     };
-    worker.api.call(&read, NO_BODY).map(drop)
+    worker.api.call_once("GET", &read, ROOT, NO_BODY).map(drop)
 }
 
 /// A session takes a lock, whose key ends with it. Two of three sessions expire.
 fn sessions(Worker { api, .. }: &mut Worker, number: u64) -> Result<()> {
     let name = format!("s{number}");
     let session = json!({"Name": name, "TTL": "10s", "LockDelay": "2s", "Behavior": "delete"});
-    let id = field(&api.call("PUT session/create", &session)?, "ID")?;
-    if api.call(&format!("PUT kv/{name}/lock?acquire={id}"), NO_BODY)? != true {
+    let created = api.call_once("PUT", "session/create", ROOT, &session)?;
+    let id = field(&created, "ID")?;
+    let acquire = format!("kv/{name}/lock?acquire={id}");
+    if api.call_once("PUT", &acquire, ROOT, NO_BODY)? != true {
         return Err(Error::Server(format!("session {id} got no lock on {name}")));
     }
     match number % 3 {
-        0 => api.call(&format!("PUT session/destroy/{id}"), NO_BODY),
-        1 => api.call(&format!("PUT session/renew/{id}"), NO_BODY),
-        _ => api.call(&format!("GET session/info/{id}"), NO_BODY),
+        0 => api.call_once("PUT", &format!("session/destroy/{id}"), ROOT, NO_BODY),
+        1 => api.call_once("PUT", &format!("session/renew/{id}"), ROOT, NO_BODY),
+        _ => api.call_once("GET", &format!("session/info/{id}"), ROOT, NO_BODY),
     }
     .map(drop)
 }
@@ -180,35 +186,44 @@ fn logins(Worker { api, signer, .. }: &mut Worker, number: u64) -> Result<()> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let jwt = signer.sign(&json!({"iat": now.as_secs(), "name": format!("login-{number}")}));
     let login = json!({"AuthMethod": "soak", "BearerToken": jwt});
-    let secret = field(&api.call("POST acl/login", &login)?, "SecretID")?;
-    api.call_as(&secret, "GET catalog/service/consul", NO_BODY)?;
+    let token = api.call_once("POST", "acl/login", ROOT, &login)?;
+    let secret = field(&token, "SecretID")?;
+    api.call_once("GET", "catalog/service/consul", &secret, NO_BODY)?;
     if number.is_multiple_of(3) {
-        api.call_as(&secret, "POST acl/logout", NO_BODY)?;
+        api.call_once("POST", "acl/logout", &secret, NO_BODY)?;
     }
     Ok(())
 }
 
 fn catalog(worker: &mut Worker, number: u64) -> Result<()> {
     let (node, service) = (format!("external-{number}"), format!("service-{number}"));
-    worker.remove_later("PUT catalog/deregister".into(), json!({"Node": node}));
+    worker.remove_later("PUT", "catalog/deregister".into(), json!({"Node": node}));
     let registration = json!({
         "Node": node,
         "Address": "192.0.2.1",
         "Service": {"Service": service, "Port": 80, "Tags": [format!("tag-{number}")]},
         "Check": {"Name": format!("check-{number}"), "ServiceID": service, "Status": "passing"},
     });
-    worker.api.call("PUT catalog/register", &registration)?;
-    let read = format!("GET health/service/{service}");
-    worker.api.call(&read, NO_BODY).map(drop)
+    worker
+        .api
+        .call_once("PUT", "catalog/register", ROOT, &registration)?;
+    let read = format!("health/service/{service}");
+    worker.api.call_once("GET", &read, ROOT, NO_BODY).map(drop)
 }
 
 fn agent_services(worker: &mut Worker, number: u64) -> Result<()> {
     let name = format!("local-{number}");
-    worker.remove_later(format!("PUT agent/service/deregister/{name}"), Value::Null);
+    worker.remove_later(
+        "PUT",
+        format!("agent/service/deregister/{name}"),
+        Value::Null,
+    );
     let service = json!({"Name": name, "Port": 80, "Check": {"TTL": "30s"}});
-    worker.api.call("PUT agent/service/register", &service)?;
-    let pass = format!("PUT agent/check/pass/service:{name}");
-    worker.api.call(&pass, NO_BODY).map(drop)
+    worker
+        .api
+        .call_once("PUT", "agent/service/register", ROOT, &service)?;
+    let pass = format!("agent/check/pass/service:{name}");
+    worker.api.call_once("PUT", &pass, ROOT, NO_BODY).map(drop)
 }
 
 /// A query on a name that does not exist yet is woken, reaches its wait time, or loses its client.
@@ -216,18 +231,18 @@ fn blocking_queries(worker: &mut Worker, number: u64) -> Result<()> {
     let key = format!("kv/b{number}/value");
     let (is_woken, is_abandoned) = (number.is_multiple_of(3), number % 3 == 1);
     let read = match number % 5 {
-        0 => format!("GET kv/b{number}/?recurse"),
-        1 if !is_woken => format!("GET health/service/absent-{number}?passing"),
-        _ => format!("GET {key}?raw"),
+        0 => format!("kv/b{number}/?recurse"),
+        1 if !is_woken => format!("health/service/absent-{number}?passing"),
+        _ => format!("{key}?raw"),
     };
-    let index = worker.api.exchange(ROOT, &read, NO_BODY)?.index;
+    let index = worker.api.call_optional("GET", &read, ROOT, NO_BODY)?.index;
     let wait = if is_woken || is_abandoned {
         "10m"
     } else {
         "50ms"
     };
     let query = format!("{read}&index={index}&wait={wait}");
-    let mut stream = worker.api.send(&query)?;
+    let mut stream = worker.api.start_get(&query, ROOT)?;
     if is_abandoned {
         worker.parked.push_back(stream);
         if worker.parked.len() > PARKED_QUERIES {
@@ -236,8 +251,8 @@ fn blocking_queries(worker: &mut Worker, number: u64) -> Result<()> {
         return Ok(());
     }
     if is_woken {
-        worker.remove_later(format!("DELETE {key}"), Value::Null);
-        worker.api.call(&format!("PUT {key}"), &json!(number))?;
+        worker.remove_later("DELETE", key.clone(), Value::Null);
+        worker.api.call_once("PUT", &key, ROOT, &json!(number))?;
     }
     let mut response = String::new();
     (stream.read_to_string(&mut response)).context(|| query.clone())?;
