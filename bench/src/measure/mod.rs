@@ -8,6 +8,7 @@ pub mod fleet;
 pub mod floor;
 pub mod load;
 pub mod plot;
+pub mod start;
 pub mod subject;
 pub mod threads;
 pub mod usage;

@@ -102,7 +102,8 @@ struct Row {
 /// Kills the leader in the middle of a rung and waits for the first acknowledgement after it.
 struct Assassin<'a> {
     kill: &'a mut dyn FnMut(),
-    started: Instant,
+    /// The first tick, when the generator is connected.
+    started: Option<Instant>,
     killed_at: Option<Instant>,
     gap: Option<Duration>,
     prober: Prober,
@@ -113,8 +114,9 @@ impl Watch for Assassin<'_> {
         self.prober.reserve()
     }
     fn tick(&mut self, _: u64) -> Flow {
+        let started = *self.started.get_or_insert_with(Instant::now);
         match self.killed_at {
-            None if self.started.elapsed() < BEFORE_KILL => return Flow::Continue,
+            None if started.elapsed() < BEFORE_KILL => return Flow::Continue,
             None => {
                 let now = Instant::now();
                 (self.kill)();
@@ -271,7 +273,7 @@ fn one_kill(
         kill: &mut || unsafe {
             libc::kill(pid, libc::SIGKILL);
         },
-        started: Instant::now(),
+        started: None,
         killed_at: None,
         gap: None,
         prober: Prober::new(),

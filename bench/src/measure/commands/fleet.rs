@@ -54,12 +54,14 @@ pub struct Options {
     seconds: u64,
 }
 
-const NOTES: [&str; 2] = [
+const NOTES: [&str; 3] = [
     "ACLs are on. Each node has 17 instances, a session, and a watcher with its own token; a service has 85 \
      instances and 5 watchers. For each node, a key is written and a name looked up every 20 s, the session is \
      renewed every 15 s, and a check changes every 100 s. Then a tenth of the nodes fail.",
     "Latency counts from when a request was due. Requests go directly to all servers, in the default read \
      mode, except that half of curia's watchers go through client agents. The clusters run one after the other.",
+    "The phase `cold` has the first lookup of each service at each server, at the fleet's rate. The watchers are \
+     blocked meanwhile, and nothing else is sent. The clock starts when all threads are connected.",
 ];
 
 /// Runs it.
@@ -142,6 +144,7 @@ fn start_agents(cluster: &mut Cluster, count: u32, home: &Scratch) -> Result<Vec
 
 fn add(report: &mut Report, title: &str, tag: &str, measured: &Measured) {
     let Measured {
+        first_lookups,
         requests,
         elections,
         resident_bytes_max,
@@ -157,24 +160,29 @@ fn add(report: &mut Report, title: &str, tag: &str, measured: &Measured) {
         "phase", "request", "done", "failed", "p50 ms", "p99 ms", "max ms",
     ];
     let mut table = Table::new(title, &columns);
+    let mut rows = vec![("cold", "DNS lookup", first_lookups)];
     for (at, phase) in ["steady", "failure"].into_iter().enumerate() {
-        for (kind, phases) in requests {
-            let outcome = &phases[at];
-            let counts = [outcome.succeeded(), outcome.failed()];
-            if counts == [0, 0] {
-                continue;
-            }
-            let mut cells = vec![phase.to_owned(), (*kind).to_owned()];
-            cells.extend(counts.map(|count| count.to_string()));
-            cells.extend([0.5, 0.99, 1.0].map(|it| ms(outcome.latency.value_at_quantile(it))));
-            table.row(cells);
-            report.histogram(
-                format!("{tag}-{phase}-{}", kind.replace(' ', "-")),
-                &outcome.latency,
-            );
-            if let Some((why, count)) = outcome.errors.iter().max_by_key(|(_, count)| **count) {
-                report.note(format!("{tag}, {phase}, {kind}: {count} times {why}"));
-            }
+        rows.extend(
+            requests
+                .iter()
+                .map(|(kind, phases)| (phase, *kind, &phases[at])),
+        );
+    }
+    for (phase, kind, outcome) in rows {
+        let counts = [outcome.succeeded(), outcome.failed()];
+        if counts == [0, 0] {
+            continue;
+        }
+        let mut cells = vec![phase.to_owned(), kind.to_owned()];
+        cells.extend(counts.map(|count| count.to_string()));
+        cells.extend([0.5, 0.99, 1.0].map(|it| ms(outcome.latency.value_at_quantile(it))));
+        table.row(cells);
+        report.histogram(
+            format!("{tag}-{phase}-{}", kind.replace(' ', "-")),
+            &outcome.latency,
+        );
+        if let Some((why, count)) = outcome.errors.iter().max_by_key(|(_, count)| **count) {
+            report.note(format!("{tag}, {phase}, {kind}: {count} times {why}"));
         }
     }
     report.table(table);

@@ -27,6 +27,7 @@ use crate::{
     },
     measure::{
         load::Ledger,
+        start::{Participant, barrier},
         subject::{Protocol, Subject},
     },
 };
@@ -205,12 +206,18 @@ fn restore(binary: &Path, cluster: &Cluster, archive: &Path) -> Result<Disturban
     let mut worst = Disturbance::default();
     thread::scope(|scope| -> Result<()> {
         let servers = cluster.http_addresses().into_iter().zip(cluster.pids());
+        let (barrier, own) = barrier();
         let probe = |(address, pid)| {
-            let reads = scope.spawn(move || longest_read_ms(address, stop));
-            (reads, scope.spawn(move || sample(address, pid, stop)))
+            let reader = own.clone();
+            let sampler = own.clone();
+            let reads = scope.spawn(move || longest_read_ms(address, reader, stop));
+            (
+                reads,
+                scope.spawn(move || sample(address, pid, sampler, stop)),
+            )
         };
         let probes: Vec<_> = servers.map(probe).collect();
-        let started = Instant::now();
+        let started = barrier.start(own);
         let restored = snapshot(binary, "restore", cluster, archive);
         worst.restore_s = started.elapsed().as_secs_f64();
         thread::sleep(SETTLE);
@@ -230,10 +237,15 @@ fn restore(binary: &Path, cluster: &Cluster, archive: &Path) -> Result<Disturban
 }
 
 /// Reads in the default mode, which a follower forwards to the leader.
-fn longest_read_ms(address: SocketAddr, stop: &AtomicBool) -> Result<f64> {
+fn longest_read_ms(
+    address: SocketAddr,
+    participant: Participant,
+    stop: &AtomicBool,
+) -> Result<f64> {
     let mut connection = http::Connection::open(address, PROBE_MAX)?;
     let request = http::get("/v1/kv/probe", address);
     let mut longest = Duration::ZERO;
+    participant.wait();
     while !stop.load(Ordering::Relaxed) {
         let asked = Instant::now();
         let status = connection.exchange(&request)?.status;
@@ -247,9 +259,15 @@ fn longest_read_ms(address: SocketAddr, stop: &AtomicBool) -> Result<f64> {
 }
 
 /// A server's longest time without a message from the leader in ms, and the most that its memory rose in bytes.
-fn sample(address: SocketAddr, pid: i32, stop: &AtomicBool) -> Result<(f64, u64)> {
+fn sample(
+    address: SocketAddr,
+    pid: i32,
+    participant: Participant,
+    stop: &AtomicBool,
+) -> Result<(f64, u64)> {
     let before_bytes = resident_bytes(pid)?;
     let (mut silent_ms, mut peak_bytes) = (0f64, before_bytes);
+    participant.wait();
     while !stop.load(Ordering::Relaxed) {
         let gauge = curia::metrics_at(address, PROBE_MAX)?.get("curia.raft.last_contact_ms");
         let gauge = gauge.ok_or_else(|| Error::Server(format!("{address}: no last contact")))?;

@@ -1,5 +1,6 @@
-//! The load of a whole fleet on curia or Consul: first steady, then with a mass failure.
+//! The load of a whole fleet on curia or Consul: the first lookups, a steady phase, and a mass failure.
 
+mod open_loop;
 pub mod population;
 mod traffic;
 mod watchers;
@@ -21,7 +22,10 @@ use self::{
 use crate::{
     Error, Result,
     harness::{cluster::Cluster, command::Progress, http::Api, process},
-    measure::load::Outcome,
+    measure::{
+        load::Outcome,
+        start::{Participant, barrier},
+    },
 };
 
 /// How long late requests and results are waited for after the last one was due.
@@ -30,8 +34,20 @@ const GRACE: Duration = Duration::from_secs(10);
 /// When a request was due, and its latency or why it failed.
 type Sample = (Instant, std::result::Result<Duration, String>);
 
+/// Sends one kind of request.
+type Sender = fn(&Traffic, Participant) -> Result<Vec<Sample>>;
+const SENDERS: [(&str, Sender); 5] = [
+    ("KV write", Traffic::writes),
+    ("session renewal", Traffic::renewals),
+    ("DNS lookup", Traffic::lookups),
+    ("check update", Traffic::checks),
+    ("node failures", Traffic::mass_failure),
+];
+
 /// The figures of one run.
 pub struct Measured {
+    /// The first DNS lookup of each service at each server, before both phases.
+    pub first_lookups: Outcome,
     /// Each kind of request, before and from the mass failure.
     pub requests: Vec<(&'static str, [Outcome; 2])>,
     /// The rise of the term, from before the fleet was registered.
@@ -69,7 +85,7 @@ pub fn measure(
     let tokens = population.tokens(leader)?.into_iter().enumerate();
     let mut watchers =
         Vec::from_iter(tokens.map(|(at, token)| Watcher::new(at % population.services(), token)));
-    progress.say(format!("{name}: start the watchers and sessions"));
+    progress.say(format!("{name}: start the watchers"));
     let (linked, direct) = watchers.split_at_mut(if agents.is_empty() {
         0
     } else {
@@ -82,30 +98,34 @@ pub fn measure(
     });
     let parked = shares.map(|(address, share)| Watchers::park(*address, share));
     let parked = parked.collect::<Result<Vec<_>>>()?;
+    progress.say(format!("{name}: the first lookups"));
+    let first_lookups = outcome_of(traffic::first_lookups(population, &servers)?);
+    // Last, because nothing renews them before the start.
+    progress.say(format!("{name}: create sessions"));
     let sessions = population.sessions(leader)?;
 
     progress.say(format!("{name}: {phase:?} before and after the failure"));
-    let start = Instant::now();
-    let (failure, end) = (start + phase, start + 2 * phase);
     let traffic = &Traffic {
         population,
         servers,
         sessions,
-        time: start..end,
-        failure,
+        phase,
         changes: Default::default(),
     };
-    let (mut requests, mut deliveries) = (Vec::new(), Vec::new());
-    let [steady, later] = thread::scope(|scope| {
-        let follow = |it| scope.spawn(move || Watchers::follow(it, end + GRACE));
-        let following = Vec::from_iter(parked.into_iter().map(follow));
-        let senders = [
-            ("KV write", scope.spawn(|| traffic.writes())),
-            ("session renewal", scope.spawn(|| traffic.renewals())),
-            ("DNS lookup", scope.spawn(|| traffic.lookups())),
-            ("check update", scope.spawn(|| traffic.checks())),
-            ("node failures", scope.spawn(|| traffic.mass_failure())),
-        ];
+    let mut requests = Vec::new();
+    let mut deliveries = Vec::new();
+    let (failure, [steady, later]) = thread::scope(|scope| {
+        let (barrier, own) = barrier();
+        let following = Vec::from_iter(parked.into_iter().map(|watchers| {
+            let participant = own.clone();
+            scope.spawn(move || watchers.follow(participant.start_time() + 2 * phase + GRACE))
+        }));
+        let senders = SENDERS.map(|(kind, send)| {
+            let participant = own.clone();
+            (kind, scope.spawn(move || send(traffic, participant)))
+        });
+        let failure = barrier.start(own) + phase;
+        let end = failure + phase;
         let usage = usage_until(cluster, failure)
             .and_then(|steady| Ok([steady, usage_until(cluster, end)?]));
         for (kind, thread) in senders {
@@ -114,7 +134,7 @@ pub fn measure(
         for thread in following {
             deliveries.extend(join(thread)?);
         }
-        usage
+        usage.map(|usage| (failure, usage))
     })?;
     let changes = traffic.changes.lock().expect("no holder panics");
     deliveries.extend(
@@ -125,6 +145,7 @@ pub fn measure(
     requests.push(("change to last watcher", by_phase(deliveries, failure)));
     let elections = poll(PATIENCE, || term(&traffic.servers))? - first_term;
     Ok(Measured {
+        first_lookups,
         requests,
         elections,
         resident_bytes_max: steady.0.max(later.0),
@@ -178,16 +199,25 @@ fn usage_until(cluster: &Cluster, end: Instant) -> Result<(u64, f64)> {
     Ok((bytes_max, cpu.div_duration_f64(start.elapsed())))
 }
 
+fn sample(due: Instant, result: Result<()>) -> Sample {
+    let latency = result.map(|()| due.elapsed());
+    (due, latency.map_err(|why| why.to_string()))
+}
+
 fn by_phase(samples: Vec<Sample>, failure: Instant) -> [Outcome; 2] {
-    let mut phases = <[Outcome; 2]>::default();
-    for (due, result) in samples {
-        let outcome = &mut phases[usize::from(due >= failure)];
+    let (steady, later) = samples.into_iter().partition(|(due, _)| *due < failure);
+    [outcome_of(steady), outcome_of(later)]
+}
+
+fn outcome_of(samples: Vec<Sample>) -> Outcome {
+    let mut outcome = Outcome::default();
+    for (_, result) in samples {
         match result {
             Ok(latency) => outcome.success(latency),
             Err(why) => outcome.failure(&why),
         }
     }
-    phases
+    outcome
 }
 
 fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {

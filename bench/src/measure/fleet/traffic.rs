@@ -1,10 +1,7 @@
 //! A fleet's requests at fixed rates, and its mass failure.
-//!
-//! Latency counts from when a request was due, so a stall shows in every request that it delays.
 
 use std::{
     net::SocketAddr,
-    ops::Range,
     sync::Mutex,
     thread,
     time::{Duration, Instant},
@@ -14,18 +11,25 @@ use curia_harness::acl::ROOT;
 use serde_json::Value;
 
 use super::{
-    Sample, join,
-    population::{Population, SESSION_TTL_S, set_check},
+    Sample,
+    open_loop::OpenLoop,
+    population::{NODES_PER_SERVICE, Population, SESSION_TTL_S, set_check},
+    sample,
     watchers::Change,
 };
 use crate::{
     Error, Result,
     harness::http::Api,
-    measure::{dns, load::Schedule},
+    measure::{
+        dns,
+        start::{Participant, barrier, sleep_until},
+    },
 };
 
-/// Connections of each kind of request to each server. With few, requests would queue here, as a fleet's do not.
-const CONNECTIONS_PER_SERVER: usize = 64;
+/// Seconds between two lookups of a node.
+const LOOKUP_PERIOD_S: usize = 20;
+/// How long before the mass failure its connection is opened. A phase may outlast an idle connection.
+const CONNECT_AHEAD: Duration = Duration::from_secs(30);
 /// The most operations in a transaction of Consul.
 const TXN_OPS_MAX: usize = 64;
 
@@ -34,40 +38,41 @@ pub(super) struct Traffic {
     pub servers: Vec<SocketAddr>,
     /// By node.
     pub sessions: Vec<String>,
-    pub time: Range<Instant>,
-    pub failure: Instant,
+    /// The time before the mass failure, and again after it.
+    pub phase: Duration,
     pub changes: Mutex<Vec<Change>>,
 }
 
 impl Traffic {
     /// Each node writes its key every 20 s.
-    pub fn writes(&self) -> Result<Vec<Sample>> {
+    pub fn writes(&self, participant: Participant) -> Result<Vec<Sample>> {
         let value = Value::from("v".repeat(254));
-        self.every(20, Api::open, |api, number| {
+        self.every(20).run(participant, connect, |api, number, _| {
             let path = format!("kv/fleet/{}", number % self.population.nodes);
-            api.call_once("PUT", &path, ROOT, &value).map(drop)
+            put(api, &path, &value).map(drop)
         })
     }
 
     /// Each session is renewed after half its TTL.
-    pub fn renewals(&self) -> Result<Vec<Sample>> {
-        self.every(SESSION_TTL_S / 2, Api::open, |api, number| {
-            let node = number % self.population.nodes;
-            let path = format!("session/renew/{}", self.sessions[node]);
-            let status = api.exchange("PUT", &path, ROOT, &Value::Null)?.status;
-            let has_failed =
-                node < self.population.failing_nodes() && Instant::now() >= self.failure;
-            match status {
-                200 => Ok(()),
-                404 if has_failed => Ok(()),
-                _ => Err(Error::Server(format!("status {status}"))),
-            }
-        })
+    pub fn renewals(&self, participant: Participant) -> Result<Vec<Sample>> {
+        self.every(SESSION_TTL_S / 2)
+            .run(participant, connect, |api, number, start| {
+                let node = number % self.population.nodes;
+                let path = format!("session/renew/{}", self.sessions[node]);
+                let status = api.exchange("PUT", &path, ROOT, &Value::Null)?.status;
+                let has_failed =
+                    node < self.population.failing_nodes() && Instant::now() >= start + self.phase;
+                match status {
+                    200 => Ok(()),
+                    404 if has_failed => Ok(()),
+                    _ => Err(Error::Server(format!("status {status}"))),
+                }
+            })
     }
 
     /// A check of each node changes every 100 s.
-    pub fn checks(&self) -> Result<Vec<Sample>> {
-        self.every(100, Api::open, |api, number| {
+    pub fn checks(&self, participant: Participant) -> Result<Vec<Sample>> {
+        self.every(100).run(participant, connect, |api, number, _| {
             let (round, node) = (
                 number / self.population.nodes,
                 number % self.population.nodes,
@@ -79,16 +84,19 @@ impl Traffic {
     }
 
     /// Each node looks a service up every 20 s.
-    pub fn lookups(&self) -> Result<Vec<Sample>> {
-        self.every(20, Ok, |server, number| {
-            dns::look_up(server.ip(), (number % self.population.services()) as u16)
-        })
+    pub fn lookups(&self, participant: Participant) -> Result<Vec<Sample>> {
+        self.every(LOOKUP_PERIOD_S)
+            .run(participant, Ok, |server, number, _| {
+                dns::look_up(server.ip(), (number % self.population.services()) as u16)
+            })
     }
 
     /// Fails a tenth of the nodes, as fast as one connection can.
-    pub fn mass_failure(&self) -> Result<Vec<Sample>> {
-        thread::sleep(self.failure - Instant::now());
-        let mut api = Api::open(self.servers[0])?;
+    pub fn mass_failure(&self, participant: Participant) -> Result<Vec<Sample>> {
+        let failure = participant.start_time() + self.phase;
+        sleep_until(failure - CONNECT_AHEAD);
+        let mut api = connect(self.servers[0])?;
+        sleep_until(failure);
         let nodes = Vec::from_iter(0..self.population.failing_nodes());
         let fail = |nodes: &[usize]| {
             let ops = nodes.iter().map(|node| set_check(*node, None, "critical"));
@@ -96,7 +104,7 @@ impl Traffic {
                 .iter()
                 .flat_map(|node| self.population.services_on(*node));
             sample(
-                self.failure,
+                failure,
                 self.change(&mut api, ops.collect(), services.collect()),
             )
         };
@@ -105,7 +113,7 @@ impl Traffic {
 
     fn change(&self, api: &mut Api, ops: Vec<Value>, services: Vec<usize>) -> Result<()> {
         let sent = Instant::now();
-        let answer = api.call_once("PUT", "txn", ROOT, &ops.into())?;
+        let answer = put(api, "txn", &ops.into())?;
         let index = answer["Results"][0]["Check"]["ModifyIndex"].as_u64();
         let index = index.ok_or_else(|| Error::Server(format!("no index in {answer}")))?;
         let mut changes = self.changes.lock().expect("no holder panics");
@@ -117,48 +125,46 @@ impl Traffic {
         Ok(())
     }
 
-    /// Sends one numbered request for each node and period, evenly spread over time and servers.
-    fn every<C>(
-        &self,
-        period_s: usize,
-        connect: fn(SocketAddr) -> Result<C>,
-        send: impl Fn(&mut C, usize) -> Result<()> + Sync,
-    ) -> Result<Vec<Sample>> {
-        let period = Duration::from_secs(period_s as u64);
-        let schedule = Schedule::new(self.time.start, self.population.nodes as u64, period);
-        let connections = CONNECTIONS_PER_SERVER * self.servers.len();
-        let serve = &|first: usize| -> Result<Vec<Sample>> {
-            let (server, mut samples) = (self.servers[first % self.servers.len()], Vec::new());
-            let mut open = None;
-            for number in (first..).step_by(connections) {
-                let due = schedule.due(number as u64);
-                if due >= self.time.end {
-                    break;
-                }
-                if Instant::now() >= self.time.end + super::GRACE {
-                    samples.push((due, Err("not sent by the end of the run".into())));
-                    continue;
-                }
-                thread::sleep(due - Instant::now());
-                let mut connection = open.take().map_or_else(|| connect(server), Ok)?;
-                let result = send(&mut connection, number);
-                open = result.is_ok().then_some(connection);
-                samples.push(sample(due, result));
-            }
-            Ok(samples)
-        };
-        thread::scope(|scope| {
-            let threads = Vec::from_iter((0..connections).map(|at| scope.spawn(move || serve(at))));
-            Ok(Result::<Vec<_>>::from_iter(threads.into_iter().map(join))?.concat())
-        })
+    /// One request for each node and period, during both phases.
+    fn every(&self, period_s: usize) -> OpenLoop<'_> {
+        OpenLoop {
+            servers: &self.servers,
+            count: self.population.nodes,
+            period: Duration::from_secs(period_s as u64),
+            time: 2 * self.phase,
+        }
     }
 }
 
-fn sample(due: Instant, result: Result<()>) -> Sample {
-    (
-        due,
-        result
-            .map(|()| due.elapsed())
-            .map_err(|why| why.to_string()),
-    )
+/// Looks each service up once at each server, at the rate of [`Traffic::lookups`].
+pub(super) fn first_lookups(population: Population, servers: &[SocketAddr]) -> Result<Vec<Sample>> {
+    let period = Duration::from_secs(LOOKUP_PERIOD_S as u64) / NODES_PER_SERVICE as u32;
+    let load = OpenLoop {
+        servers,
+        count: population.services(),
+        period,
+        time: period * servers.len() as u32,
+    };
+    let (barrier, own) = barrier();
+    let participant = own.clone();
+    thread::scope(|scope| {
+        scope.spawn(|| barrier.start(own));
+        load.run(participant, Ok, |server, number, _| {
+            dns::look_up(server.ip(), (number / servers.len()) as u16)
+        })
+    })
+}
+
+/// Opens a connection and uses it once, so that the server has accepted it and keeps it while it is idle.
+fn connect(server: SocketAddr) -> Result<Api> {
+    let mut api = Api::open(server)?;
+    api.exchange("GET", "status/leader", ROOT, &Value::Null)?;
+    Ok(api)
+}
+
+/// An error does not name the path, because failures are counted by their text.
+fn put(api: &mut Api, path: &str, body: &Value) -> Result<Value> {
+    api.exchange("PUT", path, ROOT, body)?
+        .document()
+        .map_err(Error::Server)
 }

@@ -266,6 +266,10 @@ impl Watch for Unwatched {}
 
 /// A load generator over one protocol.
 pub trait Load {
+    /// Opens the connections for `slots` requests in flight. [`Self::run`] does so before it starts its own clock;
+    /// this is for a caller that has another.
+    fn connect(&mut self, slots: usize) -> Result<()>;
+
     /// Runs one rung to its end. What was acknowledged is in the ledger, what failed in the
     /// outcome; `Err` only when no load can be generated at all (nobody accepts connections).
     fn run(&mut self, rung: &Rung, ledger: &mut Ledger, watch: &mut dyn Watch) -> Result<Outcome>;

@@ -365,6 +365,10 @@ impl<P: Sessions> Mux<P> {
 }
 
 impl<P: Sessions> Load for Mux<P> {
+    fn connect(&mut self, slots: usize) -> Result<()> {
+        self.connect_all(slots)
+    }
+
     fn run(&mut self, rung: &Rung, ledger: &mut Ledger, watch: &mut dyn Watch) -> Result<Outcome> {
         self.connect_all(rung.in_flight + watch.reserve())?;
         let mut reserve = rung.in_flight..self.slots.len();

@@ -52,6 +52,8 @@ pub fn measure(run: &mut Run<'_>) -> Result<()> {
     let leader = settle(subject.cluster())?;
     let (cluster, ledger) = subject.cluster_and_ledger();
     let address = cluster.nodes()[leader].at(curia::SERVER_PORT);
+    let mut generator = Mux::new(Frames, vec![address])?;
+    generator.connect(SATURATION.in_flight)?;
     let stop = &AtomicBool::new(false);
     let (interval, caught_up, timeline) = thread::scope(|scope| -> Result<_> {
         let running = StopOnDrop(stop);
@@ -67,7 +69,7 @@ pub fn measure(run: &mut Run<'_>) -> Result<()> {
                 stop,
                 acknowledged: Vec::new(),
             };
-            let outcome = Mux::new(Frames, vec![address])?.run(&rung, ledger, &mut watch)?;
+            let outcome = generator.run(&rung, ledger, &mut watch)?;
             Ok(Timeline {
                 acknowledged: watch.acknowledged,
                 failures: outcome.errors,

@@ -25,6 +25,7 @@ use crate::{
     },
     measure::{
         load::{DRAIN_MAX, Dialect, Ledger, Op, Verdict},
+        start::barrier,
         subject::Subject,
     },
 };
@@ -152,11 +153,19 @@ pub fn under_load<T>(
     let (ledger, stop) = (&Mutex::new(ledger), &AtomicBool::new(false));
     thread::scope(|scope| {
         let running = StopOnDrop(stop);
+        let (barrier, own) = barrier();
         let threads: Vec<_> = writers
             .into_iter()
             .enumerate()
-            .map(|(slot, writer)| scope.spawn(move || writer.run(slot, slots, ledger, stop)))
+            .map(|(slot, writer)| {
+                let participant = own.clone();
+                scope.spawn(move || {
+                    participant.wait();
+                    writer.run(slot, slots, ledger, stop)
+                })
+            })
             .collect();
+        barrier.start(own);
         thread::sleep(WARM_UP);
         let result = action(cluster);
         drop(running);

@@ -13,7 +13,7 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{Tally, connect, failed};
-use crate::{Result, verify::nemesis::http::Http};
+use crate::{Result, measure::start::barrier, verify::nemesis::http::Http};
 
 const KEY: &str = "contended/.lock";
 /// Consul's `LockFlagValue`.
@@ -22,7 +22,6 @@ const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 /// Counts the acquisitions within a slice that follow another contender's.
 struct Handovers {
     slice: Duration,
-    began: Instant,
     last: AtomicUsize,
     count: AtomicU64,
 }
@@ -31,18 +30,17 @@ impl Handovers {
     fn new(slice: Duration) -> Self {
         Self {
             slice,
-            began: Instant::now(),
             last: AtomicUsize::new(0),
             count: AtomicU64::new(0),
         }
     }
 
-    fn is_running(&self) -> bool {
-        self.began.elapsed() < self.slice
+    fn is_running(&self, began: Instant) -> bool {
+        began.elapsed() < self.slice
     }
 
-    fn acquired(&self, contender: usize) {
-        if self.last.swap(contender, Ordering::Relaxed) != contender && self.is_running() {
+    fn acquired(&self, contender: usize, began: Instant) {
+        if self.last.swap(contender, Ordering::Relaxed) != contender && self.is_running(began) {
             self.count.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -65,12 +63,13 @@ pub(super) async fn by_client(
         clients.push(connect(server).await?);
     }
     let handovers = std::sync::Arc::new(Handovers::new(slice));
+    let began = Instant::now();
     let tasks = clients.into_iter().enumerate().map(|(contender, client)| {
         let handovers = handovers.clone();
         tokio::spawn(async move {
-            while handovers.is_running() {
+            while handovers.is_running(began) {
                 let lock = client.lock(KEY).await?;
-                handovers.acquired(contender);
+                handovers.acquired(contender, began);
                 lock.unlock().await?;
             }
             curia_client::Result::<()>::Ok(())
@@ -92,19 +91,24 @@ pub(super) fn by_recipe(agent: SocketAddr, contenders: u16, slice: Duration) -> 
         .map_err(|()| failed("Consul creates no session"))?;
     let handovers = &Handovers::new(slice);
     thread::scope(|scope| {
+        let (barrier, own) = barrier();
         let threads = (0..contenders.into()).map(|contender| {
+            let participant = own.clone();
             scope.spawn(move || {
                 let mut http = Http::new(agent);
                 http.token.clear();
-                while handovers.is_running() {
-                    recipe(&mut http, || handovers.acquired(contender))?;
+                // Opens the connection.
+                http.ask("GET", "/v1/status/leader", b"")?;
+                let began = participant.wait();
+                while handovers.is_running(began) {
+                    recipe(&mut http, || handovers.acquired(contender, began))?;
                 }
                 Some(())
             })
         });
-        let mut results = Vec::from_iter(threads)
-            .into_iter()
-            .map(|it| it.join().ok().flatten());
+        let threads = Vec::from_iter(threads);
+        barrier.start(own);
+        let mut results = threads.into_iter().map(|it| it.join().ok().flatten());
         results.try_for_each(|it| it.ok_or_else(|| failed("Consul did not follow the lock recipe")))
     })?;
     Ok(handovers.tally())
