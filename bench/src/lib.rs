@@ -17,7 +17,9 @@
 //! | [`measure::load`] | keys, values, the ledger of acknowledged writes, and the load generators |
 //! | [`measure::discovery`] | a generated catalog, and readers of its large answers |
 //! | [`measure::floor`] | the hardware limit, with no engine code |
-//! | [`measure::counters`], [`measure::usage`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
+//! | [`measure::counters`], [`measure::slice`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
+//! | [`measure::runner`] | the loop that alternates between subjects, and its medians |
+//! | [`measure::start`] | the common start of a generator's threads |
 //! | [`measure::plot`] | SVG plots of stored reports |
 //! | [`measure::commands`] | the subcommands that measure |
 //! | [`verify::checker`] | client histories and their linearizability checkers |

@@ -12,39 +12,55 @@ use crate::{
     Result,
     harness::{
         cluster::{Cluster, Product, curia},
-        process::{ProcessSample, own_cpu_ns},
+        process::{ProcessSample, cpu_ns, own_cpu_ns},
         volume::{DiskSample, Volume},
     },
+    measure::{load::Outcome, slice::Slice, threads::Threads},
 };
 
 /// Servers publish their gauges a few times a second: read sooner, they are of the past.
 const METRICS_SETTLE: Duration = Duration::from_millis(250);
 const METRICS_MAX: Duration = Duration::from_secs(5);
 
-/// All counters of a cluster at one moment.
+/// Measures a slice by the kernel's counters. It asks the servers nothing and does not wait.
 #[derive(Clone, Debug, Default)]
-pub struct Counters {
-    processes: BTreeMap<i32, ProcessSample>,
-    generator_cpu_ns: u64,
-    disk: Option<DiskSample>,
-    log: LogCounters,
-    term: Option<u64>,
+pub struct Meter {
+    servers: Vec<i32>,
+    /// The servers' names, if their threads are counted.
+    names: Vec<String>,
+    agents: Vec<i32>,
+    volume: Option<Volume>,
 }
 
-/// What the log writers of all servers say, summed. `None` where a server does not say.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct LogCounters {
+/// The kernel's counters at one moment.
+#[derive(Clone, Debug, Default)]
+struct Counters {
+    processes: BTreeMap<i32, ProcessSample>,
+    threads: Threads,
+    agents_cpu_ns: Option<u64>,
+    disk: Option<DiskSample>,
+}
+
+/// The term and the sums of all servers' metrics at one moment. `None` where a server does not say.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Metrics {
+    term: Option<u64>,
     batches: Option<u64>,
     submitted_bytes: Option<u64>,
     zero_fill_bytes: Option<u64>,
     elections: Option<u64>,
 }
 
-/// The difference of two moments. `None`: this could not be measured.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+/// The costs of a slice. `None`: this was not measured.
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Cost {
     /// CPU time of all servers, nanoseconds.
     pub cpu_ns: u64,
+    /// The same by thread; empty if that was not measured.
+    #[serde(skip)]
+    pub threads: Threads,
+    /// CPU time of the client agents, nanoseconds.
+    pub agents_cpu_ns: Option<u64>,
     /// CPU time of the load generator, nanoseconds.
     pub generator_cpu_ns: u64,
     /// Context switches of all tasks of all servers.
@@ -65,40 +81,76 @@ pub struct Cost {
     pub elections: Option<u64>,
 }
 
-impl Counters {
-    /// Reads everything, metrics first: for the start of a slice.
-    pub fn before(cluster: &Cluster, volume: &Volume) -> Result<Self> {
-        let mut counters = Self::default();
-        counters.ask_servers(cluster);
-        counters.ask_kernel(cluster, volume)?;
-        counters.generator_cpu_ns = own_cpu_ns();
-        Ok(counters)
-    }
-
-    /// Reads everything, metrics last: for the end of a slice.
-    pub fn after(cluster: &Cluster, volume: &Volume) -> Result<Self> {
-        let mut counters = Self::default();
-        counters.generator_cpu_ns = own_cpu_ns();
-        counters.ask_kernel(cluster, volume)?;
-        counters.ask_servers(cluster);
-        Ok(counters)
-    }
-
-    fn ask_kernel(&mut self, cluster: &Cluster, volume: &Volume) -> Result<()> {
-        self.disk = volume.sample();
-        for pid in cluster.pids() {
-            self.processes.insert(pid, ProcessSample::of(pid)?);
+impl Meter {
+    /// Counts the servers with these process ids, and this process as the load generator.
+    pub fn of(servers: Vec<i32>) -> Self {
+        Self {
+            servers,
+            ..Self::default()
         }
-        Ok(())
     }
 
-    fn ask_servers(&mut self, cluster: &Cluster) {
-        self.term = cluster.term();
+    /// Also counts each thread. `name` gives the name of the server at a position.
+    #[must_use]
+    pub fn with_threads(self, name: impl Fn(usize) -> String) -> Self {
+        let names = (0..self.servers.len()).map(name).collect();
+        Self { names, ..self }
+    }
+
+    /// Also counts the client agents with these process ids.
+    #[must_use]
+    pub fn with_agents(self, agents: Vec<i32>) -> Self {
+        Self { agents, ..self }
+    }
+
+    /// Also counts the disk.
+    #[must_use]
+    pub fn with_disk(self, volume: &Volume) -> Self {
+        let volume = Some(volume.clone());
+        Self { volume, ..self }
+    }
+
+    /// Runs `load`, whose connections must be open already.
+    pub fn measure(&self, load: impl FnOnce() -> Result<Outcome>) -> Result<Slice> {
+        let before = self.read()?;
+        let generator_before_ns = own_cpu_ns();
+        let outcome = load()?;
+        let generator_cpu_ns = own_cpu_ns() - generator_before_ns;
+        let cost = Cost {
+            generator_cpu_ns,
+            ..self.read()?.since(&before)
+        };
+        Ok(Slice { outcome, cost })
+    }
+
+    fn read(&self) -> Result<Counters> {
+        let mut counters = Counters::default();
+        counters.disk = self.volume.as_ref().and_then(Volume::sample);
+        for &pid in &self.servers {
+            counters.processes.insert(pid, ProcessSample::of(pid)?);
+        }
+        for &pid in &self.agents {
+            *counters.agents_cpu_ns.get_or_insert(0) += cpu_ns(pid)?;
+        }
+        let named = self.names.iter().cloned().zip(self.servers.iter().copied());
+        counters.threads = Threads::of(named)?;
+        Ok(counters)
+    }
+}
+
+impl Metrics {
+    /// Asks the servers, which takes a quarter of a second for curia.
+    pub fn of(cluster: &Cluster) -> Self {
+        let term = cluster.term();
         if !matches!(cluster.product(), Product::Curia(_)) {
-            return;
+            return Self {
+                term,
+                ..Self::default()
+            };
         }
         std::thread::sleep(METRICS_SETTLE);
-        let mut sum = LogCounters {
+        let mut sum = Self {
+            term,
             batches: Some(0),
             submitted_bytes: Some(0),
             zero_fill_bytes: Some(0),
@@ -115,26 +167,33 @@ impl Counters {
             add(&mut sum.zero_fill_bytes, "curia.log.zero_fill_bytes");
             add(&mut sum.elections, "curia.raft.elections");
         }
-        self.log = sum;
+        sum
     }
 
-    /// What happened since `earlier`.
-    pub fn since(&self, earlier: &Self) -> Cost {
-        let delta = |now: Option<u64>, then: Option<u64>| {
-            now.zip(then).map(|(now, then)| now.saturating_sub(then))
-        };
+    /// Enters into `cost` what happened since `earlier`.
+    pub fn record_since(&self, earlier: &Self, cost: &mut Cost) {
+        cost.log_batches = delta(self.batches, earlier.batches);
+        cost.log_bytes = delta(self.submitted_bytes, earlier.submitted_bytes);
+        cost.zero_fill_bytes = delta(self.zero_fill_bytes, earlier.zero_fill_bytes);
+        cost.elections =
+            delta(self.term, earlier.term).max(delta(self.elections, earlier.elections));
+    }
+}
+
+fn delta(now: Option<u64>, then: Option<u64>) -> Option<u64> {
+    Some(now?.saturating_sub(then?))
+}
+
+impl Counters {
+    fn since(self, earlier: &Self) -> Cost {
         let disk = |f: fn(&DiskSample) -> u64| {
             delta(self.disk.as_ref().map(f), earlier.disk.as_ref().map(f))
         };
         let mut cost = Cost {
-            generator_cpu_ns: self.generator_cpu_ns - earlier.generator_cpu_ns,
             flushes: disk(|d| d.flushes),
             disk_bytes: disk(|d| d.written_bytes),
-            log_batches: delta(self.log.batches, earlier.log.batches),
-            log_bytes: delta(self.log.submitted_bytes, earlier.log.submitted_bytes),
-            zero_fill_bytes: delta(self.log.zero_fill_bytes, earlier.log.zero_fill_bytes),
-            elections: delta(self.term, earlier.term)
-                .max(delta(self.log.elections, earlier.log.elections)),
+            agents_cpu_ns: delta(self.agents_cpu_ns, earlier.agents_cpu_ns),
+            threads: self.threads.since(&earlier.threads),
             ..Cost::default()
         };
         let nothing = ProcessSample::default();
@@ -156,6 +215,8 @@ impl Cost {
         self.generator_cpu_ns += other.generator_cpu_ns;
         self.context_switches += other.context_switches;
         self.block_layer_bytes += other.block_layer_bytes;
+        self.threads.merge(&other.threads);
+        add(&mut self.agents_cpu_ns, other.agents_cpu_ns);
         add(&mut self.flushes, other.flushes);
         add(&mut self.disk_bytes, other.disk_bytes);
         add(&mut self.log_batches, other.log_batches);
@@ -169,48 +230,85 @@ impl Cost {
 mod tests {
     use super::*;
 
-    fn counters(cpu_ns: u64, flushes: u64, submitted: Option<u64>, term: u64) -> Counters {
+    fn counters(
+        cpu_ns: u64,
+        flushes: u64,
+        submitted: Option<u64>,
+        term: u64,
+    ) -> (Counters, Metrics) {
         let process = ProcessSample {
             cpu_ns,
             ..Default::default()
         };
-        Counters {
+        let counters = Counters {
             processes: BTreeMap::from([(1, process.clone()), (2, process)]),
             disk: Some(DiskSample {
                 flushes,
                 ..Default::default()
             }),
-            log: LogCounters {
-                submitted_bytes: submitted,
-                ..Default::default()
-            },
+            ..Default::default()
+        };
+        let metrics = Metrics {
+            submitted_bytes: submitted,
             term: Some(term),
-            generator_cpu_ns: cpu_ns / 10,
-        }
+            ..Default::default()
+        };
+        (counters, metrics)
+    }
+
+    fn between(then: (Counters, Metrics), now: (Counters, Metrics)) -> Cost {
+        let mut cost = now.0.since(&then.0);
+        now.1.record_since(&then.1, &mut cost);
+        cost
+    }
+
+    #[test]
+    fn a_meter_counts_what_it_was_asked_for() {
+        let own = vec![std::process::id() as i32];
+        let cost = |meter: Meter| {
+            let load = || {
+                let before_ns = own_cpu_ns();
+                while own_cpu_ns() < before_ns + 1_000_000 {}
+                Ok(Outcome::default())
+            };
+            meter.measure(load).unwrap().cost
+        };
+        let plain = cost(Meter::of(own.clone()));
+        assert!((1_000_000..=plain.cpu_ns).contains(&plain.generator_cpu_ns));
+        assert!(plain.threads.ranked().is_empty());
+        assert_eq!((plain.agents_cpu_ns, plain.flushes), (None, None));
+        let meter = Meter::of(own.clone()).with_agents(own);
+        let detailed = cost(meter.with_threads(|at| format!("server-{at}")));
+        assert!(detailed.agents_cpu_ns >= Some(1_000_000));
+        assert!(detailed.threads.ranked()[0].0.starts_with("server-0 "));
     }
 
     #[test]
     fn costs_are_summed_over_servers_and_unmeasured_is_not_zero() {
         let a = counters(100, 5, Some(1000), 3);
         let b = counters(400, 11, Some(9192), 3);
-        let cost = b.since(&a);
-        assert_eq!((cost.cpu_ns, cost.generator_cpu_ns), (600, 30));
+        let cost = between(a, b);
+        assert_eq!(cost.cpu_ns, 600);
         assert_eq!(cost.flushes, Some(6));
         assert_eq!(cost.log_bytes, Some(8192));
         assert_eq!(cost.zero_fill_bytes, None);
         assert_eq!(cost.elections, Some(0));
         assert_eq!(
-            counters(1, 5, None, 4)
-                .since(&counters(1, 5, Some(1), 3))
-                .log_bytes,
+            between(counters(1, 5, Some(1), 3), counters(1, 5, None, 4)).log_bytes,
             None
         );
     }
 
     #[test]
     fn slices_add_up_and_one_without_a_figure_takes_it_from_the_sum() {
-        let mut sum = counters(400, 11, Some(9192), 4).since(&counters(100, 5, Some(1000), 3));
-        sum.merge(&counters(500, 12, Some(9193), 4).since(&counters(400, 11, Some(9192), 4)));
+        let mut sum = between(
+            counters(100, 5, Some(1000), 3),
+            counters(400, 11, Some(9192), 4),
+        );
+        sum.merge(&between(
+            counters(400, 11, Some(9192), 4),
+            counters(500, 12, Some(9193), 4),
+        ));
         assert_eq!(
             (sum.cpu_ns, sum.flushes, sum.log_bytes),
             (800, Some(7), Some(8193))

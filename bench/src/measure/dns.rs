@@ -19,7 +19,7 @@ use serde_json::json;
 use crate::{
     Context, Error, Result,
     harness::{cluster::Cluster, http},
-    measure::{load::Outcome, usage::Usage},
+    measure::{counters::Meter, load::Outcome, slice::Slice},
 };
 
 /// Instances of each service.
@@ -88,24 +88,14 @@ impl NameServer {
     }
 
     /// Runs one slice, and returns when the servers are idle again.
-    pub fn measure(
-        &mut self,
-        scenario: Scenario,
-        in_flight: u16,
-        time: Duration,
-    ) -> Result<(Outcome, Usage)> {
+    pub fn measure(&mut self, scenario: Scenario, in_flight: u16, time: Duration) -> Result<Slice> {
         let measured = self.slice(scenario, in_flight, time);
         let measured = measured.map_err(|e| self.cluster.failure(&format!("DNS: {e}")))?;
         self.cluster.wait_idle()?;
         Ok(measured)
     }
 
-    fn slice(
-        &self,
-        scenario: Scenario,
-        in_flight: u16,
-        time: Duration,
-    ) -> Result<(Outcome, Usage)> {
+    fn slice(&self, scenario: Scenario, in_flight: u16, time: Duration) -> Result<Slice> {
         let (services, kind) = match scenario {
             Scenario::A => (1, RecordType::A),
             Scenario::Srv => (1, RecordType::SRV),
@@ -115,29 +105,7 @@ impl NameServer {
         let mut client = Client::open(self.address, requests.collect())?;
         client.send(0)?;
         check_reference(client.receive()?)?;
-
-        let mut outcome = Outcome::default();
-        let before = Usage::of(&self.cluster)?;
-        let started = Instant::now();
-        let mut sent = vec![Some(started); usize::from(in_flight)];
-        (0..in_flight).try_for_each(|slot| client.send(slot))?;
-        let mut outstanding = in_flight;
-        while outstanding > 0 {
-            let slot = checked_id(client.receive()?)?;
-            let since = sent.get_mut(usize::from(slot)).and_then(Option::take);
-            let since =
-                since.ok_or_else(|| Error::Server("a response has an unknown id".into()))?;
-            let now = Instant::now();
-            outcome.success(now - since);
-            if now - started < time {
-                sent[usize::from(slot)] = Some(now);
-                client.send(slot)?;
-            } else {
-                outstanding -= 1;
-            }
-        }
-        outcome.elapsed = started.elapsed();
-        Ok((outcome, Usage::of(&self.cluster)? - before))
+        Meter::of(self.cluster.pids()).measure(|| client.closed_loop(in_flight, time))
     }
 }
 
@@ -162,6 +130,30 @@ impl Client {
             next: 0,
             response: vec![0; usize::from(RESPONSE_BYTES_MAX)],
         })
+    }
+
+    fn closed_loop(&mut self, in_flight: u16, time: Duration) -> Result<Outcome> {
+        let mut outcome = Outcome::default();
+        let started = Instant::now();
+        let mut sent = vec![Some(started); usize::from(in_flight)];
+        (0..in_flight).try_for_each(|slot| self.send(slot))?;
+        let mut outstanding = in_flight;
+        while outstanding > 0 {
+            let slot = checked_id(self.receive()?)?;
+            let since = sent.get_mut(usize::from(slot)).and_then(Option::take);
+            let since =
+                since.ok_or_else(|| Error::Server("a response has an unknown id".into()))?;
+            let now = Instant::now();
+            outcome.success(now - since);
+            if now - started < time {
+                sent[usize::from(slot)] = Some(now);
+                self.send(slot)?;
+            } else {
+                outstanding -= 1;
+            }
+        }
+        outcome.elapsed = started.elapsed();
+        Ok(outcome)
     }
 
     fn send(&mut self, id: u16) -> Result<()> {

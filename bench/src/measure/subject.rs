@@ -1,7 +1,7 @@
 //! The subject of a measurement: one running cluster, its load, and the writes it acknowledged.
 //!
 //! A subject is measured in slices, so that several (curia, a peer, the floor) can alternate on a host
-//! whose performance drifts. The slices of one rung are merged afterwards.
+//! whose performance drifts: see [`super::runner`].
 
 use std::{
     net::SocketAddr,
@@ -21,12 +21,13 @@ use crate::{
         volume::Volume,
     },
     measure::{
-        counters::{Cost, Counters},
+        counters::{Meter, Metrics},
         load::{
             Consistency, Dialect, EtcdGrpc, Frames, Http, Ledger, Load, Mux, Op, Outcome, Rung,
             Sessions, Shape, Until, Unwatched, Watch, nats::Nats, read_back::Reader,
             zookeeper::ZooKeeper,
         },
+        slice::Slice,
     },
 };
 
@@ -83,26 +84,6 @@ const CHECK_AT_ONCE: usize = 32;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a follower may take until it holds everything that was acknowledged.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20);
-
-/// Result of one slice, or of several merged.
-#[derive(Clone, Debug, Default)]
-pub struct Slice {
-    /// Latencies and failures.
-    pub outcome: Outcome,
-    /// What it cost; `None` before anything was measured.
-    pub cost: Option<Cost>,
-}
-
-impl Slice {
-    /// Adds another slice of the same rung.
-    pub fn merge(&mut self, other: &Slice) {
-        self.outcome.merge(&other.outcome);
-        match (&mut self.cost, &other.cost) {
-            (Some(sum), Some(cost)) => sum.merge(cost),
-            (sum, cost) => *sum = sum.or(*cost),
-        }
-    }
-}
 
 /// A running cluster under load.
 pub struct Subject {
@@ -211,15 +192,47 @@ impl Subject {
         self.load.run(rung, &mut self.ledger, watch)
     }
 
-    /// Runs one slice and measures what it cost.
+    /// Opens the connections for `in_flight` requests, so that no clock has to count that.
+    pub fn connect(&mut self, in_flight: usize) -> Result<()> {
+        self.load.connect(in_flight)
+    }
+
+    /// Runs one slice, with the costs that the kernel, the disk and the servers' metrics show.
     pub fn measure(&mut self, rung: &Rung, watch: &mut dyn Watch) -> Result<Slice> {
-        let before = Counters::before(&self.cluster, &self.volume)?;
-        let outcome = self.load.run(rung, &mut self.ledger, watch)?;
-        self.cluster.check_alive()?;
-        let cost = Counters::after(&self.cluster, &self.volume)?.since(&before);
-        Ok(Slice {
-            outcome,
-            cost: Some(cost),
+        let meter = Meter::of(self.cluster.pids()).with_disk(&self.volume);
+        let before = Metrics::of(&self.cluster);
+        let mut slice = self.measure_with(&meter, rung, watch)?;
+        Metrics::of(&self.cluster).record_since(&before, &mut slice.cost);
+        Ok(slice)
+    }
+
+    /// Runs one slice, with the costs that `meter` counts.
+    pub fn measure_with(
+        &mut self,
+        meter: &Meter,
+        rung: &Rung,
+        watch: &mut dyn Watch,
+    ) -> Result<Slice> {
+        self.connect(rung.in_flight)?;
+        meter.measure(|| {
+            let outcome = self.drive(rung, watch)?;
+            self.cluster.check_alive()?;
+            Ok(outcome)
+        })
+    }
+
+    /// Runs `load`, which has `in_flight` requests in flight, as one slice. Its costs count until the servers are
+    /// idle again, so they include the snapshots that it starts, and those do not disturb the next slice.
+    pub fn measure_until_idle(
+        &mut self,
+        in_flight: usize,
+        load: impl FnOnce(&mut Self) -> Result<Outcome>,
+    ) -> Result<Slice> {
+        self.connect(in_flight)?;
+        Meter::of(self.cluster.pids()).measure(|| {
+            let outcome = load(self)?;
+            self.cluster.wait_idle()?;
+            Ok(outcome)
         })
     }
 

@@ -48,10 +48,10 @@ impl Threads {
     }
 
     /// Adds the time of another interval.
-    pub fn merge(&mut self, other: Self) {
+    pub fn merge(&mut self, other: &Self) {
         self.total_ns += other.total_ns;
-        for (id, (label, ns)) in other.by_id {
-            self.by_id.entry(id).or_insert((label, 0)).1 += ns;
+        for (id, (label, ns)) in &other.by_id {
+            self.by_id.entry(*id).or_insert((label.clone(), 0)).1 += ns;
         }
     }
 
@@ -80,7 +80,7 @@ mod tests {
     fn the_busiest_thread_is_that_of_all_intervals_together() {
         let mut sum = threads(&[(1, 1_030), (2, 20)]).since(&threads(&[(1, 1_000)]));
         assert_eq!(sum.ranked(), [("t1", 30), ("t2", 20)]);
-        sum.merge(threads(&[(2, 15), (3, 1)]));
+        sum.merge(&threads(&[(2, 15), (3, 1)]));
         assert_eq!(sum.ranked(), [("t2", 35), ("t1", 30), ("t3", 1)]);
         assert_eq!(sum.total_ns, 66);
     }

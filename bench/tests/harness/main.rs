@@ -171,6 +171,7 @@ fn commit_latency_measures_proves_and_reports() {
                 row["cost"]["log_bytes"].as_f64().unwrap() / row["count"].as_f64().unwrap();
             assert_eq!(per_write, 4096.0 * servers as f64);
             assert!(row["floor_p50_ns"].is_number() == (in_flight == 1));
+            assert!(row["floor_ratio"].is_number() == (in_flight == 1));
         }
     }
     let proof = rows

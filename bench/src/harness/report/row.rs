@@ -11,7 +11,8 @@ use crate::{
     measure::{
         counters::Cost,
         load::{Consistency, Op},
-        subject::Slice,
+        runner::median,
+        slice::Slice,
     },
 };
 
@@ -43,6 +44,15 @@ impl Percentiles {
             p99_ns: at(0.99),
             p999_ns: at(0.999),
             max_ns: histogram.max(),
+        }
+    }
+
+    /// Of a subject's slices: the median of their medians, and the tail of all their requests.
+    pub fn of_slices(slices: &[Slice]) -> Self {
+        let p50_ms = median(slices, Slice::p50_ms).unwrap_or_default();
+        Self {
+            p50_ns: (p50_ms * 1e6).round() as u64,
+            ..Self::of(&Slice::total(slices).outcome.latency)
         }
     }
 
@@ -87,17 +97,19 @@ pub struct Row {
     pub value_bytes: usize,
     /// Seconds from the first request to the last answer.
     pub elapsed_s: f64,
-    /// Successes per second.
+    /// Successes per second: the median of the slices.
     pub rate: f64,
     /// Latencies of the successes.
     #[serde(flatten)]
     pub latency: Percentiles,
-    /// What it cost all servers together.
+    /// What it cost all servers together, in all slices.
     pub cost: Cost,
     /// Failures by reason.
     pub errors: BTreeMap<String, u64>,
     /// Median of the physical floor measured in turns with this rung, nanoseconds.
     pub floor_p50_ns: Option<u64>,
+    /// This rung's p50 divided by the floor's: the median of the rounds.
+    pub floor_ratio: Option<f64>,
 }
 
 /// Columns of [`Row::cells`].
@@ -134,8 +146,9 @@ impl Row {
         servers: usize,
         rung: &crate::measure::load::Rung,
         shape: crate::measure::load::Shape,
-        slice: &Slice,
+        slices: &[Slice],
     ) -> Self {
+        let total = Slice::total(slices);
         Self {
             subject,
             op: rung.op,
@@ -147,12 +160,13 @@ impl Row {
             keys: shape.keys,
             key_bytes: shape.key_bytes,
             value_bytes: shape.value_bytes,
-            elapsed_s: slice.outcome.elapsed.as_secs_f64(),
-            rate: slice.outcome.rate(),
-            latency: Percentiles::of(&slice.outcome.latency),
-            cost: slice.cost.unwrap_or_default(),
-            errors: slice.outcome.errors.clone(),
+            elapsed_s: total.outcome.elapsed.as_secs_f64(),
+            rate: median(slices, Slice::rate).unwrap_or_default(),
+            latency: Percentiles::of_slices(slices),
+            cost: total.cost,
+            errors: total.outcome.errors,
             floor_p50_ns: None,
+            floor_ratio: None,
         }
     }
 
@@ -179,12 +193,6 @@ impl Row {
     /// CPU seconds of all servers per 1,000 successes.
     pub fn cpu_s_per_1000(&self) -> Option<f64> {
         self.per_success(Some(self.cost.cpu_ns)).map(|ns| ns / 1e6)
-    }
-
-    /// How many times the floor's median this one's is.
-    pub fn floor_ratio(&self) -> Option<f64> {
-        let floor = self.floor_p50_ns.filter(|ns| *ns > 0)?;
-        Some(self.latency.p50_ns as f64 / floor as f64)
     }
 
     /// The cells under [`COLUMNS`].
@@ -221,7 +229,7 @@ impl Row {
                 .elections
                 .map_or_else(|| DASH.into(), |n| n.to_string()),
             self.floor_p50_ns.map_or_else(|| DASH.into(), ms),
-            optional(self.floor_ratio()),
+            optional(self.floor_ratio),
             self.remarks(),
         ]
     }
@@ -283,11 +291,8 @@ mod tests {
             value_bytes: 256,
             keys: 1,
         };
-        let slice = Slice {
-            outcome,
-            cost: Some(cost),
-        };
-        let mut row = Row::new("curia http".into(), 3, &rung, shape, &slice);
+        let slice = Slice { outcome, cost };
+        let mut row = Row::new("curia http".into(), 3, &rung, shape, &[slice]);
         row.floor_p50_ns = Some(200_000);
         row
     }
@@ -299,7 +304,7 @@ mod tests {
         assert_eq!(row.cpu_s_per_1000(), Some(0.015));
         assert_eq!(row.per_success(row.cost.flushes), Some(3.0));
         assert_eq!(row.per_success(row.cost.log_bytes), None);
-        assert!((row.floor_ratio().unwrap() - 1.3).abs() < 0.01);
+        assert!(row.latency.p50_ns.abs_diff(260_000) < 260);
         assert_eq!((row.quorum, row.tolerance), (2, 1));
         assert_eq!(row.tag(), "curia-http-put-n3-c256");
         assert_eq!(row.remarks(), "");

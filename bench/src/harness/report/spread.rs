@@ -2,13 +2,15 @@
 
 use std::fmt;
 
+use serde::Serialize;
+
 use super::table::{DASH, number};
 
 /// Fewest slices of a figure that is published.
 pub const SLICES_PUBLISHED_MIN: usize = 5;
 
 /// The values of one figure, in ascending order.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Spread(Vec<f64>);
 
 impl Spread {
@@ -23,6 +25,11 @@ impl Spread {
     pub fn median(&self) -> Option<f64> {
         let upper = self.0.get(self.0.len() / 2)?;
         Some((self.0[(self.0.len() - 1) / 2] + upper) / 2.0)
+    }
+
+    /// The arithmetic mean.
+    pub fn mean(&self) -> Option<f64> {
+        (!self.0.is_empty()).then(|| self.0.iter().sum::<f64>() / self.0.len() as f64)
     }
 
     /// The least and the greatest value.

@@ -14,11 +14,12 @@ use crate::{
         cluster::{Product, curia::Flags},
         command::{Common, CuriaBinary, Peer, PeerBinary, Progress, curia_at},
         process::raise_descriptor_limit,
-        report::table::{Table, number},
+        report::table::{Table, number, optional},
     },
     measure::{
-        discovery::{Amount, Catalog, Reads, Registry, Scenario},
-        usage::Figures,
+        discovery::{Amount, Catalog, Registry, Scenario},
+        runner::Runner,
+        slice::{Figures, Slice},
     },
 };
 
@@ -76,6 +77,8 @@ struct Subject {
     name: &'static str,
     scale: usize,
     registry: Registry,
+    /// Length of an answer in the latest slice.
+    answer_bytes: usize,
 }
 
 #[derive(Serialize)]
@@ -87,6 +90,8 @@ struct Row {
     answer_bytes: usize,
     #[serde(flatten)]
     figures: Figures,
+    #[serde(skip)]
+    slices: Vec<Slice>,
 }
 
 impl Row {
@@ -98,7 +103,8 @@ impl Row {
     }
 }
 
-const NOTES: [&str; 3] = [
+const NOTES: [&str; 4] = [
+    Figures::NOTE,
     "With a change before every read, one client writes and reads in turn, and every read has a higher \
      index than the one before. The latency is the read's; rate and CPU time include the write.",
     "For blocking queries, an operation runs from sending one change to the last complete answer.",
@@ -130,6 +136,7 @@ pub fn run(options: &Options) -> Result<()> {
                 name,
                 scale,
                 registry,
+                answer_bytes: 0,
             });
         }
     }
@@ -139,20 +146,22 @@ pub fn run(options: &Options) -> Result<()> {
     };
     let mut rows = Vec::new();
     for &scenario in scenarios {
-        let sums = in_turns(options, scenario, &mut subjects, &mut progress)?;
-        for (subject, reads) in subjects.iter().zip(sums) {
+        let measured = measure(options, scenario, &mut subjects, &mut progress)?;
+        for (subject, slices) in subjects.iter().zip(measured) {
             let row = Row {
                 scenario,
                 subject: subject.name,
                 scale: subject.scale,
                 servers: options.servers,
-                answer_bytes: reads.answer_bytes,
-                figures: Figures::new(&reads.outcome, reads.usage),
+                answer_bytes: subject.answer_bytes,
+                figures: Figures::of(&slices),
+                slices,
             };
             let tag = format!("{}-{}-x{}", row.subject, scenario.name(), row.scale);
-            report.histogram(tag, &reads.outcome.latency);
+            report.histogram(tag, &Slice::total(&row.slices).outcome.latency);
             report.raw(&row);
-            let (name, rate) = (scenario.name(), number(row.figures.rate));
+            let name = scenario.name();
+            let rate = optional(row.figures.rate);
             progress.line(format!("{name}, {}: {rate}/s", row.label()));
             rows.push(row);
         }
@@ -184,40 +193,29 @@ fn products(options: &Options) -> Result<Vec<(&'static str, Product)>> {
     Ok(products)
 }
 
-fn in_turns(
+fn measure(
     options: &Options,
     scenario: Scenario,
     subjects: &mut [Subject],
     progress: &mut Progress,
-) -> Result<Vec<Reads>> {
+) -> Result<Vec<Vec<Slice>>> {
     let amount = Amount {
         time: Duration::from_secs_f64(options.seconds / options.rounds as f64),
         readers: options.in_flight,
         waiters: options.waiters,
     };
-    let mut sums = vec![Reads::default(); subjects.len()];
-    let mut order: Vec<usize> = (0..subjects.len()).collect();
-    // Round 0 warms up. Blocking queries need no such round, because each runs once before it blocks.
-    let rounds = match scenario {
-        Scenario::Blocking => 1..=options.changes,
-        _ => 0..=options.rounds,
+    let runner = match scenario {
+        // Each query runs once before it blocks, which warms it up.
+        Scenario::Blocking => Runner::new(options.changes),
+        _ => Runner::new(options.rounds).with_warm_up(),
     };
-    for round in rounds {
-        for &at in &order {
-            let subject = &mut subjects[at];
-            progress.say(format!(
-                "{}, round {round}: {}",
-                scenario.name(),
-                subject.name
-            ));
-            let reads = subject.registry.measure(scenario, amount)?;
-            if round > 0 {
-                sums[at].merge(&reads);
-            }
-        }
-        order.reverse();
-    }
-    Ok(sums)
+    runner.run(subjects.len(), |step| {
+        let subject = &mut subjects[step.subject];
+        progress.say(format!("{}, {step}: {}", scenario.name(), subject.name));
+        let reads = subject.registry.measure(scenario, amount)?;
+        subject.answer_bytes = reads.answer_bytes;
+        Ok(reads.slice)
+    })
 }
 
 fn figures(options: &Options, rows: &[Row]) -> Table {
@@ -249,7 +247,7 @@ fn ratios(rows: &[Row]) -> Table {
             let scales = a.subject == b.subject && a.scale > b.scale;
             if a.scenario == b.scenario && (products || scales) {
                 let mut cells = vec![a.scenario.name(), format!("{} ÷ {}", a.label(), b.label())];
-                cells.extend(a.figures.ratio_cells(&b.figures));
+                cells.extend(Figures::ratio_cells(&a.slices, &b.slices));
                 table.row(cells);
             }
         }

@@ -13,12 +13,12 @@ use crate::{
     harness::{
         cluster::curia::Flags,
         command::{Common, CuriaBinary, Peer, PeerBinary, Progress},
-        report::table::{Table, number},
+        report::table::{Table, optional},
     },
     measure::{
         dns::{INSTANCES, NameServer, Scenario},
-        load::Outcome,
-        usage::{Figures, Usage},
+        runner::Runner,
+        slice::{Figures, Slice},
     },
 };
 
@@ -67,7 +67,8 @@ struct Row {
     figures: Figures,
 }
 
-const NOTES: [&str; 2] = [
+const NOTES: [&str; 3] = [
+    Figures::NOTE,
     "`a` and `srv` ask for one service; `many` asks for the A records of all services in turn. curia \
      reads the catalog once for equal questions that arrive together, which does not help in `many` \
      while there are more services than lookups in flight.",
@@ -105,29 +106,31 @@ pub fn run(options: &Options) -> Result<()> {
     let mut figures = Table::new(title, &columns);
     let columns = [&["scenario", "in flight"], Figures::RATIO_COLUMNS].concat();
     let mut ratios = Table::new("curia ÷ consul: above 1 more, below 1 less", &columns);
+    let runner = Runner::new(options.rounds as usize).with_warm_up();
+    let time = Duration::from_secs_f64(options.seconds / f64::from(options.rounds));
     for &scenario in scenarios {
         for &in_flight in &options.in_flight {
             let label = [scenario.name(), in_flight.to_string()];
             progress.say(format!("{}, {in_flight} in flight", label[0]));
-            let sums = in_turns(options, scenario, in_flight, &mut subjects)?;
-            let mut measured = Vec::new();
-            for (product, (outcome, usage)) in products.iter().zip(sums) {
+            let measured = runner.run(subjects.len(), |step| {
+                subjects[step.subject].measure(scenario, in_flight, time)
+            })?;
+            for (product, slices) in products.iter().zip(&measured) {
                 let row = Row {
                     scenario,
                     subject: product.name(),
                     servers: options.servers,
                     in_flight,
-                    figures: Figures::new(&outcome, usage),
+                    figures: Figures::of(slices),
                 };
                 let tag = format!("{}-{}", row.subject, label.join("-"));
-                progress.line(format!("{tag}: {}/s", number(row.figures.rate)));
-                report.histogram(tag, &outcome.latency);
+                progress.line(format!("{tag}: {}/s", optional(row.figures.rate)));
+                report.histogram(tag, &Slice::total(slices).outcome.latency);
                 report.raw(&row);
                 figures.row([&label[..], &[row.subject.into()], &row.figures.cells()].concat());
-                measured.push(row.figures);
             }
             if let [curia, consul] = &measured[..] {
-                ratios.row([&label[..], &curia.ratio_cells(consul)].concat());
+                ratios.row([&label[..], &Figures::ratio_cells(curia, consul)].concat());
             }
         }
     }
@@ -147,27 +150,4 @@ pub fn run(options: &Options) -> Result<()> {
         report.note(note);
     }
     options.common.finish(&report)
-}
-
-fn in_turns(
-    options: &Options,
-    scenario: Scenario,
-    in_flight: u16,
-    subjects: &mut [NameServer],
-) -> Result<Vec<(Outcome, Usage)>> {
-    let time = Duration::from_secs_f64(options.seconds / f64::from(options.rounds));
-    let mut sums = vec![(Outcome::default(), Usage::default()); subjects.len()];
-    let mut order: Vec<usize> = (0..subjects.len()).collect();
-    // Round 0 warms up.
-    for round in 0..=options.rounds {
-        for &at in &order {
-            let (outcome, usage) = subjects[at].measure(scenario, in_flight, time)?;
-            if round > 0 {
-                sums[at].0.merge(&outcome);
-                sums[at].1 += usage;
-            }
-        }
-        order.reverse();
-    }
-    Ok(sums)
 }

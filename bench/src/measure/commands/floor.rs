@@ -6,8 +6,7 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        command::{Common, Progress, Site, Sizes},
-        process::ProcessSample,
+        command::{Common, Progress, Sizes},
         quorum::{quorum, tolerance},
         report::{
             row::Percentiles,
@@ -15,9 +14,9 @@ use crate::{
         },
     },
     measure::{
-        counters::Cost,
         floor::{Floor, Load},
-        load::new_histogram,
+        runner::{Runner, median},
+        slice::Slice,
     },
 };
 
@@ -62,45 +61,6 @@ struct Row {
     flushes: Option<u64>,
 }
 
-/// One size's latencies and costs, gathered over turns.
-struct Gathered {
-    latency: hdrhistogram::Histogram<u64>,
-    cost: Cost,
-}
-
-impl Gathered {
-    fn new() -> Self {
-        let cost = Cost {
-            flushes: Some(0),
-            ..Cost::default()
-        };
-        Self {
-            latency: new_histogram(),
-            cost,
-        }
-    }
-
-    fn add(&mut self, floor: &mut Floor, site: &Site, rounds: u64, hop: bool) -> Result<()> {
-        let cpu = |floor: &Floor| -> Result<u64> {
-            let samples: Result<Vec<_>> = floor.pids().into_iter().map(ProcessSample::of).collect();
-            Ok(samples?.iter().map(|s| s.cpu_ns).sum())
-        };
-        let (cpu_before, disk_before) = (cpu(floor)?, site.volume.sample());
-        match hop {
-            true => floor.with_client(rounds, &mut self.latency)?,
-            false => floor.without_client(rounds, &mut self.latency)?,
-        }
-        let disk = disk_before.zip(site.volume.sample());
-        self.cost.cpu_ns += cpu(floor)? - cpu_before;
-        self.cost.flushes = self
-            .cost
-            .flushes
-            .zip(disk)
-            .map(|(sum, (before, after))| sum + after.flushes - before.flushes);
-        Ok(())
-    }
-}
-
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     if options.samples == 0 || options.rounds == 0 || options.batch == 0 {
@@ -135,23 +95,31 @@ pub fn run(options: &Options) -> Result<()> {
             message_bytes: options.message,
         };
         let mut floor = Floor::start(servers, site.network(), site.data_dir(), load)?;
-        floor.with_client(WARM_UP_ROUNDS, &mut new_histogram())?;
-        let mut gathered = [Gathered::new(), Gathered::new()];
-        for _ in 0..options.rounds {
-            let rounds = options.samples.div_ceil(options.rounds);
-            for (hop, gathered) in [true, false].into_iter().zip(&mut gathered) {
-                gathered.add(&mut floor, &site, rounds, hop)?;
-            }
-        }
+        floor.measure(WARM_UP_ROUNDS, true, &site.volume)?;
+        let hops = [true, false];
+        let samples = options.samples.div_ceil(options.rounds);
+        let measured = Runner::new(options.rounds as usize).run(hops.len(), |step| {
+            floor.measure(samples, hops[step.subject], &site.volume)
+        })?;
         drop(floor);
-        for (hop, gathered) in [true, false].into_iter().zip(gathered) {
-            let row = row(servers, hop, options.batch, &gathered);
+        for (hop, slices) in hops.into_iter().zip(measured) {
+            let total = Slice::total(&slices);
+            let rate = median(&slices, Slice::rate).unwrap_or_default();
+            let row = Row {
+                servers,
+                hop,
+                batch: options.batch,
+                latency: Percentiles::of_slices(&slices),
+                commits_per_s: options.batch as f64 * rate,
+                cpu_ns: total.cost.cpu_ns,
+                flushes: total.cost.flushes,
+            };
             table.row(cells(&row));
             report.raw(&row);
             let hop = if hop { "client" } else { "leader" };
             report.histogram(
                 format!("floor-{hop}-n{servers}-b{}", options.batch),
-                &gathered.latency,
+                &total.outcome.latency,
             );
         }
     }
@@ -163,21 +131,6 @@ pub fn run(options: &Options) -> Result<()> {
         options.payload, options.message, options.batch
     ));
     options.common.finish(&report)
-}
-
-fn row(servers: usize, hop: bool, batch: u64, gathered: &Gathered) -> Row {
-    let latency = Percentiles::of(&gathered.latency);
-    // One round at a time: the rate follows from the mean.
-    let commits_per_s = batch as f64 * 1e9 / gathered.latency.mean().max(1.0);
-    Row {
-        servers,
-        hop,
-        batch,
-        latency,
-        commits_per_s,
-        cpu_ns: gathered.cost.cpu_ns,
-        flushes: gathered.cost.flushes,
-    }
 }
 
 fn cells(row: &Row) -> Vec<String> {

@@ -8,7 +8,6 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use hdrhistogram::Histogram;
 
 use super::{prove, prove::Proof};
 use crate::{
@@ -20,14 +19,16 @@ use crate::{
         },
         report::{
             Report,
-            row::{Row, ladder},
+            row::{Percentiles, Row, ladder},
             table::number,
         },
     },
     measure::{
         floor::{Floor, Load as FloorLoad},
-        load::{Consistency, Op, Rung, Until, new_histogram},
-        subject::{Protocol, Slice, Subject},
+        load::{Consistency, Op, Rung, Until},
+        runner::{Runner, ratios},
+        slice::Slice,
+        subject::{Protocol, Subject},
     },
 };
 
@@ -170,36 +171,39 @@ fn climb(
         progress.say(format!("{servers} servers, {label}, {in_flight} in flight"));
         let rung = options.ladder.slice(in_flight, 1);
         subject.warm_up(&rung, options.ladder.warm_up)?;
-        let mut floor_latency = None;
-        let slice = match in_flight == 1 && options.with_floor && options.ladder.op == Op::Put {
+        let mut floor = None;
+        let slices = match in_flight == 1 && options.with_floor && options.ladder.op == Op::Put {
             true => {
-                let (slice, floor) = in_turns(options, site, servers, subject, progress)?;
+                let [floors, slices] = beside_floor(options, site, servers, subject, progress)?;
                 report.histogram(
                     format!("floor-for-{}-n{servers}", label.replace(' ', "-")),
-                    &floor,
+                    &Slice::total(&floors).outcome.latency,
                 );
-                floor_latency = Some(floor);
-                slice
+                floor = Some(floors);
+                slices
             }
-            false => subject.measure(&rung, progress)?,
+            false => vec![subject.measure(&rung, progress)?],
         };
-        let mut row = Row::new(label, servers, &rung, options.shape.shape(), &slice);
-        row.floor_p50_ns = floor_latency.map(|floor| floor.value_at_quantile(0.5));
+        let mut row = Row::new(label, servers, &rung, options.shape.shape(), &slices);
+        if let Some(floor) = floor {
+            row.floor_p50_ns = Some(Percentiles::of_slices(&floor).p50_ns);
+            row.floor_ratio = ratios(&slices, &floor, Slice::p50_ms).median();
+        }
         report.raw(&row);
-        report.histogram(row.tag(), &slice.outcome.latency);
+        report.histogram(row.tag(), &Slice::total(&slices).outcome.latency);
         rows.push(row);
     }
     Ok(rows)
 }
 
-/// The rung of one in flight, in turns with the floor of the same size.
-fn in_turns(
+/// The slices of the floor of the same size, and of the rung of one in flight.
+fn beside_floor(
     options: &Options,
     site: &Site,
     servers: usize,
     subject: &mut Subject,
     progress: &mut Progress,
-) -> Result<(Slice, Histogram<u64>)> {
+) -> Result<[Vec<Slice>; 2]> {
     let shape = options.shape.shape();
     let message_bytes = shape.key_bytes + shape.value_bytes + 64;
     let load = FloorLoad {
@@ -207,15 +211,12 @@ fn in_turns(
         message_bytes,
     };
     let mut floor = Floor::start(servers, site.network(), site.data_dir(), load)?;
-    floor.with_client(FLOOR_ROUNDS / 5, &mut new_histogram())?;
+    floor.measure(FLOOR_ROUNDS / 5, true, &site.volume)?;
     let rung = options.ladder.slice(1, options.ladder.rounds);
-    let mut latency = new_histogram();
-    let mut sum = Slice::default();
-    for _ in 0..options.ladder.rounds {
-        floor.with_client(FLOOR_ROUNDS, &mut latency)?;
-        sum.merge(&subject.measure(&rung, progress)?);
-    }
-    Ok((sum, latency))
+    Runner::new(options.ladder.rounds as usize).run_array(|step| match step.subject {
+        0 => floor.measure(FLOOR_ROUNDS, true, &site.volume),
+        _ => subject.measure(&rung, progress),
+    })
 }
 
 /// Writes until the log's new segments are recycled ones: until a second of writing adds no

@@ -19,13 +19,19 @@ use crate::{
     harness::{
         command::{Common, CuriaBinary, CuriaFlags, Progress},
         http::{Api, get},
-        report::table::{Table, number},
+        report::table::{Table, optional},
     },
-    measure::discovery::clients::Clients,
+    measure::{
+        discovery::clients::Clients,
+        runner::{Runner, median, ratios},
+        start::{Participant, barrier, sleep_until},
+    },
 };
 
 /// Logins in flight while the live tokens are created.
 const FILLERS: u32 = 16;
+/// Threads that log in and out: several, so that the latency of two durable writes does not limit the rate.
+const CHURN_THREADS: u32 = 8;
 
 /// Options of the subcommand.
 #[derive(Args, Debug)]
@@ -56,6 +62,12 @@ pub struct Options {
     pairs: u32,
 }
 
+/// What one slice reached, per second.
+struct Rates {
+    reads: f64,
+    logins: f64,
+}
+
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let (product, site) = (options.curia.product()?, options.common.site()?);
@@ -78,28 +90,20 @@ pub fn run(options: &Options) -> Result<()> {
     progress.say(format!("log in {} times", options.tokens));
     let login = prepare_logins(subjects[1].0, options.tokens)?;
 
-    let length = Duration::from_secs(options.seconds.into());
-    let mut rows = Vec::new();
-    for pair in 0..=options.pairs {
-        progress.say(format!("pair {pair} of {}", options.pairs));
-        let (mut reads, mut logins) = ([0.0; 2], 0.0);
-        for at in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
-            let (address, requests, _) = &subjects[at];
-            let (address, login) = (*address, &login);
-            thread::scope(|scope| -> Result<()> {
-                let churn = (at == 1)
-                    .then(|| scope.spawn(move || churn(address, login, options.rate, length)));
-                reads[at] = read(address, requests, length)?;
-                if let Some(churn) = churn {
-                    logins = churn.join().expect("the thread returns its errors")?;
-                }
-                Ok(())
-            })?;
-        }
-        if pair > 0 {
-            report.raw(&json!({"quiet": reads[0], "with_logins": reads[1], "logins": logins}));
-            rows.push([reads[0], reads[1], 100.0 * reads[1] / reads[0], logins]);
-        }
+    let runner = Runner::new(options.pairs as usize).with_warm_up();
+    let [quiet, busy] = runner.run_array(|step| {
+        progress.say(step.to_string());
+        let (address, requests, _) = &subjects[step.subject];
+        slice(
+            options,
+            *address,
+            requests,
+            (step.subject == 1).then_some(&login),
+        )
+    })?;
+    for (quiet, busy) in quiet.iter().zip(&busy) {
+        report
+            .raw(&json!({"quiet": quiet.reads, "with_logins": busy.reads, "logins": busy.logins}));
     }
     progress.clear();
     let title = format!(
@@ -113,10 +117,14 @@ pub fn run(options: &Options) -> Result<()> {
         "logins and logouts/s",
     ];
     let mut table = Table::new(title, &columns);
-    table.row(Vec::from_iter((0..columns.len()).map(|column| {
-        rows.sort_by(|a, b| a[column].total_cmp(&b[column]));
-        number(rows[rows.len() / 2][column])
-    })));
+    let reads = |rates: &Rates| Some(rates.reads);
+    let kept = ratios(&busy, &quiet, reads).median();
+    table.row(vec![
+        optional(median(&quiet, reads)),
+        optional(median(&busy, reads)),
+        optional(kept.map(|kept| 100.0 * kept)),
+        optional(median(&busy, |rates| Some(rates.logins))),
+    ]);
     report.table(table);
     options.common.finish(&report)
 }
@@ -160,39 +168,65 @@ fn prepare_logins(address: SocketAddr, tokens: u32) -> Result<Value> {
     Ok(login)
 }
 
-/// Logs in, uses the token and logs out, `rate` times a second. Returns the rate that was reached.
-fn churn(address: SocketAddr, login: &Value, rate: u32, length: Duration) -> Result<f64> {
-    // Several threads, so that the latency of two durable writes does not limit the rate.
-    const THREADS: u32 = 8;
-    let started = Instant::now();
-    let run = |first: u32| -> Result<u32> {
-        let (mut api, mut done) = (Api::open(address)?, 0);
-        loop {
-            let due = Duration::from_secs(1) * (first + done * THREADS) / rate;
-            if due.max(started.elapsed()) >= length {
-                return Ok(done);
+/// Reads, and meanwhile logs in and out if there is a `login`.
+fn slice(
+    options: &Options,
+    address: SocketAddr,
+    requests: &[Vec<u8>],
+    login: Option<&Value>,
+) -> Result<Rates> {
+    let length = Duration::from_secs(options.seconds.into());
+    let clients = Clients::open(address, requests.len())?;
+    thread::scope(|scope| {
+        let (barrier, own) = barrier();
+        let mut threads = Vec::new();
+        if let Some(login) = login {
+            for first in 0..CHURN_THREADS {
+                let participant = own.clone();
+                threads
+                    .push(scope.spawn(move || churn(options, address, login, first, participant)));
             }
-            thread::sleep(due.saturating_sub(started.elapsed()));
-            let secret = api.secret("POST", "acl/login", login)?;
-            api.call("GET", "acl/token/self", &secret, &Value::Null)?;
-            api.call("POST", "acl/logout", &secret, &Value::Null)?;
-            done += 1;
         }
-    };
-    let done: Result<u32> = thread::scope(|scope| {
-        let threads = Vec::from_iter((0..THREADS).map(|first| scope.spawn(move || run(first))));
-        (threads
-            .into_iter()
-            .map(|it| it.join().expect("the thread returns its errors")))
-        .sum()
-    });
-    Ok(f64::from(done?) / length.as_secs_f64())
+        barrier.start(own);
+        let reads = read(clients, requests, length)?;
+        let mut done = 0;
+        for thread in threads {
+            done += thread.join().expect("the thread returns its errors")?;
+        }
+        let logins = f64::from(done) / length.as_secs_f64();
+        Ok(Rates { reads, logins })
+    })
+}
+
+/// Logs in, uses the token and logs out, at one thread's share of the rate. Returns how often it did.
+fn churn(
+    options: &Options,
+    address: SocketAddr,
+    login: &Value,
+    first: u32,
+    participant: Participant,
+) -> Result<u32> {
+    let mut api = Api::open(address)?;
+    let start = participant.start_time();
+    let end = start + Duration::from_secs(options.seconds.into());
+    let mut done = 0;
+    loop {
+        let due = start + Duration::from_secs(1) * (first + done * CHURN_THREADS) / options.rate;
+        if due.max(Instant::now()) >= end {
+            return Ok(done);
+        }
+        sleep_until(due);
+        let secret = api.secret("POST", "acl/login", login)?;
+        api.call("GET", "acl/token/self", &secret, &Value::Null)?;
+        api.call("POST", "acl/logout", &secret, &Value::Null)?;
+        done += 1;
+    }
 }
 
 /// Keeps one read in flight on each connection. Returns the reads per second.
-fn read(address: SocketAddr, requests: &[Vec<u8>], length: Duration) -> Result<f64> {
-    let mut clients = Clients::open(address, requests.len())?;
-    let (started, mut done) = (Instant::now(), 0.0);
+fn read(mut clients: Clients, requests: &[Vec<u8>], length: Duration) -> Result<f64> {
+    let started = Instant::now();
+    let mut done = 0.0;
     for (client, request) in requests.iter().enumerate() {
         clients.send(client, request)?;
     }

@@ -4,7 +4,7 @@
 //! pair of runs gives a ratio, after to before; the order within a pair alternates. The median is the
 //! result, and the spread shows how reliable it is.
 
-use std::{num::NonZeroU8, path::PathBuf};
+use std::{num::NonZeroU8, path::PathBuf, slice::from_ref};
 
 use clap::Args;
 use serde::Serialize;
@@ -14,16 +14,14 @@ use crate::{
     harness::{
         cluster::curia::{Flags, SERVER_PORT},
         command::{Common, CuriaFlags, LadderOptions, Progress, ShapeOptions, beside_us, curia_at},
-        report::{
-            spread::Spread,
-            table::{Table, optional},
-        },
+        report::table::{Table, optional},
     },
     measure::{
+        counters::Meter,
         load::{Mux, Transactions, Unwatched},
+        runner::{Runner, median, ratios},
+        slice::{Figures, Slice},
         subject::{Protocol, Subject},
-        threads::Threads,
-        usage::{Figures, Usage},
     },
 };
 
@@ -77,10 +75,10 @@ pub(super) struct Row {
     before_figures: Figures,
     after_figures: Figures,
     /// CPU time of the servers' busiest thread per operation, before and after, µs.
-    thread_us: [f64; 2],
+    thread_us: [Option<f64>; 2],
 }
 
-pub(super) const COLUMNS: &[&str] = &[
+const COLUMNS: &[&str] = &[
     "in flight",
     "before per s",
     "after per s",
@@ -100,10 +98,7 @@ pub(super) const COLUMNS: &[&str] = &[
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    options.ladder.check()?;
-    if options.pairs == 0 {
-        return Err(Error::Usage("--pairs must be at least 1".into()));
-    }
+    let pairs = Pairs::new(&options.ladder, options.pairs)?;
     if options.transaction.is_some() && options.protocol != Protocol::Native {
         return Err(Error::Usage("--transaction needs --protocol native".into()));
     }
@@ -149,20 +144,7 @@ pub fn run(options: &Options) -> Result<()> {
         flags[1],
         flags[0],
     );
-    let mut table = Table::new(title, COLUMNS);
-    for &in_flight in &options.ladder.in_flight {
-        let rows = turns(
-            &options.ladder,
-            options.pairs,
-            in_flight,
-            &mut subjects,
-            &mut progress,
-        )?;
-        for row in &rows {
-            report.raw(row);
-        }
-        table.row(cells(in_flight, &rows));
-    }
+    let table = pairs.measure(title, &mut subjects, &mut progress, |row| report.raw(row))?;
     progress.clear();
     report.table(table);
     report.note(format!("{}.", options.shape.shape()));
@@ -178,68 +160,80 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
-/// Measures two subjects in turns, `pairs` times.
-pub(super) fn turns(
-    ladder: &LadderOptions,
-    pairs: usize,
-    in_flight: usize,
-    subjects: &mut [Subject],
-    progress: &mut Progress,
-) -> Result<Vec<Row>> {
-    let rung = ladder.slice(in_flight, 1);
-    for subject in subjects.iter_mut() {
-        subject.warm_up(&rung, ladder.warm_up)?;
-    }
-    let mut rows = Vec::new();
-    for pair in 0..pairs {
-        progress.say(format!("{in_flight} in flight, pair {}", pair + 1));
-        let (mut figures, mut thread_us) = ([Figures::default(); 2], [0.0; 2]);
-        let order = if pair % 2 == 0 { [0, 1] } else { [1, 0] };
-        for at in order {
-            let subject = &mut subjects[at];
-            let pids = subject.cluster().pids();
-            let threads = || Threads::of(pids.iter().map(|pid| (String::new(), *pid)));
-            let earlier = threads()?;
-            let start = Usage::of(subject.cluster())?;
-            let outcome = subject.drive_without_failure(&rung, &mut Unwatched)?;
-            figures[at] = Figures::new(&outcome, Usage::of(subject.cluster())? - start);
-            let busiest_ns = threads()?.since(&earlier).ranked()[0].1;
-            thread_us[at] = busiest_ns as f64 / 1e3 / outcome.succeeded() as f64;
-        }
-        let [before, after] = figures;
-        rows.push(Row {
-            in_flight,
-            pair,
-            before: before.rate,
-            after: after.rate,
-            ratio: after.rate / before.rate,
-            before_figures: before,
-            after_figures: after,
-            thread_us,
-        });
-    }
-    Ok(rows)
+/// The comparison of two clusters on each rung of a ladder.
+pub(super) struct Pairs<'a> {
+    ladder: &'a LadderOptions,
+    runner: Runner,
 }
 
-pub(super) fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
-    let ratios = Spread::of(rows.iter().map(|row| row.ratio));
-    let (least, greatest) = ratios.range().unwrap_or_default();
-    let middle = |figure: fn(&Row) -> f64| optional(Spread::of(rows.iter().map(figure)).median());
+impl<'a> Pairs<'a> {
+    /// Refuses options that cannot be run.
+    pub(super) fn new(ladder: &'a LadderOptions, pairs: usize) -> Result<Self> {
+        ladder.check()?;
+        if pairs == 0 {
+            return Err(Error::Usage("--pairs must be at least 1".into()));
+        }
+        let runner = Runner::new(pairs);
+        Ok(Self { ladder, runner })
+    }
+
+    /// Returns the medians of the second subject against the first. `raw` gets each pair.
+    pub(super) fn measure(
+        &self,
+        title: String,
+        subjects: &mut [Subject],
+        progress: &mut Progress,
+        mut raw: impl FnMut(&Row),
+    ) -> Result<Table> {
+        let mut table = Table::new(title, COLUMNS);
+        for &in_flight in &self.ladder.in_flight {
+            let rung = self.ladder.slice(in_flight, 1);
+            for subject in subjects.iter_mut() {
+                subject.warm_up(&rung, self.ladder.warm_up)?;
+            }
+            let [before, after] = self.runner.run_array(|step| {
+                progress.say(format!("{in_flight} in flight, {step}"));
+                let subject = &mut subjects[step.subject];
+                subject.connect(in_flight)?;
+                let meter = Meter::of(subject.cluster().pids()).with_threads(|_| String::new());
+                meter.measure(|| subject.drive_without_failure(&rung, &mut Unwatched))
+            })?;
+            for (pair, (before, after)) in before.iter().zip(&after).enumerate() {
+                raw(&Row {
+                    in_flight,
+                    pair,
+                    before: before.outcome.rate(),
+                    after: after.outcome.rate(),
+                    ratio: after.outcome.rate() / before.outcome.rate(),
+                    before_figures: Figures::of(from_ref(before)),
+                    after_figures: Figures::of(from_ref(after)),
+                    thread_us: [before, after].map(Slice::busiest_thread_us),
+                });
+            }
+            table.row(cells(in_flight, &before, &after));
+        }
+        Ok(table)
+    }
+}
+
+fn cells(in_flight: usize, before: &[Slice], after: &[Slice]) -> Vec<String> {
+    let rates = ratios(after, before, Slice::rate);
+    let (least, greatest) = rates.range().unwrap_or_default();
     vec![
         in_flight.to_string(),
-        middle(|row| row.before),
-        middle(|row| row.after),
-        format!("{:.3}", ratios.median().unwrap_or_default()),
+        optional(median(before, Slice::rate)),
+        optional(median(after, Slice::rate)),
+        format!("{:.3}", rates.median().unwrap_or_default()),
         format!("{least:.3}"),
         format!("{greatest:.3}"),
-        middle(|row| row.before_figures.cpu_us),
-        middle(|row| row.after_figures.cpu_us),
-        middle(|row| row.after_figures.cpu_us / row.before_figures.cpu_us),
-        middle(|row| row.thread_us[0]),
-        middle(|row| row.thread_us[1]),
-        middle(|row| row.thread_us[1] / row.thread_us[0]),
-        middle(|row| row.before_figures.p50_ms),
-        middle(|row| row.after_figures.p50_ms),
-        middle(|row| row.after_figures.generator_cpu_us),
+        optional(median(before, Slice::cpu_us)),
+        optional(median(after, Slice::cpu_us)),
+        optional(ratios(after, before, Slice::cpu_us).median()),
+        optional(median(before, Slice::busiest_thread_us)),
+        optional(median(after, Slice::busiest_thread_us)),
+        optional(ratios(after, before, Slice::busiest_thread_us).median()),
+        optional(median(before, Slice::p50_ms)),
+        optional(median(after, Slice::p50_ms)),
+        optional(median(after, Slice::generator_cpu_us)),
     ]
 }

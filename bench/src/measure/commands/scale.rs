@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::Serialize;
+use serde_json::json;
 
 use crate::{
     Error, Result,
@@ -17,9 +17,10 @@ use crate::{
         report::table::{Table, number},
     },
     measure::{
-        load::{Consistency, Op, Outcome, Rung, Shape, Until},
+        load::{Consistency, Op, Rung, Shape, Until},
+        runner::Runner,
+        slice::{Figures, Slice},
         subject::{Protocol, Subject},
-        usage::{Figures, Usage},
     },
 };
 
@@ -59,24 +60,17 @@ pub struct Options {
     rounds: u32,
 }
 
-#[derive(Serialize)]
 struct Row {
     keys: usize,
-    servers: usize,
     /// Of the server that has most, after the load.
     resident_bytes: u64,
-    load: Figures,
-    get: Figures,
-    put: Figures,
+    /// The slices of each operation, by its name.
+    operations: Vec<(&'static str, Vec<Slice>)>,
 }
 
 impl Row {
     fn bytes_per_key(&self) -> f64 {
         self.resident_bytes as f64 / self.keys as f64
-    }
-
-    fn operations(&self) -> [(&'static str, &Figures); 3] {
-        [("load", &self.load), ("get", &self.get), ("put", &self.put)]
     }
 }
 
@@ -92,7 +86,8 @@ pub fn run(options: &Options) -> Result<()> {
     let mut report = options.common.report("scale", &site);
     report.about("Servers and load generator share these cores; closed loop.");
     let mut progress = Progress::new();
-    let (mut subjects, mut rows) = (Vec::new(), Vec::new());
+    let mut subjects = Vec::new();
+    let mut rows = Vec::new();
     for &keys in &options.load {
         progress.say(format!("load {keys} keys"));
         let mut subject = Subject::start_with(
@@ -106,8 +101,9 @@ pub fn run(options: &Options) -> Result<()> {
             },
             &site.place().beside(subjects.len()),
         )?;
-        let (outcome, usage) =
-            until_idle(&mut subject, |s| s.fill_with(LOAD_IN_FLIGHT, &mut progress))?;
+        let load = subject.measure_until_idle(LOAD_IN_FLIGHT, |it| {
+            it.fill_with(LOAD_IN_FLIGHT, &mut progress)
+        })?;
         std::thread::sleep(SETTLE);
         let mut resident = 0;
         for pid in subject.cluster().pids() {
@@ -115,19 +111,23 @@ pub fn run(options: &Options) -> Result<()> {
         }
         rows.push(Row {
             keys,
-            servers: options.servers,
             resident_bytes: resident,
-            load: Figures::new(&outcome, usage),
-            get: Figures::default(),
-            put: Figures::default(),
+            operations: vec![("load", vec![load])],
         });
         subjects.push(subject);
     }
-    let gets = in_turns(options, Op::Get, &mut subjects, &mut progress)?;
-    let puts = in_turns(options, Op::Put, &mut subjects, &mut progress)?;
-    for ((row, get), put) in rows.iter_mut().zip(gets).zip(puts) {
-        (row.get, row.put) = (get, put);
-        report.raw(&*row);
+    for (name, op) in [("get", Op::Get), ("put", Op::Put)] {
+        let measured = measure(options, op, &mut subjects, &mut progress)?;
+        for (row, slices) in rows.iter_mut().zip(measured) {
+            row.operations.push((name, slices));
+        }
+    }
+    for row in &rows {
+        let mut raw = json!({"keys": row.keys, "servers": options.servers, "resident_bytes": row.resident_bytes});
+        for (name, slices) in &row.operations {
+            raw[*name] = json!(Figures::of(slices));
+        }
+        report.raw(&raw);
     }
     progress.clear();
     for table in tables(options, &rows) {
@@ -137,50 +137,33 @@ pub fn run(options: &Options) -> Result<()> {
     report.note(format!(
         "`load` writes every key once, in order, with {LOAD_IN_FLIGHT} in flight; the clusters are loaded \
          one after the other. `get` and `put` pick existing keys at random, in alternating slices. CPU \
-         time runs until the servers are idle, so it includes the snapshots that the requests started."
+         time runs until the servers are idle, so its mean includes all snapshots that the requests started."
     ));
+    report.note(Figures::NOTE);
     options.common.finish(&report)
 }
 
-fn until_idle(
-    subject: &mut Subject,
-    load: impl FnOnce(&mut Subject) -> Result<Outcome>,
-) -> Result<(Outcome, Usage)> {
-    let before = Usage::of(subject.cluster())?;
-    let outcome = load(subject)?;
-    subject.cluster().wait_idle()?;
-    Ok((outcome, Usage::of(subject.cluster())? - before))
-}
-
-fn in_turns(
+fn measure(
     options: &Options,
     op: Op,
     subjects: &mut [Subject],
     progress: &mut Progress,
-) -> Result<Vec<Figures>> {
+) -> Result<Vec<Vec<Slice>>> {
     let rung = Rung {
         op,
         consistency: Consistency::Default,
         in_flight: options.in_flight.into(),
         until: Until::Time(Duration::from_secs_f64(options.seconds) / options.rounds),
     };
-    let mut sums = vec![(Outcome::default(), Usage::default()); subjects.len()];
-    let mut order: Vec<usize> = (0..subjects.len()).collect();
-    for round in 1..=options.rounds {
-        for &at in &order {
-            progress.say(format!("{op:?}, round {round}: {} keys", options.load[at]));
-            let (outcome, usage) = until_idle(&mut subjects[at], |s| {
-                s.drive_without_failure(&rung, progress)
-            })?;
-            sums[at].0.merge(&outcome);
-            sums[at].1 += usage;
-        }
-        order.reverse();
-    }
-    Ok(sums
-        .iter()
-        .map(|(outcome, usage)| Figures::new(outcome, *usage))
-        .collect())
+    Runner::new(options.rounds as usize).run(subjects.len(), |step| {
+        progress.say(format!(
+            "{op:?}, {step}: {} keys",
+            options.load[step.subject]
+        ));
+        subjects[step.subject].measure_until_idle(rung.in_flight, |it| {
+            it.drive_without_failure(&rung, progress)
+        })
+    })
 }
 
 fn tables(options: &Options, rows: &[Row]) -> [Table; 3] {
@@ -198,11 +181,11 @@ fn tables(options: &Options, rows: &[Row]) -> [Table; 3] {
     let mut memory = Table::new("Resident memory of a server after the load", &columns);
     for (at, row) in rows.iter().enumerate() {
         let keys = number(row.keys as f64);
-        for ((op, own), (_, base)) in row.operations().into_iter().zip(first.operations()) {
-            let names = [keys.clone(), op.into()];
-            figures.row([&names[..], &own.cells()].concat());
+        for ((op, own), (_, base)) in row.operations.iter().zip(&first.operations) {
+            let names = [keys.clone(), (*op).into()];
+            figures.row([&names[..], &Figures::of(own).cells()].concat());
             if at > 0 {
-                ratios.row([&names[..], &own.ratio_cells(base)].concat());
+                ratios.row([&names[..], &Figures::ratio_cells(own, base)].concat());
             }
         }
         memory.row(vec![

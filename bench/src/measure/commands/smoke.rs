@@ -71,7 +71,7 @@ pub fn run(options: &Options) -> Result<()> {
                 options.servers,
                 &rung,
                 shape,
-                &slice,
+                &[slice],
             ));
         }
     }

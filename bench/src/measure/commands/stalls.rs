@@ -17,11 +17,14 @@ use crate::{
         guard::Scratch,
         report::{
             row::Percentiles,
-            table::{Table, ms, number},
+            table::{Table, ms, optional},
         },
     },
     measure::{
-        load::{Consistency, Ledger, Op, Outcome, Rung, Until, Unwatched},
+        counters::Meter,
+        load::{Consistency, Ledger, Op, Rung, Until, Unwatched, quantile_ms},
+        runner::{Runner, ratios},
+        slice::Slice,
         subject::{Protocol, Subject},
     },
     verify::nemesis::{disk::Disk, faults::Need, network::Place, recorder::Stall},
@@ -63,10 +66,9 @@ pub struct Options {
     rounds: u32,
 }
 
-/// The runs of one case.
+/// What happened in all runs of one case.
 #[derive(Default)]
-struct Sum {
-    outcome: Outcome,
+struct Events {
     stalls: u64,
     leader_changes: u64,
 }
@@ -80,6 +82,8 @@ struct Row {
     failed: u64,
     #[serde(flatten)]
     latency: Percentiles,
+    /// To the case without stalls: the median of the rounds.
+    p90_ratio: Option<f64>,
 }
 
 /// Runs it.
@@ -107,7 +111,8 @@ pub fn run(options: &Options) -> Result<()> {
     let ledger = Ledger::new(options.shape.shape())?;
     let mut subject = Subject::of(cluster, Protocol::Native, ledger, &site.place())?;
     subject.fill(&mut progress)?;
-    let sums = in_turns(options, &mut subject, &disks, &mut progress)?;
+    let mut events: [Events; CASES.len()] = Default::default();
+    let measured = measure(options, &mut subject, &disks, &mut events, &mut progress)?;
     let leader = subject.aim_at_leader()?;
     let found = subject.verify(leader)?;
     progress.clear();
@@ -121,17 +126,18 @@ pub fn run(options: &Options) -> Result<()> {
     let title =
         format!("{rate} puts per second, while one of {every} flushes stalls for {stall_ms} ms");
     let mut table = Table::new(title, COLUMNS);
-    let calm_ns = Percentiles::of(&sums[0].outcome.latency).p90_ns;
-    for ((stalling, _), sum) in CASES.into_iter().zip(sums) {
+    let p90_ms = |slice: &Slice| quantile_ms(&slice.outcome.latency, 0.9);
+    for (at, slices) in measured.iter().enumerate() {
         let row = Row {
             subject: subject.label(),
-            stalling,
-            stalls: sum.stalls,
-            leader_changes: sum.leader_changes,
-            failed: sum.outcome.failed(),
-            latency: Percentiles::of(&sum.outcome.latency),
+            stalling: CASES[at].0,
+            stalls: events[at].stalls,
+            leader_changes: events[at].leader_changes,
+            failed: Slice::total(slices).outcome.failed(),
+            latency: Percentiles::of_slices(slices),
+            p90_ratio: ratios(slices, &measured[0], p90_ms).median(),
         };
-        table.row(cells(&row, calm_ns));
+        table.row(cells(&row));
         report.raw(&row);
     }
     report.table(table);
@@ -141,12 +147,13 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
-fn in_turns(
+fn measure(
     options: &Options,
     subject: &mut Subject,
     disks: &[Disk],
+    events: &mut [Events],
     progress: &mut Progress,
-) -> Result<[Sum; CASES.len()]> {
+) -> Result<Vec<Vec<Slice>>> {
     let stall = Stall {
         every: options.every,
         time: Duration::from_millis(options.stall_ms),
@@ -161,20 +168,20 @@ fn in_turns(
         },
     };
     subject.drive(&rung, &mut Unwatched)?;
-    let mut sums: [Sum; CASES.len()] = Default::default();
-    for round in 1..=options.rounds {
-        for ((name, distance), sum) in CASES.into_iter().zip(&mut sums) {
-            progress.say(format!("round {round}: {name}"));
-            let leader = subject.aim_at_leader()?;
-            let disk = distance.map(|distance| &disks[(leader + distance) % SERVERS]);
-            disk.map(|disk| disk.set_stall(Some(stall)));
-            let outcome = subject.drive(&rung, &mut Unwatched);
-            sum.stalls += disk.map_or(0, |disk| disk.set_stall(None));
-            sum.outcome.merge(&outcome?);
-            sum.leader_changes += u64::from(subject.aim_at_leader()? != leader);
-        }
-    }
-    Ok(sums)
+    let meter = Meter::of(subject.cluster().pids());
+    Runner::new(options.rounds as usize).run(CASES.len(), |step| {
+        let (name, distance) = CASES[step.subject];
+        let events = &mut events[step.subject];
+        progress.say(format!("{step}: {name}"));
+        let leader = subject.aim_at_leader()?;
+        let disk = distance.map(|distance| &disks[(leader + distance) % SERVERS]);
+        disk.map(|disk| disk.set_stall(Some(stall)));
+        let slice = subject.measure_with(&meter, &rung, &mut Unwatched);
+        events.stalls += disk.map_or(0, |disk| disk.set_stall(None));
+        let slice = slice?;
+        events.leader_changes += u64::from(subject.aim_at_leader()? != leader);
+        Ok(slice)
+    })
 }
 
 const COLUMNS: &[&str] = &[
@@ -189,7 +196,7 @@ const COLUMNS: &[&str] = &[
     "failed",
 ];
 
-fn cells(row: &Row, calm_ns: u64) -> Vec<String> {
+fn cells(row: &Row) -> Vec<String> {
     vec![
         row.subject.clone(),
         row.stalling.to_owned(),
@@ -197,7 +204,7 @@ fn cells(row: &Row, calm_ns: u64) -> Vec<String> {
         ms(row.latency.p50_ns),
         ms(row.latency.p90_ns),
         ms(row.latency.p99_ns),
-        number(row.latency.p90_ns as f64 / calm_ns as f64),
+        optional(row.p90_ratio),
         row.leader_changes.to_string(),
         row.failed.to_string(),
     ]

@@ -1,15 +1,15 @@
 //! `curia-bench tls`: the cost of TLS on every connection.
 //!
-//! Two clusters receive the same load in turns, as in `curia-bench pairs`. One of them verifies certificates
+//! This is a preset of `curia-bench pairs`, for both protocols. The second cluster verifies certificates
 //! in both directions, between its servers and from the load generator, and has a cluster key.
 
 use clap::Args;
 use curia_tls::Connector;
 use serde_json::json;
 
-use super::pairs::{COLUMNS, cells, turns};
+use super::pairs::Pairs;
 use crate::{
-    Error, Result,
+    Result,
     harness::{
         cluster::{
             curia::{KvDialect, SERVER_PORT},
@@ -17,7 +17,6 @@ use crate::{
         },
         command::{Common, CuriaBinary, CuriaFlags, LadderOptions, Progress, ShapeOptions},
         guard::Scratch,
-        report::table::Table,
     },
     measure::{
         load::{Frames, Http, Load, Mux},
@@ -55,11 +54,9 @@ pub struct Options {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    options.ladder.check()?;
-    if options.pairs == 0 {
-        return Err(Error::Usage("--pairs must be at least 1".into()));
-    }
-    let (product, site) = (options.curia.product()?, options.common.site()?);
+    let pairs = Pairs::new(&options.ladder, options.pairs)?;
+    let product = options.curia.product()?;
+    let site = options.common.site()?;
     let mut report = options.common.report("tls", &site);
     let mut progress = Progress::new();
     let files = Scratch::create(site.data_dir(), "tls", false)?;
@@ -89,20 +86,9 @@ pub fn run(options: &Options) -> Result<()> {
             options.servers,
             options.pairs,
         );
-        let mut table = Table::new(title, COLUMNS);
-        for &in_flight in &options.ladder.in_flight {
-            let rows = turns(
-                &options.ladder,
-                options.pairs,
-                in_flight,
-                &mut subjects,
-                &mut progress,
-            )?;
-            for row in &rows {
-                report.raw(&json!({"protocol": protocol, "pair": row}));
-            }
-            table.row(cells(in_flight, &rows));
-        }
+        let table = pairs.measure(title, &mut subjects, &mut progress, |row| {
+            report.raw(&json!({"protocol": protocol, "pair": row}));
+        })?;
         report.table(table);
     }
     progress.clear();

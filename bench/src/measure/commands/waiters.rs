@@ -25,10 +25,14 @@ use crate::{
         cluster::curia,
         command::{Common, CuriaBinary, CuriaFlags, Progress, ShapeOptions},
         process::{raise_descriptor_limit, resident_bytes},
-        report::table::{Table, number},
+        report::{
+            spread::Spread,
+            table::{Table, optional},
+        },
     },
     measure::{
-        load::{Consistency, Op, Rung, Until, Unwatched},
+        load::{Consistency, Op, Outcome, Rung, Until, Unwatched},
+        runner::{Runner, median, ratios},
         subject::{Protocol, Subject},
     },
 };
@@ -81,12 +85,12 @@ pub struct Options {
 struct Row {
     waiters: String,
     count: usize,
-    bytes_each: f64,
-    without_per_s: f64,
-    with_per_s: f64,
+    bytes_each: Option<f64>,
+    without_per_s: Option<f64>,
+    with_per_s: Option<f64>,
     ratio: f64,
-    /// With to without, round by round.
-    ratios: Vec<f64>,
+    /// With to without, of each round, in ascending order.
+    ratios: Spread,
 }
 
 /// Clients that wait; gone when it is dropped.
@@ -160,39 +164,33 @@ fn measure(
         until: Until::Time(Duration::from_secs_f64(options.seconds)),
     };
     subject.warm_up(&rung, options.seconds)?;
-    let (mut without, mut with, mut bytes_each) = (Vec::new(), Vec::new(), 0.0);
-    for round in 0..options.rounds.max(1) {
-        progress.say(format!("{count} {}: round {}", protocol.name(), round + 1));
-        let without_first = round.is_multiple_of(2);
-        if without_first {
-            without.push(subject.drive(&rung, &mut Unwatched)?.rate());
-        }
-        let pid = subject.cluster().pids()[leader];
+    let pid = subject.cluster().pids()[leader];
+    let mut bytes_each = None;
+    let [without, with] = Runner::new(options.rounds.max(1)).run_array(|step| {
+        progress.say(format!("{count} {}: {step}", protocol.name()));
         std::thread::sleep(SETTLE);
+        if step.subject == 0 {
+            return subject.drive(&rung, &mut Unwatched);
+        }
         let before = resident_bytes(pid)?;
         let parked = park(options, subject, leader, protocol, count)?;
         std::thread::sleep(SETTLE);
-        if round == 0 {
-            // Later rounds find the room that the first left behind.
-            bytes_each = (resident_bytes(pid)? as f64 - before as f64) / count as f64;
-        }
-        with.push(subject.drive(&rung, &mut Unwatched)?.rate());
+        // Later rounds find the room that the first left behind.
+        bytes_each.get_or_insert((resident_bytes(pid)? as f64 - before as f64) / count as f64);
+        let outcome = subject.drive(&rung, &mut Unwatched)?;
         drop(parked);
         await_waiters(subject, leader, 0)?;
-        if !without_first {
-            std::thread::sleep(SETTLE);
-            without.push(subject.drive(&rung, &mut Unwatched)?.rate());
-        }
-    }
-    let ratios: Vec<f64> = with.iter().zip(&without).map(|(w, o)| w / o).collect();
-    let mean = |rates: &[f64]| rates.iter().sum::<f64>() / rates.len() as f64;
+        Ok(outcome)
+    })?;
+    let rate = |outcome: &Outcome| Some(outcome.rate());
+    let ratios = ratios(&with, &without, rate);
     Ok(Row {
         waiters: protocol.name().to_owned(),
         count,
         bytes_each,
-        without_per_s: mean(&without),
-        with_per_s: mean(&with),
-        ratio: sorted(&ratios)[ratios.len() / 2],
+        without_per_s: median(&without, rate),
+        with_per_s: median(&with, rate),
+        ratio: ratios.median().unwrap_or_default(),
         ratios,
     })
 }
@@ -322,22 +320,16 @@ impl Drop for Parked {
     }
 }
 
-fn sorted(ratios: &[f64]) -> Vec<f64> {
-    let mut sorted = ratios.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted
-}
-
 fn cells(row: &Row) -> Vec<String> {
-    let ratios = sorted(&row.ratios);
+    let (least, greatest) = row.ratios.range().unwrap_or_default();
     vec![
         row.waiters.clone(),
         row.count.to_string(),
-        number(row.bytes_each),
-        number(row.without_per_s),
-        number(row.with_per_s),
+        optional(row.bytes_each),
+        optional(row.without_per_s),
+        optional(row.with_per_s),
         format!("{:.3}", row.ratio),
-        format!("{:.3}", ratios[0]),
-        format!("{:.3}", ratios[ratios.len() - 1]),
+        format!("{least:.3}"),
+        format!("{greatest:.3}"),
     ]
 }

@@ -25,8 +25,9 @@ use crate::{
         http::{self, Summary},
     },
     measure::{
+        counters::Meter,
         load::{Outcome, Watch},
-        usage::Usage,
+        slice::Slice,
     },
 };
 
@@ -46,24 +47,13 @@ pub struct Amount {
     pub waiters: usize,
 }
 
-/// The result of one slice, or of several merged.
-#[derive(Clone, Debug, Default)]
+/// The result of one slice.
+#[derive(Clone, Debug)]
 pub struct Reads {
-    /// Latencies and duration.
-    pub outcome: Outcome,
-    /// CPU time.
-    pub usage: Usage,
+    /// Latencies and costs.
+    pub slice: Slice,
     /// Length of the reference answer's body.
     pub answer_bytes: usize,
-}
-
-impl Reads {
-    /// Adds another slice of the same scenario.
-    pub fn merge(&mut self, other: &Self) {
-        self.outcome.merge(&other.outcome);
-        self.usage += other.usage;
-        self.answer_bytes = other.answer_bytes;
-    }
 }
 
 /// A running cluster that holds the catalog. All requests go to its leader.
@@ -220,13 +210,14 @@ impl Registry {
         load: impl FnOnce(Instant, &mut Outcome) -> Result<()>,
     ) -> Result<Reads> {
         let mut outcome = Outcome::default();
-        let before = Usage::of(&self.cluster)?;
-        let started = Instant::now();
-        load(started, &mut outcome)?;
-        outcome.elapsed = started.elapsed();
+        let slice = Meter::of(self.cluster.pids()).measure(|| {
+            let started = Instant::now();
+            load(started, &mut outcome)?;
+            outcome.elapsed = started.elapsed();
+            Ok(outcome)
+        })?;
         Ok(Reads {
-            outcome,
-            usage: Usage::of(&self.cluster)? - before,
+            slice,
             answer_bytes: reference.body_bytes,
         })
     }

@@ -27,7 +27,11 @@ pub use server::{ServerOptions, serve};
 
 use crate::{
     Context, Error, Result,
-    harness::guard::{ChildGuard, Scratch},
+    harness::{
+        guard::{ChildGuard, Scratch},
+        volume::Volume,
+    },
+    measure::{counters::Meter, load::Outcome, slice::Slice},
 };
 
 /// Port that floor servers listen on, on their own loopback addresses.
@@ -94,8 +98,22 @@ impl Floor {
         })
     }
 
+    /// Runs `rounds` rounds as one slice, with or without the client's hop.
+    pub fn measure(&mut self, rounds: u64, hop: bool, volume: &Volume) -> Result<Slice> {
+        Meter::of(self.pids()).with_disk(volume).measure(|| {
+            let mut outcome = Outcome::default();
+            match hop {
+                true => self.with_client(rounds, &mut outcome.latency)?,
+                false => self.without_client(rounds, &mut outcome.latency)?,
+            }
+            // One round runs at a time. A clock here would include the transfer of the leader's histogram.
+            outcome.elapsed = Duration::from_secs_f64(outcome.latency.mean() * rounds as f64 / 1e9);
+            Ok(outcome)
+        })
+    }
+
     /// Runs `rounds` rounds as a client sees them, one after the other.
-    pub fn with_client(&mut self, rounds: u64, into: &mut Histogram<u64>) -> Result<()> {
+    fn with_client(&mut self, rounds: u64, into: &mut Histogram<u64>) -> Result<()> {
         let request = vec![0x5a; self.load.message_bytes];
         for _ in 0..rounds {
             self.round += 1;
@@ -113,7 +131,7 @@ impl Floor {
     }
 
     /// Runs `rounds` rounds that the leader makes by itself: the same without the client's hop.
-    pub fn without_client(&mut self, rounds: u64, into: &mut Histogram<u64>) -> Result<()> {
+    fn without_client(&mut self, rounds: u64, into: &mut Histogram<u64>) -> Result<()> {
         let length = (self.load.message_bytes as u64).to_le_bytes();
         Message::new(Kind::Drive, rounds).send(&mut self.client, &length)?;
         let mut bytes = Vec::new();
@@ -126,7 +144,7 @@ impl Floor {
     }
 
     /// Process ids of the servers.
-    pub fn pids(&self) -> Vec<i32> {
+    fn pids(&self) -> Vec<i32> {
         self.servers.iter().map(ChildGuard::pid).collect()
     }
 }

@@ -36,10 +36,8 @@ struct PerWrite {
 impl PerWrite {
     fn of(subject: &mut Subject) -> Result<Self> {
         let slice = subject.measure(&LONE_WRITES, &mut Unwatched)?;
-        let (cost, writes) = (
-            slice.cost.unwrap_or_default(),
-            slice.outcome.succeeded().max(1),
-        );
+        let cost = slice.cost;
+        let writes = slice.outcome.succeeded().max(1);
         Ok(Self {
             blocks: cost.block_layer_bytes as f64 / BLOCK_BYTES / writes as f64,
             flushes: cost.flushes.map(|flushes| flushes as f64 / writes as f64),

@@ -21,13 +21,15 @@ use crate::{
         report::{
             Report,
             row::{Row, ladder},
-            spread::{SLICES_PUBLISHED_MIN, Spread},
+            spread::SLICES_PUBLISHED_MIN,
             table::{Table, number, optional},
         },
     },
     measure::{
         load::{Op, Rung, Shape, Until, quantile_ms},
-        subject::{Protocol, Slice, Subject},
+        runner::{Figure, Runner, ratios, spread},
+        slice::Slice,
+        subject::{Protocol, Subject},
     },
 };
 
@@ -35,17 +37,27 @@ const ABOUT_OPEN_LOOP: &str = "Servers and load generator share these cores. Lat
     milliseconds, from when the request was due to its whole answer; open loop. \
     Histograms: `histograms.hlog` (HdrHistogram interval log, nanoseconds).";
 
-/// A figure's name, and its value in a slice if it has one.
-type Figure = (&'static str, fn(&Slice) -> Option<f64>);
-const FIGURES: [Figure; 5] = [
-    ("per s", |it| Some(it.outcome.rate())),
-    ("p50 ms", |it| quantile_ms(&it.outcome.latency, 0.5)),
-    ("p99 ms", |it| quantile_ms(&it.outcome.latency, 0.99)),
+const FIGURES: [Figure<Slice>; 5] = [
+    ("per s", Slice::rate),
+    ("p50 ms", Slice::p50_ms),
+    ("p99 ms", Slice::p99_ms),
     ("sent late, p99 ms", |it| {
         quantile_ms(&it.outcome.lateness, 0.99)
     }),
-    ("CPU µs per op", |it| {
-        Some(it.cost?.cpu_ns as f64 / 1e3 / it.outcome.succeeded() as f64)
+    ("CPU µs per op", Slice::cpu_us),
+];
+const RATIOS: [Figure<Slice>; 8] = [
+    ("per s", Slice::rate),
+    ("p50", Slice::p50_ms),
+    ("p99", Slice::p99_ms),
+    ("max", |it| quantile_ms(&it.outcome.latency, 1.0)),
+    ("CPU per op", Slice::cpu_us),
+    ("disk bytes per op", |it| {
+        it.per_success(it.cost.disk_bytes?)
+    }),
+    ("flushes per op", |it| it.per_success(it.cost.flushes?)),
+    ("switches per op", |it| {
+        it.per_success(it.cost.context_switches)
     }),
 ];
 
@@ -119,6 +131,15 @@ pub fn run(options: &Options) -> Result<()> {
             "curia ÷ peer",
         ],
     );
+    let title = format!(
+        "curia {} ÷ {} {}, medians: above 1 more, below 1 less",
+        options.protocol.name(),
+        peer.name(),
+        peer_protocol.name()
+    );
+    let mut columns = vec!["servers", "in flight", "op"];
+    columns.extend(RATIOS.map(|(name, _)| name));
+    let mut ratio_table = Table::new(title, &columns);
     if let Some(rate) = options.rate {
         report.about(ABOUT_OPEN_LOOP);
         notes.push(format!(
@@ -147,19 +168,16 @@ pub fn run(options: &Options) -> Result<()> {
         }
         notes.push(flushes::verify(&mut ours, &mut theirs, servers)?);
         for &in_flight in &options.ladder.in_flight {
-            let slices = in_turns(options, in_flight, [&mut ours, &mut theirs], &mut progress)?;
+            let slices = measure(options, in_flight, [&mut ours, &mut theirs], &mut progress)?;
             add_medians([servers, in_flight], &slices, &mut medians, &mut report);
-            let (mut a, mut b) = (Slice::default(), Slice::default());
-            for [ours, theirs] in &slices {
-                a.merge(ours);
-                b.merge(theirs);
-            }
+            let [a, b] = &slices;
             let rung = options.ladder.slice(in_flight, 1);
-            let ours = Row::new(ours.label(), servers, &rung, shape, &a);
-            let theirs = Row::new(theirs.label(), servers, &rung, peer_shape, &b);
-            for (row, slice) in [(&ours, &a), (&theirs, &b)] {
+            let ours = Row::new(ours.label(), servers, &rung, shape, a);
+            let theirs = Row::new(theirs.label(), servers, &rung, peer_shape, b);
+            ratio_table.row(ratio_cells(&ours, &slices));
+            for (row, slices) in [(&ours, a), (&theirs, b)] {
                 report.raw(row);
-                report.histogram(row.tag(), &slice.outcome.latency);
+                report.histogram(row.tag(), &Slice::total(slices).outcome.latency);
             }
             progress.line(format!(
                 "{servers} servers, {in_flight} in flight: {}/s against {}/s",
@@ -179,7 +197,7 @@ pub fn run(options: &Options) -> Result<()> {
     for rows in [&ours, &theirs] {
         report.table(ladder(rows[0].subject.clone(), rows));
     }
-    report.table(ratios(&pairs));
+    report.table(ratio_table);
     report.table(medians);
     if (options.ladder.rounds as usize) < SLICES_PUBLISHED_MIN {
         notes.push(format!(
@@ -198,13 +216,13 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
-/// The slices of curia and of the peer, in pairs of neighbours.
-fn in_turns(
+/// The slices of curia and of the peer.
+fn measure(
     options: &Options,
     in_flight: usize,
     mut subjects: [&mut Subject; 2],
     progress: &mut Progress,
-) -> Result<Vec<[Slice; 2]>> {
+) -> Result<[Vec<Slice>; 2]> {
     let closed = options.ladder.slice(in_flight, options.ladder.rounds);
     let until = match (options.rate, closed.until) {
         (Some(per_second), Until::Time(time)) => Until::OpenLoop { per_second, time },
@@ -219,41 +237,35 @@ fn in_turns(
         subject.aim_at_leader()?;
         subject.warm_up(&closed, options.ladder.warm_up)?;
     }
-    let mut pairs = Vec::new();
-    for _ in 0..options.ladder.rounds {
-        let mut pair = [Slice::default(), Slice::default()];
-        for (at, slice) in pair.iter_mut().enumerate() {
-            progress.say(format!("{}, {in_flight} in flight", subjects[at].label()));
-            // curia's snapshot, and the other one's flushes and page writes, should not fall into this slice.
-            subjects[0].cluster().wait_idle()?;
-            std::thread::sleep(Duration::from_millis(50));
-            *slice = subjects[at].measure(&rung, progress)?;
-        }
-        pairs.push(pair);
-    }
-    Ok(pairs)
+    Runner::new(options.ladder.rounds as usize).run_array(|step| {
+        let label = subjects[step.subject].label();
+        progress.say(format!("{label}, {in_flight} in flight, {step}"));
+        // curia's snapshot, and the other one's flushes and page writes, should not fall into this slice.
+        subjects[0].cluster().wait_idle()?;
+        std::thread::sleep(Duration::from_millis(50));
+        subjects[step.subject].measure(&rung, progress)
+    })
 }
 
 fn add_medians(
     [servers, in_flight]: [usize; 2],
-    slices: &[[Slice; 2]],
+    [ours, theirs]: &[Vec<Slice>; 2],
     table: &mut Table,
     report: &mut Report,
 ) {
     for (name, figure) in FIGURES {
-        let both = |[ours, theirs]: &[Slice; 2]| Some([figure(ours)?, figure(theirs)?]);
-        let values = Vec::from_iter(slices.iter().filter_map(both));
+        let rounds = ours.iter().zip(theirs);
+        let values = Vec::from_iter(rounds.filter_map(|(a, b)| figure(a).zip(figure(b))));
         if values.is_empty() {
             continue;
         }
-        let spread = |of: fn(&[f64; 2]) -> f64| Spread::of(values.iter().map(of)).to_string();
         table.row(vec![
             servers.to_string(),
             in_flight.to_string(),
             name.into(),
-            spread(|it| it[0]),
-            spread(|it| it[1]),
-            spread(|it| it[0] / it[1]),
+            spread(ours, figure).to_string(),
+            spread(theirs, figure).to_string(),
+            ratios(ours, theirs, figure).to_string(),
         ]);
         report.raw(
             &json!({"servers": servers, "in_flight": in_flight, "figure": name, "slices": values}),
@@ -261,46 +273,13 @@ fn add_medians(
     }
 }
 
-fn ratios(pairs: &[(Row, Row)]) -> Table {
-    let names = pairs
-        .first()
-        .map(|(a, b)| (a.subject.clone(), b.subject.clone()));
-    let (ours, theirs) = names.unwrap_or_default();
-    let mut table = Table::new(
-        format!("{ours} ÷ {theirs}: above 1 more, below 1 less"),
-        &[
-            "servers",
-            "in flight",
-            "op",
-            "per s",
-            "p50",
-            "p99",
-            "max",
-            "CPU per op",
-            "disk bytes per op",
-            "flushes per op",
-            "switches per op",
-        ],
-    );
-    for (a, b) in pairs {
-        let of = |a: Option<f64>, b: Option<f64>| {
-            optional(a.zip(b).filter(|(_, b)| *b > 0.0).map(|(a, b)| a / b))
-        };
-        let ns = |a: u64, b: u64| of(Some(a as f64), Some(b as f64));
-        let per = |f: fn(&Row) -> Option<u64>| of(a.per_success(f(a)), b.per_success(f(b)));
-        table.row(vec![
-            a.servers.to_string(),
-            a.in_flight.to_string(),
-            if a.op == Op::Put { "put" } else { "get" }.into(),
-            of(Some(a.rate), Some(b.rate)),
-            ns(a.latency.p50_ns, b.latency.p50_ns),
-            ns(a.latency.p99_ns, b.latency.p99_ns),
-            ns(a.latency.max_ns, b.latency.max_ns),
-            of(a.cpu_s_per_1000(), b.cpu_s_per_1000()),
-            per(|r| r.cost.disk_bytes),
-            per(|r| r.cost.flushes),
-            per(|r| Some(r.cost.context_switches)),
-        ]);
-    }
-    table
+fn ratio_cells(row: &Row, [ours, theirs]: &[Vec<Slice>; 2]) -> Vec<String> {
+    let op = if row.op == Op::Put { "put" } else { "get" };
+    let mut cells = vec![
+        row.servers.to_string(),
+        row.in_flight.to_string(),
+        op.into(),
+    ];
+    cells.extend(RATIOS.map(|(_, figure)| optional(ratios(ours, theirs, figure).median())));
+    cells
 }

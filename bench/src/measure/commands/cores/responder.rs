@@ -10,19 +10,14 @@ use std::{
 
 use mio::{Events, Interest, Poll, Token, Waker, net::TcpListener};
 
-use super::{
-    CONNECTIONS, SERVERS,
-    run::Run,
-    side::{Sample, Sampled},
-};
+use super::{CONNECTIONS, SERVERS, run::Run, side::Sampled};
 use crate::{
     Context, Result,
-    harness::{
-        cluster::{Product, curia::KvDialect},
-        process::own_cpu_ns,
-    },
+    harness::cluster::{Product, curia::KvDialect},
     measure::{
+        counters::Meter,
         load::{Http, Ledger, Load, Mux, Op, Rung, Shape, Unwatched},
+        slice::Slice,
         subject::Protocol,
         threads::Threads,
     },
@@ -49,10 +44,10 @@ pub(super) fn measure(run: &mut Run<'_>, baseline: &Product) -> Result<()> {
     old.subject.fill(&mut run.progress)?;
     new.subject.fill(&mut run.progress)?;
     let rung = run.rung(Op::Get, CONNECTIONS);
-    let samples = run.in_turns(row, &mut [&mut responder, &mut old, &mut new], &rung)?;
-    let first = samples[0].0.figures();
-    for (side, (sample, _)) in [NAME, &old.name, &new.name].into_iter().zip(samples) {
-        run.record(row, side, &sample.figures(), &first, None);
+    let samples = run.measure(row, &mut [&mut responder, &mut old, &mut new], &rung)?;
+    let (first, _) = &samples[0];
+    for (side, (slices, _)) in [NAME, &old.name, &new.name].into_iter().zip(&samples) {
+        run.record(row, side, slices, first, None);
     }
     Ok(())
 }
@@ -119,16 +114,17 @@ fn respond(mut poll: Poll, listener: &TcpListener, response: &[u8]) -> io::Resul
 }
 
 impl Sampled for Responder {
-    fn sample(&mut self, rung: &Rung) -> Result<Sample> {
-        let (before, process_before) = (Threads::own(NAME)?, own_cpu_ns());
-        let outcome = self.load.run(rung, &mut self.ledger, &mut Unwatched)?;
-        let servers = Threads::own(NAME)?.since(&before);
-        Ok(Sample {
-            outcome,
-            generator_ns: (own_cpu_ns() - process_before).saturating_sub(servers.total_ns),
-            servers,
-            agents: Threads::default(),
-        })
+    fn sample(&mut self, rung: &Rung) -> Result<Slice> {
+        self.load.connect(rung.in_flight)?;
+        let before = Threads::own(NAME)?;
+        let load = || self.load.run(rung, &mut self.ledger, &mut Unwatched);
+        let mut slice = Meter::of(Vec::new()).measure(load)?;
+        // The server is a thread of the generator's process.
+        let cost = &mut slice.cost;
+        cost.threads = Threads::own(NAME)?.since(&before);
+        cost.cpu_ns = cost.threads.total_ns;
+        cost.generator_cpu_ns = cost.generator_cpu_ns.saturating_sub(cost.cpu_ns);
+        Ok(slice)
     }
 }
 
@@ -161,7 +157,7 @@ mod tests {
         };
         let sample = Responder::start(shape).unwrap().sample(&rung).unwrap();
         assert_eq!(sample.outcome.succeeded(), 500);
-        assert_eq!(sample.figures().threads_us[0].0, NAME);
-        assert!(sample.figures().busiest_us > 0.0);
+        assert_eq!(sample.cost.threads.ranked()[0].0, NAME);
+        assert!(sample.busiest_thread_us() > Some(0.0));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use super::side::{Figures, Sample, Sampled, Side};
+use super::side::{Figures, Sampled, Side};
 use crate::{
     Error, Result,
     harness::{
@@ -19,11 +19,13 @@ use crate::{
     },
     measure::{
         load::{Consistency, Op, Rung, Until},
+        runner::{Runner, ratios},
+        slice::Slice,
         subject::{Protocol, Subject},
     },
 };
 
-/// Slices per sample. The order of the sides is reversed after each.
+/// Slices of each side, after one that warms it up.
 const ROUNDS: u32 = 4;
 /// Threads that the table of threads lists for each side.
 const THREADS_SHOWN: usize = 4;
@@ -77,7 +79,7 @@ impl<'a> Run<'a> {
             "first ÷ busiest",
             "all ÷ first",
         ];
-        let title = "µs of CPU time per request, and ratios to the first side of each row";
+        let title = "µs of CPU time per request, and ratios to the first side of each row: medians";
         Ok(Self {
             options,
             curia,
@@ -85,7 +87,10 @@ impl<'a> Run<'a> {
             report,
             progress: Progress::new(),
             costs: Table::new(title, &columns),
-            threads: Table::new("The busiest threads", &["row", "side", "µs per request"]),
+            threads: Table::new(
+                "The busiest threads",
+                &["row", "side", "mean µs per request"],
+            ),
         })
     }
 
@@ -123,46 +128,41 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Warms the sides up, and samples them in turns. Every request must succeed.
-    pub(super) fn in_turns(
+    /// The slices of each side, and the number of its requests with those of the warm-up. Every request must succeed.
+    pub(super) fn measure(
         &mut self,
         row: &str,
         sides: &mut [&mut dyn Sampled],
         rung: &Rung,
-    ) -> Result<Vec<(Sample, u64)>> {
-        let mut sums: Vec<(Sample, u64)> = sides.iter().map(|_| Default::default()).collect();
-        let mut order = Vec::from_iter(0..sides.len());
-        for round in 0..=ROUNDS {
-            self.progress.say(format!("{row}, slice {round}"));
-            for &at in &order {
-                let sample = sides[at].sample(rung)?;
-                if sample.outcome.failed() > 0 {
-                    let (side, errors) = (at + 1, &sample.outcome.errors);
-                    let why = format!("{row}: requests to side {side} failed: {errors:?}");
-                    return Err(Error::Server(why));
-                }
-                let (sum, with_warm_up) = &mut sums[at];
-                *with_warm_up += sample.outcome.succeeded();
-                if round > 0 {
-                    sum.merge(sample);
-                }
+    ) -> Result<Vec<(Vec<Slice>, u64)>> {
+        let mut requests = vec![0; sides.len()];
+        let runner = Runner::new(ROUNDS as usize).with_warm_up();
+        let measured = runner.run(sides.len(), |step| {
+            self.progress.say(format!("{row}, {step}"));
+            let slice = sides[step.subject].sample(rung)?;
+            if slice.outcome.failed() > 0 {
+                let side = step.subject + 1;
+                let errors = &slice.outcome.errors;
+                let why = format!("{row}: requests to side {side} failed: {errors:?}");
+                return Err(Error::Server(why));
             }
-            order.reverse();
-        }
-        Ok(sums)
+            requests[step.subject] += slice.outcome.succeeded();
+            Ok(slice)
+        })?;
+        Ok(measured.into_iter().zip(requests).collect())
     }
 
     /// Samples the sides in turns, and records their figures as the row `row`.
     pub(super) fn compare(&mut self, row: &str, sides: &mut [Side], rung: &Rung) -> Result<()> {
         let before: Vec<_> = sides.iter_mut().map(Side::crossings).collect();
         let mut sampled: Vec<_> = sides.iter_mut().map(|it| it as &mut dyn Sampled).collect();
-        let samples = self.in_turns(row, &mut sampled, rung)?;
-        let first = samples[0].0.figures();
-        for ((side, (sample, requests)), before) in sides.iter_mut().zip(samples).zip(before) {
+        let samples = self.measure(row, &mut sampled, rung)?;
+        let (first, _) = &samples[0];
+        for ((side, (slices, requests)), before) in sides.iter_mut().zip(&samples).zip(before) {
             let crossed = (side.crossings().zip(before))
-                .map(|(now, then)| [0, 1].map(|at| (now[at] - then[at]) / requests as f64))
+                .map(|(now, then)| [0, 1].map(|at| (now[at] - then[at]) / *requests as f64))
                 .filter(|[_, batches]| *batches > 0.0);
-            self.record(row, &side.name, &sample.figures(), &first, crossed);
+            self.record(row, &side.name, slices, first, crossed);
         }
         Ok(())
     }
@@ -172,24 +172,25 @@ impl<'a> Run<'a> {
         &mut self,
         row: &str,
         side: &str,
-        own: &Figures,
-        first: &Figures,
+        slices: &[Slice],
+        first: &[Slice],
         crossed: Option<[f64; 2]>,
     ) {
+        let own = Figures::of(slices);
         self.costs.row(vec![
             row.into(),
             side.into(),
-            number(own.rate),
-            number(own.p50_ms),
-            number(own.busiest_us),
-            number(own.servers_us),
+            optional(own.rate),
+            optional(own.p50_ms),
+            optional(own.busiest_us),
+            optional(own.servers_us),
             optional(own.agents_us),
-            number(own.generator_us),
+            optional(own.generator_us),
             optional(crossed.map(|[calls, batches]| calls / batches)),
-            optional(crossed.map(|[_, batches]| own.busiest_us / batches)),
-            number(own.rate / first.rate),
-            number(first.busiest_us / own.busiest_us),
-            number(own.servers_us / first.servers_us),
+            optional(crossed.and_then(|[_, batches]| Some(own.busiest_us? / batches))),
+            optional(ratios(slices, first, Slice::rate).median()),
+            optional(ratios(first, slices, Slice::busiest_thread_us).median()),
+            optional(ratios(slices, first, Slice::cpu_us).median()),
         ]);
         let shown = own.threads_us.iter().take(THREADS_SHOWN);
         let shown = Vec::from_iter(shown.map(|(label, us)| format!("{label} {}", number(*us))));

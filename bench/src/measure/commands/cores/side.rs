@@ -9,12 +9,13 @@ use crate::{
     harness::{
         cluster::{client_agent::ClientAgent, curia},
         guard::Scratch,
-        process::own_cpu_ns,
     },
     measure::{
-        load::{Dialect, Http, Mux, Outcome, Rung, Unwatched},
+        counters::Meter,
+        load::{Dialect, Http, Mux, Rung, Unwatched},
+        runner::median,
+        slice::Slice,
         subject::Subject,
-        threads::Threads,
     },
 };
 
@@ -25,51 +26,35 @@ const METRICS_SETTLE: Duration = Duration::from_millis(250);
 /// Threads below this share of the busiest one's time are left out of the raw figures.
 const LISTED_SHARE_MIN: f64 = 0.01;
 
-/// The result of one slice of load, or of several merged.
-#[derive(Default)]
-pub(super) struct Sample {
-    pub(super) outcome: Outcome,
-    pub(super) servers: Threads,
-    pub(super) agents: Threads,
-    pub(super) generator_ns: u64,
-}
-
-/// The figures of a [`Sample`]. Times are microseconds of CPU time per successful request.
+/// The medians of a side's slices. Times are microseconds of CPU time per successful request.
 #[derive(Clone, Serialize)]
 pub(super) struct Figures {
-    pub(super) rate: f64,
-    pub(super) p50_ms: f64,
-    /// The servers' threads, the busiest first.
+    pub(super) rate: Option<f64>,
+    pub(super) p50_ms: Option<f64>,
+    /// The means of the servers' threads, the busiest first.
     pub(super) threads_us: Vec<(String, f64)>,
-    pub(super) busiest_us: f64,
-    pub(super) servers_us: f64,
+    pub(super) busiest_us: Option<f64>,
+    pub(super) servers_us: Option<f64>,
     pub(super) agents_us: Option<f64>,
-    pub(super) generator_us: f64,
+    pub(super) generator_us: Option<f64>,
 }
 
-impl Sample {
-    pub(super) fn merge(&mut self, other: Self) {
-        self.outcome.merge(&other.outcome);
-        self.servers.merge(other.servers);
-        self.agents.merge(other.agents);
-        self.generator_ns += other.generator_ns;
-    }
-
-    pub(super) fn figures(&self) -> Figures {
-        let us = |ns: u64| ns as f64 / 1e3 / self.outcome.succeeded().max(1) as f64;
-        let ranked = self.servers.ranked();
-        let busiest_us = ranked.first().map_or(0.0, |(_, ns)| us(*ns));
-        let threads = ranked.iter().map(|&(label, ns)| (label.into(), us(ns)));
-        Figures {
-            rate: self.outcome.rate(),
-            p50_ms: self.outcome.latency.value_at_quantile(0.5) as f64 / 1e6,
+impl Figures {
+    pub(super) fn of(slices: &[Slice]) -> Self {
+        let total = Slice::total(slices);
+        let listed_us_min = LISTED_SHARE_MIN * total.busiest_thread_us().unwrap_or_default();
+        let threads = total.cost.threads.ranked().into_iter();
+        Self {
+            rate: median(slices, Slice::rate),
+            p50_ms: median(slices, Slice::p50_ms),
             threads_us: threads
-                .filter(|(_, us)| *us >= LISTED_SHARE_MIN * busiest_us)
+                .filter_map(|(label, ns)| Some((label.to_owned(), total.us_per_success(ns)?)))
+                .filter(|(_, us)| *us >= listed_us_min)
                 .collect(),
-            busiest_us,
-            servers_us: us(self.servers.total_ns),
-            agents_us: (self.agents.total_ns > 0).then(|| us(self.agents.total_ns)),
-            generator_us: us(self.generator_ns),
+            busiest_us: median(slices, Slice::busiest_thread_us),
+            servers_us: median(slices, Slice::cpu_us),
+            agents_us: median(slices, |it| it.us_per_success(it.cost.agents_cpu_ns?)),
+            generator_us: median(slices, Slice::generator_cpu_us),
         }
     }
 }
@@ -77,7 +62,7 @@ impl Sample {
 /// Something that takes load.
 pub(super) trait Sampled {
     /// Runs one slice.
-    fn sample(&mut self, rung: &Rung) -> Result<Sample>;
+    fn sample(&mut self, rung: &Rung) -> Result<Slice>;
 }
 
 /// A running cluster, and the client agents in front of it if any.
@@ -157,25 +142,17 @@ impl Side {
 }
 
 impl Sampled for Side {
-    fn sample(&mut self, rung: &Rung) -> Result<Sample> {
+    fn sample(&mut self, rung: &Rung) -> Result<Slice> {
         let cluster = self.subject.cluster();
         let leader = cluster.wait_ready()?;
-        let role = |(position, pid)| match position == leader {
-            true => ("leader".to_owned(), pid),
-            false => (format!("follower-{}", position + 1), pid),
+        let role = |position| match position == leader {
+            true => "leader".to_owned(),
+            false => format!("follower-{}", position + 1),
         };
-        let servers: Vec<_> = cluster.pids().into_iter().enumerate().map(role).collect();
-        let agents = || Threads::of(self.agents.iter().map(|it| (it.name.clone(), it.pid())));
-        let (servers_before, agents_before) = (Threads::of(servers.clone())?, agents()?);
-        let generator_before = own_cpu_ns();
-        let outcome = self.subject.drive(rung, &mut Unwatched)?;
-        let generator_ns = own_cpu_ns() - generator_before;
-        self.subject.cluster().check_alive()?;
-        Ok(Sample {
-            outcome,
-            generator_ns,
-            servers: Threads::of(servers)?.since(&servers_before),
-            agents: agents()?.since(&agents_before),
-        })
+        let agents = self.agents.iter().map(ClientAgent::pid).collect();
+        let meter = Meter::of(cluster.pids())
+            .with_threads(role)
+            .with_agents(agents);
+        self.subject.measure_with(&meter, rung, &mut Unwatched)
     }
 }

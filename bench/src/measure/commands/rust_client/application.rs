@@ -20,7 +20,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{ROUNDS, SERVERS, Tally, alternate, failed, puts, runtime};
+use super::{ROUNDS, SERVERS, Tally, failed, measure_sides, puts, runtime};
 use crate::{
     Error, Result,
     harness::{
@@ -34,6 +34,7 @@ use crate::{
         guard::Scratch,
         report::table::{Table, number},
     },
+    measure::runner::{median, ratios},
     verify::nemesis::network::Place,
 };
 
@@ -86,8 +87,8 @@ struct Handovers {
 
 #[derive(Serialize)]
 struct Row {
-    puts_http: Tally,
-    puts_native: Tally,
+    puts_http: Vec<Tally>,
+    puts_native: Vec<Tally>,
     unordered: Handovers,
     ordered: Handovers,
     pauses: Vec<Pause>,
@@ -117,7 +118,7 @@ pub fn run(options: &Options) -> Result<()> {
     );
     let config = Config::agent(&http.to_string()).map_err(failed)?;
     let (single, in_flight) = (runtime(Builder::new_current_thread())?, options.in_flight);
-    let [puts_http, puts_native] = alternate([
+    let [puts_http, puts_native] = measure_sides([
         &|| single.block_on(puts::through_http(http, in_flight, time / ROUNDS)),
         &|| {
             single.block_on(puts::through_tokio(
@@ -271,11 +272,18 @@ fn table(options: &Options, row: &Row) -> Table {
     let locks = &*format!("a hand-over among {} waiters", options.waiters);
     let paused = &*format!("a paused leader, longest of {}", options.pauses);
     let longest = |of: fn(&Pause) -> f64| row.pauses.iter().map(of).fold(0.0, f64::max);
-    let (http, native) = (row.puts_http.rate(), row.puts_native.rate());
+    let http = median(&row.puts_http, Tally::rate).unwrap_or_default();
+    let native = median(&row.puts_native, Tally::rate).unwrap_or_default();
+    let ratio = ratios(&row.puts_native, &row.puts_http, Tally::rate).median();
     for (case, figure, value, target) in [
         (puts, "a second, HTTP", http, ""),
         (puts, "a second, curia-client", native, ""),
-        (puts, "curia-client ÷ HTTP", native / http, "≥ 2"),
+        (
+            puts,
+            "curia-client ÷ HTTP",
+            ratio.unwrap_or_default(),
+            "≥ 2",
+        ),
         (
             locks,
             "log entries, without order",

@@ -18,8 +18,9 @@ use crate::{
     harness::{
         cluster::{Cluster, curia::SERVER_PORT},
         command::{Common, CuriaBinary, CuriaFlags, Peer, PeerBinary},
-        report::table::{Table, number},
+        report::table::{Table, optional},
     },
+    measure::runner::{Runner, median, ratios},
     verify::nemesis::network::Place,
 };
 
@@ -49,26 +50,26 @@ pub struct Options {
     contenders: u16,
 }
 
-/// The operations of one side, and the time that they took.
-#[derive(Clone, Copy, Default, Serialize)]
+/// The operations of one slice, and the time that they took.
+#[derive(Clone, Copy, Serialize)]
 struct Tally {
     operations: u64,
     seconds: f64,
 }
 
 impl Tally {
-    fn rate(self) -> f64 {
-        self.operations as f64 / self.seconds
+    fn rate(&self) -> Option<f64> {
+        Some(self.operations as f64 / self.seconds)
     }
 }
 
 #[derive(Serialize)]
 struct Row {
-    puts_glommio: Tally,
-    puts_tokio: Tally,
-    puts_tokio_threads: Tally,
-    handovers_consul: Tally,
-    handovers_curia: Tally,
+    puts_glommio: Vec<Tally>,
+    puts_tokio: Vec<Tally>,
+    puts_tokio_threads: Vec<Tally>,
+    handovers_consul: Vec<Tally>,
+    handovers_curia: Vec<Tally>,
 }
 
 /// Runs it.
@@ -93,7 +94,7 @@ pub fn run(options: &Options) -> Result<()> {
     );
 
     let in_flight = options.in_flight;
-    let [puts_glommio, puts_tokio, puts_tokio_threads] = alternate([
+    let [puts_glommio, puts_tokio, puts_tokio_threads] = measure_sides([
         &|| puts::through_glommio(server, in_flight, slice),
         &|| single.block_on(puts::through_tokio(Config::new([server]), in_flight, slice)),
         &|| threads.block_on(puts::through_tokio(Config::new([server]), in_flight, slice)),
@@ -102,7 +103,7 @@ pub fn run(options: &Options) -> Result<()> {
     let mut theirs = Cluster::start(consul, SERVERS, [a, b, c ^ 1], site.data_dir(), keep)?;
     let leader = theirs.wait_ready()?;
     let agent = theirs.http_addresses()[leader];
-    let [handovers_consul, handovers_curia] = alternate([
+    let [handovers_consul, handovers_curia] = measure_sides([
         &|| locks::by_recipe(agent, options.contenders, slice),
         &|| single.block_on(locks::by_client(server, options.contenders, slice)),
     ])?;
@@ -126,18 +127,11 @@ fn runtime(mut builder: Builder) -> Result<Runtime> {
         .context(|| "start a tokio runtime".into())
 }
 
-fn alternate<const N: usize>(sides: [&dyn Fn() -> Result<Tally>; N]) -> Result<[Tally; N]> {
-    let mut sums = [Tally::default(); N];
-    for round in 0..=ROUNDS {
-        for (side, sum) in sides.iter().zip(&mut sums) {
-            let slice = side()?;
-            if round > 0 {
-                sum.operations += slice.operations;
-                sum.seconds += slice.seconds;
-            }
-        }
-    }
-    Ok(sums)
+fn measure_sides<const N: usize>(
+    sides: [&dyn Fn() -> Result<Tally>; N],
+) -> Result<[Vec<Tally>; N]> {
+    let runner = Runner::new(ROUNDS as usize).with_warm_up();
+    runner.run_array(|step| sides[step.subject]())
 }
 
 async fn connect(server: std::net::SocketAddr) -> Result<Client> {
@@ -150,36 +144,41 @@ fn failed(error: impl std::fmt::Display) -> Error {
 
 fn table(options: &Options, row: &Row) -> Table {
     let heads = ["case", "client", "a second", "÷ the first of its case"];
-    let mut table = Table::new("The Rust client, on 3 servers", &heads);
+    let mut table = Table::new("The Rust client, on 3 servers: medians", &heads);
     let puts = format!("puts, {} in flight", options.in_flight);
     let locks = format!("hand-overs of a lock, {} contenders", options.contenders);
-    for (case, client, tally, first) in [
-        (&puts, "glommio", row.puts_glommio, row.puts_glommio),
-        (&puts, "tokio, one thread", row.puts_tokio, row.puts_glommio),
+    for (case, client, slices, first) in [
+        (&puts, "glommio", &row.puts_glommio, &row.puts_glommio),
+        (
+            &puts,
+            "tokio, one thread",
+            &row.puts_tokio,
+            &row.puts_glommio,
+        ),
         (
             &puts,
             "tokio, a thread per core",
-            row.puts_tokio_threads,
-            row.puts_glommio,
+            &row.puts_tokio_threads,
+            &row.puts_glommio,
         ),
         (
             &locks,
             "Consul's recipe on Consul",
-            row.handovers_consul,
-            row.handovers_consul,
+            &row.handovers_consul,
+            &row.handovers_consul,
         ),
         (
             &locks,
             "curia-client",
-            row.handovers_curia,
-            row.handovers_consul,
+            &row.handovers_curia,
+            &row.handovers_consul,
         ),
     ] {
-        let ratio = format!("{:.2}", tally.rate() / first.rate());
+        let ratio = optional(ratios(slices, first, Tally::rate).median());
         table.row(vec![
             case.clone(),
             client.into(),
-            number(tally.rate()),
+            optional(median(slices, Tally::rate)),
             ratio,
         ]);
     }

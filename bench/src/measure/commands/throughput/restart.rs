@@ -7,17 +7,13 @@ use std::time::{Duration, Instant};
 
 use curia_harness::poll;
 
-use super::{
-    IN_FLIGHT,
-    run::{Figure, Run},
-    rung,
-    snapshots::SnapshotFiles,
-};
+use super::{IN_FLIGHT, run::Run, rung, snapshots::SnapshotFiles};
 use crate::{
     Error, Result,
     harness::{cluster::curia, http},
     measure::{
         load::{Flow, Op, Until, Watch},
+        runner::Figure,
         subject::Subject,
     },
 };
@@ -62,7 +58,8 @@ impl Watch for Killer {
 }
 
 pub(super) fn measure(run: &mut Run, subjects: [&mut Subject; 2]) -> Result<()> {
-    run.in_turns(
+    run.measure(
+        run.runner,
         "restart with the longest log",
         subjects,
         &FIGURES,

@@ -1,4 +1,4 @@
-//! What the rows of `throughput` share: two clusters, their alternating slices, and the table.
+//! What the rows of `throughput` share: two clusters, the runner's preset, and the table.
 
 use serde_json::json;
 
@@ -6,17 +6,19 @@ use super::{IN_FLIGHT, Options};
 use crate::{
     Error, Result,
     harness::{
-        cluster::{Cluster, Product, curia::Flags},
+        cluster::{Product, curia::Flags},
         command::{Progress, Site, curia_at},
-        process::{ProcessSample, resident_bytes},
+        process::resident_bytes,
         report::{
             Report,
-            spread::{SLICES_PUBLISHED_MIN, Spread},
+            spread::SLICES_PUBLISHED_MIN,
             table::{Table, group, optional},
         },
     },
     measure::{
-        load::{Outcome, Rung, Shape, Unwatched, quantile_ms},
+        load::{Rung, Shape, Unwatched},
+        runner::{Figure, Runner, ratios, spread},
+        slice::Slice,
         subject::{Protocol, Subject},
     },
 };
@@ -25,11 +27,9 @@ use crate::{
 pub(super) const THROUGH_AN_AGENT: &str = "client agent, TLS, ACLs:";
 pub(super) const BUILDS: [&str; 2] = ["before", "after"];
 
-/// One slice of a closed loop. The costs are those of all servers.
+/// One slice of a closed loop, and the memory of all servers after it.
 pub(super) struct Sample {
-    outcome: Outcome,
-    cpu_ns: u64,
-    written_bytes: u64,
+    slice: Slice,
     resident_bytes: u64,
     keys: usize,
     servers: usize,
@@ -37,41 +37,25 @@ pub(super) struct Sample {
 
 impl Sample {
     fn take(subject: &mut Subject, rung: &Rung) -> Result<Self> {
-        let costs = |cluster: &Cluster| {
-            (cluster.pids().into_iter()).try_fold([0; 2], |[cpu_ns, bytes], pid| {
-                ProcessSample::of(pid).map(|it| [cpu_ns + it.cpu_ns, bytes + it.write_bytes])
-            })
-        };
-        let before = costs(subject.cluster())?;
-        let outcome = subject.drive_without_failure(rung, &mut Unwatched)?;
-        subject.cluster().wait_idle()?;
-        let after = costs(subject.cluster())?;
+        let slice = subject.measure_until_idle(rung.in_flight, |it| {
+            it.drive_without_failure(rung, &mut Unwatched)
+        })?;
         let resident = subject.cluster().pids().into_iter().map(resident_bytes);
         Ok(Self {
-            outcome,
-            cpu_ns: after[0] - before[0],
-            written_bytes: after[1] - before[1],
+            slice,
             resident_bytes: resident.sum::<Result<_>>()?,
             keys: subject.ledger().shape().keys,
             servers: subject.cluster().nodes().len(),
         })
     }
-
-    fn per_request(&self, total: u64) -> Option<f64> {
-        Some(total as f64 / self.outcome.succeeded() as f64)
-    }
 }
 
-/// A figure's name, and its value in a slice if it has one.
-pub(super) type Figure<T> = (&'static str, fn(&T) -> Option<f64>);
-
-pub(super) const RATE: Figure<Sample> = ("per s", |it| Some(it.outcome.rate()));
-pub(super) const P50_MS: Figure<Sample> = ("p50 ms", |it| quantile_ms(&it.outcome.latency, 0.5));
-pub(super) const CPU_US: Figure<Sample> = ("CPU µs of all servers", |it| {
-    it.per_request(it.cpu_ns / 1000)
-});
+pub(super) const RATE: Figure<Sample> = ("per s", |it| it.slice.rate());
+pub(super) const P50_MS: Figure<Sample> = ("p50 ms", |it| it.slice.p50_ms());
+pub(super) const CPU_US: Figure<Sample> = ("CPU µs of all servers", |it| it.slice.cpu_us());
 pub(super) const DISK_BYTES: Figure<Sample> = ("disk bytes per server", |it| {
-    it.per_request(it.written_bytes / it.servers as u64)
+    let bytes = it.slice.cost.block_layer_bytes / it.servers as u64;
+    it.slice.per_success(bytes)
 });
 pub(super) const RESIDENT: Figure<Sample> = ("resident bytes per key", |it| {
     Some(it.resident_bytes as f64 / (it.servers * it.keys) as f64)
@@ -82,8 +66,8 @@ pub(super) struct Run {
     pub(super) builds: [Product; 2],
     pub(super) site: Site,
     pub(super) progress: Progress,
+    pub(super) runner: Runner,
     servers: usize,
-    slices: usize,
     report: Report,
     table: Table,
 }
@@ -120,7 +104,7 @@ impl Run {
             site,
             progress: Progress::new(),
             servers: options.servers,
-            slices: options.slices.into(),
+            runner: Runner::new(options.slices.into()),
             report,
             table: Table::new(title, &columns),
         })
@@ -140,31 +124,26 @@ impl Run {
         Ok([start(0)?, start(1)?])
     }
 
-    /// Takes the slices of both builds in alternating order, and adds a row for each figure. `slice` gets the
-    /// number of the build.
-    pub(super) fn in_turns<T>(
+    /// Takes the slices of both builds, and adds a row for each figure. `slice` gets the number of the build.
+    pub(super) fn measure<T>(
         &mut self,
+        runner: Runner,
         load: &str,
         subjects: [&mut Subject; 2],
         figures: &[Figure<T>],
         mut slice: impl FnMut(usize, &mut Subject) -> Result<T>,
     ) -> Result<[Vec<T>; 2]> {
-        let mut samples = [Vec::new(), Vec::new()];
-        for round in 0..self.slices {
-            for at in [round % 2, 1 - round % 2] {
-                self.progress
-                    .say(format!("{load}, {}, slice {}", BUILDS[at], round + 1));
-                subjects[1 - at].cluster().wait_idle()?;
-                let sample = self.at_most_twice(load, at, subjects[at], |it| slice(at, it))?;
-                samples[at].push(sample);
-            }
-        }
+        let samples = runner.run_array(|step| {
+            let at = step.subject;
+            self.progress.say(format!("{load}, {}, {step}", BUILDS[at]));
+            // The slice before may have been of either build.
+            subjects[0].cluster().wait_idle()?;
+            subjects[1].cluster().wait_idle()?;
+            self.at_most_twice(load, at, subjects[at], |it| slice(at, it))
+        })?;
         let keys = subjects[0].ledger().shape().keys;
-        for (name, figure) in figures {
-            let values = samples
-                .each_ref()
-                .map(|it| Vec::from_iter(it.iter().map(figure)));
-            self.record(load, keys, name, &values);
+        for figure in figures {
+            self.record(load, keys, *figure, &samples);
         }
         Ok(samples)
     }
@@ -198,50 +177,50 @@ impl Run {
     pub(super) fn compare(
         &mut self,
         path: &str,
-        mut subjects: [&mut Subject; 2],
+        subjects: [&mut Subject; 2],
         rung: &Rung,
         figures: &[Figure<Sample>],
     ) -> Result<[f64; 2]> {
         let op = format!("{:?}", rung.op).to_lowercase();
         let load = format!("{path} {op}, {} in flight", group(rung.in_flight as i64));
-        self.progress.say(format!("{load}: warm up"));
-        for (at, subject) in subjects.iter_mut().enumerate() {
-            self.at_most_twice(&load, at, subject, |it| Sample::take(it, rung))?;
-        }
-        let samples = self.in_turns(&load, subjects, figures, |_, it| Sample::take(it, rung))?;
+        let runner = self.runner.with_warm_up();
+        let samples = self.measure(runner, &load, subjects, figures, |_, it| {
+            Sample::take(it, rung)
+        })?;
         Ok(samples.map(|samples| {
-            let mut all = Outcome::default();
-            samples.iter().for_each(|it| all.merge(&it.outcome));
-            all.rate()
+            let slices = Vec::from_iter(samples.into_iter().map(|it| it.slice));
+            Slice::total(&slices).outcome.rate()
         }))
     }
 
-    fn record(&mut self, load: &str, keys: usize, figure: &str, values: &[Vec<Option<f64>>; 2]) {
-        let [before, after] = values;
-        let ratios = Spread::of(
-            before
-                .iter()
-                .zip(after)
-                .filter_map(|(a, b)| Some((*b)? / (*a)?)),
-        );
-        let spreads = values
-            .each_ref()
-            .map(|it| Spread::of(it.iter().flatten().copied()));
-        let mean =
-            |at: usize| values[at].iter().flatten().sum::<f64>() / spreads[at].count() as f64;
+    fn record<T>(
+        &mut self,
+        load: &str,
+        keys: usize,
+        (name, figure): Figure<T>,
+        samples: &[Vec<T>; 2],
+    ) {
+        let spreads = samples.each_ref().map(|it| spread(it, figure));
+        let means = spreads[1].mean().zip(spreads[0].mean());
+        let ratio_of_means = means.map(|(after, before)| after / before);
         let cells = vec![
             load.into(),
             group(keys as i64),
-            figure.into(),
+            name.into(),
             spreads[0].to_string(),
             spreads[1].to_string(),
-            ratios.to_string(),
-            optional(Some(mean(1) / mean(0)).filter(|it| it.is_finite())),
+            ratios(&samples[1], &samples[0], figure).to_string(),
+            optional(ratio_of_means.filter(|it| it.is_finite())),
             format!("{} / {}", spreads[0].count(), spreads[1].count()),
         ];
         self.progress.line(cells.join(" | "));
         self.table.row(cells);
-        (self.report).raw(&json!({"load": load, "keys": keys, "figure": figure, "before": before, "after": after}));
+        let [before, after] = samples
+            .each_ref()
+            .map(|it| Vec::from_iter(it.iter().map(figure)));
+        (self.report).raw(
+            &json!({"load": load, "keys": keys, "figure": name, "before": before, "after": after}),
+        );
     }
 
     /// Verifies that every acknowledged write can be read.

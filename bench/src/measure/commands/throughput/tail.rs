@@ -9,17 +9,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    IN_FLIGHT_DEEP,
-    run::{Figure, Run},
-    rung,
-    snapshots::SnapshotFiles,
-};
+use super::{IN_FLIGHT_DEEP, run::Run, rung, snapshots::SnapshotFiles};
 use crate::{
     Result,
     harness::report::spread::Spread,
     measure::{
         load::{Op, Outcome, Until, Watch, quantile_ms},
+        runner::Figure,
         subject::Subject,
     },
 };
@@ -90,7 +86,8 @@ pub(super) fn measure(
         let per_second = (capacity[at] / 2.0).ceil() as u32;
         sample(subject, Until::OpenLoop { per_second, time })
     };
-    run.in_turns(
+    run.measure(
+        run.runner,
         "native put, open loop at half capacity",
         subjects,
         &FIGURES,
@@ -101,7 +98,9 @@ pub(super) fn measure(
 
 fn sample(subject: &mut Subject, until: Until) -> Result<Sample> {
     let servers = SnapshotFiles::of(subject.cluster());
-    let (start, is_over) = (Instant::now(), AtomicBool::new(false));
+    subject.connect(IN_FLIGHT_DEEP)?;
+    let is_over = AtomicBool::new(false);
+    let start = Instant::now();
     let mut windows = Windows {
         start,
         longest: Vec::new(),
