@@ -51,7 +51,7 @@ impl Event {
         let _ = unsafe { libc::write(self.fd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
     }
 
-    /// Silences it, if it was rung; never waits.
+    /// Silences it, if it was rung; never waits. No other thread may read the event meanwhile.
     pub fn silence(&self) {
         let mut count = [0u8; 8];
         let part = libc::iovec {
@@ -59,7 +59,7 @@ impl Event {
             iov_len: count.len(),
         };
         // SAFETY: one range of eight writable bytes. `EAGAIN` means that the event was not signalled.
-        let _ = unsafe {
+        let read = unsafe {
             libc::preadv2(
                 self.fd.as_raw_fd(),
                 &raw const part,
@@ -68,6 +68,21 @@ impl Event {
                 libc::RWF_NOWAIT,
             )
         };
+        // Before Linux 5.8, an eventfd refuses `RWF_NOWAIT`.
+        let is_refused = read < 0 && io::Error::last_os_error().kind() != io::ErrorKind::WouldBlock;
+        if is_refused && self.is_rung() {
+            self.wait();
+        }
+    }
+
+    fn is_rung(&self) -> bool {
+        let mut poll = libc::pollfd {
+            fd: self.as_raw_fd(),
+            events: libc::POLLIN,
+            revents: 0,
+        };
+        // SAFETY: one pollfd, alive across the call.
+        unsafe { libc::poll(&raw mut poll, 1, 0) == 1 }
     }
 
     /// Waits until it was rung, and silences it. Blocking.
@@ -89,25 +104,15 @@ impl AsRawFd for Event {
 mod tests {
     use super::*;
 
-    fn is_rung(event: &Event) -> bool {
-        let mut poll = libc::pollfd {
-            fd: event.as_raw_fd(),
-            events: libc::POLLIN,
-            revents: 0,
-        };
-        // SAFETY: one pollfd, alive across the call.
-        unsafe { libc::poll(&raw mut poll, 1, 0) == 1 }
-    }
-
     #[test]
     fn it_is_silenced_without_waiting_whether_it_was_rung_or_not() {
         let event = Event::new().unwrap();
         event.silence();
-        assert!(!is_rung(&event));
+        assert!(!event.is_rung());
         event.ring();
         event.share().unwrap().ring();
-        assert!(is_rung(&event));
+        assert!(event.is_rung());
         event.silence();
-        assert!(!is_rung(&event));
+        assert!(!event.is_rung());
     }
 }
