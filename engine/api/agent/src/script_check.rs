@@ -12,9 +12,10 @@ use std::{
 use curia_registry::local::{Status, go_duration};
 use curia_runtime::{affinity, inherited, worker_thread::WorkerThread};
 use rustix::{
-    io::retry_on_intr,
+    io::{ioctl_fionread, retry_on_intr},
     process::{
-        Pid, PidfdFlags, Signal, WaitOptions, kill_process, kill_process_group, pidfd_open, waitpid,
+        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process,
+        kill_process_group, pidfd_open, waitid, waitpid,
     },
     thread::{CpuSet, sched_setaffinity},
 };
@@ -24,8 +25,11 @@ use crate::{check_runner::CheckResult, spawn::spawn};
 /// Longest run of a script without a timeout of its own, as in Consul.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// What one read takes from the pipe, bytes: its default capacity.
+/// What one read takes from the pipe, bytes: its usual capacity.
 const READ_BYTES: usize = 64 << 10;
+
+/// Between two tests for the program's exit without `pidfd_open`, which needs Linux 5.3.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs `args`: exit status 0 is passing, 1 warning, anything else critical. `timeout_ns` is 0 for the default.
 pub(crate) async fn run(args: &[String], output_bytes_max: usize, timeout_ns: u64) -> CheckResult {
@@ -88,12 +92,25 @@ fn collect(
     timeout: Duration,
 ) -> io::Result<bool> {
     let started = Instant::now();
-    let exit = pidfd_open(child, PidfdFlags::empty())?;
-    let mut watched = [exit.as_raw_fd(), pipe.as_raw_fd()];
+    let exit = pidfd_open(child, PidfdFlags::empty()).ok();
+    let mut watched = [
+        exit.as_ref().map_or(-1, AsRawFd::as_raw_fd),
+        pipe.as_raw_fd(),
+    ];
     let mut buffer = vec![0; READ_BYTES];
     while let Some(left) = timeout.checked_sub(started.elapsed()) {
         // The exit is examined first, so all that the child wrote before it is readable in the same round.
-        let [exited, readable] = poll_readable(watched, left)?;
+        let [exited, readable] = match exit {
+            Some(_) => poll_readable(watched, left)?,
+            None => [
+                has_exited(child)?,
+                poll_readable(watched, left.min(EXIT_POLL_INTERVAL))?[1],
+            ],
+        };
+        if exited {
+            // The last read takes all. A pipe holds 16 pages, which may have 64 KiB each.
+            buffer.resize(READ_BYTES.max(ioctl_fionread(&pipe)? as usize), 0);
+        }
         if readable {
             match pipe.read(&mut buffer)? {
                 0 => watched[1] = -1,
@@ -105,6 +122,12 @@ fn collect(
         }
     }
     Ok(false)
+}
+
+/// Whether the child has exited. It is not reaped.
+fn has_exited(child: Pid) -> io::Result<bool> {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    Ok(waitid(WaitId::Pid(child), options)?.is_some())
 }
 
 /// Waits until a descriptor is readable, for at most `timeout`. A negative descriptor is skipped.
@@ -157,5 +180,33 @@ impl Tail {
             }
             _ => text.into_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write, process::Command};
+
+    use super::*;
+
+    #[test]
+    fn all_that_a_large_pipe_holds_at_the_exit_is_read() {
+        let bytes = 4 * READ_BYTES;
+        let (pipe, mut writer) = io::pipe().unwrap();
+        // SAFETY: the descriptor is open, and no pointer is passed.
+        assert!(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) } > 0);
+        writer.write_all(&vec![b'x'; bytes]).unwrap();
+        let mut child = Command::new("true").spawn().unwrap();
+        let pid = Pid::from_child(&child);
+        waitid(
+            WaitId::Pid(pid),
+            WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+        )
+        .unwrap();
+        let mut output = Tail::new(1);
+        let exited = collect(pid, pipe, &mut output, TIMEOUT_DEFAULT);
+        child.wait().unwrap();
+        assert!(exited.unwrap());
+        assert_eq!(output.total, bytes);
     }
 }
