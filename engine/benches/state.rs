@@ -97,13 +97,7 @@ fn batch(keys: &mut Keys, index: &mut u64, size: usize) -> Vec<(Index, Term, Byt
 }
 
 fn resident_mib() -> f64 {
-    let status = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages: f64 = status
-        .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse().ok())
-        .unwrap_or(0.0);
-    pages * 4096.0 / 1024.0 / 1024.0
+    curia_runtime::memory::resident_bytes() as f64 / 1024.0 / 1024.0
 }
 
 struct Filled {

@@ -302,8 +302,10 @@ fn a_slow_reader_of_a_large_listing_costs_little_memory_and_sees_its_beginning()
         server.put_through_elections(&format!("/v1/kv/{key}"), &vec![b'v'; VALUE_BYTES]);
     }
     let resident_bytes = || {
-        let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.pid())).unwrap();
-        statm.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+        let (_, rest) = status.split_once("VmRSS:").unwrap();
+        let kib = rest.split_whitespace().next().unwrap();
+        kib.parse::<usize>().unwrap() * 1024
     };
     let before = resident_bytes();
     let mut socket = TcpStream::connect(server.http_address()).unwrap();

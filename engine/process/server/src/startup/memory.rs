@@ -30,6 +30,17 @@ const EXECUTORS_DIVISOR: u64 = 16;
 /// The least limit at which a server uses huge pages, bytes. With them a page stays resident for any one block.
 const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
+/// The huge pages that [`EXECUTOR_BYTES`] allows for. On arm64 with pages of 16 or 64 KiB, they have 32 or 512 MiB.
+const HUGE_PAGE_BYTES_MAX: u64 = 2 << 20;
+const HUGE_PAGE_SIZE_FILE: &str = "/sys/kernel/mm/transparent_hugepage/hpage_pmd_size";
+
+/// Whether huge pages of this size, as the kernel states it, are too large to use.
+fn are_too_large(size: &str) -> bool {
+    size.trim()
+        .parse()
+        .is_ok_and(|bytes: u64| bytes > HUGE_PAGE_BYTES_MAX)
+}
+
 /// The configured limit, or else the detected one; 0 for none.
 fn limit_of(config: &AgentConfig) -> u64 {
     config.memory_bytes.or_else(limit_bytes).unwrap_or(0)
@@ -47,6 +58,7 @@ fn executors_within(limit_bytes: u64, executor_bytes: u64) -> u16 {
 pub fn uses_huge_pages(config: &AgentConfig) -> bool {
     let limit = limit_of(config);
     !config.is_client
+        && !are_too_large(&fs::read_to_string(HUGE_PAGE_SIZE_FILE).unwrap_or_default())
         && !(1..HUGE_PAGES_LIMIT_BYTES_MIN).contains(&limit)
         && config.executors <= executors_within(limit, EXECUTOR_BYTES[1])
 }
@@ -195,4 +207,15 @@ async fn follow(memory: Arc<ServerMemory>, marker: PathBuf) {
 fn create(path: &Path) -> io::Result<()> {
     fs::File::create(path)?.sync_all()?;
     fs::File::open(path.with_file_name("."))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn huge_pages_above_huge_page_bytes_max_are_not_used() {
+        let sizes = ["", "2097152\n", "33554432\n", "536870912\n"];
+        assert_eq!(sizes.map(are_too_large), [false, false, true, true]);
+    }
 }
