@@ -18,7 +18,7 @@ use std::{
     cell::RefCell,
     fmt,
     ops::{Deref, DerefMut},
-    ptr::NonNull,
+    ptr::{self, NonNull},
     slice,
 };
 
@@ -37,6 +37,8 @@ thread_local! {
 struct Memory {
     start: NonNull<u8>,
     bytes: usize,
+    /// From `mmap`, and not from the allocator.
+    is_mapped: bool,
 }
 
 impl Memory {
@@ -47,7 +49,29 @@ impl Memory {
         let Some(start) = NonNull::new(start) else {
             alloc::handle_alloc_error(layout)
         };
-        Self { start, bytes }
+        Self {
+            start,
+            bytes,
+            is_mapped: false,
+        }
+    }
+
+    fn mapped(bytes: usize) -> Self {
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+        // SAFETY: the kernel chooses an unused address; the result is checked.
+        let start = unsafe { libc::mmap(ptr::null_mut(), bytes, access, flags, -1, 0) };
+        if start == libc::MAP_FAILED {
+            alloc::handle_alloc_error(Self::layout(bytes))
+        }
+        // SAFETY: the range was just mapped. A kernel without huge pages refuses the advice, and needs none.
+        unsafe { libc::madvise(start, bytes, libc::MADV_NOHUGEPAGE) };
+        let start = NonNull::new(start.cast()).expect("the kernel never chooses address 0");
+        Self {
+            start,
+            bytes,
+            is_mapped: true,
+        }
     }
 
     fn layout(bytes: usize) -> Layout {
@@ -57,6 +81,11 @@ impl Memory {
 
 impl Drop for Memory {
     fn drop(&mut self) {
+        if self.is_mapped {
+            // SAFETY: mapped in `mapped` with exactly this length, and unmapped only here.
+            unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes) };
+            return;
+        }
         // SAFETY: allocated in `zeroed` with exactly this layout, and freed only here.
         unsafe { alloc::dealloc(self.start.as_ptr(), Self::layout(self.bytes)) }
     }
@@ -82,6 +111,12 @@ impl AlignedBuf {
     pub fn new(bytes: usize) -> Self {
         let bytes = whole_blocks(bytes);
         Self::of(Memory::zeroed(bytes), bytes)
+    }
+
+    /// As [`new`](Self::new), but never part of a huge page.
+    pub(crate) fn on_small_pages(bytes: usize) -> Self {
+        let bytes = whole_blocks(bytes);
+        Self::of(Memory::mapped(bytes), bytes)
     }
 
     /// As [`new`](Self::new), but with whatever an earlier buffer of this thread has left in it.

@@ -65,6 +65,12 @@ type ExecutorId = (Backend, usize);
 thread_local! {
     /// The ring of the executor that runs on this thread, by the executor's id.
     static CURRENT: RefCell<Option<(ExecutorId, Rc<Ring>)>> = const { RefCell::new(None) };
+    static PROVIDED: RefCell<Option<Rc<Ring>>> = const { RefCell::new(None) };
+}
+
+/// Gives this thread's next [`start`] a ring, which the kernel then cannot refuse.
+pub(crate) fn provide(ring: Rc<Ring>) {
+    PROVIDED.set(Some(ring));
 }
 
 /// The ring of the executor that this runs on; made, with its driver, at the first call.
@@ -91,7 +97,7 @@ pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
     let ring = match fallback::ring() {
         Some(ring) => ring,
         None => {
-            let ring = Ring::open()?;
+            let ring = PROVIDED.take().map_or_else(Ring::open, Ok)?;
             spawn_local(listen(Rc::clone(&ring), ring.eventfd()?)).detach();
             ring
         }

@@ -13,10 +13,8 @@ use std::{
     net::{SocketAddr, TcpListener},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{Arc, mpsc},
-    thread,
+    sync::Arc,
     thread::JoinHandle,
-    time::Duration,
 };
 
 use curia_cluster::{departure::Departure, identity::DataDir};
@@ -38,10 +36,6 @@ use curia_http::{
 use curia_io::{private, random::random_u64};
 use curia_membership::{Directory, clients::KNOWN_SERVERS_FILE};
 use curia_registry::tokens::Tokens;
-use curia_runtime::{
-    affinity,
-    executor::{self, Backend, ExecutorError},
-};
 use rustix::process::{Resource, getrlimit};
 
 use crate::{
@@ -51,7 +45,8 @@ use crate::{
     standby,
     startup::{
         cluster_key,
-        error::{Cause, Context, StartError},
+        error::{Context, StartError},
+        executors::{self, Worker},
         host, https,
         outage::apply_peers_file,
         recover::ExecutorSpec,
@@ -59,10 +54,6 @@ use crate::{
     wan::pool_file,
     watch_handlers::Watches,
 };
-
-/// After this time a running task is asked to yield. Our tasks bound their own slices, and a task that is
-/// preempted before it began starts late (see [`curia_runtime::watchdog`]).
-const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 
 /// Runs a server until it is signalled; `source` reads its configuration again. The error is one
 /// sentence for the operator.
@@ -72,8 +63,7 @@ pub fn run_agent(
     source: Source,
 ) -> Result<(), StartError> {
     let descriptors = getrlimit(Resource::Nofile);
-    let choice = host::prepare(config.executors, config.io_backend)?;
-    let backend = choice.backend;
+    let mut choice = host::prepare(config.executors, config.io_backend)?;
     let mut as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
     let path = match (&config.data_dir, &temporary) {
@@ -91,7 +81,7 @@ pub fn run_agent(
         }
         let (listeners, _) = ports.insert(listen(&mut config)?);
         let setup = standby::Setup::new(&config, &path, listeners, &signals, &source)?;
-        let Some(switched) = setup.run(record, executor_options(0, true, backend))? else {
+        let Some(switched) = setup.run(record, choice.clone())? else {
             return Ok(());
         };
         listeners.relayed = Some(switched.relayed);
@@ -176,12 +166,17 @@ pub fn run_agent(
     if !config.is_client {
         apply_peers_file(&config, &place)?;
     }
+    // Unless every executor has shards, some processors are idle, and the scheduler should be free to use them.
+    let is_pinned =
+        !config.executors_chosen && !config.is_client && place.logs() >= config.executors;
+    let (executor, workers) =
+        choice.attempt(|backend| executors::make_all(config.executors, is_pinned, backend))?;
     choice.log();
-    let workers = ends
-        .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends, backend))
-        .collect::<Result<Vec<_>, StartError>>()?;
+    let workers: Vec<_> = ends
+        .zip(workers)
+        .map(|(ends, worker)| start_worker(&config, &reload, &place, &status_cache, ends, worker))
+        .collect();
     watches.run(config.watches.clone());
-    let executor = make_executor(&config, &place, 0, backend)?;
     let main_config = config.clone();
     let result = executor.run(async move {
         let executor = Executor::new(main_config, reload, place, &status_cache, first)?;
@@ -318,28 +313,18 @@ fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), St
     data.renew().map_err(StartError::of)
 }
 
-type Worker = JoinHandle<()>;
-
-/// Starts an executor on its own thread, and returns once it is created.
+/// Runs an executor other than the first.
 fn start_worker(
     config: &AgentConfig,
     reload: &Arc<Reload>,
     place: &ExecutorSpec,
     status_cache: &StatusCache,
     ends: ChannelEnds,
-    backend: Backend,
-) -> Result<Worker, StartError> {
+    worker: Worker,
+) -> JoinHandle<()> {
     let (config, reload, place) = (config.clone(), Arc::clone(reload), place.clone());
-    let index = ends.index();
-    let status_cache = status_cache.for_executor(index);
-    let (sender, receiver) = mpsc::channel();
-    let run = move || {
-        let executor = match make_executor(&config, &place, usize::from(index), backend) {
-            Ok(made) => made,
-            // The thread's starter waits for this result.
-            Err(why) => return sender.send(Err(why)).unwrap_or_default(),
-        };
-        sender.send(Ok(())).unwrap_or_default();
+    let status_cache = status_cache.for_executor(ends.index());
+    worker.run(move |executor| {
         executor.run(async move {
             match Executor::new(config, reload, place, &status_cache, ends) {
                 Ok(executor) => executor.run_worker().await,
@@ -351,46 +336,7 @@ fn start_worker(
                 }
             }
         });
-    };
-    let worker = thread::Builder::new()
-        .name(format!("curia-{index}"))
-        .spawn(run)
-        .map_err(executor_error)?;
-    receiver
-        .recv()
-        .unwrap_or_else(|_| Err("an executor's thread ended as it started".to_owned().into()))?;
-    Ok(worker)
-}
-
-/// Creates this thread's executor. It is pinned to a processor if every executor has shards ([`affinity`]).
-fn make_executor(
-    config: &AgentConfig,
-    place: &ExecutorSpec,
-    index: usize,
-    backend: Backend,
-) -> Result<executor::Executor, StartError> {
-    // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
-    let unpinned = config.executors_chosen || config.is_client || place.logs() < config.executors;
-    let options = executor_options(index, unpinned, backend);
-    executor::Executor::new(options).map_err(|error| match error {
-        ExecutorError::IoUring(error) => {
-            StartError::explained(host::io_uring_error(&error), error).remedy(host::EPOLL_REMEDY)
-        }
-        ExecutorError::Other(_) => executor_error(error),
     })
-}
-
-fn executor_options(index: usize, unpinned: bool, backend: Backend) -> executor::Options {
-    executor::Options {
-        backend,
-        placement: affinity::placement(index, unpinned),
-        preempt_after: PREEMPT_AFTER,
-    }
-}
-
-fn executor_error(error: impl Into<Cause>) -> StartError {
-    let remedy = "lower -executors, or raise the limits of threads, open files and locked memory (ulimit -u, -n, -l)";
-    StartError::new("cannot start an executor", error).remedy(remedy)
 }
 
 /// A data directory for `-dev`, removed at the end.

@@ -30,6 +30,7 @@ use std::{
 };
 
 use io_uring::{opcode, squeue, types};
+use rustix::process::{Resource, getrlimit};
 use threads::{Call, LogThreads};
 
 use crate::{
@@ -635,9 +636,14 @@ fn register_buffers(
     fallbacks: &mut Fallbacks,
     warnings: &mut Vec<String>,
 ) -> Vec<AlignedBuf> {
+    // A buffer on a huge page counts against the limit with the whole page.
+    let allocate = match getrlimit(Resource::Memlock).current {
+        Some(_) => AlignedBuf::on_small_pages,
+        None => AlignedBuf::new,
+    };
     let slots = 0..REGISTERED_BUFFERS;
     let buffers: Vec<_> = slots
-        .map(|slot| AlignedBuf::new(REGISTERED_BUFFER_BYTES).with_slot(slot))
+        .map(|slot| allocate(REGISTERED_BUFFER_BYTES).with_slot(slot))
         .collect();
     let part = |buf: &AlignedBuf| libc::iovec {
         iov_base: buf.as_ptr().cast_mut().cast(),

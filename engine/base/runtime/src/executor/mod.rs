@@ -7,26 +7,24 @@
 
 mod backend;
 pub(crate) mod fallback;
+mod rings;
 #[cfg(test)]
 mod tests;
 
 use std::{
     cell::Cell,
     io,
+    rc::Rc,
     thread::{self, JoinHandle},
     time::Duration,
 };
 
 pub use backend::{BACKEND_VARIABLE, Backend, MEMLOCK_BYTES_MIN, try_io_uring};
+use curia_io::Ring;
+use glommio::LocalExecutor;
 pub use glommio::Placement;
-use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
 
-use crate::watchdog::Watchdog;
-
-/// Memory each executor registers with glommio's rings, bytes: its smallest. Our files do not use it.
-const GLOMMIO_IO_MEMORY: usize = 64 << 10;
-/// Submissions that glommio's rings hold.
-const GLOMMIO_RING_DEPTH: usize = 128;
+use crate::{reactor, watchdog::Watchdog};
 
 /// How an executor is made.
 #[derive(Clone, Debug)]
@@ -54,10 +52,10 @@ impl Default for Options {
 /// Why no executor was made.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
-    /// The kernel has refused glommio's rings.
+    /// The kernel has refused a ring, or something else that only glommio needs.
     #[error("{0}")]
     IoUring(io::Error),
-    /// The process is out of threads, timers or descriptors, or may not use the processor.
+    /// The process is out of threads, timers or descriptors.
     #[error("{0}")]
     Other(String),
 }
@@ -66,13 +64,13 @@ pub enum ExecutorError {
 pub struct Executor(Kind);
 
 enum Kind {
-    /// With the watchdog for its first run.
-    Glommio(Box<LocalExecutor>, Cell<Option<Watchdog>>),
+    /// With the watchdog and the ring for its first run.
+    Glommio(Box<LocalExecutor>, Cell<Option<(Watchdog, Rc<Ring>)>>),
     Fallback(fallback::Executor),
 }
 
 impl Executor {
-    /// An executor on this thread.
+    /// An executor on this thread, with all its rings.
     ///
     /// # Errors
     /// When the kernel refuses what it needs.
@@ -85,18 +83,12 @@ impl Executor {
             let executor = fallback::Executor::new().map_err(other)?;
             return Ok(Self(Kind::Fallback(executor)));
         }
-        let executor = LocalExecutorBuilder::new(options.placement)
-            .name("curia")
-            .io_memory(GLOMMIO_IO_MEMORY)
-            .ring_depth(GLOMMIO_RING_DEPTH)
-            .preempt_timer(options.preempt_after)
-            .make()
-            .map_err(|error| match error {
-                GlommioError::IoError(error) => ExecutorError::IoUring(error),
-                error => ExecutorError::Other(error.to_string()),
-            })?;
+        let (executor, ring) = rings::make(options).map_err(ExecutorError::IoUring)?;
         let watchdog = Watchdog::new().map_err(other)?;
-        Ok(Self(Kind::Glommio(executor.into(), Some(watchdog).into())))
+        Ok(Self(Kind::Glommio(
+            executor.into(),
+            Some((watchdog, ring)).into(),
+        )))
     }
 
     /// Runs `main`, and the tasks that it spawns, until `main` ends.
@@ -104,8 +96,11 @@ impl Executor {
         // One copy of the code for both kinds, and none of a large future on the stack.
         let main: std::pin::Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(main);
         match &self.0 {
-            Kind::Glommio(executor, watchdog) => match watchdog.take() {
-                Some(watchdog) => executor.run(watchdog.watch(main)),
+            Kind::Glommio(executor, first_run) => match first_run.take() {
+                Some((watchdog, ring)) => {
+                    reactor::provide(ring);
+                    executor.run(watchdog.watch(main))
+                }
                 None => executor.run(main),
             },
             Kind::Fallback(executor) => executor.run(main),

@@ -139,8 +139,8 @@ impl Log for Logger {
     }
 }
 
-/// Libraries' own words below warnings.
+/// Libraries' own words below warnings, and glommio's warnings about registering a buffer that curia does not need.
 fn is_chatter(metadata: &Metadata<'_>) -> bool {
     let ours = metadata.target().starts_with("agent") || metadata.target().starts_with("curia_");
-    !ours && metadata.level() > Level::Warn
+    !ours && metadata.level() > Level::Warn || metadata.target() == "glommio::sys::uring"
 }

@@ -38,7 +38,6 @@ use curia_migration::standby::{RECORD_FILE, Record, Stand};
 use curia_registry::consul_dir::entries;
 use curia_runtime::{
     accept::{Acceptor, accept_clients},
-    executor::{Executor, Options},
     latch::Latch,
     monitor, reactor, read_capability,
     security::Security,
@@ -54,6 +53,8 @@ use crate::{
     signals::Signals,
     startup::{
         error::{Cause, Context, StartError},
+        executors,
+        host::Choice,
         systemd,
     },
 };
@@ -173,11 +174,11 @@ impl Setup {
     pub(crate) fn run(
         self,
         record: Record,
-        options: Options,
+        mut choice: Choice,
     ) -> Result<Option<Switched>, StartError> {
         let (result, ended) = mpsc::channel();
         let serve = move || {
-            let executor = match Executor::new(options) {
+            let executor = match choice.attempt(|backend| executors::make_one(0, false, backend)) {
                 Ok(executor) => executor,
                 Err(error) => return result.send(Err(cannot(error))).unwrap_or_default(),
             };

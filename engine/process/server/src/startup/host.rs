@@ -1,18 +1,27 @@
 //! Checks and prepares the host: resource limits, the I/O backend and the data directory's file system.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, path::Path, thread, time::Duration};
 
 use curia_config::options::IoBackend;
 use curia_runtime::{
-    executor::{self, Backend, MEMLOCK_BYTES_MIN},
+    executor::{self, Backend, ExecutorError, MEMLOCK_BYTES_MIN},
     fd_limit,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-pub(crate) const EPOLL_REMEDY: &str = "or set io_backend to epoll, which needs no io_uring";
+use super::error::StartError;
+
+const EPOLL_REMEDY: &str = "or set io_backend to epoll, which needs no io_uring";
 
 const MEMLOCK_REMEDY: &str = "raise the limit with `ulimit -l`, with LimitMEMLOCK=infinity in a \
                               systemd unit, or with `--ulimit memlock=-1` in Docker";
+
+const LIMITS_REMEDY: &str =
+    "lower -executors, or raise the limits of threads and open files (ulimit -u, -n)";
+
+/// How often, and after what pause, a ring is asked for again when locked memory is short.
+const MEMLOCK_RETRIES: u32 = 4;
+const MEMLOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// File system types, as statfs(2) reports them.
 const TMPFS: u32 = 0x0102_1994;
@@ -21,13 +30,44 @@ const BTRFS: u32 = 0x9123_683e;
 const ZFS: u32 = 0x2fc1_2fc1;
 
 /// The backend of the process's executors, and the reason for it.
+#[derive(Clone)]
 pub(crate) struct Choice {
-    pub(crate) backend: Backend,
+    wanted: IoBackend,
+    backend: Backend,
     /// Why io_uring could not be used, if it was preferred.
     refusal: Option<String>,
 }
 
 impl Choice {
+    /// Calls `make` with the backend, and again with epoll if io_uring is refused and not required.
+    ///
+    /// # Errors
+    /// The cause and the remedy.
+    pub(crate) fn attempt<T>(
+        &mut self,
+        make: impl Fn(Backend) -> Result<T, ExecutorError>,
+    ) -> Result<T, StartError> {
+        let made = match make(self.backend) {
+            Err(ExecutorError::IoUring(error)) => {
+                self.fall_back(StartError::explained(io_uring_error(&error), error))?;
+                make(self.backend)
+            }
+            made => made,
+        };
+        made.map_err(|error| {
+            StartError::new("cannot start an executor", error).remedy(LIMITS_REMEDY)
+        })
+    }
+
+    fn fall_back(&mut self, why: StartError) -> Result<(), StartError> {
+        if self.wanted == IoBackend::IoUring {
+            return Err(why.remedy(EPOLL_REMEDY));
+        }
+        self.backend = Backend::Epoll;
+        self.refusal = Some(why.to_string());
+        Ok(())
+    }
+
     /// Says which backend runs, and why.
     pub(crate) fn log(&self) {
         match (self.backend, &self.refusal) {
@@ -46,22 +86,40 @@ impl Choice {
 ///
 /// # Errors
 /// io_uring is required, and the host has none; the text gives the cause and the remedy.
-pub(crate) fn prepare(executors: u16, wanted: IoBackend) -> Result<Choice, String> {
+pub(crate) fn prepare(executors: u16, wanted: IoBackend) -> Result<Choice, StartError> {
     fd_limit::set_limit(raise(Resource::Nofile), executors);
-    let try_io_uring = || {
-        check_memlock(raise(Resource::Memlock))?;
-        executor::try_io_uring().map_err(|error| io_uring_error(&error))
+    let mut choice = Choice {
+        wanted,
+        backend: Backend::IoUring,
+        refusal: None,
     };
-    let (backend, refusal) = match wanted {
+    if wanted == IoBackend::Epoll {
         // Without trying: a seccomp filter may kill the process that does.
-        IoBackend::Epoll => (Backend::Epoll, None),
-        IoBackend::Auto | IoBackend::IoUring => match try_io_uring() {
-            Ok(()) => (Backend::IoUring, None),
-            Err(why) if wanted == IoBackend::Auto => (Backend::Epoll, Some(why)),
-            Err(why) => return Err(format!("{why}; {EPOLL_REMEDY}")),
-        },
-    };
-    Ok(Choice { backend, refusal })
+        choice.backend = Backend::Epoll;
+    } else if let Err(why) = check_memlock(raise(Resource::Memlock)) {
+        choice.fall_back(why.into())?;
+    }
+    choice.attempt(|backend| match backend {
+        Backend::IoUring => patiently(|| executor::try_io_uring().map_err(ExecutorError::IoUring)),
+        Backend::Epoll => Ok(()),
+    })?;
+    Ok(choice)
+}
+
+/// Repeats `make` briefly while locked memory is short. The kernel frees the rings of a predecessor only after its
+/// exit, and another agent holds more while it starts.
+pub(crate) fn patiently<T>(
+    make: impl Fn() -> Result<T, ExecutorError>,
+) -> Result<T, ExecutorError> {
+    for _ in 0..MEMLOCK_RETRIES {
+        match make() {
+            Err(ExecutorError::IoUring(error)) if error.kind() == io::ErrorKind::OutOfMemory => {
+                thread::sleep(MEMLOCK_PAUSE)
+            }
+            made => return made,
+        }
+    }
+    make()
 }
 
 /// Raises a soft limit to the hard one, and returns the limit in force.
@@ -107,7 +165,8 @@ pub(crate) fn io_uring_error(error: &io::Error) -> String {
                  seccomp=PROFILE), and the sysctl kernel.io_uring_disabled must be 0 (it is {sysctl})"
             )
         }
-        _ => "curia needs Linux 5.15 or newer, with io_uring".to_owned(),
+        Some(libc::EINVAL) => "curia needs Linux 5.15 or newer for io_uring".to_owned(),
+        _ => LIMITS_REMEDY.to_owned(),
     };
     format!("cannot set up io_uring: {error}; {remedy}")
 }
@@ -140,7 +199,24 @@ fn file_system_risk(kind: u32) -> Option<(&'static str, &'static str)> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+
+    #[test]
+    fn only_a_brief_lack_of_locked_memory_is_waited_out() {
+        let succeeds = |errno, failures| {
+            let calls = Cell::new(0);
+            let made = patiently(|| match calls.replace(calls.get() + 1) < failures {
+                true => Err(ExecutorError::IoUring(io::Error::from_raw_os_error(errno))),
+                false => Ok(()),
+            });
+            made.is_ok()
+        };
+        assert!(succeeds(libc::ENOMEM, MEMLOCK_RETRIES));
+        assert!(!succeeds(libc::ENOMEM, MEMLOCK_RETRIES + 1));
+        assert!(!succeeds(libc::EPERM, 1));
+    }
 
     #[test]
     fn a_limit_below_memlock_bytes_min_is_named_with_its_settings() {
@@ -158,6 +234,7 @@ mod tests {
             (libc::ENOSYS, "seccomp"),
             (libc::ENOMEM, "LimitMEMLOCK"),
             (libc::EMFILE, "ulimit -n"),
+            (libc::EAGAIN, "ulimit -u"),
             (libc::EINVAL, "Linux 5.15"),
         ] {
             let error = io_uring_error(&io::Error::from_raw_os_error(errno));

@@ -6,6 +6,7 @@ pub mod connector;
 pub(crate) mod discovery;
 pub(crate) mod enrolment;
 pub(crate) mod error;
+pub(crate) mod executors;
 pub(crate) mod host;
 pub(crate) mod https;
 pub(crate) mod join_program;
