@@ -4,6 +4,7 @@
 //! harness detects anything. The fake can be configured to acknowledge without a quorum, to lose
 //! writes, or to crash. It is this test executable, started again through a one-line script.
 
+mod cgroups;
 mod fake;
 
 use std::{

@@ -1,8 +1,8 @@
 //! Small disks for servers, which can be filled, throttled and powered off.
 //!
 //! A disk is an ext4 file system on a loop device, backed by an ordinary file or by a
-//! [`Recorder`]. It is filled with a ballast file, throttled by the block I/O controller (cgroup v1,
-//! which works with direct I/O), and powered off by its recorder. A server without such a disk uses the
+//! [`Recorder`]. It is filled with a ballast file, throttled by a cgroup's I/O controller
+//! (which works with direct I/O), and powered off by its recorder. A server without such a disk uses the
 //! host's.
 //!
 //! Invariant: at the end the file system is unmounted and its loop device is freed, even if an earlier
@@ -20,7 +20,7 @@ use std::{
 use curia_harness::tool;
 
 use super::{
-    network::write_kernel_file,
+    cgroup::{Cgroup, Controller, Version},
     random::Dice,
     recorder::{Loss, Recorder, Stall},
 };
@@ -30,8 +30,6 @@ use crate::{Context, Error, Result};
 pub const DISK_BYTES: usize = 80 << 20;
 /// Least that a file system gives away, bytes.
 const BLOCK_BYTES_MIN: usize = 1024;
-/// Where groups for slow disks are made.
-pub const THROTTLE_GROUPS: &str = "/sys/fs/cgroup/blkio";
 /// How long the kernel may hold on to a file system whose last user was killed.
 const UNMOUNT_MAX: Duration = Duration::from_secs(20);
 
@@ -44,7 +42,19 @@ pub enum Throttle {
     WritesPerSecond(u32),
 }
 
-/// The files of a group that hold the two limits.
+impl Throttle {
+    /// Whether the host lets this process impose one.
+    pub fn is_possible() -> bool {
+        Cgroup::create(Controller::Io).is_ok_and(|group| match group.version {
+            Version::V1 => group.file(BYTES_LIMIT).exists(),
+            Version::V2 => group.file(LIMITS).exists(),
+        })
+    }
+}
+
+/// The file of cgroup v2 that holds both limits.
+const LIMITS: &str = "io.max";
+/// The files of cgroup v1 that hold them.
 const BYTES_LIMIT: &str = "blkio.throttle.write_bps_device";
 const WRITES_LIMIT: &str = "blkio.throttle.write_iops_device";
 
@@ -56,7 +66,7 @@ pub struct Disk {
     device: String,
     image: PathBuf,
     recorder: Option<Recorder>,
-    group: Option<PathBuf>,
+    group: Option<Cgroup>,
 }
 
 impl Disk {
@@ -217,43 +227,37 @@ impl Disk {
     /// Slows it down for one process.
     pub fn throttle(&mut self, pid: i32, throttle: Throttle) -> Result<()> {
         let number = self.device.trim_start_matches("/dev/loop");
-        let name = format!("curia-nemesis-{}-{number}", std::process::id());
-        let group = Path::new(THROTTLE_GROUPS).join(name);
-        fs::create_dir_all(&group).context(|| format!("create {}", group.display()))?;
-        self.group = Some(group.clone());
-        let (file, limit) = match throttle {
-            Throttle::BytesPerSecond(limit) => (BYTES_LIMIT, limit),
-            Throttle::WritesPerSecond(limit) => (WRITES_LIMIT, limit),
+        let group = Cgroup::create(Controller::Io)?;
+        let (file, key, limit) = match (group.version, throttle) {
+            (Version::V1, Throttle::BytesPerSecond(limit)) => (BYTES_LIMIT, "", limit),
+            (Version::V1, Throttle::WritesPerSecond(limit)) => (WRITES_LIMIT, "", limit),
+            (Version::V2, Throttle::BytesPerSecond(limit)) => (LIMITS, "wbps=", limit),
+            (Version::V2, Throttle::WritesPerSecond(limit)) => (LIMITS, "wiops=", limit),
         };
-        write_kernel_file(&group.join(file), &format!("7:{number} {limit}"))?;
-        write_kernel_file(&group.join("cgroup.procs"), &pid.to_string())
+        group.set(file, format!("7:{number} {key}{limit}"))?;
+        self.group.insert(group).add(pid)
     }
 
-    /// Lets it run at full speed; `pid` is the process if it still runs.
-    pub fn release(&mut self, pid: Option<i32>) -> Result<()> {
+    /// Lets it run at full speed.
+    pub fn release(&mut self) -> Result<()> {
         let Some(group) = self.group.take() else {
             return Ok(());
         };
         let number = self.device.trim_start_matches("/dev/loop");
-        // 0 takes the limit away, also for what waits already.
-        for file in [BYTES_LIMIT, WRITES_LIMIT] {
-            write_kernel_file(&group.join(file), &format!("7:{number} 0"))?;
+        // Writes that wait already stay in the group when their process leaves it.
+        match group.version {
+            Version::V1 => {
+                group.set(BYTES_LIMIT, format!("7:{number} 0"))?;
+                group.set(WRITES_LIMIT, format!("7:{number} 0"))
+            }
+            Version::V2 => group.set(LIMITS, format!("7:{number} wbps=max wiops=max")),
         }
-        if let Some(pid) = pid {
-            write_kernel_file(
-                &Path::new(THROTTLE_GROUPS).join("cgroup.procs"),
-                &pid.to_string(),
-            )?;
-        }
-        // It goes when the kernel has forgotten its last member; if not now, nothing is lost.
-        let _ = fs::remove_dir(&group);
-        Ok(())
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        let _ = self.release(None);
+        let _ = self.release();
         if let Err(error) = self.detach() {
             eprintln!("not cleaned up: {error}");
         }

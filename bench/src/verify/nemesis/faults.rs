@@ -82,13 +82,13 @@ pub enum Need {
     Queues,
     /// A mount namespace, loop devices and ext4.
     Disk,
-    /// That, and cgroup v1 `blkio.throttle`.
+    /// That, and the I/O controller of cgroups.
     Throttle,
     /// Time namespaces (`unshare --time`).
     Time,
     /// That of `Disk`, and FUSE.
     Recorder,
-    /// The CPU controller of cgroup v1.
+    /// The CPU controller of cgroups.
     Quota,
 }
 

@@ -119,7 +119,7 @@ pub fn run(
         return Ok(Vec::new());
     }
     for at in 0..servers.count() {
-        servers.at(at).memory = Some(Quota::of_memory(at, memory_mb << 20)?);
+        servers.at(at).memory = Some(Quota::of_memory(memory_mb << 20)?);
     }
     restart_all(servers)?;
     let one = |data| fill_and_empty(servers, data).inspect(&say);

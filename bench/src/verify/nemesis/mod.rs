@@ -11,6 +11,7 @@
 //! | [`faults`] | the kinds of faults and their names |
 //! | [`network`] | network and mount namespaces; network faults |
 //! | [`recorder`] | a file that tracks which writes a power cut would lose |
+//! | `cgroup` | control groups of version 1 or 2 |
 //! | [`disk`] | small disks that can be filled, throttled and powered off |
 //! | [`quota`], [`crowd`] | a server's CPU quota; many clients at once, who must cause no election |
 //! | [`fill`] | a real memory limit, and clients that fill it |
@@ -27,6 +28,7 @@
 //! rules in [`schedule`]). Only processes started here are signalled. A fault that the host does not
 //! support is reported, and never counted as injected.
 
+mod cgroup;
 pub mod client;
 pub mod crowd;
 pub mod disk;

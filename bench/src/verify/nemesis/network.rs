@@ -100,9 +100,7 @@ impl Place {
             Need::Resets => self.resets,
             Need::Queues => self.queues,
             Need::Disk => self.mounts && Path::new("/dev/loop-control").exists(),
-            Need::Throttle => {
-                self.meets(Need::Disk) && Path::new(super::disk::THROTTLE_GROUPS).is_dir()
-            }
+            Need::Throttle => self.meets(Need::Disk) && super::disk::Throttle::is_possible(),
             Need::Quota => self.mounts && super::quota::Quota::is_possible(),
             Need::Time => is_possible(
                 "time namespace",

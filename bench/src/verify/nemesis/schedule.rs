@@ -559,7 +559,7 @@ impl Schedule {
         self.done.kills += servers.kill_after_power_cut(&victims) as u64;
         for &at in &victims {
             let disk = needed(&mut servers.at(at).disk)?;
-            disk.release(None)?;
+            disk.release()?;
             let Loss {
                 waiting,
                 lost,
@@ -583,9 +583,8 @@ impl Schedule {
         }
         for at in 0..servers.count() {
             servers.at(at).agent.resume();
-            let pid = servers.pid(at);
             if let Some(disk) = &mut servers.at(at).disk {
-                disk.release(pid)?;
+                disk.release()?;
                 self.done.stalls += disk.set_stall(None);
                 disk.make_room()?;
             }

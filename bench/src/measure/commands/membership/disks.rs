@@ -73,7 +73,7 @@ fn throttled<T>(
     }
     let result = during();
     for &at in positions {
-        disks[at].release(cluster.pid(at))?;
+        disks[at].release()?;
     }
     Ok(result)
 }

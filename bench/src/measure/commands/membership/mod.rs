@@ -201,7 +201,7 @@ impl Run<'_> {
             (Scenario::Upgrade, Some(before)) => return upgrade::measure(self, before),
             (Scenario::Upgrade, None) => "--before BINARY",
             (Scenario::SlowDisk, _) if meets(Need::Throttle) => return disks::measure_slow(self),
-            (Scenario::SlowDisk, _) => "root, loop devices and the blkio controller of cgroup v1",
+            (Scenario::SlowDisk, _) => "root, loop devices and the I/O controller of cgroups",
             (Scenario::FullDisk, _) if meets(Need::Disk) => return disks::measure_full(self),
             (Scenario::FullDisk, _) => "root and loop devices",
         };
