@@ -2,6 +2,7 @@
 
 mod checks;
 mod child_processes;
+mod journal;
 mod kernels;
 mod life_cycle;
 mod log_messages;

@@ -16,6 +16,7 @@ pub mod dns;
 pub mod http_limits;
 pub mod http_rules;
 pub mod join_program;
+pub mod journal;
 pub mod log_file;
 pub mod options;
 pub mod security;

@@ -21,7 +21,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use crate::options::LogFileOptions;
+use crate::{journal, options::LogFileOptions};
 
 /// How long a program that has renamed the file may take to create the next one. logrotate fails if that exists.
 const CREATE_PATIENCE: Duration = Duration::from_millis(50);
@@ -55,6 +55,7 @@ pub struct LogFile {
     kind: Kind,
     inode: Inode,
     shares_standard_output: bool,
+    is_journal: bool,
     /// A failed write has left a part of a line.
     is_within_line: bool,
     /// [`CREATE_PATIENCE`] has passed since the file was renamed.
@@ -125,6 +126,7 @@ impl LogFile {
         Ok(Self {
             options: options.clone(),
             mode,
+            is_journal: journal::receives(&file),
             file,
             kind,
             inode: inode(&metadata),
@@ -192,6 +194,13 @@ impl LogFile {
     fn append(&mut self, lines: &mut &[u8], length: usize) -> io::Result<()> {
         // A pipe or socket takes a long write in parts, and the agent's log must not come between them.
         let _exclusive = self.shares_standard_output.then(|| io::stdout().lock());
+        if self.is_journal {
+            let text = String::from_utf8_lossy(&lines[..length]);
+            let entries = journal::entries(log::Level::Info, &text);
+            write_all(&self.file, &mut entries.as_bytes())?;
+            *lines = &lines[length..];
+            return Ok(());
+        }
         if self.is_within_line {
             write_all(&self.file, &mut &b"\n"[..])?;
             self.is_within_line = false;

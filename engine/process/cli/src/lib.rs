@@ -83,7 +83,7 @@ pub fn run<E: Display>(
             return ExitCode::SUCCESS;
         }
         Err(Stop::Wrong(text)) => {
-            eprintln!("{text}");
+            logging::print_error(&text);
             return ExitCode::FAILURE;
         }
     };
@@ -138,7 +138,7 @@ fn ended(done: Result<ExitCode, CliError>) -> ExitCode {
     match done {
         Ok(code) => code,
         Err(CliError(text)) => {
-            eprintln!("{text}");
+            logging::print_error(&text);
             ExitCode::FAILURE
         }
     }

@@ -10,14 +10,14 @@ use std::{
 };
 
 use curia_config::{
-    AgentConfig,
+    AgentConfig, journal,
     log_file::LogFile,
     options::{LogFileOptions, SyslogOptions},
 };
 use curia_runtime::{monitor, monitor::Form};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use super::writer::LogThread;
+use super::{level_of, writer::LogThread};
 
 /// How long the end of a server waits for lines that are not written yet, in each place.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,9 +69,11 @@ fn start_all(
         false => Form::Text,
     };
     let cannot = |error: io::Error| format!("cannot start a thread for the log: {error}");
-    let output = LogThread::start("log-output", form, |line| {
+    let is_journal = journal::receives(io::stdout());
+    let output = LogThread::start("log-output", form, move |line| {
+        let entries = is_journal.then(|| journal::entries(level_of(line), line));
         // Nobody is left to tell when standard output is gone.
-        let _ = io::stdout().write_all(line.as_bytes());
+        let _ = io::stdout().write_all(entries.as_deref().unwrap_or(line).as_bytes());
     });
     let output = output.map_err(cannot)?;
     let write = |mut file: LogFile| {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use curia_config::options::SyslogOptions;
+use log::Level;
 
 /// Longest message, bytes; the rest of a line is cut off.
 const MESSAGE_BYTES_MAX: usize = 8192;
@@ -35,16 +36,12 @@ pub(super) fn sender(
 
 /// A message of RFC 3164, with Consul's tag and severities.
 fn message(facility: u8, line: &str) -> String {
-    let level = match line.strip_prefix('{') {
-        Some(json) => json.split_once("\"@level\":\""),
-        None => line.split_once('['),
-    };
-    let severity = match level.and_then(|(_, rest)| rest.bytes().next()) {
-        Some(b'E' | b'e') => 3,
-        Some(b'W' | b'w') => 4,
-        Some(b'D' | b'd') => 6,
-        Some(b'T' | b't') => 7,
-        _ => 5,
+    let severity = match super::level_of(line) {
+        Level::Error => 3,
+        Level::Warn => 4,
+        Level::Info => 5,
+        Level::Debug => 6,
+        Level::Trace => 7,
     };
     let (priority, pid) = (facility * 8 + severity, std::process::id());
     let mut message = format!("<{priority}>consul[{pid}]: {}", line.trim_end());
