@@ -23,7 +23,6 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # As root, the check installs the packages that it needs and injects network faults. These hosts have no
-      # cgroup v1, with which nemesis throttles disks.
+      # As root, the check installs the packages that it needs and injects network faults.
       - name: Check
-        run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" 'MAY_SKIP=nemesis fault throttle' .ci/run
+        run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/run
