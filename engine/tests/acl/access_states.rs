@@ -12,7 +12,7 @@ use wire::{FailureKind, FrameKind, Reply, ReplyBody, Role};
 use crate::cluster::{
     acl::{ROOT, delete, get, put, said},
     check,
-    dig::{dig, wait_for_dns},
+    dns::{ResponseCode, Transport, lookup},
     frames::{Raw, frame},
     group::Group,
     http::Answer,
@@ -353,8 +353,12 @@ fn a_client_without_servers_revives_no_token() {
     for token in [&revoked, &forwarded, &deleted_here] {
         until(200, "", || local(client, token));
     }
-    let address = dc1[0].ip.to_string();
-    wait_for_dns(client, "s1.node.consul", "NOERROR", &[&address]);
+    let resolved = (ResponseCode::NoError, vec![dc1[0].ip.to_string()]);
+    let resolve = |client: &Server| lookup(client, "s1.node.consul.", Transport::Udp);
+    wait_for("the server's address", || {
+        let found = resolve(client).map_err(|error| error.to_string())?;
+        check(found == resolved, || format!("{found:?}"))
+    });
 
     // This token is not used between its deletion and the outage.
     assert!(delete(&dc1[0], &of_dns.path, ROOT).is_true());
@@ -375,7 +379,7 @@ fn a_client_without_servers_revives_no_token() {
     for token in [&of_dns, &forwarded, &deleted_here] {
         assert_eq!(said(&local(client, token)), (403, "ACL not found".into()));
     }
-    assert_eq!(dig(client, "s1.node.consul").status, "SERVFAIL");
+    assert_eq!(resolve(client).unwrap().0, ResponseCode::ServFail);
 
     client.kill();
     client.start();

@@ -16,7 +16,7 @@ use crate::{
     cli_support::{curia, finish},
     cluster::{
         group::Group,
-        pki::{Authority, merged, run},
+        pki::{Authority, merged},
         server::Server,
         wait_for,
     },
@@ -123,7 +123,10 @@ fn changed_files_are_reloaded_and_half_a_pair_keeps_the_old_certificate() {
         });
     }
     let next = ca.issue("-server -additional-dnsname=next.example");
-    let serves = |name| run(&mut ca.curl(server, name, Some(&cli), "/v1/status/leader")).0;
+    let serves = |name| {
+        ca.https_get(server, name, Some(&cli), "/v1/status/leader")
+            .is_ok()
+    };
     fs::copy(&next.cert, &own.cert).unwrap();
     server.wait_for_log("configuration not reloaded, nothing has changed");
     assert!(serves("server.dc1.consul") && !serves("next.example"));

@@ -13,6 +13,7 @@
 
 pub mod acl;
 pub mod dig;
+pub mod dns;
 pub mod frames;
 pub mod group;
 pub mod load;

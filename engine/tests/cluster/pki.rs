@@ -1,14 +1,29 @@
 //! Certificates from `curia tls` and `openssl`, and servers that are configured with them.
 
-use std::{fs, ops::Deref, path::Path, process::Command};
+use std::{
+    fs,
+    io::{self, Write},
+    net::TcpStream,
+    ops::Deref,
+    path::Path,
+    process::Command,
+};
 
 use curia_config::AgentConfig;
 use curia_harness::pki;
 pub use curia_harness::pki::{Issued, merged};
 use rcgen::{CertificateParams, Issuer, KeyPair};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    pki_types::{CertificateDer, PrivateKeyDer, PrivateSec1KeyDer, pem::PemObject},
+};
 use serde_json::Value;
 
-use super::{CURIA, check, group::Group, must, server::Server, wait_for};
+use super::{CURIA, PATIENCE, check, group::Group, must, server::Server, wait_for};
+
+/// The DER that turns a P-256 key in SEC1 into PKCS #8, the only format that rcgen reads (RFC 5915, section 2).
+const PKCS8_PREFIX: &[u8] = b"\x30\x81\x93\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
+    \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x79";
 
 /// The exit status of a program, and all that it printed.
 pub fn run(command: &mut Command) -> (bool, String) {
@@ -63,8 +78,8 @@ impl Authority {
     pub fn expired(&self) -> Issued {
         let read = |path: &Path| fs::read_to_string(path).unwrap();
         let own = self.files("consul-agent-ca");
-        let own_key =
-            KeyPair::from_pem(&self.tool("openssl", "pkey -in consul-agent-ca-key.pem")).unwrap();
+        let sec1 = PrivateSec1KeyDer::from_pem_file(&own.key).unwrap();
+        let own_key = KeyPair::try_from([PKCS8_PREFIX, sec1.secret_sec1_der()].concat()).unwrap();
         let issuer = Issuer::from_ca_cert_pem(&read(&own.cert), own_key).unwrap();
         let mut params = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(2001, 1, 1);
@@ -74,7 +89,37 @@ impl Authority {
         files
     }
 
-    /// `curl` for a path of an agent's HTTPS port 8501, which it knows as `name`.
+    /// The body of a GET at an agent's HTTPS port 8501, for a client that knows it as `name` and presents `own`.
+    pub fn https_get(
+        &self,
+        agent: &Server,
+        name: &str,
+        own: Option<&Issued>,
+        path: &str,
+    ) -> io::Result<String> {
+        let certificate = |file: &Path| CertificateDer::from_pem_file(file).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate(&self.file)).unwrap();
+        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = match own {
+            None => config.with_no_client_auth(),
+            Some(own) => {
+                let chain = vec![certificate(&own.cert)];
+                let key = PrivateKeyDer::from_pem_file(&own.key).unwrap();
+                config.with_client_auth_cert(chain, key).unwrap()
+            }
+        };
+        let session = ClientConnection::new(config.into(), name.to_owned().try_into().unwrap());
+        let socket = TcpStream::connect(agent.at(8501))?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = StreamOwned::new(session.unwrap(), socket);
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+        let response = io::read_to_string(stream)?;
+        let (_, body) = response.split_once("\r\n\r\n").expect("a response");
+        Ok(body.to_owned())
+    }
+
+    /// The same request for `curl`, whose TLS library is not the agent's.
     pub fn curl(&self, agent: &Server, name: &str, own: Option<&Issued>, path: &str) -> Command {
         let mut curl = Command::new("curl");
         curl.args([

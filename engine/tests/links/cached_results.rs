@@ -9,7 +9,7 @@ use crate::{
     cluster::{
         acl::{self, ROOT},
         check,
-        dig::dig,
+        dns::{Transport, lookup},
         server::Server,
         wait_for,
     },
@@ -196,11 +196,8 @@ fn cached_results_equal_uncached_ones_through_changes_of_policies_evictions_and_
         let healthy = model.visible().filter(|(_, status)| *status != "critical");
         let addresses = Vec::from_iter(healthy.map(|(node, _)| address(node)));
         for asked in [server, &agent] {
-            assert_eq!(
-                dig(asked, "+tcp web.service.consul").data(),
-                addresses,
-                "{so_far:?}"
-            );
+            let (_, found) = lookup(asked, "web.service.consul.", Transport::Tcp).unwrap();
+            assert_eq!(found, addresses, "{so_far:?}");
         }
     }
 }

@@ -263,6 +263,6 @@ fn the_wildcards_of_both_families_share_the_https_port() {
         "cert_file": own.cert, "key_file": own.key,
         "ports": {"https": 8501}, "addresses": {"https": "0.0.0.0 ::"},
     }));
-    let (succeeded, text) = run(&mut ca.curl(&group[0], NAME, None, LEADER));
-    assert!(succeeded && text.contains(":8300"), "{text}");
+    let text = ca.https_get(&group[0], NAME, None, LEADER).unwrap();
+    assert!(text.contains(":8300"), "{text}");
 }

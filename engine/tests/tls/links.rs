@@ -16,7 +16,7 @@ use wire::Hello;
 use crate::cluster::{
     check,
     group::Group,
-    pki::{Authority, Issued, keygen, merged, parse, run},
+    pki::{Authority, Issued, keygen, merged, parse},
     server::Server,
     wait_for,
 };
@@ -70,9 +70,9 @@ fn client_agents_need_a_certificate_and_the_key_and_serve_https() {
     agent.wait_for_log("attached to server");
     let (cli, value) = (ca.issue("-cli"), "0123456789".repeat(50_000));
     agent.put_through_elections("/v1/kv/big", value.as_bytes());
-    let get = |shown| run(&mut ca.curl(&agent, "client.dc1.consul", shown, "/v1/kv/big?raw"));
-    assert!(get(Some(&cli)) == (true, value));
-    assert!(!get(None).0);
+    let get = |shown| ca.https_get(&agent, "client.dc1.consul", shown, "/v1/kv/big?raw");
+    assert!(get(Some(&cli)).unwrap() == value);
+    assert!(get(None).is_err());
     assert!(agent.metric("consul.agent.tls.cert.expiry") > 0.0);
 
     // An agent sends nothing to a host that only has a client's certificate.
