@@ -172,7 +172,9 @@ fn a_fleet_switches_with_its_locks_and_open_requests() {
     assert!(ended.starts_with("HTTP/1.1 200"), "{ended}");
 
     fs::write(fleet.standby.data.join("watches.sock"), "").unwrap();
-    assert!(fleet.threads_that_read_all_files() <= 1);
+    if !curia_testing::lacks_root("the files of other users") {
+        assert!(fleet.threads_that_read_all_files() <= 1);
+    }
     let (is_ready, text) = fleet.migrate(&["check"]);
     assert!(is_ready && text.contains("Expect a pause"), "{text}");
     assert_eq!(fleet.new[0].http().get("/v1/kv/lock").unwrap().status, 404);

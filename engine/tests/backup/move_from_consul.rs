@@ -199,8 +199,9 @@ fn checks_of_configuration_files_keep_their_status_with_a_stored_or_configured_n
         // As an interrupted import leaves it.
         fs::create_dir_all(to.join("services")).unwrap();
         fs::write(to.join("import-unfinished"), "").unwrap();
-        // Only root can give it away.
-        let _ = chown(&to, Some(1234), None);
+        if !curia_testing::lacks_root("the files of other users") {
+            chown(&to, Some(1234), None).unwrap();
+        }
         let done = finish(import, "");
         assert_eq!((done.code, &*done.err), (Some(0), ""));
         let state = fs::read_dir(to.join("checks/state")).unwrap();

@@ -8,6 +8,7 @@ use std::{
     thread,
 };
 
+use curia_testing::{Tool, lacks};
 use serde_json::{Value, json};
 
 use crate::cluster::{
@@ -50,6 +51,9 @@ fn reload(group: &Group, config: Value) {
 
 #[test]
 fn top_counts_lookups_over_udp_and_tcp_by_address() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let group = configured(1, &json!({}));
     register(&group[0], web(1, "passing"));
     for question in ["web.service.consul", "+tcp web.service.consul"] {
@@ -68,6 +72,9 @@ fn top_counts_lookups_over_udp_and_tcp_by_address() {
 
 #[test]
 fn every_kind_of_lookup_over_udp_and_tcp() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let ttls = json!({"node_ttl": "7s", "service_ttl": {"w*": "5s"}, "soa": {"min_ttl": 9}});
     let group = configured(1, &json!({"dns_config": ttls, "alt_domain": "corp.test"}));
     let server = &group[0];
@@ -250,6 +257,9 @@ fn recursor(ip: IpAddr, code: u8) -> SocketAddr {
 
 #[test]
 fn other_names_go_to_the_first_recursor_that_answers() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let group = configured(1, &json!({}));
     let server = &group[0];
     let silent = UdpSocket::bind((group.ip(1), 0)).unwrap();
@@ -284,6 +294,9 @@ fn other_names_go_to_the_first_recursor_that_answers() {
 
 #[test]
 fn addresses_in_any_spelling_and_names_of_any_bytes_resolve_if_the_token_may_read_them() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let group = guarded(1, json!({}));
     let server = &group[0];
     let rules = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }
@@ -385,6 +398,9 @@ fn addresses_in_any_spelling_and_names_of_any_bytes_resolve_if_the_token_may_rea
 
 #[test]
 fn lookups_have_the_rights_of_the_dns_token_or_else_of_the_default_token() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let group = guarded(1, json!({}));
     let server = &group[0];
     (1..3).for_each(|number| register(server, web(number, "passing")));
@@ -439,6 +455,9 @@ fn lookups_have_the_rights_of_the_dns_token_or_else_of_the_default_token() {
 
 #[test]
 fn without_a_quorum_a_server_answers_as_far_as_its_staleness_settings_allow() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let hold = json!({"rpc_hold_timeout": "300ms"});
     let mut group = configured(2, &json!({ "performance": hold }));
     register(&group[1], web(1, "passing"));
@@ -458,6 +477,9 @@ fn without_a_quorum_a_server_answers_as_far_as_its_staleness_settings_allow() {
 
 #[test]
 fn a_taken_port_is_logged_and_the_server_runs_without_dns() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let mut group = Group::new(1, &[]);
     let taken = UdpSocket::bind((group.ip(0), 8600)).unwrap();
     group.start_all();
@@ -477,6 +499,9 @@ fn a_taken_port_is_logged_and_the_server_runs_without_dns() {
 /// The results are long enough to be shared rows, of which a client agent keeps a version.
 #[test]
 fn cached_instances_are_drawn_anew_and_follow_their_health_and_the_rules() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let group = guarded(1, json!({"tokens": {"initial_management": ROOT}}));
     let server = &group[0];
     (1..=12).for_each(|number| register(server, web(number, "passing")));
@@ -530,6 +555,9 @@ fn cached_instances_are_drawn_anew_and_follow_their_health_and_the_rules() {
 
 #[test]
 fn a_client_agent_and_a_server_resolve_names_of_both_datacenters() {
+    if lacks(Tool::Dig) {
+        return;
+    }
     let mut dc2 = Group::new(1, &["-datacenter=dc2"]);
     dc2.start_all();
     let mut dc1 = guarded(

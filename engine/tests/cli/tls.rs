@@ -2,6 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
+use curia_testing::{Tool, lacks};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -11,6 +12,9 @@ const CURIA: &str = env!("CARGO_BIN_EXE_curia");
 
 #[test]
 fn certificates_have_consuls_names_and_satisfy_openssl() {
+    if lacks(Tool::Openssl) {
+        return;
+    }
     let home = TempDir::new().unwrap();
     let ca = Authority::empty(home.path(), "ca");
     let fails = |args: &str, why: &str| {

@@ -1,4 +1,4 @@
-//! Asks a server's DNS interface with `dig`, from Debian's `bind9-dnsutils`.
+//! Asks a server's DNS interface with `dig`. A test first checks `curia_testing::lacks(Tool::Dig)`.
 
 use std::process::Command;
 
@@ -36,7 +36,7 @@ pub fn dig(server: &Server, question: &str) -> Response {
         .arg(format!("@{}", server.ip))
         .args(question.split(' '))
         .output()
-        .expect("dig is installed (bind9-dnsutils)");
+        .expect("dig is installed");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let section = |name: &str| {
         let rest = text.split(&format!(";; {name} SECTION:\n")).nth(1);

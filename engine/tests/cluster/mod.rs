@@ -43,6 +43,15 @@ pub fn must<T>(result: curia_harness::Result<T>) -> T {
     }
 }
 
+/// The value of an operation on `what`, which a container may deny even to root. The test is then reported as skipped.
+fn or_skip<T>(result: std::io::Result<T>, what: &str) -> Option<T> {
+    if let Err(error) = &result {
+        eprintln!("{what}: {error}");
+        curia_testing::skip(format!("needs a host or container that allows {what}"));
+    }
+    result.ok()
+}
+
 /// Turns a condition into what [`wait_for`] takes.
 pub fn check(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise()) }

@@ -12,6 +12,9 @@ use std::{
 };
 
 use curia_harness::tool;
+use curia_testing::{Tool, lacks, lacks_root};
+
+use super::or_skip;
 
 const FIFREEZE: libc::c_ulong = 0xc004_5877;
 const FITHAW: libc::c_ulong = 0xc004_5878;
@@ -33,24 +36,37 @@ struct Backing {
 impl SmallDisk {
     /// A tmpfs.
     pub fn tmpfs(path: PathBuf, mib: usize) -> Option<Self> {
+        if lacks_root("mounts") {
+            return None;
+        }
         let mounted = mount(c"tmpfs", c"tmpfs", &path, &format!("size={mib}m"));
-        or_skip(mounted.map(|()| Self {
+        or_skip(mounted, "mounts")?;
+        Some(Self {
             path,
             backing: None,
-        }))
+        })
     }
 
     /// An ext4 on a loop device.
     pub fn ext4(path: PathBuf, mib: usize) -> Option<Self> {
+        if lacks_loop_devices() {
+            return None;
+        }
         let image = path.with_extension("image");
-        or_skip(on_loop(path, image, mib, None))
+        or_skip(on_loop(path, image, mib, None), "loop devices")
     }
 
     /// An ext4 on a loop device whose own disk can be taken away ([`SmallDisk::break_down`]).
     pub fn fragile(path: PathBuf, mib: usize) -> Option<Self> {
+        if lacks_loop_devices() {
+            return None;
+        }
         let below = Self::tmpfs(path.with_extension("below"), mib + 16)?;
         let image = below.path.join("image");
-        or_skip(on_loop(path, image, mib, Some(Box::new(below))))
+        or_skip(
+            on_loop(path, image, mib, Some(Box::new(below))),
+            "loop devices",
+        )
     }
 
     /// A directory on it.
@@ -114,6 +130,10 @@ impl SmallDisk {
     }
 }
 
+fn lacks_loop_devices() -> bool {
+    lacks_root("loop devices") || lacks(Tool::Losetup) || lacks(Tool::MkfsExt4)
+}
+
 fn on_loop(
     path: PathBuf,
     image: PathBuf,
@@ -163,11 +183,6 @@ fn ok(result: i32) -> io::Result<()> {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
-}
-
-fn or_skip(disk: io::Result<SmallDisk>) -> Option<SmallDisk> {
-    disk.inspect_err(|error| curia_testing::skip(format!("no small file system: {error}")))
-        .ok()
 }
 
 impl Drop for SmallDisk {

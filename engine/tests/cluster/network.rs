@@ -3,8 +3,9 @@
 use std::{cell::RefCell, net::IpAddr};
 
 use curia_harness::network::{self, Cuts};
+use curia_testing::{Tool, lacks, lacks_root};
 
-use super::must;
+use super::{must, or_skip};
 
 /// The network of one test.
 pub struct Network(RefCell<Cuts>);
@@ -12,9 +13,10 @@ pub struct Network(RefCell<Cuts>);
 impl Network {
     /// Moves this thread into a network of its own. Without the permission, the test is reported as skipped.
     pub fn enter() -> Option<Self> {
-        network::enter()
-            .inspect_err(|error| curia_testing::skip(format!("no network namespace: {error}")))
-            .ok()?;
+        if lacks_root("network namespaces") || lacks(Tool::Ip) {
+            return None;
+        }
+        or_skip(network::enter(), "network namespaces")?;
         Some(Self(RefCell::default()))
     }
 

@@ -369,6 +369,9 @@ fn read_status(stream: &mut TcpStream) -> String {
 #[test]
 fn all_of_many_are_answered() {
     const WAITERS: usize = 2_000;
+    if curia_testing::lacks_descriptors() {
+        return;
+    }
     let group = Group::formed(3, &[STEADY, "-executors=2"]);
     let leader = group.wait_for_leader();
     let follower = &group[(leader + 1) % 3];

@@ -16,21 +16,6 @@ use crate::cluster::{
     wait_for,
 };
 
-/// Enough descriptors for thousands of connections.
-fn raise_descriptor_limit() {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the kernel fills the pointed-to local, and then reads it.
-    let result = unsafe {
-        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
-        limit.rlim_cur = limit.rlim_max;
-        libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit)
-    };
-    assert_eq!(result, 0);
-}
-
 fn lines_with(server: &Server, text: &str) -> usize {
     let log = server.log_text();
     log.lines().filter(|line| line.contains(text)).count()
@@ -40,7 +25,9 @@ fn lines_with(server: &Server, text: &str) -> usize {
 /// must reach the leader and be reached by it.
 #[test]
 fn a_server_that_is_started_again_gets_in_through_idle_connections() {
-    raise_descriptor_limit();
+    if curia_testing::lacks_descriptors() {
+        return;
+    }
     let mut group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let follower = group.followers()[0];
@@ -109,7 +96,9 @@ fn put(mut connection: &TcpStream, key: &str, value: &[u8]) -> (String, String) 
 /// connect.
 #[test]
 fn clients_leave_descriptors_for_the_log_and_for_other_servers() {
-    raise_descriptor_limit();
+    if curia_testing::lacks_descriptors() {
+        return;
+    }
     let mut group = Group::new(3, &["-set=log.segment_mb=2"]);
     for server in &mut group.servers {
         server.descriptors_max = Some(300);

@@ -3,6 +3,7 @@
 use std::{fs, io::Read, process::Command};
 
 use curia_runtime::security::auto_encrypt::SigningRequest;
+use curia_testing::{Tool, lacks};
 use serde_json::{Value, json};
 
 use crate::cluster::{
@@ -78,8 +79,10 @@ fn a_client_with_a_token_gets_and_renews_a_certificate_that_outlasts_a_restore()
             .arg(&file);
         run(curl.arg(format!("https://{name}:8501/v1/kv/k?raw")))
     };
-    assert_eq!(https("web.example"), (true, "v".to_owned()));
-    assert!(https("localhost").0 && !https("server.dc1.consul").0);
+    if !lacks(Tool::Curl) {
+        assert_eq!(https("web.example"), (true, "v".to_owned()));
+        assert!(https("localhost").0 && !https("server.dc1.consul").0);
+    }
 
     let archive = group[0].http().get("/v1/snapshot").unwrap().body;
     let mut unpacked = Vec::new();
@@ -102,7 +105,9 @@ fn a_client_with_a_token_gets_and_renews_a_certificate_that_outlasts_a_restore()
     wait_for("a new link", || check(attachments() > before, String::new));
     a.put_through_elections("/v1/kv/k", b"w");
     assert_eq!(root_certificate(&group[0]), root);
-    assert_eq!(https("web.example"), (true, "w".to_owned()));
+    if !lacks(Tool::Curl) {
+        assert_eq!(https("web.example"), (true, "w".to_owned()));
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use curia_testing::{Tool, lacks};
 use serde_json::json;
 
 use crate::cluster::{
@@ -28,6 +29,9 @@ fn certificate(ca: &Authority, stem: &str, curve: &str, flags: &str) -> Issued {
 
 #[test]
 fn validate_and_a_reload_name_the_file_and_the_cause() {
+    if lacks(Tool::Openssl) {
+        return;
+    }
     let mut group = Group::new(1, &[]);
     let ca = Authority::new(group.home(), "ca");
     let signed =
@@ -78,6 +82,9 @@ impl Drop for Service {
 
 #[test]
 fn commands_trust_a_self_signed_certificate_and_checks_can_skip_any() {
+    if lacks(Tool::Openssl) {
+        return;
+    }
     let mut group = Group::new(1, &[]);
     let ca = Authority::new(group.home(), "ca");
     let own = certificate(&ca, "own", "P-256", "");

@@ -8,6 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use curia_testing::{Tool, lacks};
 use serde_json::json;
 
 use crate::cluster::{
@@ -48,6 +49,9 @@ fn s_client(ca: &Authority, server: &Server, own: &Issued, flags: &[&str]) -> (b
 
 #[test]
 fn https_admits_only_clients_with_a_certificate_of_the_ca() {
+    if lacks(Tool::Curl) || lacks(Tool::Openssl) {
+        return;
+    }
     // The second executor gets its connections after the handshake.
     let mut group = Group::new(1, &["-executors=2"]);
     let (ca, other) = (
@@ -199,6 +203,9 @@ fn https_admits_only_clients_with_a_certificate_of_the_ca() {
 
 #[test]
 fn a_server_with_only_https_takes_openssls_files_and_runs_its_watches() {
+    if lacks(Tool::Curl) || lacks(Tool::Openssl) {
+        return;
+    }
     let mut group = Group::new(1, &["-http-port=-1"]);
     let ca = Authority::empty(group.home(), "ca");
     let extensions = [

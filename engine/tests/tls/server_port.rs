@@ -266,6 +266,9 @@ fn roll(group: &mut Group, load: &Load, config: &Value) {
 
 #[test]
 fn tls_and_the_key_are_switched_on_and_rotated_without_an_outage() {
+    if curia_testing::lacks_descriptors() {
+        return;
+    }
     let mut group = Group::new(3, &[STEADY]);
     group.start_with(&json!({"acl": {"enabled": true}}));
     group[0].wait_for_log("the server port is open to anyone who reaches it");

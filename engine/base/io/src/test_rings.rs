@@ -1,7 +1,7 @@
 //! Rings of both kinds for this crate's tests, on a host that may lack io_uring.
 
 #[path = "../../../testing/testing/src/skip.rs"]
-mod skip;
+pub(crate) mod skip;
 
 use std::rc::Rc;
 
@@ -9,8 +9,7 @@ use crate::Ring;
 
 /// A ring on io_uring. Without one, the calling test is reported as skipped.
 pub(crate) fn io_uring() -> Option<Rc<Ring>> {
-    let skip = |error| skip::skip(format_args!("io_uring is not available: {error}"));
-    Ring::open().map_err(skip).ok()
+    Ring::open().map_err(skip::for_io_uring).ok()
 }
 
 /// Runs `test` with a source of rings on epoll, and then with one of rings on io_uring.

@@ -7,8 +7,7 @@ use crate::executor::{Backend, Executor, Options, try_io_uring};
 
 /// Whether glommio cannot run here. The calling test is then reported as skipped.
 pub(crate) fn lacks_io_uring() -> bool {
-    let skip = |error| skip::skip(format_args!("io_uring is not available: {error}"));
-    try_io_uring().map_err(skip).is_err()
+    try_io_uring().map_err(skip::for_io_uring).is_err()
 }
 
 /// Runs `test` on epoll, and then on io_uring.

@@ -32,7 +32,7 @@ async fn blocks_left<T>(spawn: impl Fn(Latch) -> T) -> isize {
 #[test]
 fn a_dropped_task_is_freed_unlike_one_of_glommio() {
     if let Err(error) = try_io_uring() {
-        return skip::skip(format_args!("io_uring is not available: {error}"));
+        return skip::for_io_uring(error);
     }
     // Without a watchdog, whose wake-ups would be counted.
     LocalExecutor::default().run(async {

@@ -33,13 +33,12 @@ use curia_runtime::{
     stream::Detached,
 };
 pub use fake::{Fake, State};
-pub use skip::skip;
+pub use skip::{Tool, lacks, lacks_descriptors, lacks_ipv6, lacks_root, skip};
 
 /// Whether glommio cannot run on this host. The calling test is then reported as skipped, and returns.
 pub fn lacks_io_uring() -> bool {
-    let skip = |error| skip(format_args!("io_uring is not available: {error}"));
     curia_runtime::executor::try_io_uring()
-        .map_err(skip)
+        .map_err(skip::for_io_uring)
         .is_err()
 }
 

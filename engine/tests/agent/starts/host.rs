@@ -245,8 +245,8 @@ fn a_server_without_a_quorum_is_ready_after_a_limited_wait() {
 
 #[test]
 fn the_wildcard_address_takes_ipv6_too_and_rules_see_ipv4_clients_as_such() {
-    if TcpListener::bind("[::1]:0").is_err() {
-        return curia_testing::skip("this host has no IPv6");
+    if curia_testing::lacks_ipv6() {
+        return;
     }
     let dir = dir();
     let flags = [

@@ -124,8 +124,11 @@ fn saved(agent: &Running) -> Vec<(String, u64)> {
 
 #[test]
 fn a_cluster_is_rebuilt_from_s3_after_the_loss_of_the_leading_agent_and_all_servers() {
-    let (storage, mut old) = (Group::empty(), cluster(3));
-    let s3 = Seaweedfs::start(storage.home(), storage.ip(0));
+    let storage = Group::empty();
+    let Some(s3) = Seaweedfs::start(storage.home(), storage.ip(0)) else {
+        return;
+    };
+    let mut old = cluster(3);
     let file = |name: &str| storage.home().join(name);
     populate(&old[0]);
     let addresses: Vec<_> = old.servers.iter().map(Server::http_address).collect();

@@ -191,7 +191,10 @@ fn a_directory_that_fails_does_not_stop_the_other_destinations() {
 #[test]
 fn s3_loses_an_archive_only_after_a_newer_one_is_verified() {
     let group = Group::formed(1, &[]);
-    let (server, s3) = (&group[0], Seaweedfs::start(group.home(), group.ip(1)));
+    let Some(s3) = Seaweedfs::start(group.home(), group.ip(1)) else {
+        return;
+    };
+    let server = &group[0];
     let run = |command: Command| -> Outcome {
         let outcome = finish(command, "");
         assert_no_secret(&format!("{outcome:?}"));

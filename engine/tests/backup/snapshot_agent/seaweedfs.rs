@@ -14,6 +14,8 @@ use crate::{
 
 /// The secret key of all access keys: `admin`, `read-only` and `write-only`.
 pub const SECRET: &str = "s3cr3t-of-the-test";
+/// Relative to the repository, so that builds in all target folders find it.
+const PROGRAM: &str = "target/seaweedfs/bin/weed";
 const SIGNATURE_TTL: Duration = Duration::from_secs(600);
 const PARTS: [&str; 4] = ["master", "volume", "filer", "s3"];
 
@@ -27,13 +29,13 @@ pub struct Seaweedfs {
 }
 
 impl Seaweedfs {
-    pub fn start(home: &Path, ip: IpAddr) -> Self {
-        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("seaweedfs/bin/weed");
-        assert!(
-            program.exists(),
-            "{} is missing: run scripts/install-seaweedfs",
-            program.display()
-        );
+    /// If it is not installed, the test is reported as skipped.
+    pub fn start(home: &Path, ip: IpAddr) -> Option<Self> {
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(PROGRAM);
+        if !program.exists() {
+            curia_testing::skip("needs SeaweedFS: run scripts/install-seaweedfs");
+            return None;
+        }
         let folder = home.join("seaweedfs");
         fs::create_dir(&folder).unwrap();
         let identity = |name: &str, actions: &[&str]| {
@@ -97,7 +99,7 @@ impl Seaweedfs {
                 .send_empty()
                 .map_err(|error| error.to_string())
         });
-        s3
+        Some(s3)
     }
 
     pub fn put(&self, key: &str, value: &str) {

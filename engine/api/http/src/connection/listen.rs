@@ -177,8 +177,8 @@ mod tests {
 
     #[test]
     fn a_wildcard_takes_both_families_exclusively() {
-        if std::net::TcpListener::bind("[::1]:0").is_err() {
-            return curia_testing::skip("this host has no IPv6");
+        if curia_testing::lacks_ipv6() {
+            return;
         }
         for wildcard in ["0.0.0.0:0", "[::]:0"] {
             let listener = bind_exclusive(wildcard.parse().unwrap(), "-client").unwrap();

@@ -62,6 +62,9 @@ fn a_coding_other_than_chunked_is_501() {
 
 #[test]
 fn a_chunked_body_is_charged_its_length() {
+    if curia_testing::lacks_descriptors() {
+        return;
+    }
     let limits = HttpLimits {
         body_bytes_in_flight_max: 1000,
         ..HttpLimits::default()

@@ -15,7 +15,7 @@ use super::*;
 use crate::{
     epoll::EVENTS_MAX,
     ring::SUBMISSIONS,
-    test_rings::{self, on_both},
+    test_rings::{self, on_both, skip::lacks_descriptors},
 };
 
 /// Longer than anything here takes; a test that waits this long has failed.
@@ -139,6 +139,9 @@ fn a_slot_is_used_again_only_after_the_kernel_let_go_of_it() {
 /// Reaches `SUBMISSIONS`: what does not fit goes to the kernel at once.
 #[test]
 fn more_watches_than_submissions() {
+    if lacks_descriptors() {
+        return;
+    }
     on_both(|open| {
         let ring = open();
         let (count, waker) = counter();
@@ -310,10 +313,9 @@ fn a_descriptor_that_epoll_refuses_is_attempted_again() {
 
 #[test]
 fn events_beyond_events_max_come_with_the_next_wait() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit).unwrap();
+    if lacks_descriptors() {
+        return;
+    }
     let ring = Ring::open_epoll().unwrap();
     let watch = |_| {
         let mut readiness = Readiness::new(Rc::clone(&ring), Interest::Write);

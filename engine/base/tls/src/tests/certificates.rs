@@ -5,7 +5,10 @@ use std::{fs, process::Command, sync::Arc};
 use rustls::sign::CertifiedKey;
 use tempfile::TempDir;
 
-use super::{deliver, handshake};
+use super::{
+    deliver, handshake,
+    skip::{Tool, lacks},
+};
 use crate::{
     Connector, Endpoint, Policy, Port, Settings,
     pem::{self, Identity},
@@ -21,10 +24,14 @@ const CA: &str = "basicConstraints=critical,CA:TRUE";
 struct Files(TempDir);
 
 impl Files {
-    fn new() -> Self {
+    /// Without `openssl`, the test is reported as skipped.
+    fn new() -> Option<Self> {
+        if lacks(Tool::Openssl) {
+            return None;
+        }
         let files = Self(TempDir::new().unwrap());
         files.self_signed("root", P256, "");
-        files
+        Some(files)
     }
 
     fn openssl(&self, args: &str) {
@@ -121,7 +128,7 @@ impl Files {
 
 #[test]
 fn a_leaf_works_or_has_its_cause_named() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     for extensions in [
         "",
         "extendedKeyUsage=anyExtendedKeyUsage",
@@ -164,7 +171,7 @@ fn a_leaf_works_or_has_its_cause_named() {
 
 #[test]
 fn an_unsupported_ca_is_named() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     for (key, kind) in [(P521, "ECDSA P-521"), (RSA1024, "RSA with 1024 bits")] {
         files.self_signed("ca", key, "");
         files.issue("leaf", "ca", "", "");
@@ -185,7 +192,7 @@ fn an_unsupported_ca_is_named() {
 
 #[test]
 fn a_chain_works_in_any_order_and_its_intermediates_are_checked() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     files.issue("middle", "root", CA, "");
     files.issue("own", "middle", "", "");
     files.write("leaf.key", &files.read("own.key"));
@@ -223,7 +230,7 @@ fn a_chain_works_in_any_order_and_its_intermediates_are_checked() {
 
 #[test]
 fn a_trusted_certificate_needs_no_issuer_but_its_name_usage_and_validity() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     let named = format!("-sha512 -addext subjectAltName=DNS:{NAME}");
     files.self_signed("own", P256, &named);
     files.works("own", "own");
@@ -251,7 +258,7 @@ fn a_trusted_certificate_needs_no_issuer_but_its_name_usage_and_validity() {
 
 #[test]
 fn only_the_uses_that_the_settings_need_are_verified() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     files.issue("good", "root", "", "");
     files.issue("leaf", "root", "extendedKeyUsage=serverAuth", "");
     let (good, mut settings) = (
@@ -289,7 +296,7 @@ fn only_the_uses_that_the_settings_need_are_verified() {
 
 #[test]
 fn a_key_loads_or_has_its_cause_named() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     files.issue("leaf", "root", "", "");
     files.write("own.key", &files.read("leaf.key"));
     files.openssl("ec -in own.key -no_public -out bare.key");
@@ -352,7 +359,7 @@ fn a_key_loads_or_has_its_cause_named() {
 
 #[test]
 fn without_verification_any_certificate_passes_if_the_server_has_its_key() {
-    let files = Files::new();
+    let Some(files) = Files::new() else { return };
     files.issue("leaf", "root", "1.2.3.4=critical,ASN1:NULL", "");
     let critical = files.load("leaf.pem", "leaf.key").unwrap();
     let version_1 = version_1(&critical);
