@@ -31,10 +31,13 @@ fn scripts_and_handlers_get_what_their_agent_got() {
         command.args(["-c", &line, "-", env!("CARGO_BIN_EXE_curia")]);
         command.args(args).current_dir(&home);
         // A fork, because `posix_spawn` would start it with the C library's own signals ignored.
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
+        // SAFETY: between fork and exec only prctl and signal are called, which are async-signal-safe.
         unsafe {
             command.pre_exec(|| {
                 libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+                // A shell ignores these in its background jobs, and `curia lock` handles them.
+                libc::signal(libc::SIGINT, libc::SIG_DFL);
+                libc::signal(libc::SIGQUIT, libc::SIG_DFL);
                 Ok(())
             });
         }

@@ -23,7 +23,9 @@ use std::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::cluster::{PATIENCE, check, group::Group, http::Http, wait_for};
+use crate::cluster::{
+    PATIENCE, check, group::Group, http::Http, socket_dir, use_two_processors, wait_for,
+};
 
 /// A process in a directory of its own.
 struct Agent {
@@ -37,6 +39,7 @@ impl Agent {
     }
 
     fn start_with(dir: &Path, args: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
+        use_two_processors();
         let log = dir.join("output");
         let output = fs::File::create(&log).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_curia"));
@@ -222,6 +225,7 @@ fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
     let dir = dir();
     let [http_port] = reserved_ports();
     let port = format!("-http-port={http_port}");
+    use_two_processors();
     let mut child = Command::new(env!("CARGO_BIN_EXE_curia"))
         .args(["agent", "-dev", "-server-port=-1", "-log-level=debug"])
         .arg(port)

@@ -420,7 +420,8 @@ fn relay(socket: UnixListener, server: String) {
 #[test]
 fn a_server_is_reached_by_unix_socket() {
     let dev = Dev::start();
-    let path = dev.dir().join("http.sock");
+    let dir = crate::cluster::socket_dir();
+    let path = dir.path().join("http.sock");
     relay(UnixListener::bind(&path).unwrap(), dev.address());
     let unix = format!("unix://{}", path.display());
     let run = |args: &[&str], input: &str| {

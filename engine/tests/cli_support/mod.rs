@@ -80,6 +80,7 @@ impl Dev {
             format!("-bind={ip}"),
             format!("-client={ip}"),
             "-node=dev".into(),
+            "-executors=2".into(),
             "-log-level=warn".into(),
         ];
         flags.extend(more.iter().map(|flag| (*flag).to_owned()));

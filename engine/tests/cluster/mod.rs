@@ -24,6 +24,7 @@ pub mod pki;
 pub mod server;
 
 pub use curia_harness::{PATIENCE, http};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// The executable under test.
 pub const CURIA: &str = env!("CARGO_BIN_EXE_curia");
@@ -50,6 +51,24 @@ fn or_skip<T>(result: std::io::Result<T>, what: &str) -> Option<T> {
         curia_testing::skip(format!("needs a host or container that allows {what}"));
     }
     result.ok()
+}
+
+/// A directory for Unix sockets. Their paths have at most 107 bytes, which one in the target folder can exceed.
+pub fn socket_dir() -> tempfile::TempDir {
+    tempfile::tempdir().expect("a temporary directory")
+}
+
+/// Confines this thread, and the agents that it starts, to at most two processors.
+///
+/// An agent without `-executors` has one for each processor. On a large machine, their rings would use up the locked
+/// memory that all tests of a user share.
+pub fn use_two_processors() {
+    let mut allowed = sched_getaffinity(None).expect("a thread has an affinity");
+    let processors = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)));
+    for processor in processors.into_iter().skip(2) {
+        allowed.unset(processor);
+    }
+    sched_setaffinity(None, &allowed).expect("a thread may give up processors");
 }
 
 /// Turns a condition into what [`wait_for`] takes.

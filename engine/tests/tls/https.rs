@@ -17,7 +17,7 @@ use crate::cluster::{
     network::Network,
     pki::{Authority, Issued, merged, run},
     server::Server,
-    wait_for,
+    socket_dir, wait_for,
 };
 
 const NAME: &str = "server.dc1.consul";
@@ -135,7 +135,7 @@ fn https_admits_only_clients_with_a_certificate_of_the_ca() {
         (
             &other,
             Some(&cli),
-            "certificate problem",
+            "(60) SSL certificate",
             "rejects the local certificate",
         ),
     ] {
@@ -206,7 +206,9 @@ fn a_server_with_only_https_takes_openssls_files_and_runs_its_watches() {
     if lacks(Tool::Curl) || lacks(Tool::Openssl) {
         return;
     }
+    let data = socket_dir();
     let mut group = Group::new(1, &["-http-port=-1"]);
+    group[0].set_flag("data-dir", data.path().display());
     let ca = Authority::empty(group.home(), "ca");
     let extensions = [
         ("issuer.ext", "basicConstraints=critical,CA:TRUE".to_owned()),
@@ -253,7 +255,7 @@ fn a_server_with_only_https_takes_openssls_files_and_runs_its_watches() {
         let text = fs::read_to_string(&seen).unwrap_or_default();
         check(text.contains("\"watched\""), || text)
     });
-    let socket = fs::metadata(group[0].data.join("watches.sock")).unwrap();
+    let socket = fs::metadata(data.path().join("watches.sock")).unwrap();
     assert_eq!(socket.permissions().mode() & 0o777, 0o600);
     group[0].wait_for_log("any certificate of the CA passes for a server's");
 }

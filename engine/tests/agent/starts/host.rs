@@ -216,7 +216,7 @@ fn notification(socket: &UnixDatagram) -> String {
 
 #[test]
 fn a_single_server_tells_systemd_when_it_serves_and_when_it_stops() {
-    let dir = dir();
+    let dir = socket_dir();
     let socket = UnixDatagram::bind(dir.path().join("notify")).unwrap();
     let (agent, port) = single(dir.path(), |command| {
         command.env("NOTIFY_SOCKET", dir.path().join("notify"));

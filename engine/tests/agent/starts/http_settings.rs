@@ -17,9 +17,8 @@ fn over(socket: &Path, request: &str) -> Result<String, String> {
 
 #[test]
 fn http_on_a_socket_of_the_file_system_and_on_no_port() {
-    let dir = dir();
+    let dir = socket_dir();
     let [http_port] = reserved_ports();
-    // The path of a socket has a hundred bytes, so it is relative.
     let config = format!(
         "# Neither port for HTTP nor for servers.\n\
          ports {{\n  http = -1\n  server = -1\n}}\n\
@@ -48,7 +47,7 @@ fn http_on_a_socket_of_the_file_system_and_on_no_port() {
 
 #[test]
 fn a_killed_servers_socket_is_replaced() {
-    let dir = dir();
+    let dir = socket_dir();
     write(
         dir.path(),
         "c.json",

@@ -2,6 +2,7 @@
 
 use std::{fs, process::Command, sync::Arc};
 
+use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 use rustls::sign::CertifiedKey;
 use tempfile::TempDir;
 
@@ -37,6 +38,8 @@ impl Files {
     fn openssl(&self, args: &str) {
         let mut command = Command::new("openssl");
         command.args(args.split_whitespace()).current_dir(&self.0);
+        // Fedora and RHEL otherwise refuse to sign with SHA-1.
+        command.env("OPENSSL_ENABLE_SHA1_SIGNATURES", "1");
         let output = command.output().expect("openssl is installed");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{args}: {errors}");
@@ -69,6 +72,18 @@ impl Files {
         self.openssl(&format!(
             "x509 -req -in request -CA {ca}.pem -CAkey {ca}.key -extfile extensions -out {name}.pem {flags}"
         ));
+    }
+
+    /// Uses rcgen, because current versions of `openssl` refuse such dates.
+    fn issue_leaf_that_ends_before_it_begins(&self) {
+        let root_key = KeyPair::from_pem(&self.read("root.key")).unwrap();
+        let root = Issuer::from_ca_cert_pem(&self.read("root.pem"), root_key).unwrap();
+        let mut params = CertificateParams::new([NAME.to_owned()]).unwrap();
+        params.not_before = date_time_ymd(2001, 1, 2);
+        params.not_after = date_time_ymd(2001, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        self.write("leaf.pem", &params.signed_by(&key, &root).unwrap().pem());
+        self.write("leaf.key", &key.serialize_pem());
     }
 
     /// Replaces `leaf.pem` with these certificates.
@@ -165,7 +180,7 @@ fn a_leaf_works_or_has_its_cause_named() {
         files.issue("leaf", "root", extensions, flags);
         files.fails("root", "leaf", cause, true);
     }
-    files.issue("leaf", "root", "", "-days -1");
+    files.issue_leaf_that_ends_before_it_begins();
     files.fails("root", "leaf", "ends before it begins", false);
 }
 
@@ -252,7 +267,7 @@ fn a_trusted_certificate_needs_no_issuer_but_its_name_usage_and_validity() {
         &format!("{named} -addext extendedKeyUsage=serverAuth"),
     );
     files.fails("own", "own", "usage clientAuth", true);
-    files.issue("leaf", "root", "", "-days -1");
+    files.issue_leaf_that_ends_before_it_begins();
     files.fails("leaf", "leaf", "expired at", false);
 }
 
