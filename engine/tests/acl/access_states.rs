@@ -10,12 +10,13 @@ use serde_json::json;
 use wire::{FailureKind, FrameKind, Reply, ReplyBody, Role};
 
 use crate::cluster::{
-    acl::{ROOT, delete, get, put, said},
+    acl::{ROOT, delete, get, put, said, with},
     check,
     dns::{ResponseCode, Transport, lookup},
     frames::{Raw, frame},
     group::Group,
     http::Answer,
+    requests::until,
     server::Server,
     wait_for,
 };
@@ -151,15 +152,6 @@ fn token(server: &Server, root: &str) -> Token {
     }
 }
 
-/// Repeats a request until its response has this status and contains this text.
-fn until(status: u16, text: &str, request: impl Fn() -> Answer) -> Answer {
-    wait_for(&format!("{status} {text}"), || {
-        let answer = request();
-        let holds = answer.status == status && answer.text().contains(text);
-        check(holds, || format!("{:?}", said(&answer))).map(|()| answer)
-    })
-}
-
 /// Waits until a server's own state has the token and its policy, or no longer has the token.
 fn wait_for_copy(server: &Server, token: &Token, exists: bool) {
     let (status, text) = if exists { (200, "app") } else { (403, "") };
@@ -168,11 +160,6 @@ fn wait_for_copy(server: &Server, token: &Token, exists: bool) {
 
 fn save(server: &Server, root: &str) -> Vec<u8> {
     until(200, "", || get(server, "/v1/snapshot", root)).body
-}
-
-fn restore(server: &Server, root: &str, archive: &[u8]) {
-    let restored = put(server, "/v1/snapshot", root, archive);
-    assert_eq!(restored.status, 200, "{}", restored.text());
 }
 
 /// A datacenter of one server, not started.
@@ -234,13 +221,13 @@ fn a_secondary_follows_through_restores_and_a_cut_and_is_promoted() {
     wait_for_copy(two, &second, false);
     rows.check("secondary, following", two, &second, &valid);
 
-    restore(two, ROOT, &of_secondary);
+    two.put_ok(&with("/v1/snapshot", ROOT), &of_secondary);
     rows.check("secondary, following, restored", two, &second, &valid);
 
     let of_primary = save(one, ROOT);
     let later = token(one, ROOT);
     wait_for_copy(two, &later, true);
-    restore(one, ROOT, &of_primary);
+    one.put_ok(&with("/v1/snapshot", ROOT), &of_primary);
     assert!(delete(two, &third.path, ROOT).is_true());
     wait_for_copy(two, &third, false);
     wait_for_copy(two, &later, false);
@@ -256,7 +243,7 @@ fn a_secondary_follows_through_restores_and_a_cut_and_is_promoted() {
         get(two, "/v1/kv/k?dc=dc1", ROOT)
     });
     rows.check("secondary, cut off", two, &third, &valid);
-    restore(two, ROOT, &of_secondary);
+    two.put_ok(&with("/v1/snapshot", ROOT), &of_secondary);
     rows.check("secondary, cut off, restored", two, &third, &valid);
 
     dc2[0].kill();
@@ -300,7 +287,7 @@ fn a_secondary_that_waits_refuses_revocations_that_would_not_hold() {
     assert!(delete(two, &second.path, OWN_ROOT).is_true());
     rows.check("secondary, waiting", two, &second, &valid);
 
-    restore(two, OWN_ROOT, &save(two, OWN_ROOT));
+    two.put_ok(&with("/v1/snapshot", OWN_ROOT), save(two, OWN_ROOT));
     refuses(delete(two, &global.path, OWN_ROOT), 409);
     rows.check("secondary, waiting, restored", two, &second, &valid);
 

@@ -19,11 +19,7 @@ use crate::{
 fn register(server: &Server, name: &str, mut definition: Value) -> (u16, String) {
     definition["Name"] = json!(name);
     definition["Interval"] = json!("1s");
-    let body = definition.to_string();
-    let answer = server
-        .http()
-        .put("/v1/agent/check/register", body.as_bytes());
-    let answer = answer.expect("an answer");
+    let answer = server.put_any("/v1/agent/check/register", definition.to_string());
     (answer.status, answer.text())
 }
 

@@ -7,19 +7,6 @@ use crate::{
     cluster::{PATIENCE, check, group::Group, http::Http, server::Server, wait_for},
 };
 
-/// Waits until the server answers a write, and says what it answered.
-fn first_write(server: &Server) {
-    wait_for(&format!("{} takes a write", server.name), || {
-        let answer = server
-            .http()
-            .put("/v1/kv/first", b"1")
-            .map_err(|why| format!("{why:?}"))?;
-        check(answer.is_true(), || {
-            format!("{} {}", answer.status, answer.text())
-        })
-    });
-}
-
 fn dev(group: &Group) -> Server {
     let ip = group.ip(0);
     let flags = [
@@ -37,7 +24,7 @@ fn dev_serves_stops_on_either_signal_and_leaves_nothing_behind() {
     for signal in [libc::SIGINT, libc::SIGTERM] {
         let mut server = dev(&group);
         server.start();
-        first_write(&server);
+        server.put_until_true("/v1/kv/first", "1");
         assert_eq!(server.http().get("/v1/kv/first?raw").unwrap().body, b"1");
         assert_eq!(
             fs::read_dir(server.temporary()).unwrap().count(),
@@ -63,11 +50,11 @@ fn a_killed_server_can_be_started_again_at_once() {
     let server = group.add_plain(&["-bootstrap".to_owned()]);
     server.start();
     for _ in 0..10 {
-        first_write(server);
+        server.put_until_true("/v1/kv/first", "1");
         server.kill();
         server.start();
     }
-    first_write(server);
+    server.put_until_true("/v1/kv/first", "1");
 }
 
 #[test]
@@ -75,7 +62,7 @@ fn a_sole_server_comes_back_from_its_data_directory_alone() {
     let mut group = Group::empty();
     let server = group.add_plain(&["-bootstrap".to_owned()]);
     server.start();
-    first_write(server);
+    server.put_until_true("/v1/kv/first", "1");
     for round in 0..3 {
         server
             .http()
@@ -89,7 +76,7 @@ fn a_sole_server_comes_back_from_its_data_directory_alone() {
         // Without -bootstrap: what it needs to know is in its data.
         server.flags.retain(|flag| flag != "-bootstrap");
         server.start();
-        first_write(server);
+        server.put_until_true("/v1/kv/first", "1");
         let rows = server
             .http()
             .get("/v1/kv/round/?recurse&consistent")
@@ -108,14 +95,14 @@ fn a_sole_server_that_moved_is_shown_where_it_is() {
     let [old, new] = [0, 1].map(|at| group.ip(at));
     let server = group.add_plain(&["-bootstrap".to_owned()]);
     server.start();
-    first_write(server);
+    server.put_until_true("/v1/kv/first", "1");
     server.stop();
     for flag in &mut server.flags {
         *flag = flag.replace(&old.to_string(), &new.to_string());
     }
     server.ip = new;
     server.start();
-    first_write(server);
+    server.put_until_true("/v1/kv/first", "1");
     let leader = server.http().get("/v1/status/leader").unwrap().text();
     assert_eq!(leader.trim(), format!("\"{new}:8300\""));
     let node = || {
@@ -277,7 +264,7 @@ fn a_starting_server_does_not_guess_where_a_key_belongs() {
 #[test]
 fn an_empty_server_that_finds_a_cluster_joins_it_and_does_not_bootstrap() {
     let mut group = Group::formed(3, &[]);
-    first_write(&group[0]);
+    group[0].put_until_true("/v1/kv/first", "1");
     group.add(3, &[]).start();
     joins(&group[3]);
     // Nor one that expects to be alone.
@@ -306,7 +293,7 @@ fn joins(server: &Server) {
 #[test]
 fn a_wiped_server_that_starts_first_waits_for_its_cluster() {
     let mut group = Group::formed(3, &[]);
-    first_write(&group[0]);
+    group[0].put_until_true("/v1/kv/first", "1");
     let level = f64::from(curia_fsm::FEATURE_LEVEL);
     wait_for("the feature level on the survivors", || {
         let is_raised = |server: &Server| {
@@ -352,7 +339,7 @@ fn a_second_process_on_the_same_directory_or_port_is_refused_by_name() {
     let mut group = Group::empty();
     let first = group.add_plain(&["-bootstrap".to_owned()]);
     first.start();
-    first_write(first);
+    first.put_until_true("/v1/kv/first", "1");
     let directory = format!("-data-dir={}", first.data.display());
     let (server_port, http_port) = (first.server_address(), first.http_address());
 
@@ -387,7 +374,7 @@ fn a_second_process_on_the_same_directory_or_port_is_refused_by_name() {
         "the error names the flag: {said}"
     );
 
-    first_write(&group[0]);
+    group[0].put_until_true("/v1/kv/first", "1");
 }
 
 #[test]
@@ -416,7 +403,7 @@ fn a_directory_of_another_datacenter_or_a_newer_format_is_refused_and_left_alone
     let mut group = Group::empty();
     let server = group.add_plain(&["-bootstrap".to_owned()]);
     server.start();
-    first_write(server);
+    server.put_until_true("/v1/kv/first", "1");
     server.stop();
     let identity = server.data.join("identity.json");
     let before = fs::read(&identity).unwrap();
@@ -441,7 +428,7 @@ fn a_directory_of_another_datacenter_or_a_newer_format_is_refused_and_left_alone
 
     fs::write(&identity, before).unwrap();
     server.start();
-    first_write(server);
+    server.put_until_true("/v1/kv/first", "1");
     assert_eq!(server.http().get("/v1/kv/first?raw").unwrap().body, b"1");
 }
 
@@ -471,7 +458,7 @@ fn a_hang_up_does_not_end_a_server() {
     let group = Group::empty();
     let mut server = dev(&group);
     server.start();
-    first_write(&server);
+    server.put_until_true("/v1/kv/first", "1");
     server.signal(libc::SIGHUP);
     sleep(Duration::from_millis(300));
     let http = Http::new(server.http_address(), PATIENCE);
@@ -484,7 +471,7 @@ fn a_hang_up_does_not_end_a_server() {
 #[test]
 fn the_data_directory_is_locked_until_the_process_is_gone() {
     let mut group = Group::formed(1, &["-executors=2", "-shards=2"]);
-    first_write(&group[0]);
+    group[0].put_until_true("/v1/kv/first", "1");
     let lock = fs::File::open(group[0].data.join("lock")).unwrap();
     let command_line = format!("/proc/{}/cmdline", group[0].pid());
     group[0].signal(libc::SIGTERM);

@@ -66,8 +66,7 @@ impl Following {
 }
 
 fn fire(server: &Server, name: &str) {
-    let fired = server.http().put(&format!("/v1/event/fire/{name}"), b"");
-    assert_eq!(fired.unwrap().status, 200);
+    server.put_ok(&format!("/v1/event/fire/{name}"), "");
 }
 
 fn wait_until_nobody_follows(server: &Server) {

@@ -21,30 +21,9 @@ use crate::{
 /// Short elections, so that a killed leader costs little of a test's time.
 const QUICK: [&str; 1] = ["-set=performance.raft_multiplier=1"];
 
-fn get(group: &Group, at: usize, path: &str) -> Result<Value, String> {
-    let answer = group[at]
-        .http()
-        .get(path)
-        .map_err(|why| format!("{why:?}"))?;
-    check(answer.status == 200, || answer.text())?;
-    Ok(answer.json())
-}
-
-fn put(group: &Group, at: usize, path: &str, body: &Value) {
-    let body = match body {
-        Value::Null => String::new(),
-        body => body.to_string(),
-    };
-    let answer = group[at]
-        .http()
-        .put(path, body.as_bytes())
-        .expect("it answers");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-}
-
 /// Statuses of a node's checks by their ids, as server `at` sees them.
 fn checks(group: &Group, at: usize, node: &str) -> Result<Value, String> {
-    let rows = get(group, at, &format!("/v1/health/node/{node}"))?;
+    let rows = group[at].document(&format!("/v1/health/node/{node}"))?;
     let rows = rows.as_array().ok_or("not a list")?;
     let pair = |row: &Value| {
         let id = row["CheckID"].as_str().unwrap_or_default().to_owned();
@@ -61,7 +40,7 @@ fn wait_for_checks(group: &Group, at: usize, node: &str, wanted: &Value) {
 }
 
 fn services(group: &Group, at: usize, node: &str) -> Result<Vec<String>, String> {
-    let rows = get(group, at, &format!("/v1/catalog/node/{node}"))?;
+    let rows = group[at].document(&format!("/v1/catalog/node/{node}"))?;
     let services = rows["Services"].as_object().ok_or("no services")?;
     Ok(services.keys().cloned().collect())
 }
@@ -80,10 +59,10 @@ fn every_server_is_in_the_catalog_and_default_sessions_live_on_it() {
         wait_for_checks(&group, 0, node, &json!({"serfHealth": "passing"}));
         wait_for_services(&group, 1, node, &["consul"]);
     }
-    let node = get(&group, 2, "/v1/catalog/node/s2").unwrap();
+    let node = group[2].document("/v1/catalog/node/s2").unwrap();
     let ip = group.ip(1).to_string();
     wait_for("its agent says what it is", || {
-        let node = get(&group, 2, "/v1/catalog/node/s2")?;
+        let node = group[2].document("/v1/catalog/node/s2")?;
         check(node["Node"]["TaggedAddresses"]["lan_ipv4"] == *ip, || {
             node.to_string()
         })
@@ -112,9 +91,11 @@ fn a_dead_server_turns_critical_and_its_sessions_end_until_it_is_back() {
     group[leader].kill();
     group.wait_for_leader();
     wait_for_checks(&group, other, &dead, &json!({"serfHealth": "critical"}));
-    let session = get(&group, other, &format!("/v1/session/info/{id}")).unwrap();
+    let session = group[other]
+        .document(&format!("/v1/session/info/{id}"))
+        .unwrap();
     assert_eq!(session, json!([]));
-    let members = get(&group, other, "/v1/agent/members").unwrap();
+    let members = group[other].document("/v1/agent/members").unwrap();
     let failed: Vec<&Value> = members
         .as_array()
         .unwrap()
@@ -138,7 +119,7 @@ fn a_dead_server_turns_critical_and_its_sessions_end_until_it_is_back() {
         wait_for_checks(&group, other, node, &json!({"serfHealth": "passing"}));
     }
     wait_for("the member has its new name", || {
-        let members = get(&group, other, "/v1/agent/members")?;
+        let members = group[other].document("/v1/agent/members")?;
         let mut members = members.as_array().into_iter().flatten();
         let known = members.any(|member| member["Name"] == "renamed" && member["Status"] == 1);
         check(known, || "not yet".to_owned())
@@ -152,19 +133,9 @@ fn registrations_survive_a_kill_and_are_in_the_catalog_of_all() {
     let (node, other) = (group[at].name.clone(), (at + 1) % 3);
     let web =
         json!({"ID": "web/1", "Name": "web", "Port": 80, "Tags": ["a"], "Check": {"TTL": "1h"}});
-    put(&group, at, "/v1/agent/service/register", &web);
-    put(
-        &group,
-        at,
-        "/v1/agent/check/pass/service:web/1?note=well",
-        &Value::Null,
-    );
-    put(
-        &group,
-        at,
-        "/v1/agent/maintenance?enable=true&reason=upgrade",
-        &Value::Null,
-    );
+    group[at].put_ok("/v1/agent/service/register", web.to_string());
+    group[at].put_ok("/v1/agent/check/pass/service:web/1?note=well", "");
+    group[at].put_ok("/v1/agent/maintenance?enable=true&reason=upgrade", "");
     let wanted = json!({
         "serfHealth": "passing", "service:web/1": "passing", "_node_maintenance": "critical",
     });
@@ -173,41 +144,31 @@ fn registrations_survive_a_kill_and_are_in_the_catalog_of_all() {
     // When a check changes for a service that was removed from the catalog, the service is restored
     // without waiting a minute for the next full sync.
     let gone = json!({"Node": node, "ServiceID": "web/1"});
-    put(&group, other, "/v1/catalog/deregister", &gone);
+    group[other].put_ok("/v1/catalog/deregister", gone.to_string());
     for how in ["fail", "pass"] {
         let path = format!("/v1/agent/check/{how}/service:web/1?note=well");
-        put(&group, at, &path, &Value::Null);
+        group[at].put_ok(&path, "");
     }
     wait_for_checks(&group, other, &node, &wanted);
     wait_for_services(&group, other, &node, &["consul", "web/1"]);
     group[at].kill();
     group[at].start();
-    wait_for("it serves", || get(&group, at, "/v1/agent/services"));
-    let found = get(&group, at, "/v1/agent/checks").unwrap();
+    wait_for("it serves", || group[at].document("/v1/agent/services"));
+    let found = group[at].document("/v1/agent/checks").unwrap();
     assert_eq!(found["service:web/1"]["Status"], "passing");
     assert_eq!(found["service:web/1"]["Output"], "well");
     assert_eq!(found["_node_maintenance"]["Notes"], "upgrade");
     // Gone from the catalog behind its back, it is put in again: the agent is right about its own.
-    put(&group, other, "/v1/catalog/deregister", &gone);
-    put(
-        &group,
-        at,
-        "/v1/agent/maintenance?enable=false",
-        &Value::Null,
-    );
-    put(
-        &group,
-        at,
-        "/v1/agent/service/deregister/web/1",
-        &Value::Null,
-    );
+    group[other].put_ok("/v1/catalog/deregister", gone.to_string());
+    group[at].put_ok("/v1/agent/maintenance?enable=false", "");
+    group[at].put_ok("/v1/agent/service/deregister/web/1", "");
     wait_for_checks(&group, other, &node, &json!({"serfHealth": "passing"}));
     wait_for_services(&group, other, &node, &["consul"]);
     group[at].kill();
     group[at].start();
-    wait_for("it serves", || get(&group, at, "/v1/agent/services"));
-    assert_eq!(get(&group, at, "/v1/agent/services").unwrap(), json!({}));
-    assert_eq!(get(&group, at, "/v1/agent/checks").unwrap(), json!({}));
+    wait_for("it serves", || group[at].document("/v1/agent/services"));
+    assert_eq!(group[at].document("/v1/agent/services").unwrap(), json!({}));
+    assert_eq!(group[at].document("/v1/agent/checks").unwrap(), json!({}));
 }
 
 /// A server that answers every request with this status and body.
@@ -247,7 +208,7 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
         {"CheckID": "refused", "TCP": format!("127.0.0.1:{free}"), "Interval": "1s", "Status": "passing"},
         {"CheckID": "ttl", "TTL": "1s", "Status": "passing"},
     ]});
-    put(&group, 0, "/v1/agent/service/register", &web);
+    group[0].put_ok("/v1/agent/service/register", web.to_string());
     for (status, found) in [
         (200, "passing"),
         (429, "warning"),
@@ -259,7 +220,7 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
             "refused": "critical", "ttl": "critical"});
         wait_for_checks(&group, 0, "s1", &wanted);
     }
-    let outputs = get(&group, 0, "/v1/agent/checks").unwrap();
+    let outputs = group[0].document("/v1/agent/checks").unwrap();
     assert_eq!(
         outputs["http"]["Output"],
         format!("HTTP GET http://localhost:{port}/x: 204 No Content Output: ")
@@ -273,7 +234,7 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
         format!("dial tcp 127.0.0.1:{free}: connect: connection refused")
     );
     assert_eq!(outputs["ttl"]["Output"], "TTL expired");
-    let passing = get(&group, 0, "/v1/health/service/web?passing").unwrap();
+    let passing = group[0].document("/v1/health/service/web?passing").unwrap();
     assert_eq!(passing, json!([]));
     // The output limit (`check_output_max_size`) may exceed 4096 bytes, and the URL does not use up a
     // small limit.
@@ -282,10 +243,10 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
     let kept = [("whole", 0, &*body), ("end", 60, &body[body.len() - 60..])];
     for (id, most, _) in kept {
         let check = json!({"Name": id, "HTTP": url, "Interval": "1s", "OutputMaxSize": most});
-        put(&group, 0, "/v1/agent/check/register", &check);
+        group[0].put_ok("/v1/agent/check/register", check.to_string());
     }
     wait_for("the ends of bodies are kept", || {
-        let checks = get(&group, 0, "/v1/agent/checks")?;
+        let checks = group[0].document("/v1/agent/checks")?;
         for (id, _, body) in kept {
             let output = format!("HTTP GET {url}: 200 OK Output: {body}");
             check(checks[id]["Output"] == output, || checks[id].to_string())?;
@@ -298,14 +259,14 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
         ("service", json!({"Name": "quiet"})),
         ("check", json!({"Name": "busy", "TTL": "1h"})),
     ] {
-        put(&group, 0, &format!("/v1/agent/{kind}/register"), &body);
+        group[0].put_ok(&format!("/v1/agent/{kind}/register"), body.to_string());
     }
     let gone = json!({"Node": "s1", "ServiceID": "quiet"});
-    put(&group, 0, "/v1/catalog/deregister", &gone);
+    group[0].put_ok("/v1/catalog/deregister", gone.to_string());
     let mut news = ["pass", "warn"].into_iter().cycle();
     wait_for("the service is back", || {
         let path = format!("/v1/agent/check/{}/busy", news.next().unwrap_or_default());
-        put(&group, 0, &path, &Value::Null);
+        group[0].put_ok(&path, "");
         let found = services(&group, 0, "s1")?;
         check(found.iter().any(|id| id == "quiet"), || {
             format!("{found:?}")
@@ -316,7 +277,7 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
 #[test]
 fn user_events_reach_all_servers_and_their_blocking_queries() {
     let group = Group::formed(3, &["-set=performance.raft_multiplier=1", "-executors=2"]);
-    let received = |at: usize, path: &str| get(&group, at, path);
+    let received = |at: usize, path: &str| group[at].document(path);
     let list = received(2, "/v1/event/list").unwrap();
     assert_eq!(list, json!([]));
     let fired = std::thread::scope(|scope| {
@@ -356,9 +317,9 @@ fn coordinates_are_kept_and_shown() {
     let coord =
         json!({"Vec": [0, 0, 0, 0, 0, 0, 0, 0.5], "Error": 1.5, "Adjustment": 0, "Height": 0.25});
     let update = json!({"Node": "s1", "Segment": "", "Coord": coord});
-    put(&group, 0, "/v1/coordinate/update", &update);
+    group[0].put_ok("/v1/coordinate/update", update.to_string());
     for path in ["/v1/coordinate/nodes", "/v1/coordinate/node/S1"] {
-        let rows = get(&group, 0, path).unwrap();
+        let rows = group[0].document(path).unwrap();
         assert_eq!(
             (&rows[0]["Node"], &rows[0]["Coord"]["Height"]),
             (&json!("s1"), &json!(0.25))
@@ -375,7 +336,7 @@ fn coordinates_are_kept_and_shown() {
         (refused.status, refused.text().as_str()),
         (500, "incompatible coordinate")
     );
-    let datacenters = get(&group, 0, "/v1/coordinate/datacenters").unwrap();
+    let datacenters = group[0].document("/v1/coordinate/datacenters").unwrap();
     assert_eq!(datacenters[0]["Datacenter"], "dc1");
 }
 
@@ -402,20 +363,18 @@ fn services_of_configuration_files_are_registered_and_change_with_a_reload() {
     wait_for_checks(&group, 0, "s1", &wanted);
     // What it cannot check it does not register.
     wait_for_services(&group, 0, "s1", &["consul", "web"]);
-    let node = get(&group, 0, "/v1/catalog/node/s1").unwrap();
+    let node = group[0].document("/v1/catalog/node/s1").unwrap();
     assert_eq!(node["Node"]["Meta"]["rack"], "7");
-    put(
-        &group,
-        0,
+    group[0].put_ok(
         "/v1/agent/service/register",
-        &json!({"Name": "client"}),
+        json!({"Name": "client"}).to_string(),
     );
     write(&json!({"node_meta": {"rack": "8"}, "service": {"name": "web", "port": 81}}));
-    put(&group, 0, "/v1/agent/reload", &Value::Null);
+    group[0].put_ok("/v1/agent/reload", "");
     wait_for_checks(&group, 0, "s1", &json!({"serfHealth": "passing"}));
     wait_for_services(&group, 0, "s1", &["client", "consul", "web"]);
     wait_for("the node's meta data change too", || {
-        let node = get(&group, 0, "/v1/catalog/node/s1")?;
+        let node = group[0].document("/v1/catalog/node/s1")?;
         check(node["Node"]["Meta"]["rack"] == "8", || node.to_string())
     });
     // Kept in no file of ours: after a restart without it, it is gone.
@@ -493,7 +452,7 @@ fn https_checks_trust_the_system_roots_or_what_is_configured() {
     ] {
         body["ID"] = json!(id);
         body["Name"] = json!(id);
-        put(&group, 0, "/v1/agent/check/register", &body);
+        group[0].put_ok("/v1/agent/check/register", body.to_string());
     }
     let wanted = [
         ("named", "passing", "Output: well"),
@@ -508,7 +467,7 @@ fn https_checks_trust_the_system_roots_or_what_is_configured() {
         ("tcp-other", "critical", "tls: failed to verify certificate"),
     ];
     wait_for("checks have run", || {
-        let checks = get(&group, 0, "/v1/agent/checks")?;
+        let checks = group[0].document("/v1/agent/checks")?;
         for (id, status, output) in wanted {
             let said = checks[id]["Output"].as_str().unwrap_or_default();
             check(
@@ -532,9 +491,9 @@ fn a_service_that_does_not_speak_tls_is_critical_with_the_reason() {
     let group = Group::formed(1, &[]);
     let body = json!({"ID": "plain", "Name": "plain", "HTTP": format!("https://127.0.0.1:{port}/"),
         "Interval": "1s", "TLSSkipVerify": true});
-    put(&group, 0, "/v1/agent/check/register", &body);
+    group[0].put_ok("/v1/agent/check/register", body.to_string());
     wait_for("the check has run", || {
-        let checks = get(&group, 0, "/v1/agent/checks")?;
+        let checks = group[0].document("/v1/agent/checks")?;
         let said = checks["plain"]["Output"].as_str().unwrap_or_default();
         check(said.contains("does not look like a TLS handshake"), || {
             said.to_owned()

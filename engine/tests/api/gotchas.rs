@@ -6,6 +6,7 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
+    ops::Deref,
     time::Duration,
 };
 
@@ -15,52 +16,40 @@ use wire::limits::APPENDS_IN_FLIGHT_MAX;
 use crate::cluster::{
     check,
     group::{Group, STEADY},
-    http::{Answer, Http},
+    http::Http,
+    requests::until,
+    server::Server,
     wait_for,
 };
 
-/// One server, and a client of it.
-struct One {
-    group: Group,
-    http: Http,
+/// A cluster of one server.
+struct One(Group);
+
+impl Deref for One {
+    type Target = Server;
+    fn deref(&self) -> &Server {
+        &self.0[0]
+    }
 }
 
 impl One {
     fn start() -> Self {
-        let group = Group::formed(1, &[]);
-        group.wait_for_leader();
-        let http = Http::new(group[0].http_address(), Duration::from_secs(30));
-        Self { group, http }
-    }
-
-    fn get(&self, path: &str) -> Answer {
-        self.http.get(path).expect("an answer")
-    }
-
-    fn put(&self, path: &str, body: &str) -> Answer {
-        self.http.put(path, body.as_bytes()).expect("an answer")
-    }
-
-    fn delete(&self, path: &str) -> Answer {
-        self.http.delete(path).expect("an answer")
+        Self(Group::formed(1, &[]))
     }
 
     fn row(&self, key: &str) -> Value {
-        self.get(&format!("/v1/kv/{key}")).json()[0].clone()
+        self.get_any(&format!("/v1/kv/{key}")).json()[0].clone()
     }
 
     /// A session of this server's own node, once its health is known.
     fn session(&self, body: &str) -> String {
-        wait_for("a session is made", || {
-            let answer = self.put("/v1/session/create", body);
-            check(answer.status == 200, || answer.text())?;
-            Ok(answer.json()["ID"].as_str().expect("an id").to_owned())
-        })
+        let answer = until(200, "", || self.put_any("/v1/session/create", body));
+        answer.json()["ID"].as_str().expect("an id").to_owned()
     }
 
     /// A request that no client library would make, and the whole answer.
     fn raw(&self, request: &str) -> String {
-        let mut stream = TcpStream::connect(self.group[0].http_address()).expect("a connection");
+        let mut stream = TcpStream::connect(self.http_address()).expect("a connection");
         stream.write_all(request.as_bytes()).expect("sent");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("an answer");
@@ -76,43 +65,41 @@ fn a_missing_key_is_an_empty_404_with_index_headers_and_empties_differ_by_endpoi
         "/v1/kv/missing?recurse",
         "/v1/kv/missing?keys",
     ] {
-        let answer = one.get(path);
+        let answer = one.get_any(path);
         assert_eq!((answer.status, &*answer.body), (404, &b""[..]), "{path}");
         assert_ne!(answer.header("x-consul-index"), "", "{path}");
         assert_eq!(answer.header("x-consul-knownleader"), "true");
     }
-    let root = one.get("/v1/kv/?keys");
+    let root = one.get_any("/v1/kv/?keys");
     assert_eq!((root.status, root.json()), (200, json!([])));
     let none = "00000000-0000-0000-0000-000000000000";
     assert_eq!(
-        one.get(&format!("/v1/session/info/{none}")).json(),
+        one.get_any(&format!("/v1/session/info/{none}")).json(),
         json!([])
     );
-    assert_eq!(one.get("/v1/session/list").json(), json!([]));
-    assert_eq!(one.get("/v1/catalog/node/missing").json(), Value::Null);
-    assert_eq!(one.get("/v1/catalog/service/missing").json(), json!([]));
-    assert_eq!(one.get("/v1/health/service/missing").json(), json!([]));
-    assert_eq!(one.get("/v1/health/node/missing").json(), json!([]));
-    assert_eq!(one.get("/v1/health/checks/missing").json(), json!([]));
+    assert_eq!(one.get_any("/v1/session/list").json(), json!([]));
+    assert_eq!(one.get_any("/v1/catalog/node/missing").json(), Value::Null);
+    assert_eq!(one.get_any("/v1/catalog/service/missing").json(), json!([]));
+    assert_eq!(one.get_any("/v1/health/service/missing").json(), json!([]));
+    assert_eq!(one.get_any("/v1/health/node/missing").json(), json!([]));
+    assert_eq!(one.get_any("/v1/health/checks/missing").json(), json!([]));
 }
 
 #[test]
 fn an_identical_write_moves_no_index_and_wakes_nobody() {
     let one = One::start();
-    one.put("/v1/kv/k?flags=7", "v");
+    one.put_any("/v1/kv/k?flags=7", "v");
     let before = one.row("k");
     let index = before["ModifyIndex"].as_u64().unwrap();
-    let http = one.http.clone();
+    let http = Http::new(one.http_address(), Duration::from_secs(30));
     let waiting = std::thread::spawn(move || {
         http.get(&format!("/v1/kv/k?index={index}&wait=2s"))
             .expect("an answer")
     });
     wait_for("the query waits", || {
-        check(one.group[0].metric("curia.waiters") == 1.0, || {
-            "nobody waits".into()
-        })
+        check(one.metric("curia.waiters") == 1.0, || "nobody waits".into())
     });
-    assert!(one.put("/v1/kv/k?flags=7", "v").is_true());
+    one.put_true("/v1/kv/k?flags=7", "v");
     let answer = waiting.join().unwrap();
     assert_eq!(answer.header("x-consul-index"), index.to_string());
     assert_eq!(one.row("k"), before);
@@ -122,9 +109,9 @@ fn an_identical_write_moves_no_index_and_wakes_nobody() {
 fn a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_the_lock_index() {
     let one = One::start();
     let id = one.session("{}");
-    assert!(one.put(&format!("/v1/kv/k?acquire={id}"), "1").is_true());
+    one.put_true(&format!("/v1/kv/k?acquire={id}"), "1");
     assert_eq!(one.row("k")["LockIndex"], 1);
-    assert!(one.put("/v1/kv/k", "2").is_true());
+    one.put_true("/v1/kv/k", "2");
     let row = one.row("k");
     assert_eq!(
         (&row["Session"], &row["LockIndex"]),
@@ -136,11 +123,8 @@ fn a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_the_lock_index() {
 fn a_release_writes_its_body_as_the_value() {
     let one = One::start();
     let id = one.session("{}");
-    one.put(&format!("/v1/kv/k?acquire={id}"), "held");
-    assert!(
-        one.put(&format!("/v1/kv/k?release={id}&flags=3"), "free")
-            .is_true()
-    );
+    one.put_any(&format!("/v1/kv/k?acquire={id}"), "held");
+    one.put_true(&format!("/v1/kv/k?release={id}&flags=3"), "free");
     let row = one.row("k");
     assert_eq!(
         (&row["Value"], &row["Flags"]),
@@ -151,7 +135,7 @@ fn a_release_writes_its_body_as_the_value() {
         (&Value::Null, &json!(1))
     );
     assert!(
-        !one.put(&format!("/v1/kv/k?release={id}"), "again")
+        !one.put_any(&format!("/v1/kv/k?release={id}"), "again")
             .is_true()
     );
 }
@@ -159,25 +143,25 @@ fn a_release_writes_its_body_as_the_value() {
 #[test]
 fn a_cas_delete_of_what_is_not_there_is_true() {
     let one = One::start();
-    assert!(one.delete("/v1/kv/missing?cas=5").is_true());
-    one.put("/v1/kv/k", "v");
-    assert!(!one.delete("/v1/kv/k?cas=0").is_true());
+    one.delete_true("/v1/kv/missing?cas=5");
+    one.put_any("/v1/kv/k", "v");
+    assert!(!one.delete_any("/v1/kv/k?cas=0").is_true());
 }
 
 #[test]
 fn a_recursive_delete_takes_a_prefix_of_bytes() {
     let one = One::start();
     for key in ["dir", "dirx", "dir/a", "di"] {
-        one.put(&format!("/v1/kv/{key}"), "");
+        one.put_any(&format!("/v1/kv/{key}"), "");
     }
-    assert!(one.delete("/v1/kv/dir?recurse").is_true());
-    assert_eq!(one.get("/v1/kv/?keys").json(), json!(["di"]));
+    one.delete_true("/v1/kv/dir?recurse");
+    assert_eq!(one.get_any("/v1/kv/?keys").json(), json!(["di"]));
 }
 
 #[test]
 fn unclean_paths_are_moved_and_head_is_not_allowed() {
     let one = One::start();
-    let moved = one.get("/v1/kv/a//b?flags=1");
+    let moved = one.get_any("/v1/kv/a//b?flags=1");
     assert_eq!(moved.status, 301);
     assert_eq!(moved.header("location"), "/v1/kv/a/b?flags=1");
     let head = one.raw("HEAD /v1/kv/a HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
@@ -195,7 +179,7 @@ fn a_small_number_as_lock_delay_is_seconds() {
         ("", 15_000_000_000),
     ] {
         let id = one.session(body);
-        let info = one.get(&format!("/v1/session/info/{id}")).json();
+        let info = one.get_any(&format!("/v1/session/info/{id}")).json();
         assert_eq!(info[0]["LockDelay"], ns, "{body}");
     }
 }
@@ -205,25 +189,25 @@ fn a_small_number_as_lock_delay_is_seconds() {
 fn a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
     let one = One::start();
     let id = one.session(r#"{"TTL":"10s"}"#);
-    let list = one.get("/v1/session/list");
+    let list = one.get_any("/v1/session/list");
     let since = std::time::Instant::now();
-    let renewed = one.put(&format!("/v1/session/renew/{id}"), "");
+    let renewed = one.put_any(&format!("/v1/session/renew/{id}"), "");
     assert_eq!(renewed.json()[0]["ID"], json!(id));
-    let after = one.get("/v1/session/list");
+    let after = one.get_any("/v1/session/list");
     assert_eq!(
         after.header("x-consul-index"),
         list.header("x-consul-index")
     );
     assert_eq!(after.json(), list.json());
     let index = list.header("x-consul-index");
-    let ended = one.get(&format!("/v1/session/info/{id}?index={index}&wait=60s"));
+    let ended = one.get_any(&format!("/v1/session/info/{id}?index={index}&wait=60s"));
     assert_eq!(ended.json(), json!([]));
     let lived = since.elapsed();
     assert!(
         (Duration::from_secs(20)..Duration::from_secs(22)).contains(&lived),
         "it ended {lived:?} after its renewal"
     );
-    let gone = one.put(&format!("/v1/session/renew/{id}"), "");
+    let gone = one.put_any(&format!("/v1/session/renew/{id}"), "");
     assert_eq!(gone.status, 404);
     assert_eq!(gone.text(), format!("Session id '{id}' not found"));
 }
@@ -232,30 +216,27 @@ fn a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
 fn a_sessions_checks_must_exist_and_not_be_critical() {
     let one = One::start();
     one.session("{}");
-    let refused = one.put("/v1/session/create", r#"{"NodeChecks":["nope"]}"#);
+    let refused = one.put_any("/v1/session/create", r#"{"NodeChecks":["nope"]}"#);
     assert_eq!(refused.status, 500);
     assert_eq!(
         refused.text(),
         "apply failed: Missing check 'nope' registration"
     );
-    let refused = one.put("/v1/session/create", r#"{"Node":"nobody"}"#);
+    let refused = one.put_any("/v1/session/create", r#"{"Node":"nobody"}"#);
     assert_eq!(refused.text(), "apply failed: Missing node registration");
     // Who asks for no checks asks for this one.
-    assert!(
-        one.put(
-            "/v1/catalog/register",
-            r#"{"Node":"bare","Address":"127.0.0.1"}"#
-        )
-        .is_true()
+    one.put_true(
+        "/v1/catalog/register",
+        r#"{"Node":"bare","Address":"127.0.0.1"}"#,
     );
-    let refused = one.put("/v1/session/create", r#"{"Node":"bare"}"#);
+    let refused = one.put_any("/v1/session/create", r#"{"Node":"bare"}"#);
     assert_eq!(
         refused.text(),
         "apply failed: Missing check 'serfHealth' registration"
     );
     let node = r#"{"Node":"n","Address":"127.0.0.1","Check":{"Name":"c","CheckID":"c","Status":"critical"}}"#;
-    assert!(one.put("/v1/catalog/register", node).is_true());
-    let refused = one.put("/v1/session/create", r#"{"Node":"n","NodeChecks":["c"]}"#);
+    one.put_true("/v1/catalog/register", node);
+    let refused = one.put_any("/v1/session/create", r#"{"Node":"n","NodeChecks":["c"]}"#);
     assert_eq!(
         refused.text(),
         "apply failed: Check 'c' is in critical state"
@@ -267,7 +248,7 @@ fn transactions_name_every_failure_and_have_limits() {
     let one = One::start();
     let op = |verb: &str, key: &str| json!({"KV": {"Verb": verb, "Key": key}});
     let ops = json!([op("get", "a"), op("set", "b"), op("check-index", "c")]);
-    let failed = one.put("/v1/txn", &ops.to_string());
+    let failed = one.put_any("/v1/txn", ops.to_string());
     assert_eq!(failed.status, 409);
     let failed = failed.json();
     assert_eq!(failed["Results"], Value::Null);
@@ -279,14 +260,14 @@ fn transactions_name_every_failure_and_have_limits() {
         .collect();
     assert_eq!(at, [0, 2]);
     let many: Vec<_> = (0..129).map(|_| op("get-or-empty", "a")).collect();
-    let many = one.put("/v1/txn", &json!(many).to_string());
+    let many = one.put_any("/v1/txn", json!(many).to_string());
     assert_eq!(many.status, 413);
     assert_eq!(
         many.text(),
         "Transaction contains too many operations (129 > 128)"
     );
     let long = "v".repeat(512 * 1024 + 1);
-    let long = one.put("/v1/kv/k", &long);
+    let long = one.put_any("/v1/kv/k", &long);
     assert_eq!(long.status, 413);
     let text = long.text();
     assert!(
@@ -343,21 +324,21 @@ fn without_a_leader_stale_reads_go_on_and_others_wait_seven_seconds() {
 #[test]
 fn reads_have_consuls_floor_cap_misspelling_and_headers() {
     let one = One::start();
-    let root = one.get("/v1/kv/?keys");
+    let root = one.get_any("/v1/kv/?keys");
     assert!(root.header("x-consul-index").parse::<u64>().unwrap() >= 1);
     // A wait of an hour is no error: it is cut. (How long it is then is for params' own test.)
-    one.put("/v1/kv/a/b", "");
-    one.put("/v1/kv/a/c/d", "");
-    let cut = one.get("/v1/kv/a/?keys&index=1&wait=1h");
+    one.put_any("/v1/kv/a/b", "");
+    one.put_any("/v1/kv/a/c/d", "");
+    let cut = one.get_any("/v1/kv/a/?keys&index=1&wait=1h");
     assert_eq!(cut.status, 200);
-    let misspelt = one.get("/v1/kv/a/?keys&seperator=/");
+    let misspelt = one.get_any("/v1/kv/a/?keys&seperator=/");
     assert_eq!(misspelt.json(), json!(["a/b", "a/c/"]));
-    let refused = one.get("/v1/kv/a?stale&consistent");
+    let refused = one.get_any("/v1/kv/a?stale&consistent");
     assert_eq!(refused.status, 400);
     assert_eq!(refused.header("content-type"), "text/plain; charset=utf-8");
-    let row = one.get("/v1/kv/a/b");
+    let row = one.get_any("/v1/kv/a/b");
     assert_eq!(row.header("x-consul-effective-consistency"), "");
-    let nodes = one.get("/v1/catalog/nodes");
+    let nodes = one.get_any("/v1/catalog/nodes");
     assert_eq!(nodes.header("x-consul-effective-consistency"), "leader");
 }
 
@@ -365,20 +346,20 @@ fn reads_have_consuls_floor_cap_misspelling_and_headers() {
 fn a_lock_in_its_delay_is_false_and_no_error() {
     let one = One::start();
     let (a, b) = (one.session("{}"), one.session("{}"));
-    assert!(one.put(&format!("/v1/kv/k?acquire={a}"), "").is_true());
-    assert!(one.put(&format!("/v1/session/destroy/{a}"), "").is_true());
-    let delayed = one.put(&format!("/v1/kv/k?acquire={b}"), "");
+    one.put_true(&format!("/v1/kv/k?acquire={a}"), "");
+    one.put_true(&format!("/v1/session/destroy/{a}"), "");
+    let delayed = one.put_any(&format!("/v1/kv/k?acquire={b}"), "");
     assert_eq!((delayed.status, &*delayed.text()), (200, "false"));
     let in_txn = json!([{"KV": {"Verb": "lock", "Key": "k", "Session": b}}]);
-    let in_txn = one.put("/v1/txn", &in_txn.to_string());
+    let in_txn = one.put_any("/v1/txn", in_txn.to_string());
     assert_eq!(in_txn.status, 409);
     let what = &in_txn.json()["Errors"][0]["What"];
     assert_eq!(what, "failed to lock key \"k\" due to lock delay");
     // Without a delay the next may have it at once.
     let c = one.session(r#"{"LockDelay":"0s"}"#);
-    assert!(one.put(&format!("/v1/kv/free?acquire={c}"), "").is_true());
-    assert!(one.put(&format!("/v1/session/destroy/{c}"), "").is_true());
-    assert!(one.put(&format!("/v1/kv/free?acquire={b}"), "").is_true());
+    one.put_true(&format!("/v1/kv/free?acquire={c}"), "");
+    one.put_true(&format!("/v1/session/destroy/{c}"), "");
+    one.put_true(&format!("/v1/kv/free?acquire={b}"), "");
 }
 
 /// As after a restore: what it waited with may never come again.
@@ -564,24 +545,22 @@ fn leadership_lost_while_committing_is_not_known_to_have_failed() {
 #[test]
 fn an_empty_prefix_is_not_woken_by_its_neighbours() {
     let one = One::start();
-    one.put("/v1/kv/other", "1");
-    let empty = one.get("/v1/kv/empty/?recurse");
+    one.put_any("/v1/kv/other", "1");
+    let empty = one.get_any("/v1/kv/empty/?recurse");
     let index: u64 = empty.header("x-consul-index").parse().unwrap();
-    let http = one.http.clone();
+    let http = Http::new(one.http_address(), Duration::from_secs(30));
     let waiting = std::thread::spawn(move || {
         http.get(&format!("/v1/kv/empty/?recurse&index={index}&wait=60s"))
             .expect("an answer")
     });
     wait_for("the query waits", || {
-        check(one.group[0].metric("curia.waiters") == 1.0, || {
-            "nobody waits".into()
-        })
+        check(one.metric("curia.waiters") == 1.0, || "nobody waits".into())
     });
     for salt in 0..20 {
-        one.put("/v1/kv/other", &salt.to_string());
+        one.put_any("/v1/kv/other", salt.to_string());
     }
-    assert_eq!(one.group[0].metric("curia.waiters_woken"), 0.0);
-    one.put("/v1/kv/empty/now", "here");
+    assert_eq!(one.metric("curia.waiters_woken"), 0.0);
+    one.put_any("/v1/kv/empty/now", "here");
     let answer = waiting.join().unwrap();
     assert_eq!(answer.status, 200);
     assert!(answer.header("x-consul-index").parse::<u64>().unwrap() > index);

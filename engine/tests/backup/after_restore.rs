@@ -5,26 +5,12 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{check, group::Group, http::Answer, server::Server, wait_for},
+    cluster::{check, group::Group, server::Server, wait_for},
     links::client_agents::client,
 };
 
 /// Well below the minute between two periodic syncs, and enough for a busy machine.
 const SYNCED_WITHIN: Duration = Duration::from_secs(20);
-
-fn put(agent: &Server, path: &str, body: impl AsRef<[u8]>) -> Answer {
-    wait_for(path, || {
-        let answer = agent.http().put(path, body.as_ref());
-        let answer = answer.map_err(|why| format!("{why:?}"))?;
-        check(answer.status == 200, || answer.text()).map(|()| answer)
-    })
-}
-
-fn save(server: &Server) -> Answer {
-    let archive = server.http().get("/v1/snapshot").unwrap();
-    assert_eq!(archive.status, 200, "{}", archive.text());
-    archive
-}
 
 #[test]
 fn locks_that_a_restore_takes_away_keep_their_lock_delay_across_a_restart() {
@@ -36,18 +22,21 @@ fn locks_that_a_restore_takes_away_keep_their_lock_delay_across_a_restart() {
     let mut group = Group::formed(1, &snapshots);
     let server = &mut group.servers[0];
     let [a, b] = [(); 2].map(|()| {
-        let session = put(server, "/v1/session/create", r#"{"LockDelay": "60s"}"#);
+        let session = server.put_until_ok("/v1/session/create", r#"{"LockDelay": "60s"}"#);
         session.json()["ID"].as_str().unwrap().to_owned()
     });
-    let write =
-        |server: &Server, query: String| put(server, &format!("/v1/kv/{query}"), "").is_true();
+    let write = |server: &Server, query: String| {
+        server
+            .put_until_ok(&format!("/v1/kv/{query}"), "")
+            .is_true()
+    };
     assert!(write(server, format!("kept?acquire={a}")));
     assert!(write(server, format!("passed-on?acquire={b}")));
-    let archive = save(server);
+    let archive = server.get_ok("/v1/snapshot");
     assert!(write(server, format!("passed-on?release={b}")));
     assert!(write(server, format!("passed-on?acquire={a}")));
     assert!(write(server, format!("new?acquire={a}")));
-    put(server, "/v1/snapshot", &archive.body);
+    server.put_until_ok("/v1/snapshot", &archive.body);
 
     let before = server.snapshots();
     wait_for("a Raft snapshot of the restored state", || {
@@ -63,7 +52,7 @@ fn locks_that_a_restore_takes_away_keep_their_lock_delay_across_a_restart() {
             server.kill();
             server.start();
         }
-        put(server, &format!("/v1/session/renew/{a}"), "");
+        server.put_until_ok(&format!("/v1/session/renew/{a}"), "");
         for key in ["kept", "passed-on", "new"] {
             assert!(!write(server, format!("{key}?acquire={b}")), "{key}");
         }
@@ -90,17 +79,17 @@ fn servers_and_clients_sync_within_seconds_of_a_restore() {
     };
     let old = json!({"Name": "old", "Check": {"TTL": "1h", "Status": "passing"}});
     for agent in [server, &client] {
-        put(agent, "/v1/agent/service/register", old.to_string());
+        agent.put_until_ok("/v1/agent/service/register", old.to_string());
     }
     wait_for_passing([2, 0]);
-    let archive = save(server);
+    let archive = server.get_ok("/v1/snapshot");
     for agent in [server, &client] {
-        put(agent, "/v1/agent/check/fail/service:old", "");
-        put(agent, "/v1/agent/service/register", r#"{"Name": "new"}"#);
+        agent.put_until_ok("/v1/agent/check/fail/service:old", "");
+        agent.put_until_ok("/v1/agent/service/register", r#"{"Name": "new"}"#);
     }
     wait_for_passing([0, 2]);
 
-    put(server, "/v1/snapshot", &archive.body);
+    server.put_until_ok("/v1/snapshot", &archive.body);
     let restored = Instant::now();
     wait_for_passing([0, 2]);
     assert!(restored.elapsed() < SYNCED_WITHIN);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cluster::{
     PATIENCE, check,
     group::{Group, STEADY},
-    http::{Answer, Http},
+    http::Http,
     server::Server,
     wait_for,
 };
@@ -35,57 +35,39 @@ const RECORDS: [&str; 7] = [
     "/v1/coordinate/node/external",
 ];
 
-fn get(server: &Server, path: &str) -> Answer {
-    wait_for(path, || {
-        let answer = server.http().get(path).map_err(|why| format!("{why:?}"))?;
-        check(answer.status == 200, || answer.text()).map(|()| answer)
-    })
-}
-
-fn put(server: &Server, path: &str, body: impl AsRef<[u8]>) -> Answer {
-    let http = Http::new(server.http_address(), PATIENCE);
-    let answer = http.put(path, body.as_ref()).expect("an answer");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer
-}
-
-fn index(answer: &Answer) -> u64 {
-    answer.header("x-consul-index").parse().expect("an index")
-}
-
 /// Writes keys that take several pieces, and passes the index that a new cluster reaches by itself.
 fn write_keys(server: &Server) {
     for round in 0..8 {
         for folder in FOLDERS {
-            put(server, &format!("/v1/kv/{folder}/small"), round.to_string());
+            server.put_ok(&format!("/v1/kv/{folder}/small"), round.to_string());
         }
     }
     for folder in FOLDERS {
         let path = format!("/v1/kv/{folder}/large?flags=7");
-        put(server, &path, folder.repeat(100_000));
+        server.put_ok(&path, folder.repeat(100_000));
     }
 }
 
 /// Writes records of each kind; returns the id of the session that holds `a/lock`.
 fn populate(server: &Server) -> String {
-    let put = |path: &str, body: Value| put(server, path, body.to_string());
+    let put_json = |path: &str, body: Value| server.put_ok(path, body.to_string());
     for port in [80, 81] {
         let service = json!({"Service": "web", "Port": port});
         let check = json!({"CheckID": "up", "Status": "passing", "ServiceID": "web"});
         let node =
             json!({"Node": "external", "Address": "10.0.0.9", "Service": service, "Check": check});
-        put("/v1/catalog/register", node);
+        put_json("/v1/catalog/register", node);
     }
     let session = json!({"Node": "external", "NodeChecks": ["up"], "TTL": "1h"});
-    let session = put("/v1/session/create", session).json();
+    let session = put_json("/v1/session/create", session).json();
     let session = session["ID"].as_str().expect("an id");
-    put(&format!("/v1/kv/a/lock?acquire={session}"), json!(1));
+    put_json(&format!("/v1/kv/a/lock?acquire={session}"), json!(1));
     let entry = json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
-    put("/v1/config", entry);
-    put(RECORDS[5], json!({"MaxTrailingLogs": 777}));
+    put_json("/v1/config", entry);
+    put_json(RECORDS[5], json!({"MaxTrailingLogs": 777}));
     let place = json!({"Vec": vec![0.5; 8], "Error": 1.0, "Adjustment": 0.0, "Height": 0.1});
     let coordinate = json!({"Node": "external", "Coord": place});
-    put("/v1/coordinate/update", coordinate);
+    put_json("/v1/coordinate/update", coordinate);
     let query = json!({"Name": "q", "Service": {"Service": "web"}}).to_string();
     let created = server.http().post("/v1/query", query.as_bytes());
     assert_eq!(created.expect("an answer").status, 200);
@@ -97,7 +79,9 @@ fn rows(server: &Server, records: &[&str], mode: &str) -> Vec<Value> {
     let keys = FOLDERS.map(|folder| format!("/v1/kv/{folder}/?recurse&{mode}"));
     let records = records.iter().map(|path| format!("{path}?{mode}"));
     let paths = keys.into_iter().chain(records);
-    paths.map(|path| get(server, &path).json()).collect()
+    paths
+        .map(|path| server.get_until_ok(&path).json())
+        .collect()
 }
 
 fn wait_for_rows(group: &Group, records: &[&str], expected: &[Value]) {
@@ -118,27 +102,30 @@ fn rebuilt_clusters_of_one_and_three_have_every_row_with_its_indexes() {
     let session = populate(&source[0]);
     write_keys(&source[0]);
     let expected = rows(&source[0], &RECORDS, "consistent");
-    let archive = get(&source[0], "/v1/snapshot");
+    let archive = source[0].get_until_ok("/v1/snapshot");
     drop(source);
 
     for size in [1, 3] {
         let mut group = Group::formed(size, &[&SNAPSHOTS[..], &[STEADY]].concat());
         let through = (group.wait_for_leader() + 1) % size;
-        let restored = put(&group[through], "/v1/snapshot", &archive.body);
+        let restored = group[through].put_ok("/v1/snapshot", &archive.body);
         assert_eq!(restored.header("x-curia-warning"), "");
-        assert!(index(&restored) > index(&archive));
+        assert!(restored.index() > archive.index());
         wait_for_rows(&group, &RECORDS, &expected);
 
         group.servers.iter_mut().for_each(Server::kill);
         group.start_all();
         let server = &group[group.wait_for_leader()];
         wait_for_rows(&group, &RECORDS, &expected);
-        put(server, &format!("/v1/session/renew/{session}"), "");
-        let modified = index(&get(server, "/v1/kv/a/small"));
-        let written = put(server, &format!("/v1/kv/a/small?cas={modified}"), "new");
-        assert!(written.is_true() && index(&written) > index(&restored));
-        assert_eq!(index(&get(server, "/v1/kv/a/small")), index(&written));
-        assert!(index(&get(server, "/v1/snapshot")) >= index(&written));
+        server.put_ok(&format!("/v1/session/renew/{session}"), "");
+        let modified = server.get_until_ok("/v1/kv/a/small").index();
+        let written = server.put_ok(&format!("/v1/kv/a/small?cas={modified}"), "new");
+        assert!(written.is_true() && written.index() > restored.index());
+        assert_eq!(
+            server.get_until_ok("/v1/kv/a/small").index(),
+            written.index()
+        );
+        assert!(server.get_until_ok("/v1/snapshot").index() >= written.index());
     }
 }
 
@@ -148,10 +135,10 @@ fn a_restore_continues_after_the_leader_is_killed() {
     write_keys(&source[0]);
     let bulk = |at: u8| (format!("/v1/kv/bulk/{at}?raw"), vec![at; 400_000]);
     for (path, value) in (0..16).map(bulk) {
-        put(&source[0], &path, value);
+        source[0].put_ok(&path, value);
     }
     let expected = rows(&source[0], &[], "consistent");
-    let archive = get(&source[0], "/v1/snapshot");
+    let archive = source[0].get_until_ok("/v1/snapshot");
     drop(source);
 
     let mut group = Group::formed(3, &[&SNAPSHOTS[..], &[STEADY]].concat());
@@ -179,14 +166,16 @@ fn a_restore_continues_after_the_leader_is_killed() {
         assert_eq!(restored.status, 200, "{}", restored.text());
         check(is_midway, || "the restore had ended".to_owned()).map(|()| (restored, through))
     });
-    assert!(index(&restored) > index(&archive));
+    assert!(restored.index() > archive.index());
 
     group.start_all();
     wait_for_rows(&group, &[], &expected);
     for (path, value) in (0..16).map(bulk) {
-        assert!(get(&group[through], &path).body == value, "{path}");
+        assert!(group[through].get_until_ok(&path).body == value, "{path}");
     }
-    let folders = get(&group[through], "/v1/kv/?keys&separator=/").json();
+    let folders = group[through]
+        .get_until_ok("/v1/kv/?keys&separator=/")
+        .json();
     assert_eq!(
         folders,
         json!(["a/", "b/", "bulk/", "c/", "d/", "e/", "f/"])
@@ -208,11 +197,11 @@ fn a_restore_into_a_running_cluster_answers_waiting_clients_and_reaches_a_stoppe
     let mut group = Group::formed(3, &[&SNAPSHOTS[..], &[STEADY]].concat());
     let (leader, stopped) = (group.wait_for_leader(), group.followers()[0]);
     write_keys(&group[leader]);
-    let archive = get(&group[leader], "/v1/snapshot");
+    let archive = group[leader].get_until_ok("/v1/snapshot");
     group[stopped].kill();
     let server = &group[leader];
-    let same = index(&get(server, "/v1/kv/b/small"));
-    let changed = index(&put(server, "/v1/kv/a/small", "changed"));
+    let same = server.get_until_ok("/v1/kv/b/small").index();
+    let changed = server.put_ok("/v1/kv/a/small", "changed").index();
 
     let http = Http::new(server.http_address(), PATIENCE);
     let blocked = thread::spawn(move || http.get(&format!("/v1/kv/b/small?index={same}")));
@@ -221,14 +210,18 @@ fn a_restore_into_a_running_cluster_answers_waiting_clients_and_reaches_a_stoppe
         let waiters = server.metric("curia.waiters");
         check(waiters >= 2.0, || format!("{waiters} wait"))
     });
-    let restored = index(&put(server, "/v1/snapshot", &archive.body));
-    assert_eq!(index(&blocked.join().unwrap().expect("an answer")), same);
+    let restored = server.put_ok("/v1/snapshot", &archive.body).index();
+    assert_eq!(blocked.join().unwrap().expect("an answer").index(), same);
     assert!(events.any(|line| line == "event: reset"));
-    assert_eq!(index(&get(server, "/v1/kv/a/small")), restored);
-    assert!(!put(server, &format!("/v1/kv/a/small?cas={changed}"), "").is_true());
+    assert_eq!(server.get_until_ok("/v1/kv/a/small").index(), restored);
+    assert!(
+        !server
+            .put_ok(&format!("/v1/kv/a/small?cas={changed}"), "")
+            .is_true()
+    );
 
     // A watch resumes from an index that includes the offset.
-    let written = index(&put(server, "/v1/kv/a/next", "1"));
+    let written = server.put_ok("/v1/kv/a/next", "1").index();
     let mut events = watch(server, restored);
     let event = events.find(|line| line.contains("a/next") || line == "event: reset");
     let event = event.expect("an event");
@@ -245,34 +238,42 @@ fn archives_move_between_clusters_with_different_numbers_of_shards() {
     let source = Group::formed(3, &["-shards=4", "-executors=2", STEADY]);
     write_keys(&source[0]);
     let expected = rows(&source[0], &[], "consistent");
-    let listed = FOLDERS.map(|it| index(&get(&source[0], &format!("/v1/kv/{it}/?keys"))));
-    let archive = get(&source[1], "/v1/snapshot");
+    let listed = FOLDERS.map(|it| {
+        source[0]
+            .get_until_ok(&format!("/v1/kv/{it}/?keys"))
+            .index()
+    });
+    let archive = source[1].get_until_ok("/v1/snapshot");
 
     // The shards are at different indexes, and none of them may go back.
-    let changed = FOLDERS.map(|it| index(&put(&source[0], &format!("/v1/kv/{it}/small"), "new")));
+    let changed = FOLDERS.map(|it| {
+        source[0]
+            .put_ok(&format!("/v1/kv/{it}/small"), "new")
+            .index()
+    });
     let beyond = || {
         check(
-            index(&put(&source[0], "/v1/kv/g/k", "")) > index(&archive),
+            source[0].put_ok("/v1/kv/g/k", "").index() > archive.index(),
             String::new,
         )
     };
     wait_for("an index above the archive's", beyond);
-    put(&source[2], "/v1/snapshot", &archive.body);
+    source[2].put_ok("/v1/snapshot", &archive.body);
     for (folder, changed) in FOLDERS.iter().zip(changed) {
-        let row = get(&source[0], &format!("/v1/kv/{folder}/small?raw"));
-        assert!(row.text() == "7" && index(&row) > changed);
+        let row = source[0].get_until_ok(&format!("/v1/kv/{folder}/small?raw"));
+        assert!(row.text() == "7" && row.index() > changed);
     }
     assert_eq!(source[0].http().get("/v1/kv/g/k").unwrap().status, 404);
     drop(source);
 
     for shards in ["-shards=1", "-shards=3"] {
         let group = Group::formed(1, &[shards]);
-        put(&group[0], "/v1/snapshot", &archive.body);
+        group[0].put_ok("/v1/snapshot", &archive.body);
         wait_for_rows(&group, &[], &expected);
-        assert!(index(&get(&group[0], "/v1/kv/?keys")) > index(&archive));
+        assert!(group[0].get_until_ok("/v1/kv/?keys").index() > archive.index());
         for (folder, before) in FOLDERS.iter().zip(listed) {
-            let written = put(&group[0], &format!("/v1/kv/{folder}/next"), "1");
-            assert!(index(&written) > before);
+            let written = group[0].put_ok(&format!("/v1/kv/{folder}/next"), "1");
+            assert!(written.index() > before);
         }
     }
 }
@@ -288,11 +289,11 @@ fn a_restored_secondary_datacenter_catches_up_with_its_primary() {
     let (primary, secondary) = (&dc1[0], &dc2[0]);
     let write = |name: &str| {
         let entry = json!({"Kind": "service-defaults", "Name": name});
-        put(primary, "/v1/config", entry.to_string());
+        primary.put_ok("/v1/config", entry.to_string());
     };
     let wait_for_copies = |expected: Value| {
         wait_for("the primary's config entries", || {
-            let entries = get(secondary, "/v1/config/service-defaults").json();
+            let entries = secondary.get_until_ok("/v1/config/service-defaults").json();
             let names = entries.as_array().into_iter().flatten();
             let names = Value::from_iter(names.map(|entry| entry["Name"].clone()));
             check(names == expected, || names.to_string())
@@ -300,14 +301,14 @@ fn a_restored_secondary_datacenter_catches_up_with_its_primary() {
     };
     write("a");
     wait_for_copies(json!(["a"]));
-    put(secondary, "/v1/kv/k", "saved");
-    let archive = get(secondary, "/v1/snapshot");
+    secondary.put_ok("/v1/kv/k", "saved");
+    let archive = secondary.get_until_ok("/v1/snapshot");
     write("b");
     wait_for_copies(json!(["a", "b"]));
-    put(secondary, "/v1/kv/k", "changed");
+    secondary.put_ok("/v1/kv/k", "changed");
 
-    put(secondary, "/v1/snapshot", archive.body);
-    assert_eq!(get(secondary, "/v1/kv/k?raw").text(), "saved");
+    secondary.put_ok("/v1/snapshot", archive.body);
+    assert_eq!(secondary.get_until_ok("/v1/kv/k?raw").text(), "saved");
     wait_for_copies(json!(["a", "b"]));
     write("c");
     wait_for_copies(json!(["a", "b", "c"]));

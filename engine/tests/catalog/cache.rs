@@ -3,7 +3,9 @@
 use serde_json::json;
 
 use crate::cluster::{
-    acl::{ROOT, accessor, bearer, delete, get, guarded, policy, put, said, token},
+    acl::{
+        ROOT, accessor, bearer, delete, get, guarded, policy, put, register_as_root, said, token,
+    },
     check,
     group::Group,
     server::Server,
@@ -16,7 +18,7 @@ fn register(server: &Server, node: &str, service: &str) {
     let check = json!({"Name": "c", "Status": "passing", "Output": "x".repeat(4096)});
     let service = json!({ "Service": service });
     let body = json!({"Node": node, "Address": "10.0.0.1", "Service": service, "Check": check});
-    assert!(put(server, "/v1/catalog/register", ROOT, body.to_string()).is_true());
+    register_as_root(server, &body);
 }
 
 /// The nodes of the instances that a token sees.

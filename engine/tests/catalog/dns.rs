@@ -12,7 +12,7 @@ use curia_testing::{Tool, lacks};
 use serde_json::{Value, json};
 
 use crate::cluster::{
-    acl::{ROOT, bearer, configured, get, guarded, post, put},
+    acl::{ROOT, bearer, configured, get, guarded, put, with},
     check,
     dig::{dig, wait_for_dns},
     group::Group,
@@ -21,7 +21,7 @@ use crate::cluster::{
 };
 
 /// Writes to the catalog, again if an election interferes.
-fn register(server: &Server, body: Value) {
+fn register_until_true(server: &Server, body: Value) {
     wait_for("a registration", || {
         let answer = put(server, "/v1/catalog/register", ROOT, body.to_string());
         check(answer.is_true(), || answer.text())
@@ -39,14 +39,12 @@ fn web(number: u8, status: &str) -> Value {
 }
 
 fn create_query(server: &Server, query: Value) {
-    let answer = post(server, "/v1/query", ROOT, query.to_string());
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    server.post_ok(&with("/v1/query", ROOT), query.to_string());
 }
 
 fn reload(group: &Group, config: Value) {
     fs::write(group.home().join("config.json"), config.to_string()).unwrap();
-    let answer = put(&group[0], "/v1/agent/reload", ROOT, "");
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    group[0].put_ok(&with("/v1/agent/reload", ROOT), "");
 }
 
 #[test]
@@ -55,7 +53,7 @@ fn top_counts_lookups_over_udp_and_tcp_by_address() {
         return;
     }
     let group = configured(1, &json!({}));
-    register(&group[0], web(1, "passing"));
+    register_until_true(&group[0], web(1, "passing"));
     for question in ["web.service.consul", "+tcp web.service.consul"] {
         assert_eq!(dig(&group[0], question).data(), ["10.0.0.1"]);
     }
@@ -79,9 +77,9 @@ fn every_kind_of_lookup_over_udp_and_tcp() {
     let group = configured(1, &json!({"dns_config": ttls, "alt_domain": "corp.test"}));
     let server = &group[0];
     for (number, status) in [(1, "passing"), (2, "warning"), (3, "critical")] {
-        register(server, web(number, status));
+        register_until_true(server, web(number, status));
     }
-    register(
+    register_until_true(
         server,
         json!({
             "Node": "Db.Rack1", "Address": "10.0.1.1", "TaggedAddresses": {"lan_ipv6": "fd00::1"},
@@ -89,7 +87,7 @@ fn every_kind_of_lookup_over_udp_and_tcp() {
             "Service": {"Service": "db", "Address": "fd00::2", "Port": 5432},
         }),
     );
-    register(
+    register_until_true(
         server,
         json!({
             "Node": "n1", "SkipNodeUpdate": true, "Service": {"Service": "www", "Address": "n2.node.consul"},
@@ -191,9 +189,9 @@ fn every_kind_of_lookup_over_udp_and_tcp() {
     assert_eq!(this["DebugConfig"]["DNSPort"], 8600);
 
     // A change shows in the very next response.
-    register(server, web(1, "critical"));
+    register_until_true(server, web(1, "critical"));
     assert_eq!(dig(server, "web.service.consul").data(), ["10.0.0.2"]);
-    (4..10).for_each(|number| register(server, web(number, "passing")));
+    (4..10).for_each(|number| register_until_true(server, web(number, "passing")));
     let count = |options: &str| {
         let response = dig(server, &format!("web.service.consul {options}"));
         (response.answers.len(), response.has_flag("tc"))
@@ -275,7 +273,7 @@ fn other_names_go_to_the_first_recursor_that_answers() {
     wait_for_dns(server, "web.service.consul +tcp", "NOERROR", &["192.0.2.2"]);
     wait_for_dns(server, "9.9.9.10.in-addr.arpa", "NOERROR", &["192.0.2.1"]);
     let service = json!({"Service": "search", "Port": 80});
-    register(
+    register_until_true(
         server,
         json!({"Node": "ext", "Address": "example.test", "Service": service}),
     );
@@ -321,7 +319,7 @@ fn addresses_in_any_spelling_and_names_of_any_bytes_resolve_if_the_token_may_rea
     ] {
         let tags = ["a/b", "a b", "a\tb", "?%#"];
         let service = json!({"Service": service, "Address": service_address, "Tags": tags});
-        register(
+        register_until_true(
             server,
             json!({"Node": node, "Address": address, "Service": service}),
         );
@@ -374,7 +372,7 @@ fn addresses_in_any_spelling_and_names_of_any_bytes_resolve_if_the_token_may_rea
         "{mapped}"
     );
     for node in ["long", "similar", "rack/1"] {
-        register(
+        register_until_true(
             server,
             json!({"Node": node, "SkipNodeUpdate": true, "Service": {"Service": "near"}}),
         );
@@ -403,7 +401,7 @@ fn lookups_have_the_rights_of_the_dns_token_or_else_of_the_default_token() {
     }
     let group = guarded(1, json!({}));
     let server = &group[0];
-    (1..3).for_each(|number| register(server, web(number, "passing")));
+    (1..3).for_each(|number| register_until_true(server, web(number, "passing")));
     create_query(
         server,
         json!({"Name": "open", "Token": ROOT, "Service": {"Service": "web"}}),
@@ -460,7 +458,7 @@ fn without_a_quorum_a_server_answers_as_far_as_its_staleness_settings_allow() {
     }
     let hold = json!({"rpc_hold_timeout": "300ms"});
     let mut group = configured(2, &json!({ "performance": hold }));
-    register(&group[1], web(1, "passing"));
+    register_until_true(&group[1], web(1, "passing"));
     for server in &group.servers {
         wait_for_dns(server, "web.service.consul", "NOERROR", &["10.0.0.1"]);
     }
@@ -504,7 +502,7 @@ fn cached_instances_are_drawn_anew_and_follow_their_health_and_the_rules() {
     }
     let group = guarded(1, json!({"tokens": {"initial_management": ROOT}}));
     let server = &group[0];
-    (1..=12).for_each(|number| register(server, web(number, "passing")));
+    (1..=12).for_each(|number| register_until_true(server, web(number, "passing")));
     create_query(
         server,
         json!({"Name": "q", "Service": {"Service": "web", "Near": "n5"}}),
@@ -547,7 +545,7 @@ fn cached_instances_are_drawn_anew_and_follow_their_health_and_the_rules() {
     };
     allow("all", "");
     shows(1);
-    register(server, web(1, "critical"));
+    register_until_true(server, web(1, "critical"));
     shows(2);
     allow("fewer", r#"node "n2" { policy = "deny" }"#);
     shows(3);
@@ -584,9 +582,9 @@ fn a_client_agent_and_a_server_resolve_names_of_both_datacenters() {
     let mut clients = Group::empty();
     clients.add_plain(&flags).start();
     let (server, client) = (&dc1[0], &clients[0]);
-    register(&dc2[0], web(2, "passing"));
+    register_until_true(&dc2[0], web(2, "passing"));
     let service = json!({"Service": "db", "Address": "10.0.1.1", "Tags": ["a&b"]});
-    register(
+    register_until_true(
         server,
         json!({"Node": "n1", "Address": "10.0.0.1", "Service": service}),
     );

@@ -12,27 +12,8 @@ use crate::cluster::{
     wait_for,
 };
 
-fn put(server: &Server, path: &str, body: &Value) -> Answer {
-    server
-        .http()
-        .put(path, body.to_string().as_bytes())
-        .expect("an answer")
-}
-
 fn register(server: &Server, body: Value) {
-    let answer = put(server, "/v1/catalog/register", &body);
-    assert!(answer.is_true(), "{body}: {}", answer.text());
-}
-
-fn get(server: &Server, path: &str) -> Answer {
-    let answer = server.http().get(path).expect("an answer");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer
-}
-
-fn index(answer: &Answer) -> u64 {
-    let index = answer.header("x-consul-index").parse();
-    index.unwrap_or_else(|why| panic!("no index: {why}: {}", answer.text()))
+    server.put_true("/v1/catalog/register", body.to_string());
 }
 
 /// Node, service and check of one name, the check in this state.
@@ -62,7 +43,7 @@ struct Waiter(JoinHandle<Answer>);
 impl Waiter {
     fn start(server: &Server, path: &str) -> Self {
         let separator = if path.contains('?') { '&' } else { '?' };
-        let path = format!("{path}{separator}index={}", index(&get(server, path)));
+        let path = format!("{path}{separator}index={}", server.get_ok(path).index());
         let http = Http::new(server.http_address(), PATIENCE);
         Self(thread::spawn(move || {
             http.get(&path)
@@ -78,7 +59,7 @@ impl Waiter {
 /// Waits until the leader and the agent have both written what they know of a sole server's node.
 fn wait_for_own_node(server: &Server) {
     wait_for("the server is in its catalog", || {
-        let found = get(server, "/v1/health/service/consul").json();
+        let found = server.get_ok("/v1/health/service/consul").json();
         let alive = found[0]["Checks"][0]["Status"] == "passing";
         let reported = found[0]["Node"]["TaggedAddresses"]["lan_ipv4"].is_string();
         check(alive && reported, || found.to_string())
@@ -106,9 +87,9 @@ fn every_server_answers_in_every_mode() {
             ("?stale", "stale"),
         ] {
             let path = format!("/v1/catalog/services{mode}");
-            let mut answer = get(server, &path);
+            let mut answer = server.get_ok(&path);
             wait_for("a follower hears of it", || {
-                answer = get(server, &path);
+                answer = server.get_ok(&path);
                 let names = answer.json();
                 let all = ["s0", "s1", "s2"]
                     .iter()
@@ -119,19 +100,19 @@ fn every_server_answers_in_every_mode() {
             assert_eq!(answer.header("x-consul-knownleader"), "true");
             assert!(answer.header("x-consul-lastcontact").parse::<u64>().is_ok());
             assert_eq!(answer.header("content-type"), "application/json");
-            assert!(index(&answer) > 1);
+            assert!(answer.index() > 1);
         }
     }
     let server = &group[1];
-    let answer = get(server, "/v1/catalog/datacenters");
+    let answer = server.get_ok("/v1/catalog/datacenters");
     assert_eq!(answer.text(), "[\"dc1\"]");
     assert_eq!(answer.header("x-consul-index"), "");
-    assert!(nodes_of(&get(server, "/v1/catalog/nodes?node-meta=rack:7")).len() == 3);
+    assert!(nodes_of(&server.get_ok("/v1/catalog/nodes?node-meta=rack:7")).len() == 3);
     assert_eq!(
-        get(server, "/v1/catalog/nodes?node-meta=rack:8").text(),
+        server.get_ok("/v1/catalog/nodes?node-meta=rack:8").text(),
         "[]"
     );
-    let pretty = get(server, "/v1/catalog/service/s1?pretty").text();
+    let pretty = server.get_ok("/v1/catalog/service/s1?pretty").text();
     assert!(
         pretty.starts_with("[\n    {\n        \"ID\": \"\",\n"),
         "{pretty}"
@@ -170,24 +151,23 @@ fn every_endpoint_shows_what_is_registered() {
             &["db-node", "web-node"],
         ),
     ] {
-        let answer = get(server, path);
+        let answer = server.get_ok(path);
         assert_eq!(nodes_of(&answer), nodes, "{path}: {}", answer.text());
     }
-    let node = get(server, "/v1/catalog/node/web-node").json();
+    let node = server.get_ok("/v1/catalog/node/web-node").json();
     assert_eq!(node["Node"]["Meta"], json!({"rack": "7"}));
     assert_eq!(node["Services"]["web-1"]["Port"], 80);
-    let list = get(server, "/v1/catalog/node-services/web-node").json();
+    let list = server.get_ok("/v1/catalog/node-services/web-node").json();
     assert_eq!(list["Services"][0]["ID"], "web-1");
-    assert_eq!(get(server, "/v1/catalog/node/nobody").text(), "null");
-    let gone = put(
-        server,
+    assert_eq!(server.get_ok("/v1/catalog/node/nobody").text(), "null");
+    let gone = server.put_any(
         "/v1/catalog/deregister",
-        &json!({"Node": "web-node", "ServiceID": "web-1"}),
+        json!({"Node": "web-node", "ServiceID": "web-1"}).to_string(),
     );
     assert!(gone.is_true());
-    assert_eq!(get(server, "/v1/health/service/web").text(), "[]");
-    assert_eq!(get(server, "/v1/health/checks/web").text(), "[]");
-    let node = get(server, "/v1/catalog/node/web-node").json();
+    assert_eq!(server.get_ok("/v1/health/service/web").text(), "[]");
+    assert_eq!(server.get_ok("/v1/health/checks/web").text(), "[]");
+    let node = server.get_ok("/v1/catalog/node/web-node").json();
     assert_eq!(node["Services"], json!({}));
 }
 
@@ -224,18 +204,21 @@ fn refusals_have_consuls_statuses_and_texts() {
             "No path to datacenter",
         ),
     ] {
-        let answer = put(server, register, &body);
+        let answer = server.put_any(register, body.to_string());
         assert_eq!((answer.status, &*answer.text()), (status, text), "{body}");
         assert_eq!(answer.header("content-type"), "text/plain; charset=utf-8");
     }
-    let answer = put(server, register, &json!([]));
+    let answer = server.put_any(register, json!([]).to_string());
     assert_eq!(answer.status, 400);
     assert!(
         answer.text().starts_with("Request decode failed: "),
         "{}",
         answer.text()
     );
-    let answer = put(server, "/v1/catalog/deregister", &json!({"ServiceID": "x"}));
+    let answer = server.put_any(
+        "/v1/catalog/deregister",
+        json!({"ServiceID": "x"}).to_string(),
+    );
     assert_eq!((answer.status, &*answer.text()), (500, "Must provide node"));
     for (path, status, text) in [
         ("/v1/catalog/service/", 400, "Missing service name"),
@@ -273,7 +256,7 @@ fn refusals_have_consuls_statuses_and_texts() {
         let answer = server.http().get(path).expect("an answer");
         assert_eq!((answer.status, &*answer.text()), (status, text), "{path}");
     }
-    let answer = put(server, "/v1/health/service/web", &json!({}));
+    let answer = server.put_any("/v1/health/service/web", json!({}).to_string());
     assert_eq!(
         (answer.status, &*answer.text()),
         (405, "method PUT not allowed")
@@ -319,10 +302,10 @@ fn a_change_wakes_those_whose_result_it_changes() {
     ]
     .map(|path| (path, Waiter::start(server, path)));
     wait_for_waiters(server, sleeping.len() + waking.len());
-    let before = index(&get(server, "/v1/health/service/web"));
+    let before = server.get_ok("/v1/health/service/web").index();
     register(server, instance("web", "passing"));
     assert_eq!(
-        index(&get(server, "/v1/health/service/web")),
+        server.get_ok("/v1/health/service/web").index(),
         before,
         "the same again"
     );
@@ -331,7 +314,7 @@ fn a_change_wakes_those_whose_result_it_changes() {
     for (path, waiter) in waking {
         let answer = waiter.answer();
         assert_eq!(answer.status, 200, "{path}");
-        assert!(index(&answer) > before, "{path}");
+        assert!(answer.index() > before, "{path}");
     }
     wait_for_waiters(server, sleeping.len());
     assert_eq!(woken(), 7.0);
@@ -339,7 +322,7 @@ fn a_change_wakes_those_whose_result_it_changes() {
     // What was missing comes, and a node goes.
     register(server, instance("missing", "passing"));
     let gone = json!({"Node": "db-node"});
-    assert!(put(server, "/v1/catalog/deregister", &gone).is_true());
+    server.put_true("/v1/catalog/deregister", gone.to_string());
     for (path, waiter) in sleeping {
         if path != "/v1/catalog/node/web-node" {
             let answer = waiter.answer();
@@ -356,9 +339,9 @@ fn a_change_wakes_those_whose_result_it_changes() {
     }
     wait_for_waiters(server, 0);
     // A wait that ends without a change is answered as any read.
-    let at = index(&get(server, "/v1/health/service/missing"));
+    let at = server.get_ok("/v1/health/service/missing").index();
     let path = format!("/v1/health/service/missing?index={at}&wait=50ms");
-    assert_eq!(index(&get(server, &path)), at);
+    assert_eq!(server.get_ok(&path).index(), at);
 }
 
 /// A session dies with its check, wherever the check is reported, and gives back its lock.
@@ -369,17 +352,17 @@ fn a_critical_check_ends_the_sessions_that_are_bound_to_it() {
     let wanted = json!({
         "Node": "web-node", "NodeChecks": [], "ServiceChecks": [{"ID": "web-alive"}], "LockDelay": "0s",
     });
-    let answer = put(&group[1], "/v1/session/create", &wanted);
+    let answer = group[1].put_any("/v1/session/create", wanted.to_string());
     assert_eq!(answer.status, 200, "{}", answer.text());
     let id = answer.json()["ID"].as_str().expect("an id").to_owned();
     let lock = format!("/v1/kv/lock?acquire={id}");
-    assert!(put(&group[2], &lock, &json!("mine")).is_true());
+    group[2].put_true(&lock, json!("mine").to_string());
     register(&group[2], instance("web", "critical"));
     let session = format!("/v1/session/info/{id}?consistent");
-    assert_eq!(get(&group[1], &session).text(), "[]");
-    let row = get(&group[0], "/v1/kv/lock?consistent").json();
+    assert_eq!(group[1].get_ok(&session).text(), "[]");
+    let row = group[0].get_ok("/v1/kv/lock?consistent").json();
     assert_eq!(row[0].get("Session"), None);
-    let answer = put(&group[0], "/v1/session/create", &wanted);
+    let answer = group[0].put_any("/v1/session/create", wanted.to_string());
     assert_eq!(
         (answer.status, &*answer.text()),
         (500, "apply failed: Check 'web-alive' is in critical state")
@@ -394,7 +377,7 @@ fn the_catalog_outlives_its_servers() {
     register(&group[0], instance("web", "passing"));
     register(&group[0], instance("gone", "passing"));
     let gone = json!({"Node": "gone-node"});
-    assert!(put(&group[0], "/v1/catalog/deregister", &gone).is_true());
+    group[0].put_true("/v1/catalog/deregister", gone.to_string());
     let paths = [
         "/v1/catalog/nodes",
         "/v1/catalog/services",
@@ -405,8 +388,8 @@ fn the_catalog_outlives_its_servers() {
     ];
     let seen = |server: &Server| {
         paths
-            .map(|path| get(server, path))
-            .map(|a| (index(&a), a.text()))
+            .map(|path| server.get_ok(path))
+            .map(|a| (a.index(), a.text()))
     };
     let before = seen(&group[0]);
     group[0].kill();

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::cluster::{
     PATIENCE,
-    acl::{ROOT, bearer, delete, get, guarded, lacks, post, put, said},
+    acl::{ROOT, bearer, delete, get, guarded, lacks, post, put, register_as_root, said, with},
     check,
     group::Group,
-    http::{Answer, Http},
+    http::Http,
     server::Server,
     wait_for,
 };
@@ -17,8 +17,7 @@ use crate::cluster::{
 const NONE: &str = "";
 
 fn created(server: &Server, token: &str, query: &Value) -> String {
-    let answer = post(server, "/v1/query", token, query.to_string());
-    assert_eq!(answer.status, 200, "{query}: {}", answer.text());
+    let answer = server.post_ok(&with("/v1/query", token), query.to_string());
     answer.json()["ID"].as_str().expect("an id").to_owned()
 }
 
@@ -40,8 +39,7 @@ fn register(server: &Server, node: &str, service: Value, checks: &[(&str, &str)]
         "Service": service,
         "Checks": checks.collect::<Value>(),
     });
-    let done = put(server, "/v1/catalog/register", ROOT, body.to_string());
-    assert!(done.is_true(), "{}", done.text());
+    register_as_root(server, &body);
 }
 
 fn web(id: &str, tags: &[&str]) -> Value {
@@ -62,9 +60,9 @@ fn register_webs(server: &Server) {
 }
 
 fn executed(server: &Server, path: &str, token: &str) -> Value {
-    let answer = get(server, &format!("/v1/query/{path}"), token);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    server
+        .get_ok(&with(&format!("/v1/query/{path}"), token))
+        .json()
 }
 
 /// Nodes of a result, in its order.
@@ -77,11 +75,6 @@ fn nodes(result: &Value) -> Vec<String> {
 fn sorted(mut nodes: Vec<String>) -> Vec<String> {
     nodes.sort();
     nodes
-}
-
-fn index(answer: &Answer) -> u64 {
-    let index = answer.header("x-consul-index").parse();
-    index.unwrap_or_else(|why| panic!("no index: {why}: {}", answer.text()))
 }
 
 /// Made at one server, shown by each in each mode as Consul writes it, changed and deleted.
@@ -122,7 +115,7 @@ fn queries_are_made_shown_changed_and_deleted_everywhere() {
                 assert_eq!(answer.header("x-consul-effective-consistency"), level);
                 assert_eq!(answer.header("x-consul-knownleader"), "true");
                 assert!(answer.header("x-consul-lastcontact").parse::<u64>().is_ok());
-                let index = index(&answer);
+                let index = answer.index();
                 let expected = format!(
                     r#"[{{"ID":"{id}","Name":"q","Session":"","Token":"t","Template":{{"Type":"","Regexp":"","RemoveEmptyTags":false}},"Service":{{"Service":"web","SamenessGroup":"","Failover":{{"NearestN":3,"Datacenters":["dc2"],"Targets":null}},"OnlyPassing":true,"IgnoreCheckIDs":["c"],"Near":"n1","Tags":["a","!b"],"NodeMeta":{{"rack":"7"}},"ServiceMeta":{{"build":"1"}},"Connect":false,"Peer":""}},"DNS":{{"TTL":"10s"}},"CreateIndex":{index},"ModifyIndex":{index}}}]"#
                 );
@@ -139,7 +132,7 @@ fn queries_are_made_shown_changed_and_deleted_everywhere() {
     let changed = put(&group[1], &at, NONE, other.to_string());
     assert_eq!(said(&changed), (200, String::new()));
     let answer = get(&group[2], &at, NONE);
-    assert_eq!(index(&changed), index(&answer));
+    assert_eq!(changed.index(), answer.index());
     let now = answer.json();
     assert_eq!(
         (&now[0]["ID"], &now[0]["Name"]),
@@ -350,7 +343,7 @@ fn a_query_finds_the_instances_that_it_asks_for() {
                 assert_eq!(result["ConsistencyLevel"], level);
                 assert_eq!(result["Datacenter"], "dc1");
                 assert_eq!(result["Failovers"], 0);
-                assert_eq!(result["Index"].as_u64(), Some(index(&answer)));
+                assert_eq!(result["Index"].as_u64(), Some(answer.index()));
                 assert_eq!(result["ResultsFilteredByACLs"], false);
             }
         }
@@ -497,7 +490,7 @@ fn queries_are_waited_for_and_die_with_their_session() {
     let bound = created(server, NONE, &bound);
     let other = created(server, NONE, &named("other", "web"));
     let wait = |path: String| {
-        let path = format!("{path}?index={}", index(&get(server, &path, NONE)));
+        let path = format!("{path}?index={}", get(server, &path, NONE).index());
         let http = Http::new(server.http_address(), PATIENCE);
         thread::spawn(move || {
             http.get(&path)
@@ -523,8 +516,8 @@ fn queries_are_waited_for_and_die_with_their_session() {
     );
     let received = of_other.join().expect("an answer");
     assert_eq!(received.json()[0]["Name"], "new");
-    assert_eq!(index(&received), index(&changed));
-    assert_eq!(index(&of_list.join().expect("an answer")), index(&changed));
+    assert_eq!(received.index(), changed.index());
+    assert_eq!(of_list.join().expect("an answer").index(), changed.index());
     waiters(1);
     assert_eq!(server.metric("curia.waiters_woken"), before + 2.0);
     let destroy = format!("/v1/session/destroy/{session}");
@@ -534,7 +527,7 @@ fn queries_are_waited_for_and_die_with_their_session() {
         (404, "Query not found".into())
     );
     // One that is not there is not waited for; the same again moves no index.
-    let at = index(&get(server, "/v1/query", NONE));
+    let at = get(server, "/v1/query", NONE).index();
     let none = format!("/v1/query/{bound}?index={at}");
     assert_eq!(get(server, &none, NONE).status, 404);
     let again = put(
@@ -545,7 +538,7 @@ fn queries_are_waited_for_and_die_with_their_session() {
     );
     assert_eq!(again.status, 200);
     let same = get(server, &format!("/v1/query?index={at}&wait=50ms"), NONE);
-    assert_eq!(index(&same), at);
+    assert_eq!(same.index(), at);
     // Executing does not wait.
     assert_eq!(
         get(server, "/v1/query/new/execute?index=999999", NONE).status,
@@ -658,7 +651,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
         said(&get(server, &at(&secret), t)),
         denied("'query:read' on \"secret\"")
     );
-    let index_now = index(&get(server, "/v1/query", ROOT));
+    let index_now = get(server, "/v1/query", ROOT).index();
     let waiting = format!("{}?index={index_now}", at(&secret));
     assert_eq!(
         get(server, &waiting, t).status,

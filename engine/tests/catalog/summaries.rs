@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cluster::{
-    acl::{ROOT, bearer, get, guarded, put, said},
+    acl::{ROOT, bearer, get, guarded, put, register_as_root, said},
     server::Server,
 };
 
@@ -11,8 +11,7 @@ const FILTERED: &str = "x-consul-results-filtered-by-acls";
 
 fn register(server: &Server, node: &str, mut body: Value) {
     (body["Node"], body["Address"]) = (node.into(), "10.0.0.1".into());
-    let answer = put(server, "/v1/catalog/register", ROOT, body.to_string());
-    assert!(answer.is_true(), "{}", answer.text());
+    register_as_root(server, &body);
 }
 
 fn instance(id: &str, name: &str, status: &str) -> Value {

@@ -8,9 +8,12 @@ use crate::{
     cluster,
     cluster::{
         PATIENCE,
-        acl::{ROOT, anonymous_lacks, bearer, configured, delete, get, guarded, put, said},
+        acl::{
+            ROOT, anonymous_lacks, bearer, configured, delete, get, guarded, put, register_as_root,
+            said,
+        },
         check,
-        http::{Answer, Http},
+        http::Http,
         server::Server,
         wait_for,
     },
@@ -18,13 +21,7 @@ use crate::{
 
 fn register(server: &Server, service: Value) {
     let body = json!({"Node": "n1", "Address": "10.0.0.1", "Service": service});
-    let done = put(server, "/v1/catalog/register", ROOT, body.to_string());
-    assert!(done.is_true(), "{}", done.text());
-}
-
-fn index(answer: &Answer) -> u64 {
-    let index = answer.header("x-consul-index").parse();
-    index.unwrap_or_else(|why| panic!("no index: {why}: {}", answer.text()))
+    register_as_root(server, &body);
 }
 
 /// Waits until the leader has put the servers into the catalog.
@@ -90,7 +87,7 @@ fn what_is_registered_is_counted() {
             });
             let json = answer.json();
             assert_eq!(json["ConsistencyLevel"], level);
-            assert_eq!(json["Index"].as_u64(), Some(index(&answer)));
+            assert_eq!(json["Index"].as_u64(), Some(answer.index()));
             assert_eq!(json["ResultsFilteredByACLs"], false);
             assert_eq!(answer.header("x-consul-effective-consistency"), level);
         }
@@ -160,7 +157,7 @@ fn counts_are_waited_for() {
     let server = &group[0];
     wait_for_servers(server, 1);
     register(server, json!({"ID": "w1", "Service": "web", "Port": 1}));
-    let before = index(&get(server, "/v1/operator/usage", ""));
+    let before = get(server, "/v1/operator/usage", "").index();
     let http = Http::new(server.http_address(), PATIENCE);
     let path = format!("/v1/operator/usage?index={before}");
     let waiter = thread::spawn(move || http.get(&path).expect("an answer"));
@@ -172,7 +169,7 @@ fn counts_are_waited_for() {
     let woken = server.metric("curia.waiters_woken");
     assert!(put(server, "/v1/kv/a", "", "1").is_true());
     register(server, json!({"ID": "w1", "Service": "web", "Port": 2}));
-    assert_eq!(index(&get(server, "/v1/operator/usage", "")), before);
+    assert_eq!(get(server, "/v1/operator/usage", "").index(), before);
     wait_for("the gauges are newer", || {
         let found = server.metric("consul.state.kv_entries");
         check(found == 1.0, || found.to_string())
@@ -180,7 +177,7 @@ fn counts_are_waited_for() {
     assert_eq!(server.metric("curia.waiters_woken"), woken);
     register(server, json!({"ID": "w2", "Service": "web"}));
     let received = waiter.join().expect("the client ends with an answer");
-    assert!(index(&received) > before);
+    assert!(received.index() > before);
     assert_eq!(
         received.json()["Usage"]["dc1"]["BillableServiceInstances"],
         2

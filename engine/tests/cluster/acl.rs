@@ -42,21 +42,28 @@ fn configured_with(size: usize, config: &Value, flags: &[&str]) -> Group {
 }
 
 pub fn get(server: &Server, path: &str, token: &str) -> Answer {
-    server.http().get(&with(path, token)).expect("an answer")
+    server.get_any(&with(path, token))
 }
 
 pub fn put(server: &Server, path: &str, token: &str, body: impl AsRef<[u8]>) -> Answer {
-    let path = with(path, token);
-    server.http().put(&path, body.as_ref()).expect("an answer")
+    server.put_any(&with(path, token), body)
 }
 
 pub fn post(server: &Server, path: &str, token: &str, body: impl AsRef<[u8]>) -> Answer {
-    let path = with(path, token);
-    server.http().post(&path, body.as_ref()).expect("an answer")
+    server.post_any(&with(path, token), body)
 }
 
 pub fn delete(server: &Server, path: &str, token: &str) -> Answer {
-    server.http().delete(&with(path, token)).expect("an answer")
+    server.delete_any(&with(path, token))
+}
+
+/// Writes to the catalog with [`ROOT`], once. The answer must be `true`.
+#[track_caller]
+pub fn register_as_root(server: &Server, registration: &Value) {
+    server.put_true(
+        &with("/v1/catalog/register", ROOT),
+        registration.to_string(),
+    );
 }
 
 pub fn said(answer: &Answer) -> (u16, String) {

@@ -19,12 +19,6 @@ impl Server {
         self.name = name.to_owned();
     }
 
-    /// The document at `path`, if the server answers with 200.
-    pub fn document(&self, path: &str) -> Result<Value, String> {
-        let document = self.http().document("GET", path, &Value::Null);
-        document.map_err(|why| format!("{}: {why}", self.name))
-    }
-
     pub fn node_id(&self) -> String {
         let own = wait_for("a node id", || self.document("/v1/agent/self"));
         text(&own["Config"]["NodeID"])

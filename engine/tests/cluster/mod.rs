@@ -21,6 +21,7 @@ pub mod membership;
 pub mod mounts;
 pub mod network;
 pub mod pki;
+pub mod requests;
 pub mod server;
 
 pub use curia_harness::{PATIENCE, http};

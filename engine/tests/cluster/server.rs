@@ -60,20 +60,6 @@ impl Server {
         term.parse().unwrap()
     }
 
-    /// Writes what may be written twice: again if the leader was lost, or an election outlasted the request.
-    /// A test of several servers that injects no fault must therefore compare [`Self::term`] at its end.
-    pub fn put_through_elections(&self, path: &str, value: &[u8]) {
-        wait_for(path, || {
-            let answer = self.http().put(path, value).expect("an answer");
-            let text = answer.text();
-            let is_election =
-                text.contains("leadership lost") || text.contains("No cluster leader");
-            super::check(!is_election, || text.clone())?;
-            assert!(answer.is_true(), "{path}: {} {text}", answer.status);
-            Ok(())
-        });
-    }
-
     /// Where the server's temporary files go (`-dev`).
     pub fn temporary(&self) -> &Path {
         &self.temporary
@@ -189,11 +175,7 @@ impl Server {
 
     /// Counters and gauges of `/v1/agent/metrics`.
     pub fn metric(&self, name: &str) -> f64 {
-        let answer = self
-            .http()
-            .get("/v1/agent/metrics")
-            .expect("metrics are always answered");
-        let json = answer.json();
+        let json = self.get_any("/v1/agent/metrics").json();
         let all = ["Gauges", "Counters"]
             .into_iter()
             .filter_map(|kind| json[kind].as_array())

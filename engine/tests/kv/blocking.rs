@@ -25,37 +25,9 @@ use crate::cluster::{
     wait_for,
 };
 
-fn put(server: &Server, key: &str, value: &str) {
-    let answer = server
-        .http()
-        .put(&format!("/v1/kv/{key}"), value.as_bytes())
-        .expect("an answer");
-    assert!(answer.is_true(), "{key}: {}", answer.text());
-}
-
-fn delete(server: &Server, path: &str) {
-    let answer = server
-        .http()
-        .delete(&format!("/v1/kv/{path}"))
-        .expect("an answer");
-    assert!(answer.is_true(), "{path}: {}", answer.text());
-}
-
-fn index(answer: &Answer) -> u64 {
-    answer
-        .header("x-consul-index")
-        .parse()
-        .unwrap_or_else(|why| panic!("no index: {why}: {}", answer.text()))
-}
-
 /// The index that a client would ask with next.
 fn index_of(server: &Server, path: &str) -> u64 {
-    index(
-        &server
-            .http()
-            .get(&format!("/v1/kv/{path}"))
-            .expect("an answer"),
-    )
+    server.get_any(&format!("/v1/kv/{path}")).index()
 }
 
 /// A blocking query under way.
@@ -103,9 +75,9 @@ fn wait_for_waiters(server: &Server, count: usize) {
 fn a_change_wakes_those_whose_result_it_changes() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
-    put(server, "app/a", "1");
-    put(server, "app/b", "1");
-    put(server, "other", "1");
+    server.put_true("/v1/kv/app/a", "1");
+    server.put_true("/v1/kv/app/b", "1");
+    server.put_true("/v1/kv/other", "1");
     let woken_ones = [
         "app/a",
         "app/?recurse",
@@ -127,27 +99,27 @@ fn a_change_wakes_those_whose_result_it_changes() {
     .map(|path| (path, Waiter::start(server, path)));
     wait_for_waiters(server, woken_ones.len() + sleeping.len());
     let before = index_of(server, "app/a");
-    put(server, "app/a", "1");
+    server.put_true("/v1/kv/app/a", "1");
     assert_eq!(
         index_of(server, "app/a"),
         before,
         "the same value again changes nothing"
     );
     assert_eq!(woken(server), 0.0);
-    put(server, "app/a", "2");
+    server.put_true("/v1/kv/app/a", "2");
     for (path, waiter) in woken_ones {
         let answer = waiter.answer();
         let rows = answer.rows();
         let row = rows.iter().find(|row| row.key == "app/a");
         assert_eq!(row.map(|row| &row.value[..]), Some(&b"2"[..]), "{path}");
-        assert_eq!(index(&answer), row.unwrap().modify_index, "{path}");
+        assert_eq!(answer.index(), row.unwrap().modify_index, "{path}");
     }
     wait_for_waiters(server, sleeping.len());
     assert_eq!(woken(server), 5.0);
 
     // Coming and going is for the waiters of names and of what was missing; a sibling still sleeps.
-    put(server, "app/a/x", "1");
-    put(server, "empty/y", "1");
+    server.put_true("/v1/kv/app/a/x", "1");
+    server.put_true("/v1/kv/empty/y", "1");
     let mut sleeping = sleeping.into_iter();
     let (sibling, beside) = (sleeping.next().unwrap(), sleeping.next().unwrap());
     for (path, waiter) in sleeping {
@@ -156,7 +128,7 @@ fn a_change_wakes_those_whose_result_it_changes() {
     wait_for_waiters(server, 2);
     assert_eq!(woken(server), 10.0);
     // Everything goes by one stroke.
-    delete(server, "?recurse");
+    server.delete_true("/v1/kv/?recurse");
     for (path, waiter) in [sibling, beside] {
         assert_eq!(waiter.answer().status, 404, "{path}");
     }
@@ -169,7 +141,7 @@ fn deletes_wake_those_who_lose_something() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
     for key in ["d/a", "d/b/c", "d/b/d", "e"] {
-        put(server, key, "1");
+        server.put_true(&format!("/v1/kv/{key}"), "1");
     }
     let deleted = Waiter::start(server, "d/a");
     let prefix = Waiter::start(server, "d/?keys");
@@ -177,7 +149,7 @@ fn deletes_wake_those_who_lose_something() {
     let sleeping = ["d/b/c", "d/b/?recurse", "e", "d/missing", "d/b/e?recurse"]
         .map(|path| Waiter::start(server, path));
     wait_for_waiters(server, 8);
-    delete(server, "d/a");
+    server.delete_true("/v1/kv/d/a");
     let answer = deleted.answer();
     assert_eq!((answer.status, answer.text()), (404, String::new()));
     assert_eq!(prefix.answer().text(), r#"["d/b/c","d/b/d"]"#);
@@ -188,18 +160,18 @@ fn deletes_wake_those_who_lose_something() {
     let again = Waiter::start(server, "d/a");
     let above = Waiter::start(server, "d?recurse");
     wait_for_waiters(server, 8);
-    delete(server, "d/a");
-    delete(server, "d/b?recurse");
+    server.delete_true("/v1/kv/d/a");
+    server.delete_true("/v1/kv/d/b?recurse");
     let [key, under, beside, missing, empty] = sleeping;
     assert_eq!((key.answer().status, under.answer().status), (404, 404));
     assert_eq!(above.answer().status, 404);
     assert_eq!(folders.answer().text(), r#"["e"]"#);
     wait_for_waiters(server, 4);
     assert_eq!(woken(server), 6.0);
-    put(server, "d/a", "2");
-    put(server, "d/missing", "2");
-    put(server, "d/b/ee", "2");
-    put(server, "e", "2");
+    server.put_true("/v1/kv/d/a", "2");
+    server.put_true("/v1/kv/d/missing", "2");
+    server.put_true("/v1/kv/d/b/ee", "2");
+    server.put_true("/v1/kv/e", "2");
     for waiter in [again, beside, missing, empty] {
         assert_eq!(waiter.answer().status, 200);
     }
@@ -210,7 +182,7 @@ fn deletes_wake_those_who_lose_something() {
 fn waits_end_with_what_there_is() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
-    put(server, "t", "1");
+    server.put_true("/v1/kv/t", "1");
     let now = index_of(server, "t");
     let begun = Instant::now();
     let waiters = ["t", "gone", "t?recurse", "gone/?keys"].map(|path| {
@@ -228,12 +200,12 @@ fn waits_end_with_what_there_is() {
     // Long enough for three writes on a busy machine.
     let future = Waiter::with_index(server, "t?wait=3s", now + 1_000_000);
     for value in 2..5 {
-        put(server, "t", &value.to_string());
+        server.put_true("/v1/kv/t", value.to_string());
     }
     let answer = future.answer();
     assert!(begun.elapsed() >= Duration::from_secs(3), "it came early");
     assert_eq!(
-        (answer.status, index(&answer)),
+        (answer.status, answer.index()),
         (200, index_of(server, "t"))
     );
     // An index of the past and none at all wait for nothing.
@@ -255,7 +227,7 @@ fn through_a_follower_all_modes_wait_there() {
     let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let follower = &group[(leader + 1) % 3];
-    put(follower, "f", "1");
+    follower.put_true("/v1/kv/f", "1");
     let path = |mode: &str| format!("f?raw{mode}");
     let before = index_of(follower, "f?consistent");
     wait_for("the follower has it", || {
@@ -267,11 +239,11 @@ fn through_a_follower_all_modes_wait_there() {
         ["", "&consistent", "&stale"].map(|mode| Waiter::with_index(follower, &path(mode), before));
     wait_for_waiters(follower, 3);
     wait_for_waiters(&group[leader], 0);
-    put(follower, "f", "2");
+    follower.put_true("/v1/kv/f", "2");
     for waiter in waiting {
         let answer = waiter.answer();
         assert_eq!(answer.text(), "2");
-        assert!(index(&answer) > before);
+        assert!(answer.index() > before);
     }
     wait_for_waiters(follower, 0);
     wait_for_waiters(&group[leader], 0);
@@ -281,7 +253,7 @@ fn through_a_follower_all_modes_wait_there() {
 fn waiters_that_a_pause_has_moved_to_the_leader_return_to_their_follower() {
     let mut group = Group::formed(3, &[STEADY]);
     let (leader, follower) = (group.wait_for_leader(), group.followers()[0]);
-    put(&group[follower], "f", "1");
+    group[follower].put_true("/v1/kv/f", "1");
     let before = index_of(&group[follower], "f?consistent");
     let waiter = Waiter::with_index(&group[follower], "f?raw", before);
     wait_for_waiters(&group[follower], 1);
@@ -292,7 +264,7 @@ fn waiters_that_a_pause_has_moved_to_the_leader_return_to_their_follower() {
     wait_for_waiters(&group[leader], 1);
     wait_for_waiters(&group[follower], 1);
     wait_for_waiters(&group[leader], 0);
-    put(&group[leader], "f", "2");
+    group[leader].put_true("/v1/kv/f", "2");
     assert_eq!(waiter.answer().text(), "2");
 }
 
@@ -303,7 +275,7 @@ fn waiters_outlive_their_leader() {
     for how in ["killed", "paused", "stopped"] {
         let leader = group.wait_for_leader();
         let asked = (leader + 1) % 3;
-        put(&group[asked], "l", how);
+        group[asked].put_true("/v1/kv/l", how);
         let before = index_of(&group[asked], "l?consistent");
         let waiting: Vec<Waiter> = ["", "&consistent"]
             .iter()
@@ -323,7 +295,7 @@ fn waiters_outlive_their_leader() {
             let next = (0..3).find(|at| *at != leader && group[*at].ip == ip);
             next.ok_or_else(|| "not yet".to_owned())
         });
-        put(&group[next], "l", "after");
+        group[next].put_true("/v1/kv/l", "after");
         for waiter in waiting {
             let answer = waiter.answer();
             assert_eq!(
@@ -375,7 +347,7 @@ fn all_of_many_are_answered() {
     let group = Group::formed(3, &[STEADY, "-executors=2"]);
     let leader = group.wait_for_leader();
     let follower = &group[(leader + 1) % 3];
-    put(follower, "many", "1");
+    follower.put_true("/v1/kv/many", "1");
     let path = format!("many?index={}", index_of(follower, "many"));
     let mut waiting = http_waiters(group[leader].http_address(), &path, WAITERS / 2);
     waiting.extend(http_waiters(follower.http_address(), &path, WAITERS / 2));
@@ -385,9 +357,9 @@ fn all_of_many_are_answered() {
         check(found == WAITERS as f64, || format!("{found} wait"))
     });
     // However many wait, others are served.
-    put(follower, "other", "1");
+    follower.put_true("/v1/kv/other", "1");
     assert_eq!(woken(&group[leader]), 0.0);
-    put(follower, "many", "2");
+    follower.put_true("/v1/kv/many", "2");
     for stream in &mut waiting {
         assert_eq!(read_status(stream), "HTTP/1.1 200 OK");
     }
@@ -400,7 +372,7 @@ fn those_who_leave_give_up_their_places() {
     let group = Group::formed(3, &[STEADY, "-executors=2"]);
     let leader = group.wait_for_leader();
     let follower = (leader + 1) % 3;
-    put(&group[leader], "left", "1");
+    group[leader].put_true("/v1/kv/left", "1");
     group.wait_for_equal_states();
     let path = format!("left?index={}", index_of(&group[leader], "left"));
     for how in [Shutdown::Both, Shutdown::Write] {
@@ -446,7 +418,7 @@ fn waiting_query(key: &'static str, index: u64, mode: ReadMode) -> bytes::Bytes 
 fn native_clients_wait_cancel_and_leave() {
     let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
-    put(&group[leader], "n", "1");
+    group[leader].put_true("/v1/kv/n", "1");
     let before = index_of(&group[leader], "n");
     for at in [leader, (leader + 1) % 3] {
         let before = before.max(index_of(&group[leader], "n"));
@@ -468,7 +440,7 @@ fn native_clients_wait_cancel_and_leave() {
         raw.send(&frame(FrameKind::Cancel, 2, bytes::Bytes::new()));
         raw.send(&frame(FrameKind::Cancel, 77, bytes::Bytes::new()));
         wait_for_waiters(&group[at], 4);
-        put(&group[leader], "n", &format!("by {at}"));
+        group[leader].put_true("/v1/kv/n", format!("by {at}"));
         let mut answered: Vec<u64> = (0..4)
             .map(|_| raw.next().unwrap().expect("an answer").request.0)
             .collect();
@@ -491,7 +463,7 @@ fn native_clients_wait_cancel_and_leave() {
 fn a_stopping_server_answers_those_who_wait_at_it() {
     for executors in ["-executors=1", "-executors=2"] {
         let mut group = Group::formed(1, &[executors]);
-        put(&group[0], "s", "1");
+        group[0].put_true("/v1/kv/s", "1");
         let path = format!("s?index={}", index_of(&group[0], "s"));
         let mut waiting = http_waiters(group[0].http_address(), &path, 50);
         wait_for_waiters(&group[0], 50);

@@ -29,8 +29,7 @@ fn fill(server: &Server) {
     let value = vec![b'v'; VALUE_BYTES];
     for at in 0..ROWS {
         let path = format!("/v1/kv/list/{at:04}");
-        let answer = server.http().put(&path, &value).unwrap();
-        assert!(answer.is_true(), "{} {}", answer.status, answer.text());
+        server.put_true(&path, &value);
     }
 }
 

@@ -13,6 +13,7 @@ use crate::{
         check,
         group::Group,
         http::{Answer, Http},
+        requests::repeat,
         wait_for,
     },
 };
@@ -21,12 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Sends until there is an answer that is no refusal for want of a leader. Only for what may be
 /// done twice.
-fn insist(what: &str, mut send: impl FnMut() -> Result<Answer, cluster::http::NoAnswer>) -> Answer {
-    wait_for(what, || {
-        let answer = send().map_err(|why| format!("{why:?}"))?;
-        check(answer.status < 500, || answer.text())?;
-        Ok(answer)
-    })
+fn insist(what: &str, send: impl FnMut() -> Result<Answer, cluster::http::NoAnswer>) -> Answer {
+    repeat(what, |answer| answer.status < 500, send)
 }
 
 /// A node that no server tends, so that only what the test does ends its sessions.

@@ -8,18 +8,12 @@ use engine::client::{ClientOptions, blocking::Client};
 use serde_json::{Value, json};
 use wire::{Command, KvVerb, ReadMode, ShardId, TxnOp, TxnOps, TxnVerb};
 
-use crate::cluster::{check, group::Group, wait_for};
+use crate::cluster::{group::Group, requests::repeat};
 
 fn txn(group: &Group, at: usize, ops: &Value) -> (u16, Value) {
-    let body = ops.to_string();
-    wait_for("a transaction is answered", || {
-        let answer = group[at]
-            .http()
-            .put("/v1/txn", body.as_bytes())
-            .map_err(|why| format!("{why:?}"))?;
-        check(answer.status != 500, || answer.text())?;
-        Ok((answer.status, answer.json()))
-    })
+    let send = || group[at].http().put("/v1/txn", ops.to_string().as_bytes());
+    let answer = repeat("a transaction", |answer| answer.status != 500, send);
+    (answer.status, answer.json())
 }
 
 #[test]

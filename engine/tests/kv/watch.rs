@@ -138,32 +138,9 @@ impl Watch {
     }
 }
 
-fn put(server: &Server, key: &str, value: impl AsRef<[u8]>) -> u64 {
-    let answer = server
-        .http()
-        .put(&format!("/v1/kv/{key}"), value.as_ref())
-        .expect("an answer");
-    assert!(answer.is_true(), "{key}: {}", answer.text());
-    answer.header("x-consul-index").parse().expect("an index")
-}
-
-fn delete(server: &Server, path: &str) -> u64 {
-    let answer = server
-        .http()
-        .delete(&format!("/v1/kv/{path}"))
-        .expect("an answer");
-    assert!(answer.is_true(), "{path}: {}", answer.text());
-    answer.header("x-consul-index").parse().expect("an index")
-}
-
-fn metric(server: &Server, name: &str) -> f64 {
-    let answer = server.http().get("/v1/agent/metrics").expect("an answer");
-    let metrics = answer.json();
-    let gauges = metrics["Gauges"].as_array().expect("gauges");
-    let gauge = gauges.iter().find(|gauge| gauge["Name"] == name);
-    gauge.unwrap_or_else(|| panic!("no {name}"))["Value"]
-        .as_f64()
-        .expect("a number")
+/// Writes a key once, and returns the index that the answer must have.
+fn put_indexed(server: &Server, key: &str, value: impl AsRef<[u8]>) -> u64 {
+    server.put_true(&format!("/v1/kv/{key}"), value).index()
 }
 
 fn own(what: (&str, &str, u64)) -> (String, String, u64) {
@@ -235,7 +212,7 @@ fn in_order(mut rows: Vec<Row>) -> Vec<(String, String, u64)> {
 #[test]
 fn watches_miss_nothing_and_repeat_nothing_whoever_is_killed() {
     let mut group = Group::formed(3, &[]);
-    let begin = put(&group[0], "begin", "1");
+    let begin = put_indexed(&group[0], "begin", "1");
     let addresses: Vec<SocketAddr> = group.servers.iter().map(Server::http_address).collect();
     let wanderers: Vec<Wanderer> = ["", "&stale", "&consistent"]
         .iter()
@@ -260,7 +237,7 @@ fn watches_miss_nothing_and_repeat_nothing_whoever_is_killed() {
     load.wait_for_more(60);
     let history = load.finish();
     group.wait_for_leader();
-    let end = put(&group[0], "end", "1");
+    let end = put_indexed(&group[0], "end", "1");
     let rows = group.wait_for_equal_states();
     history.check(
         &rows
@@ -289,10 +266,10 @@ fn a_restarted_server_knows_its_history_from_its_log() {
     let mut group = Group::formed(1, &[]);
     let mut watch = Watch::open(&group[0], "w/?watch", "");
     assert_eq!(watch.news().name, "synced");
-    let a = put(&group[0], "w/a", "1");
-    put(&group[0], "other", "1");
-    let b = put(&group[0], "w/b", "2");
-    let gone = delete(&group[0], "w/?recurse");
+    let a = put_indexed(&group[0], "w/a", "1");
+    put_indexed(&group[0], "other", "1");
+    let b = put_indexed(&group[0], "w/b", "2");
+    let gone = group[0].delete_true("/v1/kv/w/?recurse").index();
     let first = watch.news();
     assert_eq!(first.what(), own(("set", "w/a", a)));
     assert_eq!(watch.whats(2).len(), 2);
@@ -312,7 +289,7 @@ fn a_restarted_server_knows_its_history_from_its_log() {
         watch.whats(2),
         [own(("set", "w/b", b)), own(("delete-tree", "w/", gone))]
     );
-    let later = put(&group[0], "w/c", "3");
+    let later = put_indexed(&group[0], "w/c", "3");
     assert_eq!(watch.whats(1), [own(("set", "w/c", later))]);
     // From the very first index on there is all that ever happened.
     let mut all = Watch::open(&group[0], "w/a?watch&index=1", "");
@@ -336,7 +313,7 @@ fn a_history_ends_at_the_snapshot_that_a_server_starts_from() {
     let mut watch = Watch::open(&group[0], "k?watch", "");
     let id = watch.news().id.expect("a cursor");
     for n in 0..200 {
-        put(&group[0], "k", n.to_string());
+        put_indexed(&group[0], "k", n.to_string());
     }
     // This server still knows.
     assert_eq!(Watch::open(&group[0], "k?watch", &id).news().name, "change");
@@ -360,7 +337,7 @@ fn a_history_ends_at_the_snapshot_that_a_server_starts_from() {
     let mut anew = Watch::open(&group[0], "k?watch", "");
     assert_eq!(anew.news().data["Value"], "MTk5");
     assert_eq!(anew.news().name, "synced");
-    let index = put(&group[0], "k", "after");
+    let index = put_indexed(&group[0], "k", "after");
     assert_eq!(anew.whats(1), [own(("set", "k", index))]);
 }
 
@@ -369,13 +346,13 @@ fn a_history_ends_at_the_snapshot_that_a_server_starts_from() {
 fn a_slow_watcher_costs_nobody_anything_and_is_reset() {
     let group = Group::formed(1, &["-set=limits.watch_history_bytes=1048576"]);
     let server = &group[0];
-    put(server, "quiet/a", "1");
+    put_indexed(server, "quiet/a", "1");
     let mut slow = Watch::open(server, "big/?watch", "");
     assert_eq!(slow.news().name, "synced");
     for n in 0..60 {
         let value = vec![n; 400_000];
-        put(server, &format!("big/{}", n % 4), value);
-        assert!(metric(server, "curia.history.bytes") <= 1_048_576.0);
+        put_indexed(server, &format!("big/{}", n % 4), value);
+        assert!(server.metric("curia.history.bytes") <= 1_048_576.0);
     }
     let mut reported = 0;
     let last = loop {
@@ -397,7 +374,7 @@ fn a_slow_watcher_costs_nobody_anything_and_is_reset() {
     );
     assert!(slow.next().is_none() && slow.ended_whole);
     wait_for("its place is free", || {
-        let watches = metric(server, "curia.http.watches");
+        let watches = server.metric("curia.http.watches");
         check(watches == 0.0, || format!("{watches} watches"))
     });
     // A watch from the index of a listing of an idle prefix must not be reset repeatedly just because
@@ -408,7 +385,7 @@ fn a_slow_watcher_costs_nobody_anything_and_is_reset() {
     let mut quiet = Watch::open(server, &from, "");
     let begun: Vec<String> = (0..3).map(|_| quiet.news().name).collect();
     assert_eq!(begun, ["reset", "row", "synced"]);
-    let index = put(server, "quiet/b", "2");
+    let index = put_indexed(server, "quiet/b", "2");
     assert_eq!(quiet.whats(1), [own(("set", "quiet/b", index))]);
 }
 
@@ -442,7 +419,7 @@ fn watches_cross_executors_and_not_shards() {
     }
     for prefix in &prefixes {
         for n in 0..3 {
-            put(server, &format!("{prefix}{n}"), "v");
+            put_indexed(server, &format!("{prefix}{n}"), "v");
         }
     }
     for (prefix, watch) in &mut watches {
@@ -465,8 +442,8 @@ fn watches_cross_executors_and_not_shards() {
     drop(watches);
     wait_for("all places are free", || {
         let (watches, waiters) = (
-            metric(server, "curia.http.watches"),
-            metric(server, "curia.waiters"),
+            server.metric("curia.http.watches"),
+            server.metric("curia.waiters"),
         );
         // The session outbox waits on behalf of the second shard.
         check((watches, waiters) == (0.0, 1.0), || {
@@ -478,7 +455,7 @@ fn watches_cross_executors_and_not_shards() {
 #[test]
 fn a_server_that_stops_ends_its_watches_and_one_without_a_history_has_none() {
     let mut group = Group::formed(1, &[]);
-    put(&group[0], "k", "1");
+    put_indexed(&group[0], "k", "1");
     let mut watches: Vec<Watch> = (0..10)
         .map(|_| Watch::open(&group[0], "?watch", ""))
         .collect();
@@ -498,7 +475,7 @@ fn a_server_that_stops_ends_its_watches_and_one_without_a_history_has_none() {
         refused.err().as_deref(),
         Some("400 watches are switched off on this server (limits.watch_history_bytes is 0)")
     );
-    assert_eq!(metric(&group[0], "curia.history.bytes"), 0.0);
+    assert_eq!(group[0].metric("curia.history.bytes"), 0.0);
 }
 
 /// Whoever lets go of a lock, and why: its holder, or the end of its session.
@@ -523,10 +500,10 @@ fn a_watch_reports_locks_and_releases() {
     let (releases, deletes) = (session("release"), session("delete"));
     let mut watch = Watch::open(server, "lock/?watch", "");
     assert_eq!(watch.news().name, "synced");
-    put(server, &format!("lock/a?acquire={releases}"), "1");
-    put(server, &format!("lock/a?release={releases}"), "2");
-    put(server, &format!("lock/b?acquire={releases}"), "1");
-    put(server, &format!("lock/c?acquire={deletes}"), "1");
+    put_indexed(server, &format!("lock/a?acquire={releases}"), "1");
+    put_indexed(server, &format!("lock/a?release={releases}"), "2");
+    put_indexed(server, &format!("lock/b?acquire={releases}"), "1");
+    put_indexed(server, &format!("lock/c?acquire={deletes}"), "1");
     destroy(&releases);
     destroy(&deletes);
     let reported: Vec<String> = (0..6)
@@ -567,7 +544,7 @@ fn many_watch_the_same_keys_at_every_server() {
     let expected: Vec<_> = (0..50)
         .map(|n| {
             let key = format!("crowd/{}", n % 7);
-            let index = put(&group[n % 3], &key, n.to_string());
+            let index = put_indexed(&group[n % 3], &key, n.to_string());
             own(("set", &key, index))
         })
         .collect();

@@ -74,17 +74,12 @@ fn rules(denied: &BTreeSet<u8>) -> String {
     format!("{}{read}", String::from_iter(denied.iter().map(deny)))
 }
 
-fn put(server: &Server, path: &str, body: impl AsRef<[u8]>) {
-    let answer = acl::put(server, path, ROOT, body);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-}
-
 fn register(server: &Server, node: u8, status: &str) {
     let check = json!({"CheckID": "c", "Name": "c", "ServiceID": "web", "Status": status, "Output": "o".repeat(2000)});
     let service = json!({"Service": "web", "Port": 80});
     let body =
         json!({"Node": name(node), "Address": address(node), "Service": service, "Check": check});
-    put(server, "/v1/catalog/register", body.to_string());
+    server.put_ok(&acl::with("/v1/catalog/register", ROOT), body.to_string());
 }
 
 /// The same list under a query that no cache has seen.
@@ -99,9 +94,8 @@ fn cached_results_equal_uncached_ones_through_changes_of_policies_evictions_and_
     let policy = acl::policy(server, "web", &rules(&BTreeSet::new()));
     // DNS has the anonymous token.
     let links = json!({"Policies": [{"ID": policy}]});
-    put(
-        server,
-        "/v1/acl/token/00000000-0000-0000-0000-000000000002",
+    server.put_ok(
+        &acl::with("/v1/acl/token/00000000-0000-0000-0000-000000000002", ROOT),
         links.to_string(),
     );
     let token = acl::token(server, links)["SecretID"].take();
@@ -132,25 +126,23 @@ fn cached_results_equal_uncached_ones_through_changes_of_policies_evictions_and_
                 model.statuses.insert(*node, status);
             }
             Action::Deregister(node) => {
-                put(
-                    server,
-                    "/v1/catalog/deregister",
+                server.put_ok(
+                    &acl::with("/v1/catalog/deregister", ROOT),
                     json!({"Node": name(*node)}).to_string(),
                 );
                 model.statuses.remove(node);
             }
             Action::Deny(nodes) => {
                 let body = json!({"Name": "web", "Rules": rules(nodes)});
-                put(
-                    server,
-                    &format!("/v1/acl/policy/{policy}"),
+                server.put_ok(
+                    &acl::with(&format!("/v1/acl/policy/{policy}"), ROOT),
                     body.to_string(),
                 );
                 model.denied.clone_from(nodes);
             }
             Action::Save => saved = save(&model),
             Action::Restore => {
-                put(server, "/v1/snapshot", &saved.0);
+                server.put_ok(&acl::with("/v1/snapshot", ROOT), &saved.0);
                 model = saved.1.clone();
             }
             Action::Evict => {

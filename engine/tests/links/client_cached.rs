@@ -20,7 +20,7 @@ const HOLD: &str = "-set=performance.rpc_hold_timeout=200ms";
 
 fn register(server: &Server, node: &str) {
     let service = json!({"Node": node, "Address": "10.0.0.1", "Service": {"Service": "web"}});
-    assert!(acl::put(server, "/v1/catalog/register", ROOT, service.to_string()).is_true());
+    acl::register_as_root(server, &service);
 }
 
 fn wait_for_instances(agent: &Server, token: &str, count: usize) {

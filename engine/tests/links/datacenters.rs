@@ -10,6 +10,7 @@ use crate::cluster::{
     group::{Group, STEADY},
     http::Answer,
     network::Network,
+    requests::until,
     server::Server,
     wait_for,
 };
@@ -34,15 +35,6 @@ fn datacenter(name: &str, size: usize, root: &str, flags: &[&str]) -> Group {
     ];
     all.extend(own.iter().map(String::as_str).chain(flags.iter().copied()));
     Group::formed(size, &all)
-}
-
-/// Repeats a request until its response has this status and contains this text.
-fn until(status: u16, text: &str, request: impl Fn() -> Answer) -> Answer {
-    wait_for(&format!("{status} {text}"), || {
-        let answer = request();
-        let holds = answer.status == status && answer.text().contains(text);
-        check(holds, || format!("{:?}", said(&answer))).map(|()| answer)
-    })
 }
 
 /// Runs a command against a server until it succeeds; its output.

@@ -21,10 +21,7 @@ fn register(server: &Server, numbers: impl Iterator<Item = usize>, port: usize) 
         ]
     };
     for some in Vec::from_iter(numbers.flat_map(instance)).chunks(64) {
-        assert_eq!(
-            acl::put(server, "/v1/txn", ROOT, json!(some).to_string()).status,
-            200
-        );
+        server.put_ok(&acl::with("/v1/txn", ROOT), json!(some).to_string());
     }
 }
 

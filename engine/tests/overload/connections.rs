@@ -74,7 +74,7 @@ fn a_server_that_is_started_again_gets_in_through_idle_connections() {
 }
 
 /// Writes a key over this connection; the head and the text of the answer.
-fn put(mut connection: &TcpStream, key: &str, value: &[u8]) -> (String, String) {
+fn put_over(mut connection: &TcpStream, key: &str, value: &[u8]) -> (String, String) {
     let length = value.len();
     let head = format!("PUT /v1/kv/{key} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n");
     connection.write_all(head.as_bytes()).unwrap();
@@ -113,7 +113,7 @@ fn clients_leave_descriptors_for_the_log_and_for_other_servers() {
         stream
     };
     let writer = connect();
-    put(&writer, "first", b"x");
+    put_over(&writer, "first", b"x");
     let mut crowd: Vec<TcpStream> = (0..400).map(|_| connect()).collect();
     let mut refusal = String::new();
     crowd[399].read_to_string(&mut refusal).unwrap();
@@ -124,7 +124,7 @@ fn clients_leave_descriptors_for_the_log_and_for_other_servers() {
     let value = vec![b'x'; 100_000];
     for at in 0..50 {
         wait_for("a write", || {
-            let (head, text) = put(&writer, &format!("key/{at}"), &value);
+            let (head, text) = put_over(&writer, &format!("key/{at}"), &value);
             // A slow disk, or a host this busy, is no matter here.
             let later = ["still being prepared", "leadership lost"];
             let taken = head.starts_with("HTTP/1.1 200 ");

@@ -44,7 +44,7 @@ fn put_large(server: &Server, key: &str, byte: u8) {
 fn index_of_large(server: &Server) -> u64 {
     let answer = server.http().get("/v1/kv/large?raw").unwrap();
     assert_eq!(answer.body.len(), VALUE_BYTES);
-    answer.header("x-consul-index").parse().unwrap()
+    answer.index()
 }
 
 /// Sends a request, and leaves its response unread.

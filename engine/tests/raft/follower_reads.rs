@@ -14,12 +14,8 @@ const MODES: [&str; 2] = ["", "&consistent"];
 const ANSWERED: &str = "curia.follower_reads.answered";
 const FORWARDED: &str = "curia.follower_reads.forwarded";
 
-fn put(server: &Server, value: &str) {
-    server.put_through_elections("/v1/kv/key", value.as_bytes());
-}
-
 /// The value, or why the read has failed.
-fn get(server: &Server, mode: &str) -> Result<String, String> {
+fn current_value(server: &Server, mode: &str) -> Result<String, String> {
     let answer = server.http().get(&format!("/v1/kv/key?raw{mode}"));
     let answer = answer.map_err(|why| format!("{why:?}"))?;
     check(answer.status == 200, || answer.text())?;
@@ -33,7 +29,7 @@ fn wait_until_it_answers(server: &Server, value: &str) {
     for mode in MODES {
         let before = server.metric(ANSWERED);
         wait_for("a follower answers a read itself", || {
-            assert_eq!(get(server, mode)?, value);
+            assert_eq!(current_value(server, mode)?, value);
             check(server.metric(ANSWERED) > before, || {
                 format!("{} were forwarded", server.metric(FORWARDED))
             })
@@ -51,8 +47,8 @@ fn followers_read_every_acknowledged_write_on_their_fronts() {
         for writer in 0..3 {
             for (at, mode) in followers.iter().flat_map(|at| MODES.map(|it| (*at, it))) {
                 round += 1;
-                put(&group[writer], &round.to_string());
-                assert_eq!(get(&group[at], mode)?, round.to_string());
+                group[writer].put_through_elections("/v1/kv/key", round.to_string().as_bytes());
+                assert_eq!(current_value(&group[at], mode)?, round.to_string());
             }
         }
         let answered: Vec<_> = (followers.iter().map(|at| group[*at].metric(ANSWERED))).collect();
@@ -71,7 +67,7 @@ fn followers_read_every_acknowledged_write_on_their_fronts() {
         let now = follower.metric("curia.waiters");
         check(now > parked, || format!("{now} wait there"))
     });
-    put(&group[leader], "changed");
+    group[leader].put_through_elections("/v1/kv/key", b"changed");
     assert_eq!(blocked.join().unwrap(), "changed");
     assert_eq!(group[0].term(), term, "an election without a fault");
 }
@@ -80,7 +76,7 @@ fn followers_read_every_acknowledged_write_on_their_fronts() {
 fn reads_wait_for_the_next_leader_while_the_leader_is_paused() {
     let mut group = Group::formed(3, &["-executors=4"]);
     let (leader, followers) = (group.wait_for_leader(), group.followers());
-    put(&group[leader], "before");
+    group[leader].put_through_elections("/v1/kv/key", b"before");
     wait_until_it_answers(&group[followers[0]], "before");
     let forwarded = group[followers[0]].metric(FORWARDED);
     group[leader].pause();
@@ -95,7 +91,7 @@ fn reads_wait_for_the_next_leader_while_the_leader_is_paused() {
         let now = group[followers[0]].metric(FORWARDED);
         check(now > forwarded, || format!("{now}"))
     });
-    put(&group[followers[1]], "after");
+    group[followers[1]].put_through_elections("/v1/kv/key", b"after");
     group[leader].resume();
     wait_until_it_answers(&group[leader], "after");
 }
@@ -109,15 +105,15 @@ fn a_follower_that_is_cut_off_with_its_leader_answers_nothing() {
     let group = Group::formed(5, &["-set=performance.rpc_hold_timeout=300ms"]);
     let (leader, followers) = (group.wait_for_leader(), group.followers());
     let (follower, majority) = (&group[followers[0]], &followers[1..]);
-    put(&group[leader], "before");
+    group[leader].put_through_elections("/v1/kv/key", b"before");
     wait_until_it_answers(follower, "before");
     for at in majority {
         network.cut(group[leader].ip, group[*at].ip);
         network.cut(follower.ip, group[*at].ip);
     }
-    put(&group[majority[0]], "after");
+    group[majority[0]].put_through_elections("/v1/kv/key", b"after");
     for mode in MODES {
-        let failure = get(follower, mode).unwrap_err();
+        let failure = current_value(follower, mode).unwrap_err();
         assert!(failure.contains("No cluster leader"), "{failure}");
     }
     let stale = follower.http().get("/v1/kv/key?raw&stale").unwrap();

@@ -24,13 +24,7 @@ fn addresses(group: &Group) -> Vec<SocketAddr> {
 
 /// What a client that insists on the newest state finds.
 fn read_all(group: &Group) -> Vec<cluster::http::Row> {
-    wait_for("a consistent listing", || {
-        let answer = group[0]
-            .http()
-            .get("/v1/kv/?recurse&consistent")
-            .map_err(|why| format!("{why:?}"))?;
-        check(answer.status == 200, || answer.text()).map(|()| answer.rows())
-    })
+    group[0].get_until_ok("/v1/kv/?recurse&consistent").rows()
 }
 
 /// Kills the servers at `places` at once, and starts them again.
@@ -79,10 +73,10 @@ fn a_killed_leader_is_replaced_before_any_election_timeout() {
     let mut group = Group::formed(3, &["-set=performance.raft_multiplier=10"]);
     let leader = group.wait_for_leader();
     // A follower that has not heard the leader yet has no connection from it to lose.
-    put(&group, "first");
+    running(&group)[0].put_until_true("/v1/kv/first", "x");
     group.wait_for_equal_states();
     let began = Instant::now();
-    put(&group, "before");
+    running(&group)[0].put_until_true("/v1/kv/before", "x");
     group[leader].kill();
     group[(leader + 1) % 3].put_through_elections("/v1/kv/after", b"1");
     assert!(began.elapsed() < Duration::from_millis(4500));
@@ -117,9 +111,9 @@ fn tolerates_a_minority_of_failures_and_no_more(size: usize) {
     for _ in 0..tolerance {
         let leader = group.wait_for_leader();
         group[leader].kill();
-        put(&group, "within");
+        running(&group)[0].put_until_true("/v1/kv/within", "x");
     }
-    put(&group, "before");
+    running(&group)[0].put_until_true("/v1/kv/before", "x");
     // What is acknowledged is on a quorum; that it is committed reaches the followers a moment
     // later, and without a leader they could not know.
     group.wait_for_equal_states();
@@ -130,7 +124,7 @@ fn tolerates_a_minority_of_failures_and_no_more(size: usize) {
         .find(|at| !group[*at].is_running())
         .expect("some were killed");
     group[back].start();
-    put(&group, "after");
+    running(&group)[0].put_until_true("/v1/kv/after", "x");
     for key in ["within", "before", "after"] {
         let read = running(&group)[0]
             .http()
@@ -155,17 +149,6 @@ fn running(group: &Group) -> Vec<&Server> {
         .iter()
         .filter(|server| server.is_running())
         .collect()
-}
-
-/// Writes through any running server until it is acknowledged.
-fn put(group: &Group, key: &str) {
-    wait_for(&format!("{key} is written"), || {
-        let answer = running(group)[0]
-            .http()
-            .put(&format!("/v1/kv/{key}"), b"x")
-            .map_err(|why| format!("{why:?}"))?;
-        check(answer.is_true(), || answer.text())
-    });
 }
 
 /// Without a quorum: stale reads, and Consul's words after the hold time.

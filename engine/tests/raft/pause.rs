@@ -21,7 +21,7 @@ fn a_paused_leader_never_answers_with_what_was_true_before() {
     let mut group = Group::formed(3, &[]);
     for round in 0..10 {
         let leader = group.wait_for_leader();
-        put(&group[leader], &format!("before {round}"));
+        group[leader].put_true("/v1/kv/paused", format!("before {round}"));
         group[leader].pause();
         // Asked while it sleeps: answered when it wakes, before it hears anything else.
         let sleeping = ask_in_parallel(group[leader].http_address(), 8);
@@ -48,14 +48,6 @@ fn a_paused_leader_never_answers_with_what_was_true_before() {
             }
         }
     }
-}
-
-fn put(server: &Server, value: &str) {
-    let answer = server
-        .http()
-        .put("/v1/kv/paused", value.as_bytes())
-        .unwrap();
-    assert!(answer.is_true(), "{}", answer.text());
 }
 
 /// Clients that read in both modes; those answers that were successes.
@@ -107,7 +99,7 @@ fn pauses_under_load_lose_nothing_and_let_no_read_go_back() {
 fn a_request_that_lies_with_a_sleeping_leader_is_given_an_answer() {
     let mut group = Group::formed(3, &[]);
     let leader = group.wait_for_leader();
-    put(&group[leader], "before");
+    group[leader].put_true("/v1/kv/paused", "before");
     let follower = group[(leader + 1) % 3].http_address();
     group[leader].pause();
     let ask = |what: &'static str| {

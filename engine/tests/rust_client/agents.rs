@@ -10,7 +10,7 @@ use std::{
 use curia_client::{Client, Config, Error, Event, Service};
 use serde_json::json;
 
-use super::{connect, connect_with, next, put, run, soon, through};
+use super::{connect, connect_with, next, run, soon, through};
 use crate::{
     cluster::{
         PATIENCE,
@@ -185,7 +185,7 @@ fn a_service_stays_registered_until_its_guard_is_dropped() {
             "check/fail/service:web%201%3F",
             "service/deregister/web%201%3F",
         ] {
-            put(&agent, &acl::with(&format!("/v1/agent/{undo}"), ROOT), "");
+            agent.put_ok(&acl::with(&format!("/v1/agent/{undo}"), ROOT), "");
             wait_until(&agent, &checks, |it| {
                 it["service:web 1?"]["Status"] == "passing"
             });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use curia_client::{Client, ClientTls, Config, Error, Event, FailureKind, Index, KvRow, Txn};
 use serde_json::json;
 
-use super::{config, connect, next, put, run, save, soon};
+use super::{config, connect, next, run, soon};
 use crate::cluster::{
     acl,
     group::{Group, STEADY},
@@ -98,7 +98,7 @@ fn watches_have_every_change_and_start_again_after_a_restore() {
         let (mut prefix, mut key) = (client.watch_prefix("app/"), client.watch("app/b"));
         assert_eq!(shown(next(&mut prefix).await), "[app/a=1]");
         assert_eq!(shown(next(&mut key).await), "[]");
-        let archive = save(&group[0]);
+        let archive = group[0].get_ok("/v1/snapshot").body;
         let txn = Txn::new()
             .put("app/bb", "2")
             .put("app/b", "3")
@@ -114,7 +114,7 @@ fn watches_have_every_change_and_start_again_after_a_restore() {
         // A cancelled wait loses nothing.
         let waited = tokio::time::timeout(Duration::from_millis(20), prefix.next()).await;
         assert!(waited.is_err());
-        put(&group[0], "/v1/snapshot", archive);
+        group[0].put_ok("/v1/snapshot", archive);
         assert_eq!(shown(next(&mut prefix).await), "[app/a=1]");
         assert_eq!(shown(next(&mut key).await), "[]");
     });
@@ -152,7 +152,7 @@ fn instances_are_those_that_pass() {
         let check = json!({"Name": "alive", "Status": status, "ServiceID": "web"});
         let body =
             json!({"Node": node, "Address": "192.0.2.1", "Service": service, "Check": check});
-        put(&group[0], "/v1/catalog/register", body.to_string());
+        group[0].put_ok("/v1/catalog/register", body.to_string());
     };
     run(async {
         let client = connect(&group).await;

@@ -8,7 +8,7 @@ use std::{
 use curia_client::{Client, Error, Event, Lost, SessionOptions, Txn};
 use tokio::time::timeout;
 
-use super::{config, connect, connect_with, next, patient, put, run, save, soon};
+use super::{config, connect, connect_with, next, patient, run, soon};
 use crate::{
     cli_support::Dev,
     cluster::{check, group::Group, network::Network, server::Server, wait_for},
@@ -114,7 +114,7 @@ fn a_holder_is_notified_of_a_deletion_a_destroyed_session_and_a_restore() {
             soon(client.lock("data")).await.unwrap_err(),
             Error::NotALock("data".into())
         );
-        let archive = save(&group[0]);
+        let archive = group[0].get_ok("/v1/snapshot").body;
 
         let deleted = soon(client.lock(KEY)).await.unwrap();
         client.delete(KEY).await.unwrap();
@@ -132,14 +132,13 @@ fn a_holder_is_notified_of_a_deletion_a_destroyed_session_and_a_restore() {
         deleted.unlock().await.unwrap();
         client.txn(Txn::new().check_lock(&destroyed)).await.unwrap();
 
-        put(
-            &group[0],
+        group[0].put_ok(
             &format!("/v1/session/destroy/{}", destroyed.session_id()),
             "",
         );
         soon(destroyed.lost()).await;
         let restored = soon(client.lock(KEY)).await.unwrap();
-        put(&group[0], "/v1/snapshot", archive);
+        group[0].put_ok("/v1/snapshot", archive);
         soon(restored.lost()).await;
         let last = soon(client.lock(KEY)).await.unwrap();
         let tokens = [&destroyed, &restored, &last].map(|lock| lock.fencing_token());
@@ -277,11 +276,7 @@ fn try_lock_does_not_wait_for_a_holder_or_a_lock_delay() {
         assert!(client.try_lock(KEY).await.unwrap().is_none());
         first.unlock().await.unwrap();
         let second = client.try_lock(KEY).await.unwrap().unwrap();
-        put(
-            &group[0],
-            &format!("/v1/session/destroy/{}", second.session_id()),
-            "",
-        );
+        group[0].put_ok(&format!("/v1/session/destroy/{}", second.session_id()), "");
         assert!(client.try_lock(KEY).await.unwrap().is_none());
         wait_for_sessions(&group[0], 0);
         client.put("data", "").await.unwrap();
@@ -319,11 +314,7 @@ fn ordered_waiters_take_their_turns_and_only_the_next_one_writes() {
             }
             // One gives up. Another loses its session, and begins again at the end.
             waiters.remove(3).abort();
-            put(
-                &group[0],
-                &format!("/v1/session/destroy/{}", sessions[5]),
-                "",
-            );
+            group[0].put_ok(&format!("/v1/session/destroy/{}", sessions[5]), "");
             first.unlock().await.unwrap();
             for waiter in waiters {
                 soon(waiter).await.unwrap();

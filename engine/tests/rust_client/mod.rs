@@ -56,11 +56,3 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 async fn next<T: Send + 'static>(updates: &mut Updates<T>) -> T {
     soon(updates.next()).await.unwrap().unwrap()
 }
-
-fn put(server: &Server, path: &str, body: impl AsRef<[u8]>) {
-    server.http().send("PUT", path, body.as_ref()).unwrap();
-}
-
-fn save(server: &Server) -> Vec<u8> {
-    server.http().send("GET", "/v1/snapshot", b"").unwrap()
-}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use curia_client::{Client, ConnectionState, Error, Event, Lost, SessionOptions, Txn, Updates};
 use serde_json::json;
 
-use super::{config, connect, connect_with, next, patient, put, run, save, soon, through};
+use super::{config, connect, connect_with, next, patient, run, soon, through};
 use crate::{
     cluster::{
         acl::{self, ROOT},
@@ -55,14 +55,14 @@ fn locks_outlive_the_server_that_they_were_taken_at() {
         ] {
             locks.push(soon(client.lock(key)).await.unwrap());
         }
-        put(&group[leader], "/v1/agent/leave", "");
+        group[leader].put_ok("/v1/agent/leave", "");
         group[leader].wait_for_exit();
         wait_until(&group[other], &format!("/v1/catalog/node/{name}"), |it| {
             it.is_null()
         });
         soon(locks.pop().unwrap().lost()).await;
         // An archive keeps such a session, although its node is gone.
-        put(&group[other], "/v1/snapshot", save(&group[other]));
+        group[other].put_ok("/v1/snapshot", group[other].get_ok("/v1/snapshot").body);
         for lock in &locks {
             eventually(|| carried.txn(Txn::new().check_lock(lock))).await;
         }

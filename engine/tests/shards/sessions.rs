@@ -16,7 +16,6 @@ use crate::{
     cluster::{
         PATIENCE, check,
         group::{Group, STEADY},
-        http::{Answer, Http},
         server::Server,
         wait_for,
     },
@@ -39,13 +38,6 @@ fn keys(name: &str) -> [String; 4] {
     })
 }
 
-fn put(agent: &Server, path: &str, body: impl AsRef<[u8]>) -> Answer {
-    let http = Http::new(agent.http_address(), PATIENCE);
-    let answer = http.put(path, body.as_ref()).expect("an answer");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer
-}
-
 /// Registers a node that no agent tends, with the check `up`.
 fn register(server: &Server, status: &str) {
     let check = json!({"CheckID": "up", "Name": "up", "Status": status});
@@ -57,12 +49,16 @@ fn register(server: &Server, status: &str) {
 fn create(agent: &Server, more: Value) -> String {
     let mut body = json!({"Node": "worker", "NodeChecks": ["up"], "LockDelay": "0s"});
     (body.as_object_mut().unwrap()).extend(more.as_object().unwrap().clone());
-    let created = put(agent, "/v1/session/create", body.to_string());
+    let created = agent.put_ok("/v1/session/create", body.to_string());
     created.json()["ID"].as_str().unwrap().to_owned()
 }
 
 fn acquire(agent: &Server, name: &str, id: &str) -> [bool; 4] {
-    keys(name).map(|key| put(agent, &format!("/v1/kv/{key}?acquire={id}"), "").is_true())
+    keys(name).map(|key| {
+        agent
+            .put_ok(&format!("/v1/kv/{key}?acquire={id}"), "")
+            .is_true()
+    })
 }
 
 /// A new session that holds `name` in each shard.
@@ -73,7 +69,7 @@ fn holding(agent: &Server, name: &str, more: Value) -> String {
 }
 
 fn destroy(agent: &Server, id: &str) {
-    put(agent, &format!("/v1/session/destroy/{id}"), "");
+    agent.put_ok(&format!("/v1/session/destroy/{id}"), "");
 }
 
 /// Whether `name` has this holder in each shard: an id, `free` or `deleted`.
@@ -113,7 +109,7 @@ fn every_kind_of_end_reaches_every_shard() {
     for key in keys("a") {
         let path = format!("/v1/kv/{key}?acquire={second}");
         wait_for(&path, || {
-            check(put(server, &path, "").is_true(), String::new)
+            check(server.put_ok(&path, "").is_true(), String::new)
         });
         assert!(since.elapsed() >= Duration::from_secs(3));
     }
@@ -135,7 +131,7 @@ fn transactions_and_the_lock_command_work_in_every_shard() {
     for key in keys("k") {
         let op = |verb| json!({"KV": {"Verb": verb, "Key": key, "Session": id}});
         let ops = json!([op("lock"), op("check-session"), op("unlock")]);
-        put(&group[0], "/v1/txn", ops.to_string());
+        group[0].put_ok("/v1/txn", ops.to_string());
         let address = format!("-http-addr={}", group[0].http_address());
         let ran = finish(curia(&["lock", &address, &key, "echo held"]), "");
         ran.says("held\n");
@@ -215,7 +211,7 @@ fn an_archive_takes_sessions_and_locks_from_one_shard_to_eight_and_back() {
     let ended = holding(&one[0], "ended", json!({"Behavior": "delete"}));
 
     let eight = Group::formed(1, &["-shards=8", "-executors=2"]);
-    put(&eight[0], "/v1/snapshot", save(&one[0]));
+    eight[0].put_ok("/v1/snapshot", save(&one[0]));
     is_with(&eight[0], "kept", &kept).unwrap();
     assert_eq!(acquire(&eight[0], "more", &kept), [true; 4]);
     destroy(&eight[0], &ended);
@@ -225,7 +221,7 @@ fn an_archive_takes_sessions_and_locks_from_one_shard_to_eight_and_back() {
     let later = holding(&eight[0], "ended", json!({"LockDelay": "60s"}));
     destroy(&eight[0], &kept);
     for group in [&eight, &one] {
-        put(&group[0], "/v1/snapshot", &archive);
+        group[0].put_ok("/v1/snapshot", &archive);
         is_with(&group[0], "kept", &kept).unwrap();
         is_with(&group[0], "more", &kept).unwrap();
         is_with(&group[0], "ended", "deleted").unwrap();

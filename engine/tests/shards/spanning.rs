@@ -51,14 +51,6 @@ fn fill(server: &Server) {
     }
 }
 
-fn get(server: &Server, path: &str) -> Answer {
-    server.http().get(path).unwrap()
-}
-
-fn index(answer: &Answer) -> u64 {
-    answer.header("x-consul-index").parse().unwrap()
-}
-
 /// The keys of a listing of rows or of names.
 fn listed(answer: &Answer) -> Vec<String> {
     assert_eq!(answer.status, 200, "{}", answer.text());
@@ -78,14 +70,14 @@ fn woken_by(group: &Group, at: usize, path: &str, change: impl FnOnce()) -> Answ
             check(found == wanted + OUTBOX_WAITERS, || found.to_string())
         });
     };
-    let seen = index(&get(&group[at], path));
+    let seen = group[at].get_any(path).index();
     let http = group[at].http();
     let blocking = format!("{path}&index={seen}&wait=10m");
     let waiting = thread::spawn(move || http.get(&blocking).unwrap());
     wait_for_waiters(4.0);
     change();
     let answer = waiting.join().unwrap();
-    assert!(index(&answer) > seen);
+    assert!(answer.index() > seen);
     wait_for_waiters(0.0);
     answer
 }
@@ -99,28 +91,28 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
     let top = |key: &String| key.split_inclusive('/').next().unwrap().to_owned();
     let mut folders: Vec<String> = keys.iter().map(top).collect();
     folders.dedup();
-    let whole = index(&get(&group[0], "/v1/kv/?recurse"));
+    let whole = group[0].get_any("/v1/kv/?recurse").index();
     for server in &group.servers {
         for mode in ["", "&consistent", "&stale"] {
             let all = wait_for("the whole listing", || {
-                let all = get(server, &format!("/v1/kv/?recurse{mode}"));
-                check(index(&all) == whole, || all.text()).map(|()| all)
+                let all = server.get_any(&format!("/v1/kv/?recurse{mode}"));
+                check(all.index() == whole, || all.text()).map(|()| all)
             });
             assert_eq!(listed(&all), keys);
         }
-        assert_eq!(listed(&get(server, "/v1/kv/app?keys")), keys[..FOLDERS * 3]);
-        assert_eq!(listed(&get(server, "/v1/kv/?keys&separator=/")), folders);
-        let shared = get(server, "/v1/kv/?keys&separator=-");
+        assert_eq!(
+            listed(&server.get_any("/v1/kv/app?keys")),
+            keys[..FOLDERS * 3]
+        );
+        assert_eq!(listed(&server.get_any("/v1/kv/?keys&separator=/")), folders);
+        let shared = server.get_any("/v1/kv/?keys&separator=-");
         assert_eq!(listed(&shared), ["app-", "other/x"]);
-        assert_eq!(get(server, "/v1/kv/none?recurse").status, 404);
+        assert_eq!(server.get_any("/v1/kv/none?recurse").status, 404);
         for (form, expected) in [("recurse", &keys), ("keys&separator=/", &folders)] {
             let mut after = String::new();
             for wanted in expected.chunks(5) {
-                let page = get(
-                    server,
-                    &format!("/v1/kv/?{form}&limit=5&start-after={after}"),
-                );
-                assert_eq!((listed(&page), index(&page)), (wanted.to_vec(), whole));
+                let page = server.get_any(&format!("/v1/kv/?{form}&limit=5&start-after={after}"));
+                assert_eq!((listed(&page), page.index()), (wanted.to_vec(), whole));
                 after = page.header("x-curia-next").to_owned();
             }
             assert_eq!(after, "");
@@ -132,18 +124,18 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
         assert_eq!(names.value, folders);
     }
 
-    let refused = get(&group[0], "/v1/kv/app?watch");
+    let refused = group[0].get_any("/v1/kv/app?watch");
     assert!(refused.status == 400 && refused.text().contains("prefix \"app\""));
-    let activity = get(&group[0], "/v1/operator/raft/activity").json();
+    let activity = group[0].get_any("/v1/operator/raft/activity").json();
     let shards = activity["Shards"].as_array().unwrap();
     assert!(shards.len() == 4 && shards.iter().all(|it| it["Leader"] != ""));
 
     assert!(native(&group[1], "").delete_tree(b"app-1").unwrap().ok);
     let left = keys.iter().filter(|key| !key.starts_with("app-1"));
-    assert!(left.eq(&listed(&get(&group[2], "/v1/kv/?keys"))));
+    assert!(left.eq(&listed(&group[2].get_any("/v1/kv/?keys"))));
     assert!(group[2].http().delete("/v1/kv/?recurse").unwrap().is_true());
-    let nothing = get(&group[0], "/v1/kv/?recurse");
-    assert!(nothing.status == 404 && index(&nothing) > whole);
+    let nothing = group[0].get_any("/v1/kv/?recurse");
+    assert!(nothing.status == 404 && nothing.index() > whole);
     assert_eq!(group[0].term(), term, "an election without a fault");
 }
 
@@ -154,13 +146,10 @@ fn the_rows_above_the_index_of_a_listing_are_the_changes_since() {
     fill(&group[0]);
     for (server, mode) in group.servers.iter().zip(["", "&stale", "&consistent"]) {
         for shard in [0, 1, 1, 1, 2, 3, 0] {
-            let seen = index(&get(server, "/v1/kv/app?recurse"));
+            let seen = server.get_any("/v1/kv/app?recurse").index();
             let key = format!("{}/{seen}", key_in(shard));
             server.put_through_elections(&format!("/v1/kv/{key}"), b"");
-            let answer = get(
-                server,
-                &format!("/v1/kv/app?recurse&index={seen}&wait=10m{mode}"),
-            );
+            let answer = server.get_any(&format!("/v1/kv/app?recurse&index={seen}&wait=10m{mode}"));
             let rows = answer.json();
             let is_new = |row: &&Value| row["ModifyIndex"].as_u64() > Some(seen);
             let changes = rows.as_array().unwrap().iter().filter(is_new);
@@ -169,7 +158,7 @@ fn the_rows_above_the_index_of_a_listing_are_the_changes_since() {
                 [&key],
                 "{seen}: {rows}"
             );
-            assert!(index(&answer) > seen);
+            assert!(answer.index() > seen);
         }
     }
 }
@@ -178,22 +167,22 @@ fn the_rows_above_the_index_of_a_listing_are_the_changes_since() {
 fn a_stale_listing_without_a_quorum_has_the_index_of_the_lagging_shards() {
     let mut group = Group::formed(3, &SHARDED);
     fill(&group[0]);
-    let before = index(&get(&group[0], "/v1/kv/app?keys"));
+    let before = group[0].get_any("/v1/kv/app?keys").index();
     let path = format!("/v1/kv/{}", key_in(1));
     for value in 0..50 {
         group[0].put_through_elections(&path, &[value]);
     }
-    let newest = index(&get(&group[0], &path));
+    let newest = group[0].get_any(&path).index();
     wait_for("the last write", || {
-        let found = index(&get(&group[0], &format!("{path}?stale")));
+        let found = group[0].get_any(&format!("{path}?stale")).index();
         check(found == newest, || found.to_string())
     });
     for server in &mut group.servers[1..] {
         server.kill();
     }
-    let answer = get(&group[0], "/v1/kv/?recurse&stale");
+    let answer = group[0].get_any("/v1/kv/?recurse&stale");
     assert_eq!(listed(&answer), keys());
-    assert!((before..newest).contains(&index(&answer)));
+    assert!((before..newest).contains(&answer.index()));
 }
 
 fn native(server: &Server, token: &str) -> Client {
@@ -225,17 +214,14 @@ fn a_blocking_query_wakes_for_any_shard_and_outlives_a_leader() {
         put("news/1");
     });
     assert_eq!(listed(&answer), ["news/1"]);
-    let seen = index(&get(&group[1], "/v1/kv/new?keys"));
+    let seen = group[1].get_any("/v1/kv/new?keys").index();
     let begun = Instant::now();
-    let unchanged = get(
-        &group[1],
-        &format!("/v1/kv/new?keys&index={seen}&wait=200ms"),
-    );
-    assert!(index(&unchanged) == seen && begun.elapsed() >= Duration::from_millis(200));
+    let unchanged = group[1].get_any(&format!("/v1/kv/new?keys&index={seen}&wait=200ms"));
+    assert!(unchanged.index() == seen && begun.elapsed() >= Duration::from_millis(200));
 
     let leader = group.wait_for_leader();
     let other = (leader + 1) % 3;
-    let seen = index(&get(&group[other], "/v1/kv/app?keys"));
+    let seen = group[other].get_any("/v1/kv/app?keys").index();
     let http = group[other].http();
     let waiting =
         thread::spawn(move || http.get(&format!("/v1/kv/app?keys&index={seen}&wait=10m")));
@@ -251,7 +237,7 @@ fn a_blocking_query_wakes_for_any_shard_and_outlives_a_leader() {
     let key = format!("{}/last", key_in(0));
     group[other].put_through_elections(&format!("/v1/kv/{key}"), b"");
     let answer = waiting.join().unwrap().unwrap();
-    assert!(listed(&answer).contains(&key) && index(&answer) > seen);
+    assert!(listed(&answer).contains(&key) && answer.index() > seen);
 }
 
 #[test]
@@ -264,10 +250,10 @@ fn the_command_line_exports_watches_and_deletes_all_shards_through_a_client_agen
         command.env("CONSUL_HTTP_ADDR", agent.http_address().to_string());
         command
     };
-    let page = get(&agent, "/v1/kv/?recurse&limit=7");
+    let page = agent.get_any("/v1/kv/?recurse&limit=7");
     assert_eq!(listed(&page), keys()[..7]);
     assert_eq!(page.header("x-curia-next"), keys()[6]);
-    assert_eq!(index(&page), index(&get(&group[0], "/v1/kv/?keys")));
+    assert_eq!(page.index(), group[0].get_any("/v1/kv/?keys").index());
 
     let export = finish(command(&["kv", "export"]), "");
     let exported: Vec<Value> = serde_json::from_str(&export.out).expect(&export.err);
@@ -285,7 +271,7 @@ fn the_command_line_exports_watches_and_deletes_all_shards_through_a_client_agen
     let delete = finish(command(&["kv", "delete", "-recurse", "app"]), "");
     assert_eq!(delete.code, Some(0), "{}", delete.err);
     watch.wait_for_output("\nnull\n");
-    assert_eq!(listed(&get(&agent, "/v1/kv/?keys")), ["other/x"]);
+    assert_eq!(listed(&agent.get_any("/v1/kv/?keys")), ["other/x"]);
 }
 
 #[test]
@@ -398,8 +384,8 @@ fn catalog_operations_combine_with_keys_of_the_system_shard_only() {
             refused.text()
         );
     }
-    assert_eq!(get(server, "/v1/catalog/node/n1").json(), Value::Null);
-    assert_eq!(get(server, "/v1/kv/?recurse").status, 404);
+    assert_eq!(server.get_any("/v1/catalog/node/n1").json(), Value::Null);
+    assert_eq!(server.get_any("/v1/kv/?recurse").status, 404);
     for verb in ["set", "get"] {
         let results = txn(verb, &near).json()["Results"].clone();
         assert!(results[0]["Node"]["Node"] == "n1" && results[1]["KV"]["Key"] == near);
@@ -418,7 +404,7 @@ fn no_index_falls_from_one_shard_to_eight_and_back() {
             "app-4/?keys",
             "none/?keys",
         ]
-        .map(|path| index(&get(server, &format!("/v1/kv/{path}"))))
+        .map(|path| server.get_any(&format!("/v1/kv/{path}")).index())
     };
     let mut source = Group::formed(1, &[STEADY]);
     fill(&source[0]);
@@ -436,10 +422,10 @@ fn no_index_falls_from_one_shard_to_eight_and_back() {
         }
         let (before, rows) = (
             indexes(&source[0]),
-            get(&source[0], "/v1/kv/?recurse").json(),
+            source[0].get_any("/v1/kv/?recurse").json(),
         );
-        let archive = get(&source[0], "/v1/snapshot");
-        assert!(before.iter().all(|it| *it <= index(&archive)));
+        let archive = source[0].get_any("/v1/snapshot");
+        assert!(before.iter().all(|it| *it <= archive.index()));
         source = Group::formed(1, &[&format!("-shards={shards}"), "-executors=2", STEADY]);
         let restored = source[0].http().put("/v1/snapshot", &archive.body).unwrap();
         assert_eq!(restored.status, 200, "{}", restored.text());
@@ -448,10 +434,10 @@ fn no_index_falls_from_one_shard_to_eight_and_back() {
             before.iter().zip(&after).all(|(a, b)| a < b),
             "{before:?}, then {after:?}"
         );
-        assert!(after[0] > index(&archive));
+        assert!(after[0] > archive.index());
         // No move multiplies the indexes.
         assert!(after[0] < 2 * before[0], "{before:?}, then {after:?}");
-        assert_eq!(get(&source[0], "/v1/kv/?recurse").json(), rows);
+        assert_eq!(source[0].get_any("/v1/kv/?recurse").json(), rows);
         source[0].put_through_elections(&format!("/v1/kv/app-3/step-{step}"), b"");
     }
 }

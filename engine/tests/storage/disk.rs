@@ -248,7 +248,7 @@ fn a_leader_with_a_full_disk_hands_over_and_loses_nothing() {
     });
     assert_eq!(group[0].ended(), None, "it serves reads");
     group[0].kill();
-    put(&group, 1, "zz");
+    group[1].put_until_true("/v1/kv/zz", "x");
     reads_go_on(&group[1], &acknowledged);
     disk.make_room();
     group[0].start();
@@ -346,16 +346,6 @@ fn fill(server: &Server, keys: usize, bytes: usize) {
     }
 }
 
-fn put(group: &Group, at: usize, key: &str) {
-    wait_for(&format!("{key} is written"), || {
-        let answer = group[at]
-            .http()
-            .put(&format!("/v1/kv/{key}"), b"x")
-            .map_err(|why| format!("{why:?}"))?;
-        check(answer.is_true(), || answer.text())
-    });
-}
-
 #[test]
 fn a_damaged_log_is_repaired_from_the_peers() {
     let mut group = Group::formed(3, &[]);
@@ -369,7 +359,7 @@ fn a_damaged_log_is_repaired_from_the_peers() {
         let bytes = fs::metadata(&segment).unwrap().len();
         flip(&segment, (bytes as f64 * place) as u64);
         // Meanwhile the others go on.
-        put(&group, (damaged + 1) % 3, &format!("round/{round}"));
+        group[(damaged + 1) % 3].put_until_true(&format!("/v1/kv/round/{round}"), "x");
         group[damaged].start();
         group[damaged].wait_for_log("corrupt record: ");
         group.wait_for_leader();
@@ -379,7 +369,7 @@ fn a_damaged_log_is_repaired_from_the_peers() {
         let other = group.followers().into_iter().find(|at| *at != damaged);
         if let Some(other) = other {
             group[other].kill();
-            put(&group, damaged, "fill/0000");
+            group[damaged].put_until_true("/v1/kv/fill/0000", "x");
             group[other].start();
         }
         group.wait_for_equal_states();
@@ -413,7 +403,7 @@ fn a_damaged_tail_is_asked_for_and_not_cut() {
             );
         }
         group[damaged].start();
-        put(&group, (damaged + 1) % 3, &format!("round/{round}"));
+        group[(damaged + 1) % 3].put_until_true(&format!("/v1/kv/round/{round}"), "x");
         group.wait_for_leader();
         let rows = group.wait_for_equal_states();
         assert_eq!(rows.len(), 21 + round);
@@ -528,7 +518,7 @@ fn servers_that_are_all_damaged_repair_each_other() {
     for at in 0..3 {
         group[at].wait_for_log("repaired: ");
     }
-    put(&group, 0, "after");
+    group[0].put_until_true("/v1/kv/after", "x");
     assert_eq!(group.wait_for_equal_states().len(), 31);
 }
 
@@ -580,7 +570,7 @@ fn the_log_of_each_executor_is_repaired_from_the_peers() {
     let write = |group: &Group, at: usize, round: usize| {
         for (number, prefix) in prefixes.iter().enumerate() {
             for key in 0..6 {
-                put(group, at, &format!("{prefix}{round}-{number}-{key}"));
+                group[at].put_until_true(&format!("/v1/kv/{prefix}{round}-{number}-{key}"), "x");
             }
         }
     };

@@ -52,6 +52,15 @@ impl Answer {
             .unwrap_or_else(|e| panic!("not JSON: {e}: {}", self.text()))
     }
 
+    /// The value of `X-Consul-Index`, which must be there.
+    #[track_caller]
+    pub fn index(&self) -> u64 {
+        match self.header("x-consul-index").parse() {
+            Ok(index) => index,
+            Err(why) => panic!("no index: {why}: {self}"),
+        }
+    }
+
     pub fn is_true(&self) -> bool {
         self.status == 200 && self.text().trim() == "true"
     }

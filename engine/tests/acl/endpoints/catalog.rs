@@ -4,7 +4,9 @@ use serde_json::{Value, json};
 
 use super::all;
 use crate::cluster::{
-    acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, said},
+    acl::{
+        ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, register_as_root, said,
+    },
     http::Answer,
     server::Server,
 };
@@ -20,8 +22,7 @@ fn register(server: &Server, node: &str, service: &str) {
             {"Node": node, "CheckID": format!("{service}-up"), "Name": "up", "Status": "passing", "ServiceID": format!("{service}-1")},
         ],
     });
-    let done = put(server, "/v1/catalog/register", ROOT, body.to_string());
-    assert!(done.is_true(), "{}", done.text());
+    register_as_root(server, &body);
 }
 
 #[test]
