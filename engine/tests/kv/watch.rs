@@ -4,8 +4,8 @@
 //! equal the final listing in order of modify index, with nothing lost or duplicated.
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpStream},
+    io::Write,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -15,88 +15,36 @@ use std::{
     time::Duration,
 };
 
-use serde_json::Value;
+use curia_testing::{Client, Event, StreamEnd, request};
 
 use crate::cluster::{
     PATIENCE, check, group::Group, http::Row, load::Load, server::Server, wait_for,
 };
 
-/// One server-sent event.
-#[derive(Clone, Debug, PartialEq)]
-struct Event {
-    name: String,
-    data: Value,
-    id: Option<String>,
-}
-
-impl Event {
-    fn parse(text: &str) -> Self {
-        let field = |name: &str| {
-            let line = text.lines().find_map(|line| line.strip_prefix(name));
-            line.map(|rest| rest.trim_start().to_owned())
-        };
-        Self {
-            name: field("event:").expect("every event has a name"),
-            data: serde_json::from_str(&field("data:").expect("data")).expect("JSON"),
-            id: field("id:"),
-        }
-    }
-
-    fn key(&self) -> &str {
-        self.data["Key"].as_str().expect("a key")
-    }
-
-    /// What it did to which key, at which index.
-    fn what(&self) -> (String, String, u64) {
-        let op = self.data["Op"].as_str().expect("an operation").to_owned();
-        let index = self.data["ModifyIndex"].as_u64().expect("an index");
-        (op, self.key().to_owned(), index)
-    }
+/// What an event did to which key, at which index.
+fn what(event: &Event) -> (String, String, u64) {
+    let text = |field: &str| event.data[field].as_str().expect(field).to_owned();
+    let index = event.data["ModifyIndex"].as_u64().expect("an index");
+    (text("Op"), text("Key"), index)
 }
 
 /// A stream of events.
-struct Watch {
-    stream: BufReader<TcpStream>,
-    waiting: Vec<Event>,
-    /// The stream ended with its last chunk.
-    ended_whole: bool,
-}
+struct Watch(Client);
 
 impl Watch {
     /// Asks; the status and text of a refusal.
     fn try_open(address: SocketAddr, target: &str, id: &str) -> Result<Self, String> {
         let io = |error: std::io::Error| error.to_string();
-        let mut stream = TcpStream::connect(address).map_err(io)?;
-        stream.set_read_timeout(Some(PATIENCE)).map_err(io)?;
-        let head =
-            format!("GET /v1/kv/{target} HTTP/1.1\r\nHost: curia\r\nLast-Event-ID: {id}\r\n\r\n");
-        stream.write_all(head.as_bytes()).map_err(io)?;
-        let mut stream = BufReader::new(stream);
-        let (mut head, mut line) = (String::new(), String::new());
-        while line != "\r\n" {
-            line.clear();
-            if stream.read_line(&mut line).map_err(io)? == 0 {
-                return Err("closed".to_owned());
-            }
-            head.push_str(&line);
+        let mut client = Client::try_connect(address, PATIENCE).map_err(io)?;
+        let path = format!("/v1/kv/{target}");
+        let request = request("GET", &path, &[("Last-Event-ID", id)], b"");
+        client.stream.write_all(&request).map_err(io)?;
+        let mut response = client.try_read("HEAD").ok_or("closed")?;
+        if response.status != 200 {
+            client.read_body(&mut response);
+            return Err(format!("{} {}", response.status, response.text()));
         }
-        if !head.starts_with("HTTP/1.1 200") {
-            let length = head
-                .lines()
-                .find_map(|line| line.strip_prefix("Content-Length: "));
-            let mut text = vec![0; length.and_then(|text| text.parse().ok()).unwrap_or(0)];
-            stream.read_exact(&mut text).map_err(io)?;
-            return Err(format!(
-                "{} {}",
-                &head[9..12],
-                String::from_utf8_lossy(&text)
-            ));
-        }
-        Ok(Self {
-            stream,
-            waiting: Vec::new(),
-            ended_whole: false,
-        })
+        Ok(Self(client))
     }
 
     fn open(server: &Server, target: &str, id: &str) -> Self {
@@ -104,23 +52,8 @@ impl Watch {
             .unwrap_or_else(|why| panic!("{target} at {}: {why}", server.name))
     }
 
-    /// The next event; `None` at the end of the stream.
-    fn next(&mut self) -> Option<Event> {
-        while self.waiting.is_empty() {
-            let mut size = String::new();
-            self.stream.read_line(&mut size).ok().filter(|n| *n > 0)?;
-            let size = usize::from_str_radix(size.trim(), 16).ok()?;
-            let mut chunk = vec![0; size + 2];
-            self.stream.read_exact(&mut chunk).ok()?;
-            if size == 0 {
-                self.ended_whole = true;
-                return None;
-            }
-            let text = std::str::from_utf8(&chunk[..size]).expect("text");
-            self.waiting = text.split_terminator("\n\n").map(Event::parse).collect();
-            self.waiting.reverse();
-        }
-        self.waiting.pop()
+    fn next(&mut self) -> Result<Event, StreamEnd> {
+        self.0.try_event()
     }
 
     /// The next event that is no progress.
@@ -134,7 +67,7 @@ impl Watch {
     }
 
     fn whats(&mut self, count: usize) -> Vec<(String, String, u64)> {
-        (0..count).map(|_| self.news().what()).collect()
+        (0..count).map(|_| what(&self.news())).collect()
     }
 }
 
@@ -182,7 +115,7 @@ fn wander(
             continue;
         };
         streams += 1;
-        while let Some(event) = watch.next() {
+        while let Ok(event) = watch.next() {
             let index = event.data["Index"]
                 .as_u64()
                 .or(event.data["ModifyIndex"].as_u64());
@@ -252,7 +185,7 @@ fn watches_miss_nothing_and_repeat_nothing_whoever_is_killed() {
     let mut streams = 0;
     for wanderer in wanderers {
         let (reported, moved) = wanderer.finish(end);
-        let reported: Vec<_> = reported.iter().map(Event::what).collect();
+        let reported: Vec<_> = reported.iter().map(what).collect();
         assert_eq!(reported.len(), expected.len());
         assert!(reported == expected, "the same changes in the same order");
         streams += moved;
@@ -271,11 +204,11 @@ fn a_restarted_server_knows_its_history_from_its_log() {
     let b = put_indexed(&group[0], "w/b", "2");
     let gone = group[0].delete_true("/v1/kv/w/?recurse").index();
     let first = watch.news();
-    assert_eq!(first.what(), own(("set", "w/a", a)));
+    assert_eq!(what(&first), own(("set", "w/a", a)));
     assert_eq!(watch.whats(2).len(), 2);
     group[0].kill();
     assert!(
-        watch.next().is_none() && !watch.ended_whole,
+        watch.next().is_err_and(|end| end != StreamEnd::Complete),
         "it is cut off"
     );
     group[0].start();
@@ -333,7 +266,7 @@ fn a_history_ends_at_the_snapshot_that_a_server_starts_from() {
     let mut late = Watch::open(&group[0], "k?watch", &id);
     let reset = late.news();
     assert_eq!((&*reset.name, reset.id.as_deref()), ("reset", Some("")));
-    assert!(late.next().is_none() && late.ended_whole);
+    assert_eq!(late.next(), Err(StreamEnd::Complete));
     let mut anew = Watch::open(&group[0], "k?watch", "");
     assert_eq!(anew.news().data["Value"], "MTk5");
     assert_eq!(anew.news().name, "synced");
@@ -372,7 +305,7 @@ fn a_slow_watcher_costs_nobody_anything_and_is_reset() {
             .expect("a reason")
             .contains("start over")
     );
-    assert!(slow.next().is_none() && slow.ended_whole);
+    assert_eq!(slow.next(), Err(StreamEnd::Complete));
     wait_for("its place is free", || {
         let watches = server.metric("curia.http.watches");
         check(watches == 0.0, || format!("{watches} watches"))
@@ -460,11 +393,12 @@ fn a_server_that_stops_ends_its_watches_and_one_without_a_history_has_none() {
         .map(|_| Watch::open(&group[0], "?watch", ""))
         .collect();
     for watch in &mut watches {
-        assert_eq!((watch.news().key(), &*watch.news().name), ("k", "synced"));
+        assert_eq!(watch.news().data["Key"], "k");
+        assert_eq!(watch.news().name, "synced");
     }
     group[0].stop();
     for mut watch in watches {
-        assert!(watch.next().is_none() && watch.ended_whole);
+        assert_eq!(watch.next(), Err(StreamEnd::Complete));
     }
     let off = "-set=limits.watch_history_bytes=0".to_owned();
     group[0].flags.push(off);
@@ -509,7 +443,7 @@ fn a_watch_reports_locks_and_releases() {
     let reported: Vec<String> = (0..6)
         .map(|_| {
             let event = watch.news();
-            let (op, key, _) = event.what();
+            let (op, key, _) = what(&event);
             let held = event.data["Session"].as_str().map_or("", |id| match id {
                 id if id == releases => " by the one",
                 id if id == deletes => " by the other",

@@ -2,7 +2,7 @@
 
 use std::{
     collections::VecDeque,
-    io::{BufRead, BufReader, Read, Write},
+    io::{self, BufRead, BufReader, Read, Write},
     net::{Shutdown, SocketAddr, TcpStream},
     time::Duration,
 };
@@ -47,6 +47,17 @@ impl Event {
     }
 }
 
+/// How a stream of events has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamEnd {
+    /// With its last chunk.
+    Complete,
+    /// The connection closed, failed or timed out between two chunks.
+    BetweenChunks,
+    /// The same within a chunk.
+    WithinChunk,
+}
+
 /// One answer. Header names are as they came.
 #[derive(Debug)]
 pub struct Response {
@@ -83,20 +94,20 @@ pub fn put(target: &str, body: impl AsRef<[u8]>) -> Vec<u8> {
 
 impl Client {
     pub fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).unwrap();
-        stream.set_nodelay(true).unwrap();
-        // Only a test that fails waits so long.
-        stream
-            .set_read_timeout(Some(Duration::from_secs(30)))
-            .unwrap();
-        stream
-            .set_write_timeout(Some(Duration::from_secs(30)))
-            .unwrap();
-        Self {
-            reader: BufReader::new(stream.try_clone().unwrap()),
+        Self::try_connect(address, Duration::from_secs(30)).unwrap()
+    }
+
+    /// A connection on which each read and write may take as long as `patience`.
+    pub fn try_connect(address: SocketAddr, patience: Duration) -> io::Result<Self> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(patience))?;
+        stream.set_write_timeout(Some(patience))?;
+        Ok(Self {
+            reader: BufReader::new(stream.try_clone()?),
             events: VecDeque::new(),
             stream,
-        }
+        })
     }
 
     pub fn get(&mut self, target: &str) -> Response {
@@ -155,15 +166,20 @@ impl Client {
             body: Vec::new(),
             complete: true,
         };
-        let bodiless = method == "HEAD" || status == 100;
-        if bodiless {
-        } else if response.header("Transfer-Encoding") == Some("chunked") {
-            self.read_chunks(&mut response);
+        if method != "HEAD" && status != 100 {
+            self.read_body(&mut response);
+        }
+        Some(response)
+    }
+
+    /// Reads the body of an answer whose head has been read.
+    pub fn read_body(&mut self, response: &mut Response) {
+        if response.header("Transfer-Encoding") == Some("chunked") {
+            self.read_chunks(response);
         } else if let Some(length) = response.header("Content-Length") {
             response.body = vec![0; length.parse().unwrap()];
             self.reader.read_exact(&mut response.body).unwrap();
         }
-        Some(response)
     }
 
     fn read_chunks(&mut self, response: &mut Response) {
@@ -187,19 +203,31 @@ impl Client {
         self.try_read("HEAD").expect("an answer")
     }
 
-    /// The next event of a stream; `None` at its end. A chunk holds whole events.
+    /// The next event of a stream; `None` at its end, which must not be within a chunk.
     pub fn event(&mut self) -> Option<Event> {
-        while self.events.is_empty() {
-            let size = usize::from_str_radix(&self.line()?, 16).unwrap();
+        let next = self.try_event();
+        assert_ne!(next, Err(StreamEnd::WithinChunk));
+        next.ok()
+    }
+
+    /// The next event of a stream, or how the stream has ended. A chunk holds whole events.
+    pub fn try_event(&mut self) -> Result<Event, StreamEnd> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
+            }
+            let size = self.line().ok_or(StreamEnd::BetweenChunks)?;
+            let size = usize::from_str_radix(&size, 16).or(Err(StreamEnd::WithinChunk))?;
             let mut chunk = vec![0; size + 2];
-            self.reader.read_exact(&mut chunk).unwrap();
+            self.reader
+                .read_exact(&mut chunk)
+                .or(Err(StreamEnd::WithinChunk))?;
             if size == 0 {
-                return None;
+                return Err(StreamEnd::Complete);
             }
             let text = std::str::from_utf8(&chunk[..size]).unwrap();
             self.events = text.split_terminator("\n\n").map(Event::parse).collect();
         }
-        self.events.pop_front()
     }
 
     fn line(&mut self) -> Option<String> {

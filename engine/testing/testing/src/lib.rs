@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-pub use client::{Client, Event, Response, get, put, request};
+pub use client::{Client, Event, Response, StreamEnd, get, put, request};
 use curia_config::http_limits::HttpLimits;
 use curia_http::{HttpService, bind_exclusive};
 use curia_runtime::{

@@ -1,11 +1,8 @@
 //! Tests of authorization for watches.
 
-use std::{
-    io::{BufRead, BufReader, Write},
-    net::TcpStream,
-    time::Instant,
-};
+use std::time::Instant;
 
+use curia_testing::{Client, request};
 use serde_json::{Value, json};
 
 use crate::cluster::{
@@ -14,44 +11,40 @@ use crate::cluster::{
     server::Server,
 };
 
-/// A watch's events, the number of its progress events, and the last ID that was read.
-pub(super) struct Watch(BufReader<TcpStream>, u64, String);
+/// A stream of events.
+pub(super) struct Watch {
+    client: Client,
+    progress_events: u64,
+    last_id: String,
+}
 
 impl Watch {
     pub(super) fn open(server: &Server, path: &str) -> Self {
-        Self::open_with(server, path, "")
+        Self::open_with(server, path, &[])
     }
 
-    fn open_with(server: &Server, path: &str, headers: &str) -> Self {
-        let mut stream = TcpStream::connect(server.http_address()).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let head = format!("GET {path} HTTP/1.1\r\nHost: curia\r\n{headers}\r\n");
-        stream.write_all(head.as_bytes()).unwrap();
-        Self(BufReader::new(stream), 0, String::new())
+    fn open_with(server: &Server, path: &str, headers: &[(&str, &str)]) -> Self {
+        let mut client = Client::try_connect(server.http_address(), PATIENCE).unwrap();
+        client.send(&request("GET", path, headers, b""));
+        assert_eq!(client.read_head().status, 200, "{path}");
+        Self {
+            client,
+            progress_events: 0,
+            last_id: String::new(),
+        }
     }
 
     /// The next event that is no word of progress.
     pub(super) fn next(&mut self) -> (String, Value) {
-        let mut name = String::new();
         loop {
-            let mut line = String::new();
-            assert!(
-                self.0.read_line(&mut line).expect("a line") > 0,
-                "the watch ended"
-            );
-            if let Some(event) = line.strip_prefix("event: ") {
-                name = event.trim().to_owned();
+            let event = self.client.event().expect("the watch goes on");
+            if let Some(id) = event.id {
+                self.last_id = id;
             }
-            if let Some(id) = line.strip_prefix("id: ") {
-                self.2 = id.trim().to_owned();
+            if event.name != "progress" {
+                return (event.name, event.data);
             }
-            match line.strip_prefix("data: ") {
-                Some(data) if name != "progress" => {
-                    return (name, serde_json::from_str(data).expect("JSON"));
-                }
-                Some(_) => self.1 += 1,
-                None => {}
-            }
+            self.progress_events += 1;
         }
     }
 
@@ -84,7 +77,7 @@ fn a_watch_sends_what_its_token_may_read_and_ends_when_that_changes() {
     assert_eq!(watch.key("change"), "a/2");
     // A hidden change must not cause a progress event, which would reveal its timing. There is one per
     // 10 s without a change, and no more however slow this machine is.
-    let (reported, passed) = (watch.1, begun.elapsed());
+    let (reported, passed) = (watch.progress_events, begun.elapsed());
     assert!(
         reported <= passed.as_secs() / 10,
         "{reported} in {passed:?}"
@@ -105,9 +98,10 @@ fn a_watch_sends_what_its_token_may_read_and_ends_when_that_changes() {
     set("a/3");
     assert_eq!(watch.key("change"), "a/3");
     let target = format!("/v1/kv/?watch&token={secret}");
+    let id = watch.last_id.clone();
     set("a/4");
     assert_eq!(watch.key("change"), "a/4");
-    let resume = format!("Last-Event-ID: {}\r\n", watch.2);
+    let resume = [("Last-Event-ID", id.as_str())];
     assert_eq!(
         Watch::open_with(server, &target, &resume).key("change"),
         "a/4"
