@@ -12,11 +12,14 @@ mod reloads;
 use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     os::unix::{fs::PermissionsExt, net::UnixStream},
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
-    sync::mpsc,
+    process::{Command, Output},
+    sync::{
+        atomic::{AtomicU32, Ordering},
+        mpsc,
+    },
     thread,
 };
 
@@ -24,83 +27,29 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::cluster::{
-    PATIENCE, check, group::Group, http::Http, socket_dir, use_two_processors, wait_for,
+    CURIA, PATIENCE, check, group::Group, http::Http, must, server::Server, socket_dir,
+    use_two_processors, wait_for,
 };
 
-/// A process in a directory of its own.
-struct Agent {
-    child: Option<Child>,
-    log: PathBuf,
+/// Runs `curia` in `dir` with exactly these arguments.
+fn start(dir: &Path, args: &[&str]) -> Server {
+    start_with(dir, args, |_| {})
 }
 
-impl Agent {
-    fn start(dir: &Path, args: &[&str]) -> Self {
-        Self::start_with(dir, args, |_| {})
-    }
-
-    fn start_with(dir: &Path, args: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
-        use_two_processors();
-        let log = dir.join("output");
-        let output = fs::File::create(&log).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curia"));
-        prepare(command.env("TMPDIR", dir));
-        let child = command
-            .args(args)
-            .current_dir(dir)
-            // Meant for clients of other servers: this one's watches ask it by HTTP.
-            .env("CONSUL_HTTP_SSL", "true")
-            .stdin(Stdio::null())
-            .stdout(output.try_clone().unwrap())
-            .stderr(output)
-            .spawn()
-            .unwrap();
-        Self {
-            child: Some(child),
-            log,
-        }
-    }
-
-    fn pid(&self) -> i32 {
-        self.child.as_ref().expect("it runs").id() as i32
-    }
-
-    fn signal(&self, signal: i32) {
-        // SAFETY: kill takes no pointers; the child is ours and not yet waited for.
-        assert_eq!(unsafe { libc::kill(self.pid(), signal) }, 0);
-    }
-
-    /// Signals it, and waits for a clean end.
-    fn end(mut self, signal: i32) {
-        self.signal(signal);
-        let mut child = self.child.take().expect("it runs");
-        let status = wait_for("the end of a server", || {
-            child.try_wait().unwrap().ok_or("it runs on".to_owned())
-        });
-        assert!(status.success(), "{status}: {}", self.output());
-    }
-
-    fn output(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
-    }
-
-    fn wait_for_output(&self, text: &str) {
-        wait_for(&format!("{text:?} in the log"), || {
-            check(self.output().contains(text), || self.output())
-        });
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        if std::thread::panicking() {
-            eprintln!("---- {}\n{}", self.log.display(), self.output());
-        }
-    }
+fn start_with(dir: &Path, args: &[&str], prepare: impl FnOnce(&mut Command)) -> Server {
+    use_two_processors();
+    // Each start has a log of its own, so that no line of an earlier one satisfies a test.
+    static STARTS: AtomicU32 = AtomicU32::new(0);
+    let name = format!("agent-{}", STARTS.fetch_add(1, Ordering::Relaxed));
+    let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+    let mut agent = Server::new(dir, &name, Ipv4Addr::LOCALHOST.into(), args);
+    agent.program = vec![CURIA.into()];
+    must(agent.start_with(|command| {
+        // Meant for clients of other servers: this one's watches ask it by HTTP.
+        command.env("CONSUL_HTTP_SSL", "true");
+        prepare(command.current_dir(dir));
+    }));
+    agent
 }
 
 fn dir() -> TempDir {
@@ -140,10 +89,7 @@ fn writes_and_reads(http: &Http) {
 }
 
 fn curia(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_curia"))
-        .args(args)
-        .output()
-        .unwrap()
+    Command::new(CURIA).args(args).output().unwrap()
 }
 
 /// Exit code, standard output and standard error.
@@ -166,7 +112,7 @@ fn python_consuls_dev_server_in_a_directory_of_configuration_files() {
     }});
     write(dir.path(), "config.json", config);
     let args = ["agent", "-dev", "-bind=127.0.0.1", "-config-dir=."];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     let http = http(http_port);
     let leader = wait_for_leader(&http);
     assert_eq!(leader, format!("\"127.0.0.1:{server}\""));
@@ -194,24 +140,24 @@ fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
     });
     write(dir.path(), "config.json", config);
     let args = ["agent", "-dev", "-bind=127.0.0.1", "-config-dir=."];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     let http = http(http_port);
     wait_for_leader(&http);
     writes_and_reads(&http);
     // Its warnings come before that.
-    agent.wait_for_output("Consul agent running!");
+    agent.wait_for_log("Consul agent running!");
     // Nothing that is read stays without an effect, here.
     assert!(
-        !agent.output().contains("in this build"),
+        !agent.log_text().contains("in this build"),
         "{}",
-        agent.output()
+        agent.log_text()
     );
     // One warning for each key that means nothing here, and none for what is not wanted.
     let warned = agent
-        .output()
+        .log_text()
         .matches("has no effect on a curia agent")
         .count();
-    assert_eq!(warned, 1, "{}", agent.output());
+    assert_eq!(warned, 1, "{}", agent.log_text());
     // Also with a thread for the log's file, which must not be the one that dies of the signal.
     agent.end(libc::SIGTERM);
     let log = fs::read_to_string(dir.path().join("curia.log")).unwrap();
@@ -225,20 +171,18 @@ fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
     let dir = dir();
     let [http_port] = reserved_ports();
     let port = format!("-http-port={http_port}");
-    use_two_processors();
-    let mut child = Command::new(env!("CARGO_BIN_EXE_curia"))
-        .args(["agent", "-dev", "-server-port=-1", "-log-level=debug"])
-        .arg(port)
-        .env("TMPDIR", dir.path())
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let output = BufReader::new(child.stdout.take().expect("piped"));
-    let agent = Agent {
-        child: Some(child),
-        log: dir.path().join("output"),
-    };
+    let args = [
+        "agent",
+        "-dev",
+        "-server-port=-1",
+        "-log-level=debug",
+        &port,
+    ];
+    let (reader, writer) = std::io::pipe().unwrap();
+    let agent = start_with(dir.path(), &args, |command| {
+        command.stdout(writer);
+    });
+    let output = BufReader::new(reader);
     let http = http(http_port);
     wait_for_leader(&http);
     // Each is logged with its URL: in total more than twice the log queue
@@ -282,7 +226,7 @@ fn node_consuls_servers_four_side_by_side() {
                 "-bootstrap", "-server", "-config-file", config.to_str().unwrap(), "-data-dir",
                 data.to_str().unwrap(), "-pid-file", pid.to_str().unwrap(),
             ];
-            (Agent::start(&own, &args), ip, pid, name)
+            (start(&own, &args), ip, pid, name)
         })
         .collect();
     for (agent, ip, pid, name) in &agents {
@@ -340,7 +284,7 @@ fn servers_on_one_address_join_by_their_gossip_ports() {
                 "ports": ports, "retry_join": seeds, "executors": 1, "log": {"segment_mb": 4},
             });
             write(&own, "config.json", config);
-            let agent = Agent::start(&own, &["agent", "-config-file", "config.json"]);
+            let agent = start(&own, &["agent", "-config-file", "config.json"]);
             let http = Http::new(SocketAddr::new(ip, port(at, 8500)), PATIENCE);
             (agent, http)
         })
@@ -353,7 +297,7 @@ fn servers_on_one_address_join_by_their_gossip_ports() {
     let unanswered = format!("-retry-join={ip}:9: no server answers there yet");
     let taken = "already in use by another process";
     for ((agent, _), said) in agents[1..].iter().zip([&*unanswered, taken]) {
-        agent.wait_for_output(said);
+        agent.wait_for_log(said);
     }
     for (_, http) in &agents {
         for (port, status) in [(port(0, 8301), 200), (port(1, 8301), 200), (9, 500)] {
@@ -380,7 +324,7 @@ fn config_entries_of_the_configuration_are_made_where_they_are_missing() {
     };
     config("http", "db");
     let args = ["agent", "-dev", "-config-file", "config.json"];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     let http = http(http_port);
     wait_for_leader(&http);
     let entry = |name: &str| {
@@ -413,7 +357,7 @@ fn access_control_by_its_old_names_is_enforced() {
         "acl_master_token": master,
     });
     let config = write(dir.path(), "config.json", config);
-    let agent = Agent::start(
+    let agent = start(
         dir.path(),
         &["agent", "-dev", "-config-file", config.to_str().unwrap()],
     );
@@ -436,7 +380,7 @@ fn dev_runs_where_only_its_data_directory_is_writable() {
     let [http_port] = reserved_ports();
     let (data, port) = (dir.path().join("data"), format!("-http-port={http_port}"));
     let flag = format!("-data-dir={}", data.display());
-    let agent = Agent::start_with(
+    let agent = start_with(
         dir.path(),
         &["agent", "-dev", &flag, &port, "-server-port=-1"],
         |command| {
@@ -444,7 +388,7 @@ fn dev_runs_where_only_its_data_directory_is_writable() {
         },
     );
     wait_for_leader(&http(http_port));
-    agent.wait_for_output("agent: Consul agent running!\n");
+    agent.wait_for_log("agent: Consul agent running!\n");
     let mut stream = TcpStream::connect(("127.0.0.1", http_port)).unwrap();
     let request = "HEAD /ui/ HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
@@ -466,12 +410,12 @@ fn dev_leaves_data_alone_that_a_server_needs() {
     let port = format!("-http-port={http_port}");
     let flag = format!("-data-dir={}", data.display());
     // As Consul's container image starts it: with a data directory that -dev does not need.
-    let agent = Agent::start(
+    let agent = start(
         dir.path(),
         &["agent", "-dev", &flag, &port, "-server-port=-1"],
     );
     wait_for_leader(&http(http_port));
-    agent.wait_for_output("nothing is kept in");
+    agent.wait_for_log("nothing is kept in");
     agent.end(libc::SIGINT);
     assert!(!data.exists());
 

@@ -105,7 +105,16 @@ impl Server {
 
     /// SIGTERM, and waits for a clean end.
     pub fn stop(&mut self) {
-        self.signal(libc::SIGTERM);
+        self.stop_by(libc::SIGTERM);
+    }
+
+    /// The same with any signal, for a server that does not start again.
+    pub fn end(mut self, signal: i32) {
+        self.stop_by(signal);
+    }
+
+    fn stop_by(&mut self, signal: i32) {
+        self.signal(signal);
         let status = self.wait_for_exit();
         assert!(
             status.success(),

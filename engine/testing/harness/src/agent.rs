@@ -97,6 +97,11 @@ impl Agent {
 
     /// Starts the process unless it runs. It dies with the calling thread.
     pub fn start(&mut self) -> Result<()> {
+        self.start_with(|_| {})
+    }
+
+    /// The same, after `prepare` has changed the complete command.
+    pub fn start_with(&mut self, prepare: impl FnOnce(&mut Command)) -> Result<()> {
         if self.is_running() {
             return Ok(());
         }
@@ -119,6 +124,7 @@ impl Agent {
                 });
             }
         }
+        prepare(&mut command);
         let child = ChildGuard::spawn(&mut command);
         self.child = Some(child.context(|| format!("start {}", self.program[0].display()))?);
         self.paused = false;

@@ -19,7 +19,7 @@ fn server(
     data: &Path,
     flags: &[&str],
     prepare: impl FnOnce(&mut Command),
-) -> (Agent, u16) {
+) -> (Server, u16) {
     let [http_port, server_port] = reserved_ports();
     let own = [
         format!("-data-dir={}", data.display()),
@@ -30,22 +30,19 @@ fn server(
     args.push("-set=log.segment_mb=4");
     args.extend(own.iter().map(String::as_str));
     args.extend(flags);
-    (Agent::start_with(dir, &args, prepare), http_port)
+    (start_with(dir, &args, prepare), http_port)
 }
 
 /// A single server with its data below `dir`.
-fn single(dir: &Path, prepare: impl FnOnce(&mut Command)) -> (Agent, u16) {
+fn single(dir: &Path, prepare: impl FnOnce(&mut Command)) -> (Server, u16) {
     server(dir, &dir.join("data"), &["-bootstrap"], prepare)
 }
 
 /// Waits until a server has refused to start; returns its output.
-fn refusal(mut agent: Agent) -> String {
-    let child = agent.child.as_mut().expect("it was started");
-    let status = wait_for("the end of a server", || {
-        child.try_wait().unwrap().ok_or("it runs on".to_owned())
-    });
+fn refusal(mut agent: Server) -> String {
+    let status = agent.wait_for_exit();
     assert_eq!(status.code(), Some(1), "{status}");
-    agent.output()
+    agent.log_text()
 }
 
 /// Lowers the child's soft limit of locked memory to 64 KiB, and if `hard` its hard limit too.
@@ -91,17 +88,17 @@ const REFUSALS: [(libc::c_long, i32); 4] = [
 ];
 
 /// As [`single`], with this `io_backend`.
-fn single_on(dir: &Path, backend: &str, prepare: impl FnOnce(&mut Command)) -> (Agent, u16) {
+fn single_on(dir: &Path, backend: &str, prepare: impl FnOnce(&mut Command)) -> (Server, u16) {
     let flags = ["-bootstrap", &format!("-set=io_backend={backend}")];
     server(dir, &dir.join("data"), &flags, prepare)
 }
 
 /// Checks that the server works, and that its log, `/v1/agent/self` and its metric name `backend`.
-fn assert_runs_on(agent: &Agent, port: u16, backend: &str) {
+fn assert_runs_on(agent: &Server, port: u16, backend: &str) {
     let http = http(port);
     wait_for_leader(&http);
     writes_and_reads(&http);
-    agent.wait_for_output(&format!("I/O backend: {backend}"));
+    agent.wait_for_log(&format!("I/O backend: {backend}"));
     let own = http.get("/v1/agent/self").unwrap().json();
     assert_eq!(own["Stats"]["runtime"]["io_backend"], backend);
     let metrics = http.get("/v1/agent/metrics").unwrap().json();
@@ -117,13 +114,13 @@ fn a_server_falls_back_to_epoll_and_says_why() {
         let dir = dir();
         let (agent, port) = single_on(dir.path(), "auto", |it| forbid(it, call, None, errno));
         assert_runs_on(&agent, port, "epoll");
-        agent.wait_for_output("seccomp");
+        agent.wait_for_log("seccomp");
         agent.end(libc::SIGTERM);
     }
     let dir = dir();
     let (agent, port) = single_on(dir.path(), "auto", |it| limit_memlock(it, true));
     assert_runs_on(&agent, port, "epoll");
-    agent.wait_for_output("RLIMIT_MEMLOCK");
+    agent.wait_for_log("RLIMIT_MEMLOCK");
 }
 
 #[test]
@@ -170,7 +167,7 @@ fn the_environment_forces_a_backend_and_an_unknown_one_is_refused() {
         }
     });
     assert_runs_on(&agent, port, "epoll");
-    agent.wait_for_output("I/O backend: epoll, as configured");
+    agent.wait_for_log("I/O backend: epoll, as configured");
 }
 
 #[test]
@@ -239,7 +236,7 @@ fn a_server_without_a_quorum_is_ready_after_a_limited_wait() {
         command.env("NOTIFY_SOCKET", format!("@{name}"));
     });
     assert_eq!(notification(&socket), "READY=1");
-    agent.wait_for_output("no leader after 10s");
+    agent.wait_for_log("no leader after 10s");
     agent.end(libc::SIGTERM);
 }
 
@@ -261,8 +258,8 @@ fn the_wildcard_address_takes_ipv6_too_and_rules_see_ipv4_clients_as_such() {
     let ipv6 = Http::new(format!("[::1]:{port}").parse().unwrap(), PATIENCE);
     assert_eq!(ipv6.get("/v1/kv/a?raw").unwrap().text(), "1");
     assert_eq!(ipv6.put("/v1/kv/a", b"2").unwrap().status, 403);
-    agent.wait_for_output(&format!("0.0.0.0:{port}"));
-    agent.wait_for_output("from=127.0.0.1:");
+    agent.wait_for_log(&format!("0.0.0.0:{port}"));
+    agent.wait_for_log("from=127.0.0.1:");
     agent.end(libc::SIGTERM);
 }
 
@@ -286,8 +283,8 @@ fn the_wildcard_address_works_on_a_host_without_ipv6() {
 fn a_data_directory_on_tmpfs_gets_one_warning() {
     let (dir, data) = (dir(), TempDir::new_in("/dev/shm").unwrap());
     let (agent, _) = server(dir.path(), data.path(), &["-bootstrap"], |_| {});
-    agent.wait_for_output("serving: ");
-    let output = agent.output();
+    agent.wait_for_log("serving: ");
+    let output = agent.log_text();
     assert_eq!(output.matches("is on tmpfs: nothing is durable").count(), 1);
     agent.end(libc::SIGTERM);
 }
@@ -343,9 +340,9 @@ fn the_data_of_a_dev_server_is_private() {
     let [port] = reserved_ports();
     let flag = format!("-http-port={port}");
     let args = ["agent", "-dev", &flag, "-server-port=-1"];
-    let agent = Agent::start_with(dir.path(), &args, clear_umask);
+    let agent = start_with(dir.path(), &args, clear_umask);
     wait_for_leader(&http(port));
-    let mut paths = fs::read_dir(dir.path())
+    let mut paths = fs::read_dir(agent.temporary())
         .unwrap()
         .map(|entry| entry.unwrap().path());
     assert_private(&paths.find(|path| path.is_dir()).expect("its data"));

@@ -27,7 +27,7 @@ fn http_on_a_socket_of_the_file_system_and_on_no_port() {
          node_meta {{\n  \"rack\" = \"r{http_port}\"\n}}\n"
     );
     write(dir.path(), "curia.hcl", config);
-    let agent = Agent::start(dir.path(), &["agent", "-dev", "-config-file", "curia.hcl"]);
+    let agent = start(dir.path(), &["agent", "-dev", "-config-file", "curia.hcl"]);
     let socket = dir.path().join("http.sock");
     wait_for("a leader", || {
         let answer = over(&socket, "GET /v1/status/leader HTTP/1.1")?;
@@ -40,7 +40,7 @@ fn http_on_a_socket_of_the_file_system_and_on_no_port() {
     );
     let mode = fs::metadata(&socket).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    agent.wait_for_output("http=unix://http.sock");
+    agent.wait_for_log("http=unix://http.sock");
     agent.end(libc::SIGINT);
     assert!(!socket.exists(), "the socket goes with the server");
 }
@@ -61,11 +61,11 @@ fn a_killed_servers_socket_is_replaced() {
         });
     };
     let args = ["agent", "-dev", "-config-dir", "."];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     serves();
     drop(agent);
     assert!(socket.exists(), "nobody was left to remove it");
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     serves();
     agent.end(libc::SIGINT);
 }
@@ -83,7 +83,7 @@ fn http_config_holds_for_every_request() {
         },
     });
     write(dir.path(), "config.json", config);
-    let agent = Agent::start(dir.path(), &["agent", "-dev", "-config-dir=."]);
+    let agent = start(dir.path(), &["agent", "-dev", "-config-dir=."]);
     let http = http(http_port);
     wait_for_leader(&http);
     let blocked = http.get("/v1/operator/raft/configuration").unwrap();
@@ -113,7 +113,7 @@ fn http_max_conns_per_client_is_reached_and_given_back() {
         "limits": {"http_max_conns_per_client": 3},
     });
     write(dir.path(), "config.json", config);
-    let agent = Agent::start(
+    let agent = start(
         dir.path(),
         &["agent", "-dev", "-executors=2", "-config-dir=."],
     );

@@ -17,7 +17,7 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
         write(dir.path(), "config.json", text);
     };
     config("info", 10, "dc1", "a");
-    let agent = Agent::start(
+    let agent = start(
         dir.path(),
         &[
             "agent",
@@ -36,7 +36,7 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
 
     config("debug", 20, "dc1", "b");
     agent.signal(libc::SIGHUP);
-    agent.wait_for_output("configuration reloaded: changed=log_level, limits, http_config");
+    agent.wait_for_log("configuration reloaded: changed=log_level, limits, http_config");
     // Connections are handed round: every executor has heard of it.
     for _ in 0..4 {
         wait_for("the new limit and header", || {
@@ -54,11 +54,11 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
     let address = format!("-http-addr=127.0.0.1:{http_port}");
     let (code, out, _) = said(&curia(&["reload", &address]));
     assert_eq!((code, &*out), (Some(0), "Configuration reload triggered\n"));
-    agent.wait_for_output("configuration reloaded: nothing has changed");
+    agent.wait_for_log("configuration reloaded: nothing has changed");
 
     config("info", 20, "dc2", "b");
     assert_eq!(curia(&["reload", &address]).status.code(), Some(0));
-    agent.wait_for_output("these have changed and wait for a restart: datacenter");
+    agent.wait_for_log("these have changed and wait for a restart: datacenter");
     let this = http.get("/v1/agent/self").unwrap().json();
     assert_eq!(
         this["Config"]["Datacenter"], "dc1",
@@ -73,7 +73,7 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
             && error.contains("config.json: log_levl: unknown key (did you mean log_level?)"),
         "{error}"
     );
-    agent.wait_for_output("configuration not reloaded, nothing has changed");
+    agent.wait_for_log("configuration not reloaded, nothing has changed");
     assert!(too_large(21) && !too_large(20));
     let answer = http.get("/v1/agent/reload").unwrap();
     assert_eq!(
@@ -128,7 +128,7 @@ fn watches_run_until_a_reload_has_them_no_more_or_the_server_is_killed() {
     };
     config(watch.clone());
     let args = ["agent", "-dev", "-config-file", "config.json"];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     let first = seen("null\n");
     let http = http(http_port);
     assert!(http.put("/v1/kv/colour", b"blue").unwrap().is_true());
@@ -136,7 +136,7 @@ fn watches_run_until_a_reload_has_them_no_more_or_the_server_is_killed() {
 
     config(json!([]));
     agent.signal(libc::SIGHUP);
-    agent.wait_for_output("configuration reloaded: changed=watches");
+    agent.wait_for_log("configuration reloaded: changed=watches");
     gone(&first);
     assert!(http.put("/v1/kv/colour", b"red").unwrap().is_true());
     config(watch);
@@ -176,7 +176,7 @@ fn handlers_of_watches_run_to_their_end() {
     let held = ["a.held", "b.held"].map(|name| write(dir.path(), name, ""));
     config(&[]);
     let args = ["agent", "-dev", "-config-file", "config.json"];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     let http = http(http_port);
     wait_for_leader(&http);
     // More than a pipe holds: somebody has to stay to hand it over.
@@ -201,7 +201,7 @@ fn a_reload_brings_other_bounds_for_compaction() {
     let ports = json!({"http": http_port, "server": server});
     write(dir.path(), "config.json", json!({"ports": ports}));
     let args = ["agent", "-dev", "-executors=2", "-config-dir", "."];
-    let agent = Agent::start(dir.path(), &args);
+    let agent = start(dir.path(), &args);
     let http = http(http_port);
     wait_for_leader(&http);
     for at in 0..20 {
@@ -209,7 +209,7 @@ fn a_reload_brings_other_bounds_for_compaction() {
         assert!(http.put(&path, &[b'x'; 1000]).unwrap().is_true());
     }
     let snapshots = || -> usize {
-        let homes = fs::read_dir(dir.path()).unwrap().flatten();
+        let homes = fs::read_dir(agent.temporary()).unwrap().flatten();
         let snapshots = homes.filter_map(|home| fs::read_dir(home.path().join("images")).ok());
         snapshots.flatten().count()
     };
@@ -220,7 +220,7 @@ fn a_reload_brings_other_bounds_for_compaction() {
     });
     write(dir.path(), "config.json", keys);
     agent.signal(libc::SIGHUP);
-    agent.wait_for_output(
+    agent.wait_for_log(
         "changed=raft_snapshot_threshold, raft_snapshot_interval, raft_trailing_logs",
     );
     wait_for("a snapshot", || check(snapshots() > 0, || "none".into()));
