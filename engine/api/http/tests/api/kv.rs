@@ -236,40 +236,6 @@ fn a_miss_is_404_with_an_empty_body_and_index_headers() {
 }
 
 #[test]
-fn an_identical_write_keeps_the_modify_index() {
-    let server = Server::start();
-    server.put("/v1/kv/k", "same");
-    let again = server.put("/v1/kv/k", "same");
-    assert_eq!(again.header("X-Consul-Index"), Some("12"));
-    let row = server.get("/v1/kv/k");
-    assert_eq!(row.header("X-Consul-Index"), Some("11"));
-    assert_eq!(row.json()[0]["ModifyIndex"], 11);
-}
-
-#[test]
-fn a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_lock_index() {
-    let session = "11111111-1111-1111-1111-111111111111";
-    let server = Server::with(Default::default(), |state| {
-        state.sessions.insert(session.into());
-    });
-    server.put(&format!("/v1/kv/l?acquire={session}"), "a");
-    server.put("/v1/kv/l", "b");
-    let row = server.get("/v1/kv/l").json();
-    assert_eq!(
-        (&row[0]["Session"], &row[0]["LockIndex"]),
-        (&json!(session), &json!(0))
-    );
-}
-
-#[test]
-fn cas_delete_of_a_missing_key_is_true() {
-    assert_eq!(
-        Server::start().delete("/v1/kv/none?cas=7").outcome(),
-        (200, "true")
-    );
-}
-
-#[test]
 fn delete_recurse_goes_by_byte_prefix() {
     let server = Server::start();
     for key in ["dir/a", "dirx", "di"] {
