@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use curia_link::{LinkBody, LinkError, LinkRequest, Links, relay};
-use curia_query::shared::{apply_delta, digest};
+use curia_query::shared::{self, apply_delta};
 use http::{HeaderValue, Response};
 
-use super::{LIST_BYTES_MAX, X_CURIA_DELTA, numbers};
+use super::{Encoding, LIST_BYTES_MAX, X_CURIA_DELTA};
 use crate::handler::last_results::{LastResults, key};
 
 impl LastResults {
@@ -37,13 +37,16 @@ impl LastResults {
         let name = HeaderValue::try_from(format!("{base:x}")).expect("digits are header text");
         asked.headers.insert(X_CURIA_DELTA, name);
         let mut response = relay(links, &asked, hold).await?;
-        let Some(numbers) = numbers(response.headers()) else {
+        if !response.headers().contains_key(X_CURIA_DELTA) {
             return Ok(response);
-        };
-        response.headers_mut().remove(X_CURIA_DELTA);
+        }
         // A delta in which every row is new is a little longer than its text.
         let body = response.body_mut().whole(2 * LIST_BYTES_MAX).await;
-        if let Some(text) = body.ok().and_then(|body| lists.take(&key, &numbers, &body)) {
+        if let Ok(body) = body
+            && let Some(header) = response.headers_mut().remove(X_CURIA_DELTA)
+            && let Some(encoding) = Encoding::parse(&header)
+            && let Some(text) = lists.take(&key, encoding, &body)
+        {
             *response.body_mut() = text.into();
             return Ok(response);
         }
@@ -54,17 +57,17 @@ impl LastResults {
     }
 
     /// Keeps and returns the text of a response; `None` if its base is gone, or its digest differs.
-    pub(super) fn take(&self, key: &[u8], numbers: &[u128], body: &[u8]) -> Option<Bytes> {
-        let text = match (numbers, self.last(key)) {
-            ([0, ..], _) => return None,
-            ([name, ..], Some((held, text))) if *name == held => return Some(text),
-            ([_], _) => body.to_vec(),
-            ([_, base, expected], Some((held, text))) if *base == held => {
-                apply_delta(&text, body, LIST_BYTES_MAX).filter(|it| digest(it) == *expected)?
+    pub(super) fn take(&self, key: &[u8], encoding: Encoding, body: &[u8]) -> Option<Bytes> {
+        let text = match (encoding, self.last(key)) {
+            (_, Some((held, text))) if encoding.name() == held => return Some(text),
+            (Encoding::Whole { .. }, _) => body.to_vec(),
+            (Encoding::Delta { base, digest, .. }, Some((held, text))) if base == held => {
+                apply_delta(&text, body, LIST_BYTES_MAX)
+                    .filter(|it| shared::digest(it) == digest)?
             }
-            _ => return None,
+            (Encoding::Delta { .. }, _) => return None,
         };
-        Some(self.keep_list(key, numbers[0], text))
+        Some(self.keep_list(key, encoding.name(), text))
     }
 }
 
@@ -75,14 +78,20 @@ mod tests {
     #[test]
     fn a_delta_counts_only_with_its_base_its_digest_and_its_token() {
         let (lists, delta) = (LastResults::default(), b"\0\x01\0\0\0\x02\0\0\0");
-        let expected = digest(b"bc");
-        assert_eq!(lists.take(b"token", &[1], b"abcd").unwrap(), "abcd");
-        assert_eq!(lists.take(b"other", &[2, 1, expected], delta), None);
-        assert_eq!(lists.take(b"token", &[2, 3, expected], delta), None);
-        assert_eq!(lists.take(b"token", &[2, 1, expected + 1], delta), None);
+        let expected = shared::digest(b"bc");
+        let whole = Encoding::Whole { name: 1 };
+        let from = |base, digest| Encoding::Delta {
+            name: 2,
+            base,
+            digest,
+        };
+        assert_eq!(lists.take(b"token", whole, b"abcd").unwrap(), "abcd");
+        assert_eq!(lists.take(b"other", from(1, expected), delta), None);
+        assert_eq!(lists.take(b"token", from(3, expected), delta), None);
+        assert_eq!(lists.take(b"token", from(1, expected + 1), delta), None);
         for _ in 0..2 {
             assert_eq!(
-                lists.take(b"token", &[2, 1, expected], delta).unwrap(),
+                lists.take(b"token", from(1, expected), delta).unwrap(),
                 "bc"
             );
         }

@@ -15,7 +15,7 @@ use curia_gateway::RowStream;
 use curia_query::shared::{Listing, Outline};
 use http::{HeaderMap, HeaderValue};
 
-use super::{LIST_BYTES_MAX, LIST_BYTES_MIN, X_CURIA_DELTA, numbers};
+use super::{Encoding, LIST_BYTES_MAX, LIST_BYTES_MIN, X_CURIA_DELTA, held_name};
 use crate::response::reply::{Content, Reply};
 
 /// Outlines of former versions that an executor keeps although they have used their half of the share.
@@ -110,36 +110,36 @@ impl SentLists {
 
     /// `None` if the request with these headers gets the plain list.
     pub(crate) fn offer(&self, headers: &HeaderMap, listing: &Listing) -> Option<Offer> {
-        let base = u64::try_from(*numbers(headers)?.first()?).ok()?;
+        let base = u64::try_from(held_name(headers)?).ok()?;
         if listing.is_shuffled()
             || !(LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&listing.text_bytes())
         {
             return None;
         }
-        let (name, mut lists) = (
-            self.namer.hash_one(listing.version().digest),
-            self.lists.borrow_mut(),
-        );
+        let name = self.namer.hash_one(listing.version().digest);
+        let mut lists = self.lists.borrow_mut();
         let old = lists.supersede(base);
         let mut sent = lists.take(name).unwrap_or_else(|| Sent {
             outline: Rc::new(Outline::of(listing)),
             delta: None,
         });
-        let (header, delta) = match old {
-            None => (format!("{name:x}"), None),
+        let (encoding, delta) = match old {
+            None => (Encoding::Whole { name: name.into() }, None),
             Some(old) => {
                 let last = sent.delta.take().filter(|(from, _)| *from == base);
                 let (_, delta) = sent
                     .delta
                     .insert(last.unwrap_or_else(|| (base, old.delta_to(listing))));
-                (
-                    format!("{name:x},{base:x},{:x}", sent.outline.digest),
-                    Some(delta.clone()),
-                )
+                let encoding = Encoding::Delta {
+                    name: name.into(),
+                    base: base.into(),
+                    digest: sent.outline.digest,
+                };
+                (encoding, Some(delta.clone()))
             }
         };
         lists.keep(name, sent);
-        let header = header.try_into().ok()?;
+        let header = encoding.header();
         Some(Offer { header, delta })
     }
 }

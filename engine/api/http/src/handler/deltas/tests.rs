@@ -4,7 +4,7 @@ use curia_budget::{Budget, Kind, RECENT_ENTRIES_MAX};
 use curia_query::shared::{ARRAY, Listing, Row, RowsBuilder};
 use proptest::prelude::*;
 
-use super::{HeaderMap, SentLists, X_CURIA_DELTA, numbers};
+use super::{Encoding, HeaderMap, SentLists, X_CURIA_DELTA};
 use crate::handler::last_results::LastResults;
 
 /// A list of 64 rows, of which the first has `version`.
@@ -27,11 +27,28 @@ fn send(server: &SentLists, agent: &LastResults, key: &str, list: Listing) -> bo
     let mut headers = HeaderMap::new();
     headers.insert(X_CURIA_DELTA, format!("{base:x}").parse().unwrap());
     let (offer, text) = (server.offer(&headers, &list).unwrap(), list.into_text());
-    headers.insert(X_CURIA_DELTA, offer.header);
+    let encoding = Encoding::parse(&offer.header).unwrap();
     let body = offer.delta.as_ref().unwrap_or(&text);
-    let taken = agent.take(key.as_bytes(), &numbers(&headers).unwrap(), body);
+    let taken = agent.take(key.as_bytes(), encoding, body);
     assert_eq!(taken, Some(text));
     offer.delta.is_some()
+}
+
+#[test]
+fn the_header_of_a_response_has_one_field_or_three() {
+    let parse = |text: &str| Encoding::parse(&text.parse().unwrap());
+    let delta = Encoding::Delta {
+        name: 10,
+        base: 11,
+        digest: 255,
+    };
+    for (text, encoding) in [("a", Encoding::Whole { name: 10 }), ("a,b,ff", delta)] {
+        assert_eq!(parse(text), Some(encoding));
+        assert_eq!(encoding.header(), text);
+    }
+    for malformed in ["", "0", "0,b,ff", "a,", "a,b", "a,x,ff", "a,b,ff,1"] {
+        assert_eq!(parse(malformed), None, "{malformed}");
+    }
 }
 
 #[test]
