@@ -5,7 +5,8 @@
 
 use std::{cell::RefCell, pin::Pin, rc::Rc};
 
-use ahash::{AHashMap, RandomState};
+use ahash::RandomState;
+use curia_budget::{Budget, Kind, Lru};
 use curia_query::{AclQuery, acl::View};
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
@@ -17,8 +18,10 @@ use crate::{
     auth::{AclResolver, ask, unix_time_ns},
 };
 
-/// Most identities that an executor caches. One more evicts them all.
+/// Most identities that an executor caches. Those of deleted tokens would otherwise fill the budget.
 const IDENTITIES_MAX: usize = 16 * 1024;
+/// Identities that an executor keeps although half of the share for tokens is used.
+const IDENTITIES_MIN: usize = 256;
 
 /// A token as its events show it.
 pub(super) struct Identity {
@@ -74,6 +77,26 @@ impl Identity {
         };
         Self::new(secret, &token, Validity::Resolved(stamp, accessor.into()))
     }
+
+    fn heap_bytes(&self) -> usize {
+        let accessor_bytes = match &self.validity {
+            Validity::Stamp(_) => 0,
+            Validity::Resolved(_, accessor) => accessor.len(),
+        };
+        size_of::<Self>() + self.secret.len() + self.json.capacity() + accessor_bytes
+    }
+}
+
+/// Caches an identity. Half of the share is left to the resolver, which cannot evict identities.
+fn keep(by_hash: &mut Lru<u64, Rc<Identity>>, hash: u64, identity: &Rc<Identity>) {
+    by_hash.insert(hash, Rc::clone(identity), identity.heap_bytes());
+    let is_half_used =
+        |it: &Budget| it.room_bytes(Kind::Tokens) < it.used_bytes(Kind::Tokens) as isize;
+    while by_hash.len() > IDENTITIES_MAX
+        || by_hash.len() > IDENTITIES_MIN && is_half_used(by_hash.budget())
+    {
+        by_hash.pop();
+    }
 }
 
 /// One executor's identities. It is a trait so that an entry of the audit log need not be generic.
@@ -96,7 +119,7 @@ pub(super) struct Cache<G> {
     resolver: Rc<AclResolver>,
     gateway: G,
     hasher: RandomState,
-    by_hash: RefCell<AHashMap<u64, Rc<Identity>>>,
+    by_hash: RefCell<Lru<u64, Rc<Identity>>>,
 }
 
 impl<G: Cluster> Cache<G> {
@@ -105,19 +128,13 @@ impl<G: Cluster> Cache<G> {
             resolver,
             gateway,
             hasher: RandomState::new(),
-            by_hash: RefCell::default(),
+            by_hash: Lru::new(Budget::process(), Kind::Tokens).into(),
         }
     }
 
     fn insert(&self, identity: Rc<Identity>) -> Rc<Identity> {
-        let mut by_hash = self.by_hash.borrow_mut();
-        if by_hash.len() >= IDENTITIES_MAX {
-            by_hash.clear();
-        }
-        by_hash.insert(
-            self.hasher.hash_one(&*identity.secret),
-            Rc::clone(&identity),
-        );
+        let hash = self.hasher.hash_one(&*identity.secret);
+        keep(&mut self.by_hash.borrow_mut(), hash, &identity);
         identity
     }
 
@@ -159,7 +176,7 @@ impl<G: Cluster> Identities for Cache<G> {
     }
 
     fn known(&self, secret: &str) -> Option<Rc<Identity>> {
-        let by_hash = self.by_hash.borrow();
+        let mut by_hash = self.by_hash.borrow_mut();
         let identity = by_hash.get(&self.hasher.hash_one(secret))?;
         let now = self.gateway.token_stamp(secret);
         let holds = match &identity.validity {
@@ -190,5 +207,39 @@ impl<G: Cluster> Identities for Cache<G> {
                 known => known,
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A cache that was given one identity more than [`IDENTITIES_MAX`], while the first stayed in use.
+    fn filled(budget: &Budget) -> Lru<u64, Rc<Identity>> {
+        let mut by_hash = Lru::new(budget, Kind::Tokens);
+        let identity = Identity::of_accessor("secret", "accessor", 0);
+        for hash in 0..=IDENTITIES_MAX as u64 {
+            keep(&mut by_hash, hash, &identity);
+            assert!(by_hash.get(&0).is_some());
+        }
+        by_hash
+    }
+
+    #[test]
+    fn one_identity_too_many_evicts_only_the_least_recently_used() {
+        let mut by_hash = filled(&Budget::default());
+        assert_eq!(by_hash.len(), IDENTITIES_MAX);
+        assert!(by_hash.get(&1).is_none());
+    }
+
+    #[test]
+    fn identities_leave_half_of_the_share_to_the_resolver() {
+        let budget = Budget::new(16 << 20);
+        let half = budget.room_bytes(Kind::Tokens) as usize / 2;
+        let by_hash = filled(&budget);
+        assert!((half - 1024..=half).contains(&budget.used_bytes(Kind::Tokens)));
+        drop(by_hash);
+        let _resolver = budget.charge(Kind::Tokens, half);
+        assert_eq!(filled(&budget).len(), IDENTITIES_MIN);
     }
 }
