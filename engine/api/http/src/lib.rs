@@ -51,7 +51,11 @@ pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
 pub use error::status_of;
 pub use handler::{
     admit::BeginAudit,
-    native::{NativeCaller, NativeClass, NativePermit, NativeService},
+    native::{
+        NativeCaller, NativeService,
+        admit::{NativeAdmitted, NativePermit},
+        request::{NativeContent, NativeRequest},
+    },
 };
 pub use response::gzip::GZIP_BYTES_MIN;
 pub use serve::HttpService;

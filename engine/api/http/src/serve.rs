@@ -6,6 +6,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
+    net::SocketAddr,
     rc::Rc,
     sync::Arc,
     time::Instant,
@@ -38,7 +39,11 @@ use crate::{
         audit,
         context::Context,
         datacenters, forward,
-        native::{NativeCaller, NativeService},
+        native::{
+            NativeCaller, NativeService,
+            admit::{NativeAdmitted, admit as admit_native},
+            request::NativeRequest,
+        },
         request::{Outcome, Request},
     },
     request::{
@@ -70,6 +75,24 @@ impl<G: Gateway> NativeCaller<G> {
     /// The service that admits its requests.
     pub fn service(&self) -> HttpService<G> {
         HttpService(Rc::clone(&self.context))
+    }
+}
+
+impl NativeRequest<'_> {
+    /// Begins the record of this request from `address`, and applies the rules of its `caller`'s HTTP address. A client
+    /// at the server port has no `caller`. A refusal is recorded already.
+    pub fn admit<G: Gateway, P>(
+        &self,
+        service: &HttpService<G>,
+        address: Option<SocketAddr>,
+        caller: Option<&NativeCaller<G>>,
+    ) -> Result<NativeAdmitted<P>, Failure> {
+        admit_native(&service.0, self, address, caller)
+    }
+
+    /// On a server: refuses what no client may send, and applies the endpoints' validation.
+    pub fn validate<G: Gateway>(&self, service: &HttpService<G>) -> Result<(), Failure> {
+        validate::check_native(self, || service.0.limits())
     }
 }
 
@@ -161,7 +184,7 @@ impl<G: Gateway> HttpService<G> {
         );
     }
 
-    /// Begins the audit entry of a native request. `describe` is called only if such requests are audited.
+    /// Begins the audit entry of a request. `describe` is called only if such requests are audited.
     pub fn audit(
         &self,
         is_write: bool,
@@ -176,7 +199,7 @@ impl<G: Gateway> HttpService<G> {
         method: &Method,
         path: &str,
         token: &str,
-        peer: Option<std::net::SocketAddr>,
+        peer: Option<SocketAddr>,
     ) -> Option<Audited> {
         self.audit(!method.is_safe(), |begin| {
             audit::of_command(method, path, token, peer, begin)

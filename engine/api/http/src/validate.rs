@@ -6,15 +6,17 @@
 
 use curia_config::http_limits::HttpLimits;
 use curia_fsm::{
+    LogCommand,
+    command::Sender,
     queries::{QueryRequest, QueryVerb},
-    records::RecordOp,
+    records::{self, RecordOp},
     sessions::SessionVerb,
-    txn_catalog::MixedOp,
+    txn_catalog::{MixedOp, MixedTxn},
 };
-use curia_query::prepared::Definition;
+use curia_query::{RecordQuery, prepared::Definition};
 use curia_state::records::Session;
 use http::StatusCode;
-use wire::{Command, Failure, FailureKind};
+use wire::{Command, Failure, FailureKind, QueryBody};
 
 use crate::{
     endpoints::{
@@ -23,7 +25,53 @@ use crate::{
         txn::{check_count, check_service, check_value},
     },
     error::HttpError,
+    handler::native::request::{NativeContent, NativeRequest, invalid},
 };
+
+/// Refuses a native request that no client may send, or that no endpoint would produce. Most reads need no `limits`.
+pub(crate) fn check_native(
+    request: &NativeRequest<'_>,
+    limits: impl FnOnce() -> HttpLimits,
+) -> Result<(), Failure> {
+    match request.content()? {
+        NativeContent::Command(command) => check(command, sent_op(request, command)?, &limits()),
+        NativeContent::Query(query) => match &query.body {
+            QueryBody::Txn(txn) => {
+                let command = Command::decode(txn).map_err(|error| invalid(&error))?;
+                check(&command, None, &limits())
+            }
+            QueryBody::Record(question) => match request.record_query(question)? {
+                RecordQuery::Txn(txn) => mixed_txn(txn, &limits()).map_err(failure),
+                // An archive would pin the state for as long as the client takes to read it.
+                RecordQuery::Archive => {
+                    let why = "archives are made over HTTP only (GET /v1/snapshot)";
+                    Err(Failure::new(FailureKind::Invalid, why))
+                }
+                _ => Ok(()),
+            },
+            _ => Ok(()),
+        },
+    }
+}
+
+/// As [`records::check_sent`], which decodes `command` again only if it is not for clients.
+fn sent_op<'r, 'f>(
+    request: &'r NativeRequest<'f>,
+    command: &Command<'f>,
+) -> Result<Option<&'r RecordOp>, Failure> {
+    match command {
+        Command::Kv(_) | Command::Txn(_) => return Ok(None),
+        Command::Record(record) => {
+            let body = request.record_command(*record)?;
+            if let (Sender::Client, LogCommand::Record(op)) = (body.sender(), body) {
+                return Ok(Some(op));
+            }
+        }
+        Command::DigestCheck { .. } | Command::Ignorable => {}
+    }
+    records::check_sent(&request.frame.payload).map_err(|error| invalid(&error))?;
+    Ok(None)
+}
 
 /// Refuses a command that no endpoint would produce. `op` is the decoded form of a record command.
 pub(crate) fn check(
@@ -31,13 +79,15 @@ pub(crate) fn check(
     op: Option<&RecordOp>,
     limits: &HttpLimits,
 ) -> Result<(), Failure> {
-    check_command(command, op, limits).map_err(|refusal| {
-        let kind = match refusal.status {
-            StatusCode::PAYLOAD_TOO_LARGE => FailureKind::TooLarge,
-            _ => FailureKind::Invalid,
-        };
-        Failure::new(kind, refusal.text)
-    })
+    check_command(command, op, limits).map_err(failure)
+}
+
+fn failure(refusal: HttpError) -> Failure {
+    let kind = match refusal.status {
+        StatusCode::PAYLOAD_TOO_LARGE => FailureKind::TooLarge,
+        _ => FailureKind::Invalid,
+    };
+    Failure::new(kind, refusal.text)
 }
 
 fn check_command(
@@ -53,16 +103,7 @@ fn check_command(
             ops.iter()
                 .try_for_each(|op| check_value(op.key, op.value, value_max))
         }
-        (_, Some(RecordOp::Txn(txn))) => {
-            check_count(txn.ops.len(), limits.txn_ops_max)?;
-            txn.ops.iter().try_for_each(|op| match op {
-                MixedOp::Kv(op) => check_value(&op.key, &op.value, value_max),
-                MixedOp::Service { verb, service } => {
-                    check_service(*verb, service).map_err(HttpError::bad)
-                }
-                _ => Ok(()),
-            })
-        }
+        (_, Some(RecordOp::Txn(txn))) => mixed_txn(txn, limits),
         (_, Some(RecordOp::Register(request))) => {
             let mut service = request.service.iter();
             let checked =
@@ -77,6 +118,15 @@ fn check_command(
         }
         _ => Ok(()),
     }
+}
+
+fn mixed_txn(txn: &MixedTxn, limits: &HttpLimits) -> Result<(), HttpError> {
+    check_count(txn.ops.len(), limits.txn_ops_max)?;
+    txn.ops.iter().try_for_each(|op| match op {
+        MixedOp::Kv(op) => check_value(&op.key, &op.value, limits.value_bytes_max),
+        MixedOp::Service { verb, service } => check_service(*verb, service).map_err(HttpError::bad),
+        _ => Ok(()),
+    })
 }
 
 /// A session has its TTL twice: as the text that clients see, and as the effective milliseconds.
@@ -124,7 +174,6 @@ mod tests {
         catalog::{CatalogVerb, RegisterRequest},
         records::check_sent,
         sessions::SessionRequest,
-        txn_catalog::MixedTxn,
     };
     use curia_query::prepared::ServiceQuery;
     use curia_state::records::Service;

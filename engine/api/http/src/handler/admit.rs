@@ -12,6 +12,8 @@
 //! A command says what it asks for, so [`admit`] acquires its permit too. For HTTP the endpoint does: only the
 //! parameters show whether a request blocks or belongs to another datacenter, and a malformed one is refused first.
 //!
+//! The rules are the methods of [`Context`] below, which [native requests](super::native::admit) pass too.
+//!
 //! Invariant: each request that reaches [`admit`] is recorded exactly once, also if it is refused or dropped.
 
 use std::{cell::Cell, rc::Rc, time::Instant};
@@ -21,6 +23,7 @@ use curia_gateway::{
     Gateway,
     audit::{Audited, AuditedRequest},
     metrics::Counted,
+    rate_limit::Rated,
     route_table::{ROUTES, TIMED_ROUTES},
 };
 use curia_link::{KvRequest, check_rules};
@@ -153,10 +156,8 @@ impl<G: Gateway> Admitted<G> {
         if let Form::Http(parts) = request.form {
             head::check(parts)?;
         }
-        context.check_rules(request.connection, request.method, request.path())?;
-        if let Some(rated) = rate_limit::rated(request.method, request.route) {
-            rate_limit::take(context, rated)?;
-        }
+        let rated = rate_limit::rated(request.method, request.route);
+        context.check_request(request.connection, request.method, request.path(), rated)?;
         if let Form::Command(command) = request.form {
             let limit = BodyLimit::of_value(&context.limits());
             self.acquire_for_body(command.value.len() as u64, limit)?;
@@ -231,8 +232,19 @@ impl<G: Gateway> Context<G> {
         Permit::acquire(&self.load, &limits, demand)
     }
 
-    /// Applies `http_config` to a request of any protocol.
-    pub(super) fn check_rules(
+    /// Applies `http_config` and then the rate limit to a request of any protocol.
+    pub(super) fn check_request(
+        &self,
+        connection: &Connection,
+        method: &Method,
+        path: &str,
+        rated: Option<Rated>,
+    ) -> Result<(), HttpError> {
+        self.check_rules(connection, method, path)?;
+        rated.map_or(Ok(()), |rated| rate_limit::take(self, rated))
+    }
+
+    fn check_rules(
         &self,
         connection: &Connection,
         method: &Method,

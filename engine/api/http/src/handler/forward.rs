@@ -1,10 +1,6 @@
 //! Forwards a received request over a link, and relays the response.
 //!
-//! The request leaves with the token that it brought, or else this agent's default token. The server that
-//! answers it authorizes it and filters the result.
-//!
-//! The recovery token never leaves. The anonymous token takes its place, except for the list of members: the
-//! recovery token may read every node, so that list is read with the agent's own token.
+//! The request leaves with its [`OutgoingToken`]. The server that answers it authorizes it and filters the result.
 
 use std::{
     net::IpAddr,
@@ -13,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_acl::ANONYMOUS_SECRET;
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{
@@ -33,6 +28,7 @@ use super::{
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
     last_results::{CachedRead, LastResults},
+    outgoing_token::{OutgoingToken, must_stay_local},
     request::{Outcome, Request},
     shared_queries::SharedQueries,
 };
@@ -119,10 +115,6 @@ impl Destination {
 
 pub(crate) fn is_members(route: &Route<'_>) -> bool {
     matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
-}
-
-pub(super) fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
-    (info.tokens.as_ref()).is_some_and(|tokens| tokens.must_stay_local(token))
 }
 
 /// Answers a request with the response of a server of `destination`. `parts` is the head that is sent.
@@ -316,14 +308,8 @@ impl Relay<'_> {
         {
             request.headers.entry(X_FORWARDED_FOR).or_insert(ip);
         }
-        let own = || self.info.tokens.as_ref().map(|tokens| tokens.now());
-        let token = match auth::presented_token(&parts.headers, params.get("token")) {
-            Some(token) if !must_stay_local(self.info, token) => return request.with_token(token),
-            Some(_) if !is_members(route) => return request.with_token(ANONYMOUS_SECRET),
-            Some(_) => own().and_then(|own| own.agent.or(own.default)),
-            None => own().and_then(|own| own.default),
-        };
-        match token {
+        let brought = auth::presented_token(&parts.headers, params.get("token"));
+        match OutgoingToken::choose(self.info, brought, is_members(route)) {
             Some(token) => request.with_token(token.expose()),
             None => request,
         }

@@ -11,6 +11,7 @@ pub(crate) mod deltas;
 pub(crate) mod forward;
 mod last_results;
 pub(crate) mod native;
+mod outgoing_token;
 pub(crate) mod rate_limit;
 mod refused_tokens;
 pub(crate) mod request;

@@ -11,11 +11,14 @@ use curia_gateway::{
 };
 use curia_link::{LinkBody, LinkError, X_CONSUL_TOKEN};
 use http::{HeaderValue, request::Parts};
+use wire::{Failure, FailureKind, Token};
 
-use super::{context::Context, datacenters::target, forward::must_stay_local};
+use super::{
+    context::Context, datacenters::target, native::NativeCaller, outgoing_token::must_stay_local,
+};
 use crate::{auth, request::params::Params};
 
-pub(super) const NO_SUCH_SECRET: &str = "<refused>";
+const NO_SUCH_SECRET: &str = "<refused>";
 
 impl<G: Gateway> Context<G> {
     /// Calls `then` with the request's token, on a client agent with ACLs and for its own datacenter.
@@ -84,5 +87,32 @@ impl<G: Gateway> Context<G> {
             resolver.note_unknown(&self.gateway, &secret).await;
         }
         Ok(())
+    }
+}
+
+impl<G: Gateway> NativeCaller<G> {
+    /// On a client agent: replaces an outgoing token that was refused as unknown, unless the leader has it by now.
+    pub async fn replace_refused(&self, token: &mut Token) {
+        if let Some(resolver) = &self.context.acl_resolver
+            && resolver.is_unknown(token.expose())
+            && (Box::pin(resolver.bearer_of(&self.context.gateway, token.expose())).await).is_err()
+        {
+            *token = NO_SUCH_SECRET.into();
+        }
+    }
+
+    /// On a client agent: learns from a server's refusal of a request that has left with `token`.
+    pub async fn note_refusal(&self, token: &Token, refusal: &Failure) {
+        let gateway = &self.context.gateway;
+        let secret = token.expose();
+        if let Some(resolver) = &self.context.acl_resolver
+            && refusal.kind == FailureKind::Forbidden
+            && !["", NO_SUCH_SECRET].contains(&secret)
+        {
+            if Refusal::of(&refusal.message) == Refusal::TokenNotFound("") {
+                resolver.note_unknown(gateway, secret).await;
+            }
+            resolver.note_refused(gateway, secret).await;
+        }
     }
 }

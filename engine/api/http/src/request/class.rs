@@ -14,6 +14,12 @@ pub(crate) struct Class {
 }
 
 impl Class {
+    /// That of an ordinary request of the native protocol.
+    pub(crate) const NATIVE: Self = Self {
+        work: Work::Native,
+        is_essential: false,
+    };
+
     pub(crate) fn of(method: &Method, route: &Route<'_>, query: Option<&str>) -> Self {
         let is_read = method == Method::GET;
         let (mut blocks, mut lists) = (false, false);

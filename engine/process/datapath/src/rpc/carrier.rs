@@ -11,6 +11,7 @@
 use std::{
     cell::{Cell, RefCell},
     future::pending,
+    net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant},
 };
@@ -18,8 +19,8 @@ use std::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use curia_budget::{Budget, Kind};
-use curia_gateway::{ClusterView, audit::Audited};
-use curia_http::{NativeCaller, NativePermit, status_of};
+use curia_gateway::ClusterView;
+use curia_http::{NativeAdmitted, NativeCaller, NativeContent, NativePermit, NativeRequest};
 use curia_link::{Link, LinkBody, LinkRequest, Links, LocalFuture};
 use curia_runtime::{
     latch::Latch,
@@ -30,13 +31,13 @@ use curia_runtime::{
 };
 use futures_lite::{AsyncRead, FutureExt, StreamExt};
 use wire::{
-    Command, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, Reply, ReplyBody,
+    Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, Reply, ReplyBody,
     RequestId, ShardId, Token,
 };
 
 use super::{
     connection::{HALF_CLOSED_TIMEOUT, next_limited, take_turns},
-    dispatch::{NATIVE_ROUTE, invalid, refuse, token_of},
+    dispatch::refuse,
     listener::{End, next},
     upgrade::{ROUTE, charge, greet},
 };
@@ -56,20 +57,21 @@ const RETIRED_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Between two checks for that.
 const RETIRED_POLL: Duration = Duration::from_millis(10);
 
-/// A request that has left for the server.
+/// A request for the server, from its admission to its last reply.
 struct Flight {
     shard: ShardId,
     is_write: bool,
-    /// Its length; `None` for a blocking query, which does not count towards the connection's share.
-    bytes: Option<usize>,
+    /// Its length. That of a blocking query does not count towards the connection's share.
+    bytes: usize,
+    /// The token with which it leaves.
     token: Token,
-    audited: Option<Audited>,
-    _permit: NativePermit,
+    admitted: NativeAdmitted<NativePermit>,
 }
 
 /// One client's connection.
 pub(super) struct Carrier {
     caller: NativeCaller<AnyRouter>,
+    address: Option<SocketAddr>,
     upstream: Rc<Upstream>,
     link: Link,
     to_server: Rc<WriteBuffer>,
@@ -170,6 +172,7 @@ impl Carrier {
         let (mut input, to_client) = (caller.input(), caller.write_buffer()?);
         let (decoder, token) = greet(&mut input, &to_client, &opened.hello, token).await?;
         let carrier = Self {
+            address: caller.address(),
             caller,
             upstream,
             link: opened.link,
@@ -209,7 +212,7 @@ impl Carrier {
         mut decoder: FrameDecoder,
         token: &Token,
     ) -> Result<(), End> {
-        let (mut taken, service, address) = (0, self.caller.service(), self.caller.address());
+        let mut taken = 0;
         while let Some(frame) = next_limited(&mut input, &mut decoder).await? {
             take_turns(&mut taken, &frame).await;
             while self.is_share_used_up() {
@@ -220,13 +223,7 @@ impl Carrier {
                 self.cancel(&frame);
                 continue;
             }
-            let mut audited = service.audit(frame.kind == FrameKind::Propose, |begin| {
-                super::audit::describe(&frame, token, address, begin)
-            });
-            if let Err(why) = self.pass(&frame, token, &mut audited).await {
-                audited
-                    .into_iter()
-                    .for_each(|it| it.complete(status_of(&why)));
+            if let Err(why) = self.pass(&frame, token).await {
                 self.room_for(0).await;
                 refuse(&self.to_client, &frame, why);
                 self.to_client.flush_soon();
@@ -241,60 +238,75 @@ impl Carrier {
             || bytes > limits.body_bytes_in_flight_max / SHARE_DIVISOR
     }
 
-    /// Admits and sends a request. Takes `audited` unless it fails.
-    async fn pass(
-        &self,
-        frame: &Frame,
-        own: &Token,
-        audited: &mut Option<Audited>,
-    ) -> Result<(), Failure> {
-        let (brought, is_write) = (token_of(frame, own)?, frame.kind == FrameKind::Propose);
-        let class = self.caller.admit(frame, &brought)?;
-        pacing::count_request(NATIVE_ROUTE);
-        if is_write {
-            // Size limits apply on both agents.
-            let command = Command::decode(&frame.payload).map_err(invalid)?;
-            self.caller.service().check_sent(&command, None)?;
+    /// Admits and sends a request.
+    async fn pass(&self, frame: &Frame, connection_token: &Token) -> Result<(), Failure> {
+        let mut flight = self.admit(frame, connection_token)?;
+        if !flight.admitted.is_status() {
+            self.caller.replace_refused(&mut flight.token).await;
         }
-        let token = match class.is_status {
-            true => Token::none(),
-            false => self.caller.forwarded_token(brought).await,
+        if let Err(why) = self.acquire(frame.request, &mut flight) {
+            return Err(flight.admitted.refuse(why));
+        }
+        self.start(frame, flight);
+        Ok(())
+    }
+
+    /// The steps that need the decoded request, which would enlarge the future of [`Self::pass`].
+    fn admit(&self, frame: &Frame, connection_token: &Token) -> Result<Flight, Failure> {
+        let service = self.caller.service();
+        let request = NativeRequest::new(frame, connection_token);
+        let admitted = request.admit(&service, self.address, Some(&self.caller))?;
+        // Size limits apply on both agents. Records are validated by the server alone.
+        if let Ok(NativeContent::Command(command)) = request.content()
+            && let Err(why) = service.check_sent(command, None)
+        {
+            return Err(admitted.refuse(why));
+        }
+        let token = match request.token() {
+            Ok(brought) if !admitted.is_status() => self.caller.outgoing_token(brought),
+            _ => Token::none(),
         };
+        Ok(Flight {
+            shard: frame.shard,
+            is_write: frame.kind == FrameKind::Propose,
+            bytes: frame.payload.len(),
+            token,
+            admitted,
+        })
+    }
+
+    /// Acquires the permit of a request, if it can leave now.
+    fn acquire(&self, id: RequestId, flight: &mut Flight) -> Result<(), Failure> {
         if self.to_server.is_closed() || !self.link.is_usable() {
             return Err(lost(&self.link, FailureKind::NotMember));
         }
-        let (id, mut flights) = (frame.request, self.flights.borrow_mut());
-        if flights.contains_key(&id) {
+        if self.flights.borrow().contains_key(&id) {
             let why = format!("request {id} is under way; another needs an id of its own");
             return Err(Failure::new(FailureKind::Invalid, why));
         }
-        let permit = self.caller.acquire(class, frame.payload.len())?;
+        flight.admitted.acquire(&self.caller, flight.bytes)
+    }
+
+    /// Sends a request that has its permit.
+    fn start(&self, frame: &Frame, flight: Flight) {
         let sent = Frame {
             flags: 0,
-            blob: Bytes::copy_from_slice(token.expose().as_bytes()),
+            blob: Bytes::copy_from_slice(flight.token.expose().as_bytes()),
             ..frame.clone()
         };
-        let bytes = (!class.waits()).then_some(frame.payload.len());
-        if let Some(bytes) = bytes {
+        if !flight.admitted.waits() {
             if self.share.get().0 == 0 {
                 self.silent_since.set(Instant::now());
             }
-            self.share.update(|(count, sum)| (count + 1, sum + bytes));
+            self.share
+                .update(|(count, sum)| (count + 1, sum + flight.bytes));
         }
-        let flight = Flight {
-            shard: frame.shard,
-            is_write,
-            bytes,
-            token,
-            audited: audited.take(),
-            _permit: permit,
-        };
-        flights.insert(id, flight);
+        let is_status = flight.admitted.is_status();
+        self.flights.borrow_mut().insert(frame.request, flight);
         self.send(&sent);
-        if class.is_status {
+        if is_status {
             self.probed.ring();
         }
-        Ok(())
     }
 
     fn send(&self, frame: &Frame) {
@@ -305,7 +317,7 @@ impl Carrier {
     /// Ends a blocking query, which the server then does not answer.
     fn cancel(&self, frame: &Frame) {
         let waits =
-            (self.flights.borrow().get(&frame.request)).is_some_and(|it| it.bytes.is_none());
+            (self.flights.borrow().get(&frame.request)).is_some_and(|it| it.admitted.waits());
         if waits {
             self.end(frame.request);
             self.send(&Frame {
@@ -318,8 +330,9 @@ impl Carrier {
 
     fn end(&self, id: RequestId) -> Option<Flight> {
         let flight = self.flights.borrow_mut().remove(&id)?;
-        if let Some(bytes) = flight.bytes {
-            self.share.update(|(count, sum)| (count - 1, sum - bytes));
+        if !flight.admitted.waits() {
+            self.share
+                .update(|(count, sum)| (count - 1, sum - flight.bytes));
             self.flight_ended.ring();
         }
         Some(flight)
@@ -343,10 +356,9 @@ impl Carrier {
             }
             self.room_for(frame.payload.len()).await;
             let audited = match reply.more {
-                true => {
-                    (self.flights.borrow_mut().get_mut(&frame.request)).map(|it| it.audited.take())
-                }
-                false => self.end(frame.request).map(|it| it.audited),
+                true => (self.flights.borrow_mut().get_mut(&frame.request))
+                    .map(|it| it.admitted.audited.take()),
+                false => self.end(frame.request).map(|it| it.admitted.audited),
             };
             // A request that was cancelled or given up has no flight.
             let Some(audited) = audited else {
@@ -414,10 +426,9 @@ impl Carrier {
                 false => FailureKind::NotMember,
             };
             let reply = without_meta(Index(0), ReplyBody::Failed(lost(&self.link, kind)));
-            flight
-                .audited
-                .into_iter()
-                .for_each(|it| complete_audit(it, &reply));
+            if let Some(audited) = flight.admitted.audited {
+                complete_audit(audited, &reply);
+            }
             self.to_client
                 .push(|out| reply.encode_frame(flight.shard, id, out));
         }

@@ -1,26 +1,24 @@
-//! Admits and dispatches the requests that arrive on the server port.
+//! Dispatches the native requests of one connection to a server.
 //!
-//! A request comes from a client or, forwarded, from another server. It is admitted, decoded once, and
-//! answered under its own id whenever its answer is ready. With ACLs on, a client's request is authorized
-//! here (`authorize`). A forwarded request is not, because the forwarding server has
-//! authorized it already. A connection's Hello decides permanently which of the two kinds it is.
+//! A request comes from a client or, forwarded, from another server. It is admitted (`admit`), sent on its way
+//! (`route`), and answered under its own id whenever its answer is ready. A connection's Hello decides permanently
+//! which of the two kinds its sender is.
+
+mod admit;
+mod route;
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
-use curia_budget::{Budget, ClientId};
-use curia_fsm::{command::ClassifiedCommand, records, records::RecordOp};
+use curia_budget::Budget;
 use curia_gateway::{
     ClusterView,
-    audit::Audited,
     auth::AclResolver,
     flow_control::{Window, Windows, may_be_long},
 };
-use curia_http::{HttpService, NativeCaller, status_of};
+use curia_http::{HttpService, NativeAdmitted, NativeCaller, NativeRequest};
 use curia_link::LinkRoutes;
-use curia_query::RecordQuery;
 use curia_runtime::{
-    cancellation::{Cancels, Entered},
-    pacing::{Paced, Work},
+    cancellation::Cancels,
     timer::{self, sleep},
     write_buffer::WriteBuffer,
 };
@@ -31,23 +29,18 @@ use futures_channel::{
 };
 use futures_lite::StreamExt;
 use wire::{
-    ClusterStatus, Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query,
-    QueryBody, ReplyBody, RequestId, Token, limits,
+    ClusterStatus, FLAG_NO_FORWARD, Failure, Frame, Index, QueryBody, ReplyBody, RequestId, Token,
+    limits,
 };
 
-use super::authorize::{NativeAuthorizer, at_once};
 use crate::{
-    driver::{calls::Responder, essential::is_essential, event_loop::EventLoop},
+    driver::event_loop::EventLoop,
     reply::{
         admission::{Admission, AdmissionLimits, Share},
-        forwarded::{over_bounds, without_meta},
-        native::{BACKLOG_PAUSE_BYTES, NativeResponder, NativeSink},
+        forwarded::without_meta,
+        native::BACKLOG_PAUSE_BYTES,
     },
-    routing::{
-        any_router::AnyRouter,
-        operations::{is_for_router, operation},
-        router::Router,
-    },
+    routing::{any_router::AnyRouter, router::Router},
 };
 
 /// Between two checks whether a client's requests in flight have become fewer.
@@ -203,24 +196,6 @@ impl Dispatcher {
         self.write_buffer.flush();
     }
 
-    /// Registers a blocking query for cancellation; `None` for other requests.
-    fn enter(
-        &self,
-        request: &Request,
-        id: RequestId,
-    ) -> Result<Option<Entered<RequestId>>, Failure> {
-        match request {
-            Request::Read(query) if query.waits() => match self.waiting.enter(id) {
-                Some(entered) => Ok(Some(entered)),
-                None => Err(Failure::new(
-                    FailureKind::Invalid,
-                    format!("request {id} still waits; another needs an id of its own"),
-                )),
-            },
-            _ => Ok(None),
-        }
-    }
-
     /// Dispatches a request.
     ///
     /// # Errors
@@ -231,236 +206,44 @@ impl Dispatcher {
         {
             return Err(format!("request {} is under way already", frame.request));
         }
-        let mut audited = match &self.sender {
-            Sender::Client(token) => {
-                let is_write = frame.kind == FrameKind::Propose;
-                (serving.service).audit(is_write, |begin| {
-                    super::audit::describe(frame, token, self.address, begin)
-                })
-            }
-            Sender::Peer(_) => None,
+        let taken = match &self.sender {
+            Sender::Client(token) => self.take_from_client(serving, frame, token),
+            Sender::Peer(_) => self.take_from_peer(serving, frame),
         };
-        if let Err(why) = self.admit(serving, frame, &mut audited) {
-            if let Some(audited) = audited {
-                audited.complete(status_of(&why));
-            }
+        if let Err(why) = taken {
             self.refuse(frame, why);
         }
         Ok(())
     }
 
-    fn parse(&self, serving: &Serving, frame: &Frame) -> Result<Request, Failure> {
-        match frame.kind {
-            FrameKind::Propose => {
-                // Verified and classified once, here; what follows trusts the bytes.
-                let bytes = &frame.payload;
-                let command = match self.sender {
-                    Sender::Client(_) => {
-                        let (command, op) = records::check_sent(bytes).map_err(invalid)?;
-                        serving.service.check_sent(&command, op.as_ref())?;
-                        command
-                    }
-                    Sender::Peer(_) => {
-                        let command = Command::decode(bytes).map_err(invalid)?;
-                        records::check_forwarded(&command).map_err(invalid)?;
-                        command
-                    }
-                };
-                Ok(Request::Write(ClassifiedCommand::of_decoded(
-                    bytes, &command,
-                )))
-            }
-            FrameKind::Query => {
-                let query = Query::decode(&frame.payload).map_err(invalid)?;
-                if let (Sender::Client(_), QueryBody::Txn(txn)) = (&self.sender, &query.body) {
-                    let command = Command::decode(txn).map_err(invalid)?;
-                    serving.service.check_sent(&command, None)?;
-                }
-                if let (Sender::Client(_), QueryBody::Record(question)) =
-                    (&self.sender, &query.body)
-                {
-                    match RecordQuery::decode(question).map_err(invalid)? {
-                        RecordQuery::Txn(txn) => {
-                            let op = RecordOp::Txn(txn);
-                            serving.service.check_sent(&Command::Ignorable, Some(&op))?;
-                        }
-                        // An archive would pin the state for as long as the client takes to read it.
-                        RecordQuery::Archive => {
-                            let why = "archives are made over HTTP only (GET /v1/snapshot)";
-                            return Err(Failure::new(FailureKind::Invalid, why));
-                        }
-                        _ => {}
-                    }
-                }
-                Ok(Request::Read(query))
-            }
-            FrameKind::Event if matches!(self.sender, Sender::Peer(_)) => operation(&frame.payload),
-            other => Err(invalid(wire::WireError::Kind(other as u8))),
-        }
-    }
-
-    /// Takes `audited` unless it fails.
-    fn admit(
+    fn take_from_client(
         &self,
         serving: &Serving,
         frame: &Frame,
-        audited: &mut Option<Audited>,
+        token: &Token,
     ) -> Result<(), Failure> {
-        let router = &serving.router;
-        let is_client = matches!(self.sender, Sender::Client(_));
-        let class = match (&self.caller, &self.sender) {
-            (Some(caller), Sender::Client(own)) => {
-                Some(caller.admit(frame, &token_of(frame, own)?)?)
+        let mut received = NativeRequest::new(frame, token);
+        let mut admitted = received.admit(&serving.service, self.address, self.caller.as_ref())?;
+        match self.accept_from_client(serving, &mut received, &mut admitted) {
+            Ok(Some(accepted)) => self.route(serving, frame, accepted, admitted),
+            Ok(None) => {
+                self.name_leader(&serving.router, frame);
+                admitted.finish(200);
+                Ok(())
             }
-            _ => None,
-        };
-        if is_client {
-            curia_runtime::pacing::count_request(NATIVE_ROUTE);
-            router.accepts_clients()?;
+            Err(why) => Err(admitted.refuse(why)),
         }
-        if class.is_some_and(|class| class.is_status) {
-            self.name_leader(router, frame);
-            audited.take().into_iter().for_each(|it| it.complete(200));
-            return Ok(());
-        }
-        let mut permits = (self.share)
-            .enter(is_client.then_some(&serving.admission), frame.payload.len())
-            .map_err(|what| over_bounds(&format!("{what} in flight")))?;
-        let request = self.parse(serving, frame)?;
-        let (shard, id) = (frame.shard, frame.request);
-        if shard.0 >= router.shards() {
-            let why = format!("there is no shard {shard}");
-            return Err(Failure::new(FailureKind::Invalid, why));
-        }
-        router.check_placement(shard, &request)?;
-        if let Some(why) = serving
-            .event_loop
-            .refusal(shard)
-            .filter(|_| is_client || shard.0 > 0)
-        {
-            return Err(Failure::new(FailureKind::NotMember, why));
-        }
-        let window = self.window(&request, frame);
-        let waiting = self.enter(&request, id)?;
-        if waiting.is_some() {
-            permits = permits.waits().map_err(over_bounds)?;
-        }
-        let sink = NativeSink {
-            write_buffer: Rc::clone(&self.write_buffer),
-            shard,
-            request: id,
-            window,
-            is_client,
-            permits: Cell::new(Some(permits)),
-            before_writes: Cell::new(self.before_writes(&request)),
-            audited: Cell::new(audited.take()),
-        };
-        let mut give_back = |_: &Failure| *audited = sink.audited.take();
-        if let (Some(acl_resolver), Sender::Client(token)) = (&serving.acl_resolver, &self.sender) {
-            let secret = secret_of(acl_resolver, token, frame).inspect_err(&mut give_back)?;
-            match at_once(acl_resolver, router, &secret, &request) {
-                Some(decision) => decision.inspect_err(&mut give_back)?,
-                None => {
-                    let (lookup, resolved) = oneshot::channel();
-                    self.lookup.set(Some(resolved));
-                    let native_authorizer =
-                        NativeAuthorizer::new(acl_resolver, router, secret, lookup);
-                    let answer = async move {
-                        native_authorizer
-                            .answer(shard, detached(request), &sink)
-                            .await;
-                    };
-                    spawn(waiting, answer);
-                    return Ok(());
-                }
-            }
-        }
-        if is_client && router.is_spanning(&request) {
-            let (router, request) = (router.clone(), detached(request));
-            spawn(waiting, async move {
-                router.relay_spanning(shard, request, &sink).await
-            });
-            return Ok(());
-        }
-        let awaits_shards =
-            is_client && matches!(&request, Request::Write(it) if router.awaits_shards(shard, it));
-        if awaits_shards {
-            spawn(waiting, forward(router.clone(), request, sink));
-            return Ok(());
-        }
-        let here = router.leads_here(shard);
-        let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
-        if (here || stale || frame.flags & FLAG_NO_FORWARD != 0) && !is_for_router(&request) {
-            (serving.event_loop.admit(shard, || is_essential(&request))).inspect_err(give_back)?;
-            let waits = waiting.is_some();
-            let responder = NativeResponder {
-                sink,
-                _waiting: waiting,
-            };
-            let client = match is_client {
-                true => curia_runtime::pacing::client(),
-                false => ClientId::from_bytes(&frame.blob).unwrap_or_default(),
-            };
-            let responder = Responder::Native(responder);
-            let call = (serving.event_loop).ask_for(client, shard, request, responder);
-            if waits {
-                let event_loop = Rc::clone(&serving.event_loop);
-                let cancel = move || event_loop.cancel(call);
-                self.waiting.on_cancel(&id, cancel);
-            }
-            return Ok(());
-        }
-        spawn(waiting, forward(router.clone(), request, sink));
-        Ok(())
     }
-}
 
-/// What `curia operator top` shows as the route of a native request.
-pub(super) static NATIVE_ROUTE: &str = "native protocol";
-
-/// Spawns the task that answers a request, until it is done or cancelled.
-fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
-    // At once, so that the request reaches its shard before the connection's next one.
-    fn start(work: Work, task: impl Future<Output = ()> + 'static) {
-        curia_runtime::spawn_local(Paced::new(work, task).starting_at_once()).detach();
+    fn take_from_peer(&self, serving: &Serving, frame: &Frame) -> Result<(), Failure> {
+        let mut admitted = NativeAdmitted::unaudited();
+        let accepted = self.accept_from_peer(serving, frame, &mut admitted)?;
+        self.route(serving, frame, accepted, admitted)
     }
-    match waiting {
-        Some(waiting) => start(Work::BlockingQuery, waiting.or_cancelled(answer)),
-        None => start(Work::Native, answer),
+
+    fn is_client(&self) -> bool {
+        matches!(self.sender, Sender::Client(_))
     }
-}
-
-async fn forward(router: Router, request: Request, sink: NativeSink) {
-    router.relay(sink.shard, detached(request), &sink).await;
-}
-
-/// Copies a request out of its frame, which a blocking query must not keep alive.
-fn detached(request: Request) -> Request {
-    match request {
-        Request::Read(query) if query.waits() => Request::Read(query.detached()),
-        request => request,
-    }
-}
-
-/// The token that a client's request has brought, or else `own`, that of its connection.
-pub(super) fn token_of(frame: &Frame, own: &Token) -> Result<Token, Failure> {
-    match frame.blob.is_empty() {
-        true => Ok(own.clone()),
-        false => Token::read(&frame.blob).map_err(invalid),
-    }
-}
-
-/// The token that a client's request is authorized with.
-fn secret_of(acl_resolver: &AclResolver, own: &Token, frame: &Frame) -> Result<String, Failure> {
-    let beside = Token::read(&frame.blob).map_err(invalid)?;
-    let brought = [&beside, own].into_iter().find(|token| !token.is_none());
-    Ok(acl_resolver
-        .token_of(brought.map(Token::expose))
-        .into_owned())
-}
-
-pub(super) fn invalid(error: wire::WireError) -> Failure {
-    Failure::new(FailureKind::Invalid, error.to_string())
 }
 
 /// Answers a request with a failure, at the next flush.

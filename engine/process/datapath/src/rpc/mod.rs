@@ -1,6 +1,5 @@
 //! The server port, and the native protocol at HTTP addresses: connections, and dispatch of their frames.
 
-mod audit;
 mod authorize;
 mod carrier;
 mod connection;

@@ -3,20 +3,21 @@
 //! Invariant: only the kinds that are listed here are served at an HTTP address. The others can do more than any route,
 //! such as writing a token with fields that the endpoint would choose.
 
-use std::borrow::Cow;
-
-use curia_fsm::{records::RecordOp, sessions::SessionVerb};
+use curia_fsm::{LogCommand, records::RecordOp, sessions::SessionVerb};
 use curia_gateway::rate_limit::Rated;
 use curia_query::{RecordQuery, SessionQuery, catalog::About};
 use curia_runtime::pacing::Work;
 use http::Method;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
-use wire::{Command, Failure, FailureKind, Query, QueryBody, RecordCommand, RecordKind, WireError};
+use wire::{Command, Failure, FailureKind, Query, QueryBody, RecordKind};
 
+use super::request::{NativeContent, NativeRequest};
 use crate::request::class::Class;
 
 /// `http_config` decodes a path before it compares it.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+const STATUS_ROUTE: &str = "/v1/status/leader";
 
 /// What the rules of HTTP need to know of a native request.
 #[derive(Debug)]
@@ -26,24 +27,23 @@ pub(super) struct Equivalent<'r> {
     /// The fixed part of the path.
     route: &'static str,
     /// The rest of the path, not encoded.
-    name: Cow<'r, [u8]>,
+    name: &'r [u8],
     pub(super) rated: Option<Rated>,
     pub(super) class: Class,
 }
 
 impl<'r> Equivalent<'r> {
-    fn new(method: Method, route: &'static str, name: impl Into<Cow<'r, [u8]>>) -> Self {
+    fn new(method: Method, route: &'static str, name: &'r [u8]) -> Self {
         let rated = match method {
             Method::GET => Rated::Read,
             _ => Rated::Write,
         };
-        let (work, is_essential) = (Work::Native, false);
         Self {
             method,
             route,
-            name: name.into(),
+            name,
             rated: Some(rated),
-            class: Class { work, is_essential },
+            class: Class::NATIVE,
         }
     }
 
@@ -53,11 +53,26 @@ impl<'r> Equivalent<'r> {
     }
 
     pub(super) fn path(&self) -> String {
-        format!("{}{}", self.route, percent_encode(&self.name, ESCAPED))
+        format!("{}{}", self.route, percent_encode(self.name, ESCAPED))
     }
 
-    pub(super) fn of_command(command: &Command<'r>) -> Result<Self, Failure> {
-        let put = |route| Self::new(Method::PUT, route, &b""[..]);
+    pub(super) fn is_status(&self) -> bool {
+        self.route == STATUS_ROUTE
+    }
+
+    /// Fails if the request is malformed, or is not served at an HTTP address.
+    pub(super) fn of(request: &'r NativeRequest<'_>) -> Result<Self, Failure> {
+        match request.content()? {
+            NativeContent::Command(command) => Self::of_command(request, command),
+            NativeContent::Query(query) => Self::of_query(request, query),
+        }
+    }
+
+    fn of_command<'f>(
+        request: &'r NativeRequest<'f>,
+        command: &Command<'f>,
+    ) -> Result<Self, Failure> {
+        let put = |route| Self::new(Method::PUT, route, b"");
         match command {
             Command::Kv(kv) => Ok(Self::new(Method::PUT, "/v1/kv/", kv.key)),
             Command::Txn(_) => Ok(put("/v1/txn")),
@@ -65,26 +80,26 @@ impl<'r> Equivalent<'r> {
                 RecordKind::Register => Ok(put("/v1/catalog/register")),
                 RecordKind::Deregister => Ok(put("/v1/catalog/deregister")),
                 RecordKind::Txn => Ok(put("/v1/txn")),
-                RecordKind::Session => Self::of_session(record),
+                RecordKind::Session => Self::of_session(request.record_command(*record)?),
                 _ => Err(not_served()),
             },
             Command::DigestCheck { .. } | Command::Ignorable => Err(not_served()),
         }
     }
 
-    fn of_session(record: &RecordCommand<'_>) -> Result<Self, Failure> {
-        let RecordOp::Session(request) = RecordOp::decode(record).map_err(invalid)? else {
+    fn of_session(command: &'r LogCommand<'_>) -> Result<Self, Failure> {
+        let LogCommand::Record(RecordOp::Session(request)) = command else {
             return Err(not_served());
         };
-        let (put, id) = (Method::PUT, request.session.id.into_bytes());
+        let id = request.session.id.as_bytes();
         Ok(match request.op {
-            SessionVerb::Create => Self::new(put, "/v1/session/create", Vec::new()),
-            SessionVerb::Destroy => Self::new(put, "/v1/session/destroy/", id),
-            SessionVerb::Renew => Self::new(put, "/v1/session/renew/", id).essential(),
+            SessionVerb::Create => Self::new(Method::PUT, "/v1/session/create", b""),
+            SessionVerb::Destroy => Self::new(Method::PUT, "/v1/session/destroy/", id),
+            SessionVerb::Renew => Self::new(Method::PUT, "/v1/session/renew/", id).essential(),
         })
     }
 
-    pub(super) fn of_query(query: &'r Query) -> Result<Self, Failure> {
+    fn of_query(request: &'r NativeRequest<'_>, query: &'r Query) -> Result<Self, Failure> {
         let of_keys = |key: &'r [u8]| Self::new(Method::GET, "/v1/kv/", key);
         let mut equivalent = match &query.body {
             QueryBody::KvGet { key } => of_keys(key).essential(),
@@ -94,11 +109,9 @@ impl<'r> Equivalent<'r> {
             QueryBody::Txn(_) => Self::read_only_txn(),
             QueryBody::Status => Self {
                 rated: None,
-                ..Self::new(Method::GET, "/v1/status/leader", Vec::new()).essential()
+                ..Self::new(Method::GET, STATUS_ROUTE, b"").essential()
             },
-            QueryBody::Record(question) => {
-                Self::of_record(RecordQuery::decode(question).map_err(invalid)?)?
-            }
+            QueryBody::Record(question) => Self::of_record(request.record_query(question)?)?,
         };
         if query.waits() {
             equivalent.class.work = Work::BlockingQuery;
@@ -109,37 +122,33 @@ impl<'r> Equivalent<'r> {
     fn read_only_txn() -> Self {
         Self {
             rated: Some(Rated::Read),
-            ..Self::new(Method::PUT, "/v1/txn", Vec::new())
+            ..Self::new(Method::PUT, "/v1/txn", b"")
         }
     }
 
-    fn of_record(query: RecordQuery) -> Result<Self, Failure> {
-        let (route, name) = match query {
+    fn of_record(query: &'r RecordQuery) -> Result<Self, Failure> {
+        let get = |route, name: &'r str| Self::new(Method::GET, route, name.as_bytes());
+        Ok(match query {
             RecordQuery::Txn(_) => return Ok(Self::read_only_txn()),
-            RecordQuery::Catalog(query) => match query.about {
-                About::Nodes => ("/v1/catalog/nodes", String::new()),
-                About::Services => ("/v1/catalog/services", String::new()),
-                About::Service(it) if it.connect => ("/v1/catalog/connect/", it.service),
-                About::Service(it) => ("/v1/catalog/service/", it.service),
-                About::Node { node } => ("/v1/catalog/node/", node),
-                About::NodeServices { node } => ("/v1/catalog/node-services/", node),
-                About::Health(it) if it.connect => ("/v1/health/connect/", it.service),
-                About::Health(it) => ("/v1/health/service/", it.service),
-                About::ChecksOfNode { node } => ("/v1/health/node/", node),
-                About::ChecksOfService { service } => ("/v1/health/checks/", service),
-                About::ChecksInState { status } => ("/v1/health/state/", status),
+            RecordQuery::Catalog(query) => match &query.about {
+                About::Nodes => get("/v1/catalog/nodes", ""),
+                About::Services => get("/v1/catalog/services", ""),
+                About::Service(it) if it.connect => get("/v1/catalog/connect/", &it.service),
+                About::Service(it) => get("/v1/catalog/service/", &it.service),
+                About::Node { node } => get("/v1/catalog/node/", node),
+                About::NodeServices { node } => get("/v1/catalog/node-services/", node),
+                About::Health(it) if it.connect => get("/v1/health/connect/", &it.service),
+                About::Health(it) => get("/v1/health/service/", &it.service),
+                About::ChecksOfNode { node } => get("/v1/health/node/", node),
+                About::ChecksOfService { service } => get("/v1/health/checks/", service),
+                About::ChecksInState { status } => get("/v1/health/state/", status),
             },
-            RecordQuery::Session(SessionQuery::Info { id }) => ("/v1/session/info/", id),
-            RecordQuery::Session(SessionQuery::Node { node }) => ("/v1/session/node/", node),
-            RecordQuery::Session(SessionQuery::List) => ("/v1/session/list", String::new()),
+            RecordQuery::Session(SessionQuery::Info { id }) => get("/v1/session/info/", id),
+            RecordQuery::Session(SessionQuery::Node { node }) => get("/v1/session/node/", node),
+            RecordQuery::Session(SessionQuery::List) => get("/v1/session/list", ""),
             _ => return Err(not_served()),
-        };
-        Ok(Self::new(Method::GET, route, name.into_bytes()))
+        })
     }
-}
-
-pub(super) fn invalid(error: WireError) -> Failure {
-    Failure::new(FailureKind::Invalid, error.to_string())
 }
 
 fn not_served() -> Failure {

@@ -4,29 +4,27 @@ use std::{borrow::Cow, net::SocketAddr};
 
 use curia_fsm::LogCommand;
 use curia_gateway::audit::{Audited, AuditedRequest, Object, Protocol, text_of};
-use curia_http::BeginAudit;
 use curia_query::RecordQuery;
-use wire::{Command, Frame, FrameKind, Query, QueryBody, Token};
+use wire::{Command, QueryBody, TxnOps};
 
-/// Describes a request to `begin`. `own` is the connection's token.
+use super::request::{NativeContent, NativeRequest};
+use crate::handler::admit::BeginAudit;
+
+/// Describes a request to `begin`.
 pub(super) fn describe(
-    frame: &Frame,
-    own: &Token,
+    request: &NativeRequest<'_>,
     client: Option<SocketAddr>,
     begin: BeginAudit<'_>,
 ) -> Audited {
-    let described = match frame.kind == FrameKind::Propose {
-        true => Command::decode(&frame.payload).ok().map(of_command),
-        false => Query::decode(&frame.payload)
-            .ok()
-            .and_then(|it| of_query(&it.body)),
+    let described = match request.content() {
+        Ok(NativeContent::Command(command)) => Some(of_command(request, command)),
+        Ok(NativeContent::Query(query)) => of_query(request, &query.body),
+        Err(_) => None,
     };
     let (operation, endpoint, objects) = described.unwrap_or_else(|| bare("Invalid"));
-    let beside = Token::read(&frame.blob).unwrap_or_default();
-    let token = [&beside, own].into_iter().find(|token| !token.is_none());
     let audited = begin(&AuditedRequest {
         protocol: Protocol::Native,
-        token: token.map(Token::expose),
+        token: request.token().unwrap_or(request.connection_token),
         operation: &operation,
         endpoint: &endpoint,
         remote_addr: &client.map(|it| it.to_string()).unwrap_or_default(),
@@ -51,45 +49,44 @@ fn of_key(operation: impl Into<Cow<'static, str>>, key: &[u8]) -> Described {
     )
 }
 
-fn of_txn(operation: &'static str, command: Command<'_>) -> Described {
-    (operation.into(), "kv/".into(), objects(command))
+fn of_txn(operation: &'static str, ops: &TxnOps<'_>) -> Described {
+    let objects = ops.iter().map(|op| Object::of_key(op.verb, op.key));
+    (operation.into(), "kv/".into(), objects.collect())
 }
 
-fn objects(command: Command<'_>) -> Vec<Object> {
-    match LogCommand::of(command) {
-        Ok(LogCommand::KvTxn(ops)) => ops
-            .iter()
-            .map(|op| Object::of_key(op.verb, op.key))
-            .collect(),
-        Ok(LogCommand::Record(op)) => Object::of_record(&op),
-        _ => Vec::new(),
-    }
-}
-
-fn of_command(command: Command<'_>) -> Described {
+fn of_command<'f>(request: &NativeRequest<'f>, command: &Command<'f>) -> Described {
     match command {
         Command::Kv(kv) => of_key(format!("{:?}", kv.verb), kv.key),
-        Command::Txn(_) => of_txn("Txn", command),
-        Command::Record(record) => (
-            format!("{:?}", record.kind).into(),
-            "records".into(),
-            objects(command),
-        ),
+        Command::Txn(ops) => of_txn("Txn", ops),
+        Command::Record(record) => {
+            let objects = match request.record_command(*record) {
+                Ok(LogCommand::Record(op)) => Object::of_record(op),
+                _ => Vec::new(),
+            };
+            (
+                format!("{:?}", record.kind).into(),
+                "records".into(),
+                objects,
+            )
+        }
         Command::DigestCheck { .. } | Command::Ignorable => bare("Internal"),
     }
 }
 
-fn of_query(body: &QueryBody) -> Option<Described> {
+fn of_query(request: &NativeRequest<'_>, body: &QueryBody) -> Option<Described> {
     Some(match body {
         QueryBody::KvGet { key } => of_key("Get", key),
         QueryBody::KvList { prefix, .. } => of_key("List", prefix),
         QueryBody::KvKeys { prefix, .. } => of_key("Keys", prefix),
         QueryBody::KvWatch { prefix, .. } => of_key("Watch", prefix),
-        QueryBody::Txn(txn) => of_txn("ReadTxn", Command::decode(txn).ok()?),
+        QueryBody::Txn(txn) => match Command::decode(txn) {
+            Ok(Command::Txn(ops)) => of_txn("ReadTxn", &ops),
+            _ => return None,
+        },
         QueryBody::Status => bare("Status"),
         QueryBody::Record(question) => {
             let mut objects = Vec::new();
-            let operation = match RecordQuery::decode(question).ok()? {
+            let operation = match request.record_query(question).ok()? {
                 RecordQuery::Acl(_) => "ReadAcl",
                 RecordQuery::Agent(_) | RecordQuery::Catalog(_) => "ReadCatalog",
                 RecordQuery::Archive => "ReadArchive",

@@ -1,0 +1,154 @@
+//! The admission of a native client's request, on a server and on a client agent.
+//!
+//! The rules are those of [`admit`](crate::handler::admit). At an HTTP address a request passes them as its
+//! [`Equivalent`], so a configuration needs no rule about the native protocol.
+//!
+//! Invariant: each request that reaches [`admit`] is audited exactly once, also if it is refused or dropped.
+
+use std::net::SocketAddr;
+
+use curia_gateway::{Gateway, audit::Audited};
+use curia_runtime::pacing::{self, Work};
+use http::StatusCode;
+use wire::{Failure, FailureKind, FrameKind};
+
+use super::{NativeCaller, audit, equivalent::Equivalent, request::NativeRequest};
+use crate::{
+    connection::admission::{Demand, Permit},
+    error::{HttpError, status_of},
+    handler::context::Context,
+    request::class::Class,
+};
+
+/// What `curia operator top` shows as the route of a native request.
+static ROUTE: &str = "native protocol";
+
+/// A native request that is being answered. Dropping it records that its client has gone.
+pub struct NativeAdmitted<P> {
+    class: Class,
+    is_status: bool,
+    /// Its share of the requests in flight. A server counts it with those of its server port, and a client agent with
+    /// those of HTTP.
+    pub permit: Option<P>,
+    /// Its entry in the audit log, until its answer begins.
+    pub audited: Option<Audited>,
+}
+
+/// A request's share of the limits of the HTTP API, until it is dropped.
+#[derive(Debug)]
+pub struct NativePermit {
+    _permit: Permit,
+}
+
+/// Begins the record of a request from `address`, and decides whether it is served. `caller` is `None` at the server
+/// port. A refused request is finished already.
+pub(crate) fn admit<G: Gateway, P>(
+    context: &Context<G>,
+    request: &NativeRequest<'_>,
+    address: Option<SocketAddr>,
+    caller: Option<&NativeCaller<G>>,
+) -> Result<NativeAdmitted<P>, Failure> {
+    let is_write = request.frame.kind == FrameKind::Propose;
+    let mut admitted = NativeAdmitted::unaudited();
+    admitted.audited = context.audit(is_write, |begin| audit::describe(request, address, begin));
+    if let Some(caller) = caller
+        && let Err(why) = admitted.check(caller, request)
+    {
+        return Err(admitted.refuse(why));
+    }
+    pacing::count_request(ROUTE);
+    Ok(admitted)
+}
+
+impl<P> NativeAdmitted<P> {
+    /// A request without an audit entry, such as one that another server has admitted and forwarded.
+    pub fn unaudited() -> Self {
+        Self {
+            class: Class::NATIVE,
+            is_status: false,
+            permit: None,
+            audited: None,
+        }
+    }
+
+    /// Applies the rules of an HTTP address, and lets the running task work for the request's client.
+    fn check<G: Gateway>(
+        &mut self,
+        caller: &NativeCaller<G>,
+        request: &NativeRequest<'_>,
+    ) -> Result<(), Failure> {
+        let NativeCaller {
+            context,
+            connection,
+        } = caller;
+        let token = request.token()?.filter(|_| context.acl_resolver.is_some());
+        pacing::set_account(Some(context.account_of(connection, token)));
+        let equivalent = Equivalent::of(request)?;
+        self.class = equivalent.class;
+        self.is_status = equivalent.is_status();
+        // Only blocked endpoints need the path.
+        let path = match context.rules.borrow().block_endpoints.is_empty() {
+            true => String::new(),
+            false => equivalent.path(),
+        };
+        (context.check_request(connection, &equivalent.method, &path, equivalent.rated))
+            .map_err(failure)?;
+        Ok(())
+    }
+
+    /// Whether it counts as `GET /v1/status/leader`, which needs no token. No request at the server port does.
+    pub fn is_status(&self) -> bool {
+        self.is_status
+    }
+
+    /// Records the end of the request, with the HTTP status of its answer.
+    pub fn finish(self, status: u16) {
+        if let Some(audited) = self.audited {
+            audited.complete(status);
+        }
+    }
+
+    /// Records that the request is refused, and returns `why` for its answer.
+    #[must_use]
+    pub fn refuse(self, why: Failure) -> Failure {
+        if let Some(audited) = self.audited {
+            audited.complete(status_of(&why));
+        }
+        why
+    }
+}
+
+/// On a client agent.
+impl NativeAdmitted<NativePermit> {
+    /// Whether it is a blocking query.
+    pub fn waits(&self) -> bool {
+        self.class.work == Work::BlockingQuery
+    }
+
+    /// Acquires the permit of a request of `bytes`, or fails with `Busy`.
+    pub fn acquire<G: Gateway>(
+        &mut self,
+        caller: &NativeCaller<G>,
+        bytes: usize,
+    ) -> Result<(), Failure> {
+        let demand = match self.waits() {
+            true => Demand::BlockingQuery,
+            false => Demand::Request(bytes),
+        };
+        let _permit = caller.context.permit(self.class, demand).map_err(failure)?;
+        self.permit = Some(NativePermit { _permit });
+        Ok(())
+    }
+}
+
+/// The failure for a refusal by a rule or by a limit.
+fn failure(error: HttpError) -> Failure {
+    let kind = match error.status {
+        StatusCode::FORBIDDEN => FailureKind::Forbidden,
+        _ => FailureKind::Busy,
+    };
+    Failure {
+        retry_after_ms: error.retry_after_s.unwrap_or(0) * 1000,
+        ..Failure::new(kind, error.text)
+    }
+}

@@ -1,0 +1,158 @@
+//! The steps of admission that only a server takes: its permits, validation, the shard and authorization.
+//!
+//! A forwarded request is neither validated nor authorized, because the forwarding server has done both.
+
+use curia_fsm::{command::ClassifiedCommand, records};
+use curia_http::{NativeAdmitted, NativeContent, NativeRequest};
+use curia_runtime::cancellation::Entered;
+use curia_shard::Request;
+use futures_channel::oneshot;
+use wire::{Command, Failure, FailureKind, Frame, FrameKind, Query, RequestId, ShardId, WireError};
+
+use super::{Dispatcher, Serving};
+use crate::{
+    reply::{admission::Permits, forwarded::over_bounds},
+    routing::operations::operation,
+    rpc::authorize::{NativeAuthorizer, at_once},
+};
+
+/// A request that has passed these steps.
+pub(super) struct Accepted {
+    pub(super) request: Request,
+    /// Its entry among the connection's blocking queries, if it is one.
+    pub(super) waiting: Option<Entered<RequestId>>,
+    /// Present if its authorization needs a task.
+    pub(super) authorizer: Option<NativeAuthorizer>,
+}
+
+impl Dispatcher {
+    /// `None` for a status query at an HTTP address, which needs neither a permit nor a shard.
+    #[inline]
+    pub(super) fn accept_from_client(
+        &self,
+        serving: &Serving,
+        received: &mut NativeRequest<'_>,
+        admitted: &mut NativeAdmitted<Permits>,
+    ) -> Result<Option<Accepted>, Failure> {
+        let frame = received.frame;
+        serving.router.accepts_clients()?;
+        if admitted.is_status() {
+            return Ok(None);
+        }
+        admitted.permit = Some(self.acquire(serving, frame)?);
+        received.validate(&serving.service)?;
+        let request = match received.take_content()? {
+            NativeContent::Command(command) => write(frame, &command),
+            NativeContent::Query(query) => Request::Read(query),
+        };
+        self.check_shard(serving, frame.shard, &request)?;
+        let waiting = self.enter(&request, frame.request, admitted)?;
+        let authorizer = self.authorize(serving, received, &request)?;
+        Ok(Some(Accepted {
+            request,
+            waiting,
+            authorizer,
+        }))
+    }
+
+    #[inline]
+    pub(super) fn accept_from_peer(
+        &self,
+        serving: &Serving,
+        frame: &Frame,
+        admitted: &mut NativeAdmitted<Permits>,
+    ) -> Result<Accepted, Failure> {
+        admitted.permit = Some(self.acquire(serving, frame)?);
+        let request = match frame.kind {
+            FrameKind::Propose => {
+                let command = Command::decode(&frame.payload).map_err(invalid)?;
+                records::check_forwarded(&command).map_err(invalid)?;
+                write(frame, &command)
+            }
+            FrameKind::Query => Request::Read(Query::decode(&frame.payload).map_err(invalid)?),
+            FrameKind::Event => operation(&frame.payload)?,
+            other => return Err(invalid(WireError::Kind(other as u8))),
+        };
+        self.check_shard(serving, frame.shard, &request)?;
+        let waiting = self.enter(&request, frame.request, admitted)?;
+        Ok(Accepted {
+            request,
+            waiting,
+            authorizer: None,
+        })
+    }
+
+    fn acquire(&self, serving: &Serving, frame: &Frame) -> Result<Permits, Failure> {
+        let clients = self.is_client().then_some(&serving.admission);
+        let permits = self.share.enter(clients, frame.payload.len());
+        permits.map_err(|what| over_bounds(&format!("{what} in flight")))
+    }
+
+    fn check_shard(
+        &self,
+        serving: &Serving,
+        shard: ShardId,
+        request: &Request,
+    ) -> Result<(), Failure> {
+        if shard.0 >= serving.router.shards() {
+            let why = format!("there is no shard {shard}");
+            return Err(Failure::new(FailureKind::Invalid, why));
+        }
+        serving.router.check_placement(shard, request)?;
+        match serving.event_loop.refusal(shard) {
+            Some(why) if self.is_client() || shard.0 > 0 => {
+                Err(Failure::new(FailureKind::NotMember, why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Registers a blocking query for cancellation, and counts it as one; `None` for other requests.
+    fn enter(
+        &self,
+        request: &Request,
+        id: RequestId,
+        admitted: &mut NativeAdmitted<Permits>,
+    ) -> Result<Option<Entered<RequestId>>, Failure> {
+        if !matches!(request, Request::Read(query) if query.waits()) {
+            return Ok(None);
+        }
+        let Some(entered) = self.waiting.enter(id) else {
+            let why = format!("request {id} still waits; another needs an id of its own");
+            return Err(Failure::new(FailureKind::Invalid, why));
+        };
+        let permits = admitted.permit.take().map(Permits::waits);
+        admitted.permit = permits.transpose().map_err(over_bounds)?;
+        Ok(Some(entered))
+    }
+
+    /// Authorizes a request at once, or returns what does so in a task.
+    fn authorize(
+        &self,
+        serving: &Serving,
+        received: &NativeRequest<'_>,
+        request: &Request,
+    ) -> Result<Option<NativeAuthorizer>, Failure> {
+        let Some(resolver) = &serving.acl_resolver else {
+            return Ok(None);
+        };
+        let secret = resolver.token_of(received.token()?);
+        if let Some(decision) = at_once(resolver, &serving.router, &secret, request) {
+            return decision.map(|()| None);
+        }
+        let (lookup, resolved) = oneshot::channel();
+        self.lookup.set(Some(resolved));
+        let authorizer =
+            NativeAuthorizer::new(resolver, &serving.router, secret.into_owned(), lookup);
+        Ok(Some(authorizer))
+    }
+}
+
+/// Classifies a verified command. What follows trusts its bytes.
+fn write(frame: &Frame, command: &Command<'_>) -> Request {
+    Request::Write(ClassifiedCommand::of_decoded(&frame.payload, command))
+}
+
+fn invalid(error: WireError) -> Failure {
+    Failure::new(FailureKind::Invalid, error.to_string())
+}

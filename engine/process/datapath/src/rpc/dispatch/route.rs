@@ -1,0 +1,157 @@
+//! Sends an admitted request to its shard on this server, or starts the task that answers it.
+
+use std::{cell::Cell, rc::Rc};
+
+use curia_budget::ClientId;
+use curia_http::NativeAdmitted;
+use curia_runtime::{
+    cancellation::Entered,
+    pacing::{self, Paced, Work},
+};
+use curia_shard::Request;
+use wire::{FLAG_NO_FORWARD, Failure, Frame, ReadMode, RequestId};
+
+use super::{Dispatcher, Serving, admit::Accepted};
+use crate::{
+    driver::{calls::Responder, essential::is_essential},
+    reply::{
+        admission::Permits,
+        native::{NativeResponder, NativeSink},
+    },
+    routing::{operations::is_for_router, router::Router},
+    rpc::authorize::NativeAuthorizer,
+};
+
+/// What answers a request.
+enum Route {
+    /// Its shard on this server, without a task.
+    Shard,
+    /// The router, which finds the leader.
+    Router,
+    /// All shards that it spans.
+    Spanning,
+    /// The router, after a task has authorized it.
+    Authorizer(NativeAuthorizer),
+}
+
+impl Dispatcher {
+    /// Starts to answer a request. Fails only if its shard on this server takes no further request.
+    pub(super) fn route(
+        &self,
+        serving: &Serving,
+        frame: &Frame,
+        accepted: Accepted,
+        admitted: NativeAdmitted<Permits>,
+    ) -> Result<(), Failure> {
+        let request = &accepted.request;
+        let waiting = accepted.waiting;
+        let shard = frame.shard;
+        let route = match accepted.authorizer {
+            Some(authorizer) => Route::Authorizer(authorizer),
+            None => self.route_of(&serving.router, frame, request),
+        };
+        if let Route::Shard = route
+            && let Err(why) = serving.event_loop.admit(shard, || is_essential(request))
+        {
+            return Err(admitted.refuse(why));
+        }
+        let sink = NativeSink {
+            write_buffer: Rc::clone(&self.write_buffer),
+            shard,
+            request: frame.request,
+            window: self.window(request, frame),
+            is_client: self.is_client(),
+            permits: Cell::new(admitted.permit),
+            before_writes: Cell::new(self.before_writes(request)),
+            audited: Cell::new(admitted.audited),
+        };
+        match route {
+            Route::Shard => self.ask_shard(serving, frame, accepted.request, waiting, sink),
+            Route::Router => spawn(
+                waiting,
+                forward(serving.router.clone(), accepted.request, sink),
+            ),
+            Route::Spanning => {
+                let router = serving.router.clone();
+                let request = detached(accepted.request);
+                spawn(waiting, async move {
+                    router.relay_spanning(shard, request, &sink).await
+                });
+            }
+            Route::Authorizer(authorizer) => spawn(waiting, async move {
+                authorizer
+                    .answer(shard, detached(accepted.request), &sink)
+                    .await;
+            }),
+        }
+        Ok(())
+    }
+
+    /// The route of a request that needs no further authorization.
+    fn route_of(&self, router: &Router, frame: &Frame, request: &Request) -> Route {
+        if self.is_client() {
+            if router.is_spanning(request) {
+                return Route::Spanning;
+            }
+            if matches!(request, Request::Write(it) if router.awaits_shards(frame.shard, it)) {
+                return Route::Router;
+            }
+        }
+        let stays_here = router.leads_here(frame.shard)
+            || matches!(request, Request::Read(query) if query.mode == ReadMode::Stale)
+            || frame.flags & FLAG_NO_FORWARD != 0;
+        match stays_here && !is_for_router(request) {
+            true => Route::Shard,
+            false => Route::Router,
+        }
+    }
+
+    fn ask_shard(
+        &self,
+        serving: &Serving,
+        frame: &Frame,
+        request: Request,
+        waiting: Option<Entered<RequestId>>,
+        sink: NativeSink,
+    ) {
+        let client = match self.is_client() {
+            true => pacing::client(),
+            false => ClientId::from_bytes(&frame.blob).unwrap_or_default(),
+        };
+        let waits = waiting.is_some();
+        let responder = Responder::Native(NativeResponder {
+            sink,
+            _waiting: waiting,
+        });
+        let call = (serving.event_loop).ask_for(client, frame.shard, request, responder);
+        if waits {
+            let event_loop = Rc::clone(&serving.event_loop);
+            let cancel = move || event_loop.cancel(call);
+            self.waiting.on_cancel(&frame.request, cancel);
+        }
+    }
+}
+
+/// Spawns the task that answers a request, until it is done or cancelled.
+fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
+    // At once, so that the request reaches its shard before the connection's next one.
+    fn start(work: Work, task: impl Future<Output = ()> + 'static) {
+        curia_runtime::spawn_local(Paced::new(work, task).starting_at_once()).detach();
+    }
+    match waiting {
+        Some(waiting) => start(Work::BlockingQuery, waiting.or_cancelled(answer)),
+        None => start(Work::Native, answer),
+    }
+}
+
+async fn forward(router: Router, request: Request, sink: NativeSink) {
+    router.relay(sink.shard, detached(request), &sink).await;
+}
+
+/// Copies a request out of its frame, which a blocking query must not keep alive.
+fn detached(request: Request) -> Request {
+    match request {
+        Request::Read(query) if query.waits() => Request::Read(query.detached()),
+        request => request,
+    }
+}
