@@ -1,43 +1,66 @@
 //! Replaces a response body that a compact stream has carried recently with a reference to it.
 //!
-//! Applications ask for the same catalog results again and again, and encrypting and copying those costs more than
-//! the rest of the request. The dialler keeps [`SLOTS`] bodies. The slot of a response is 0, or the number from 1 of
-//! the slot that stores its body, or, if the body is empty, of the slot that has it.
+//! Applications ask for the same results again and again, and encrypting and copying those costs more than the rest of
+//! the request. Deltas cover only lists of the catalog; this covers any body, such as a key's value.
+//!
+//! The dialler keeps [`SLOTS`] bodies. The slot of a response is 0, or the number from 1 of the slot that stores its
+//! body, or, if the body is empty, of the slot that has it.
 //!
 //! Invariant: a reference stands for exactly the bytes that the endpoint has just produced for this request. They are
 //! compared, not hashed. The server keeps the bodies once per executor, so a link costs it only their numbers.
 
-use std::{cell::RefCell, collections::VecDeque};
+use std::{cell::RefCell, cmp::Reverse};
 
 use bytes::Bytes;
+use curia_budget::{Budget, Kind, Lru};
 
 /// Bodies that the dialler keeps.
 const SLOTS: usize = 16;
 /// The shortest body that is kept. Shorter ones are cheap to send, and would evict the others.
 const KEPT_BYTES_MIN: usize = 4096;
-/// Bodies that an executor of the server keeps.
+/// Most bodies that an executor of the server keeps.
 const RECENT_BODIES_MAX: usize = 64;
 
 thread_local! {
-    static RECENT: RefCell<Recent> = RefCell::default();
+    static RECENT: RefCell<Recent> = RefCell::new(Recent::new(Budget::process()));
 }
 
 /// The bodies that this executor has sent last, newest first, with numbers from 1 that are never used again.
-#[derive(Default)]
 struct Recent {
-    bodies: VecDeque<(u64, Box<[u8]>)>,
+    bodies: Lru<Reverse<u64>, Box<[u8]>>,
     last_number: u64,
 }
 
 impl Recent {
+    fn new(budget: &Budget) -> Self {
+        Self {
+            bodies: Lru::new(budget, Kind::Compression),
+            last_number: 0,
+        }
+    }
+
     fn number_of(&mut self, body: &[u8]) -> u64 {
-        if let Some((number, _)) = self.bodies.iter().find(|(_, known)| **known == *body) {
-            return *number;
+        let found = self.bodies.iter().find(|(_, known)| ***known == *body);
+        if let Some((&number, _)) = found {
+            // This makes it the most recently used.
+            self.bodies.get(&number);
+            return number.0;
         }
         self.last_number += 1;
-        self.bodies.truncate(RECENT_BODIES_MAX - 1);
-        self.bodies.push_front((self.last_number, body.into()));
+        (self.bodies).insert(Reverse(self.last_number), body.into(), body.len());
+        while self.bodies.len() > self.bodies_max() {
+            self.bodies.pop();
+        }
         self.last_number
+    }
+
+    /// Fewer once half of the share is used, because the cache of compressed responses cannot evict these bodies.
+    fn bodies_max(&self) -> usize {
+        let budget = self.bodies.budget();
+        match budget.room_bytes(Kind::Compression) < budget.used_bytes(Kind::Compression) as isize {
+            true => SLOTS,
+            false => RECENT_BODIES_MAX,
+        }
     }
 }
 
@@ -104,6 +127,23 @@ mod tests {
         assert!(is_sent(1, 0), "each link has slots of its own");
         assert!((0..RECENT_BODIES_MAX).all(|number| is_sent(1, 100 + number)));
         assert!(is_sent(0, 0));
+    }
+
+    #[test]
+    fn the_bodies_of_a_server_draw_on_the_budget() {
+        let budget = Budget::new(4 << 20);
+        let half = budget.room_bytes(Kind::Compression) as usize / 2;
+        let mut recent = Recent::new(&budget);
+        let mut number_of = |byte| recent.number_of(&[byte; KEPT_BYTES_MIN]);
+        for byte in 0..=u8::MAX {
+            number_of(byte);
+            assert_eq!(number_of(0), 1, "a body in use stays");
+        }
+        assert!((half / 2..=half).contains(&budget.used_bytes(Kind::Compression)));
+
+        budget.set_bytes(0);
+        assert!(number_of(1) < number_of(1), "it is sent each time");
+        assert_eq!(budget.used_bytes(Kind::Compression), 0);
     }
 
     #[test]
