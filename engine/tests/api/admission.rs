@@ -3,7 +3,10 @@
 //! A table runs in each [`Place`]: after a reload that sets its rules, after one that removes them, and after a start
 //! with them. The native connection stays open across the reloads.
 
-use std::fs;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_fsm::{
@@ -553,5 +556,43 @@ fn each_request_is_audited_once_with_its_status() {
                 })
             });
         }
+    }
+}
+
+#[test]
+fn a_transaction_is_at_most_as_long_as_txn_max_req_len() {
+    run(
+        &json!({"limits": {"kv_max_value_size": 1024, "txn_max_req_len": 2048}}),
+        &[
+            (txn(1, 1000), SERVED, [SERVED; 3]),
+            (txn(3, 1000), SERVED, [TOO_LARGE; 3]),
+            (read_txn(3, 1000), SERVED, [TOO_LARGE; 3]),
+            (catalog_txn(100), SERVED, [TOO_LARGE; 3]),
+        ],
+    );
+}
+
+#[test]
+fn a_blocking_query_waits_at_most_for_max_query_time() {
+    let wait = Wait {
+        index: Index(1_000_000),
+        ms: 600_000,
+    };
+    let body = QueryBody::KvGet { key: "k".into() };
+    let request = Request::read("/v1/kv/k?index=1000000&wait=10m", body, wait);
+    for place in PLACES {
+        let mut agents = Agents::start(place);
+        let mut raw = agents.connect();
+        // The second limit shows when the reload has taken effect.
+        agents.begin_reload(
+            &json!({"max_query_time": "200ms", "limits": {"kv_max_value_size": 1024}}),
+        );
+        agents.wait_for_status(&put("k", 1025), 413);
+        let begun = Instant::now();
+        agents.expect(&mut raw, &request, SERVED);
+        assert!(
+            begun.elapsed() >= Duration::from_millis(2 * 190),
+            "both have waited"
+        );
     }
 }

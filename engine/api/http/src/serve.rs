@@ -82,7 +82,7 @@ impl NativeRequest<'_> {
     /// Begins the record of this request from `address`, and applies the rules of its `caller`'s HTTP address. A client
     /// at the server port has no `caller`. A refusal is recorded already.
     pub fn admit<G: Gateway, P>(
-        &self,
+        &mut self,
         service: &HttpService<G>,
         address: Option<SocketAddr>,
         caller: Option<&NativeCaller<G>>,

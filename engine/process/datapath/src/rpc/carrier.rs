@@ -213,7 +213,7 @@ impl Carrier {
         token: &Token,
     ) -> Result<(), End> {
         let mut taken = 0;
-        while let Some(frame) = next_limited(&mut input, &mut decoder).await? {
+        while let Some(mut frame) = next_limited(&mut input, &mut decoder).await? {
             take_turns(&mut taken, &frame).await;
             while self.is_share_used_up() {
                 self.flight_ended.rung().await;
@@ -223,7 +223,7 @@ impl Carrier {
                 self.cancel(&frame);
                 continue;
             }
-            if let Err(why) = self.pass(&frame, token).await {
+            if let Err(why) = self.pass(&mut frame, token).await {
                 self.room_for(0).await;
                 refuse(&self.to_client, &frame, why);
                 self.to_client.flush_soon();
@@ -239,7 +239,7 @@ impl Carrier {
     }
 
     /// Admits and sends a request.
-    async fn pass(&self, frame: &Frame, connection_token: &Token) -> Result<(), Failure> {
+    async fn pass(&self, frame: &mut Frame, connection_token: &Token) -> Result<(), Failure> {
         let mut flight = self.admit(frame, connection_token)?;
         if !flight.admitted.is_status() {
             self.caller.replace_refused(&mut flight.token).await;
@@ -252,9 +252,9 @@ impl Carrier {
     }
 
     /// The steps that need the decoded request, which would enlarge the future of [`Self::pass`].
-    fn admit(&self, frame: &Frame, connection_token: &Token) -> Result<Flight, Failure> {
+    fn admit(&self, frame: &mut Frame, connection_token: &Token) -> Result<Flight, Failure> {
         let service = self.caller.service();
-        let request = NativeRequest::new(frame, connection_token);
+        let mut request = NativeRequest::new(frame, connection_token);
         let admitted = request.admit(&service, self.address, Some(&self.caller))?;
         // Size limits apply on both agents. Records are validated by the server alone.
         if let Ok(NativeContent::Command(command)) = request.content()
@@ -266,6 +266,9 @@ impl Carrier {
             Ok(brought) if !admitted.is_status() => self.caller.outgoing_token(brought),
             _ => Token::none(),
         };
+        if let Some(query) = request.shortened_query() {
+            frame.payload = query.encode();
+        }
         Ok(Flight {
             shard: frame.shard,
             is_write: frame.kind == FrameKind::Propose,

@@ -17,7 +17,7 @@ use crate::{
     connection::admission::{Demand, Permit},
     error::{HttpError, status_of},
     handler::context::Context,
-    request::class::Class,
+    request::{body::BodyLimit, class::Class},
 };
 
 /// What `curia operator top` shows as the route of a native request.
@@ -44,7 +44,7 @@ pub struct NativePermit {
 /// port. A refused request is finished already.
 pub(crate) fn admit<G: Gateway, P>(
     context: &Context<G>,
-    request: &NativeRequest<'_>,
+    request: &mut NativeRequest<'_>,
     address: Option<SocketAddr>,
     caller: Option<&NativeCaller<G>>,
 ) -> Result<NativeAdmitted<P>, Failure> {
@@ -75,7 +75,7 @@ impl<P> NativeAdmitted<P> {
     fn check<G: Gateway>(
         &mut self,
         caller: &NativeCaller<G>,
-        request: &NativeRequest<'_>,
+        request: &mut NativeRequest<'_>,
     ) -> Result<(), Failure> {
         let NativeCaller {
             context,
@@ -93,6 +93,13 @@ impl<P> NativeAdmitted<P> {
         };
         (context.check_request(connection, &equivalent.method, &path, equivalent.rated))
             .map_err(failure)?;
+        if equivalent.is_txn() {
+            let limit = BodyLimit::of_txn(&context.limits());
+            (limit.check(request.frame.payload.len() as u64)).map_err(failure)?;
+        }
+        if self.class.work == Work::BlockingQuery {
+            request.limit_wait(context.limits().wait_ms_max);
+        }
         Ok(())
     }
 
@@ -145,6 +152,7 @@ impl NativeAdmitted<NativePermit> {
 fn failure(error: HttpError) -> Failure {
     let kind = match error.status {
         StatusCode::FORBIDDEN => FailureKind::Forbidden,
+        StatusCode::PAYLOAD_TOO_LARGE => FailureKind::TooLarge,
         _ => FailureKind::Busy,
     };
     Failure {

@@ -18,6 +18,7 @@ use crate::request::class::Class;
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 const STATUS_ROUTE: &str = "/v1/status/leader";
+const TXN_ROUTE: &str = "/v1/txn";
 
 /// What the rules of HTTP need to know of a native request.
 #[derive(Debug)]
@@ -60,6 +61,10 @@ impl<'r> Equivalent<'r> {
         self.route == STATUS_ROUTE
     }
 
+    pub(super) fn is_txn(&self) -> bool {
+        self.route == TXN_ROUTE
+    }
+
     /// Fails if the request is malformed, or is not served at an HTTP address.
     pub(super) fn of(request: &'r NativeRequest<'_>) -> Result<Self, Failure> {
         match request.content()? {
@@ -75,11 +80,11 @@ impl<'r> Equivalent<'r> {
         let put = |route| Self::new(Method::PUT, route, b"");
         match command {
             Command::Kv(kv) => Ok(Self::new(Method::PUT, "/v1/kv/", kv.key)),
-            Command::Txn(_) => Ok(put("/v1/txn")),
+            Command::Txn(_) => Ok(put(TXN_ROUTE)),
             Command::Record(record) => match record.kind {
                 RecordKind::Register => Ok(put("/v1/catalog/register")),
                 RecordKind::Deregister => Ok(put("/v1/catalog/deregister")),
-                RecordKind::Txn => Ok(put("/v1/txn")),
+                RecordKind::Txn => Ok(put(TXN_ROUTE)),
                 RecordKind::Session => Self::of_session(request.record_command(*record)?),
                 _ => Err(not_served()),
             },
@@ -122,7 +127,7 @@ impl<'r> Equivalent<'r> {
     fn read_only_txn() -> Self {
         Self {
             rated: Some(Rated::Read),
-            ..Self::new(Method::PUT, "/v1/txn", b"")
+            ..Self::new(Method::PUT, TXN_ROUTE, b"")
         }
     }
 

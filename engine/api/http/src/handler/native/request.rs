@@ -9,7 +9,7 @@ use curia_fsm::LogCommand;
 use curia_query::RecordQuery;
 use wire::{
     Command, Failure, FailureKind, Frame, FrameKind, Query, RecordCommand, Token, WireError,
-    limits::TOKEN_BYTES_MAX,
+    limits::{TOKEN_BYTES_MAX, WAIT_JITTER_DIVISOR},
 };
 
 /// What a native client asks for.
@@ -41,6 +41,7 @@ pub struct NativeRequest<'f> {
     content: Decoded<NativeContent<'f>>,
     record_command: Decoded<LogCommand<'f>>,
     record_query: Decoded<RecordQuery>,
+    is_shortened: bool,
 }
 
 impl<'f> NativeRequest<'f> {
@@ -53,6 +54,7 @@ impl<'f> NativeRequest<'f> {
             content: OnceCell::new(),
             record_command: OnceCell::new(),
             record_query: OnceCell::new(),
+            is_shortened: false,
         }
     }
 
@@ -81,6 +83,25 @@ impl<'f> NativeRequest<'f> {
     pub fn take_content(&mut self) -> Result<NativeContent<'f>, Failure> {
         let content = (self.content.take()).unwrap_or_else(|| NativeContent::decode(self.frame));
         content.map_err(|error| invalid(&error))
+    }
+
+    /// Shortens the wait of a decoded query to the longest that HTTP has with this limit, which includes its jitter.
+    pub(super) fn limit_wait(&mut self, wait_ms_max: u32) {
+        let longest_ms = wait_ms_max + wait_ms_max / WAIT_JITTER_DIVISOR;
+        if let Some(Ok(NativeContent::Query(query))) = self.content.get_mut()
+            && query.wait.ms > longest_ms
+        {
+            query.wait.ms = longest_ms;
+            self.is_shortened = true;
+        }
+    }
+
+    /// Its query, if admission has given that a shorter wait than the frame has.
+    pub fn shortened_query(&self) -> Option<&Query> {
+        match self.content.get()? {
+            Ok(NativeContent::Query(query)) if self.is_shortened => Some(query),
+            _ => None,
+        }
     }
 
     /// The body of `record`, which must be this request's command.
