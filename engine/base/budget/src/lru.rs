@@ -1,4 +1,4 @@
-//! The map behind every cache: it evicts the least recently used entries while its kind has no room.
+//! The map for caches: it evicts the least recently used entries while its kind has no room.
 
 use std::{borrow::Borrow, collections::BTreeMap};
 
