@@ -10,7 +10,7 @@ use serde_json::json;
 use wire::{FailureKind, FrameKind, Reply, ReplyBody, Role};
 
 use crate::cluster::{
-    acl::{ROOT, delete, get, put, said, with},
+    acl::{ROOT, delete, get, put, status_and_text, with},
     check,
     dns::{ResponseCode, Transport, lookup},
     frames::{Raw, frame},
@@ -364,7 +364,10 @@ fn a_client_without_servers_revives_no_token() {
     });
     rows.check("client agent, cut off", client, &revoked, &valid);
     for token in [&of_dns, &forwarded, &deleted_here] {
-        assert_eq!(said(&local(client, token)), (403, "ACL not found".into()));
+        assert_eq!(
+            status_and_text(&local(client, token)),
+            (403, "ACL not found".into())
+        );
     }
     assert_eq!(resolve(client).unwrap().0, ResponseCode::ServFail);
 

@@ -12,7 +12,7 @@ use crate::{
     cluster::{
         acl::{
             ROOT, accessor, anonymous_lacks, bearer, configured, delete, get, guarded, lacks,
-            policy, put, said, token, with,
+            policy, put, status_and_text, token, with,
         },
         check,
         frames::{Raw, frame},
@@ -28,14 +28,17 @@ fn acls_are_off_by_default() {
     for path in ["/v1/acl/tokens", "/v1/acl/policy/x", "/v1/acl/replication"] {
         let answer = get(server, path, "whatever");
         assert_eq!(
-            said(&answer),
+            status_and_text(&answer),
             (401, "ACL support disabled".into()),
             "{path}"
         );
         assert_eq!(answer.header("x-consul-default-acl-policy"), "allow");
     }
     let refused = put(server, "/v1/acl/bootstrap", "", "");
-    assert_eq!(said(&refused), (401, "ACL support disabled".into()));
+    assert_eq!(
+        status_and_text(&refused),
+        (401, "ACL support disabled".into())
+    );
     assert!(put(server, "/v1/kv/a", "no-such-token", "1").is_true());
 }
 
@@ -53,7 +56,7 @@ fn bootstrap_works_once_and_again_with_the_file() {
     assert_eq!(made["ID"], made["SecretID"]);
     assert_eq!(made["Description"], "Bootstrap Token (Global Management)");
     assert_eq!(made["Policies"][0]["Name"], "global-management");
-    let (status, why) = said(&put(server, "/v1/acl/bootstrap", "", ""));
+    let (status, why) = status_and_text(&put(server, "/v1/acl/bootstrap", "", ""));
     let prefix = "Permission denied: ACL bootstrap no longer allowed (reset index: ";
     assert_eq!(status, 403);
     let index = why.strip_prefix(prefix).unwrap_or_else(|| panic!("{why}"));
@@ -61,7 +64,7 @@ fn bootstrap_works_once_and_again_with_the_file() {
     let file = server.data.join("acl-bootstrap-reset");
     std::fs::write(&file, format!("{}\n", index + 1)).unwrap();
     assert_eq!(
-        said(&put(server, "/v1/acl/bootstrap", "", "")),
+        status_and_text(&put(server, "/v1/acl/bootstrap", "", "")),
         (
             500,
             format!(
@@ -87,7 +90,7 @@ fn the_initial_management_token_precedes_any_bootstrap() {
     let server = &group.servers[0];
     std::thread::scope(|threads| {
         threads.spawn(|| assert_eq!(get(server, "/v1/acl/token/self", ROOT).status, 200));
-        let (status, why) = said(&put(server, "/v1/acl/bootstrap", "", ""));
+        let (status, why) = status_and_text(&put(server, "/v1/acl/bootstrap", "", ""));
         assert_eq!(status, 403, "{why}");
     });
 }
@@ -133,7 +136,7 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     assert!(!text.contains("Datacenters"), "{text}");
     let id = made.json()["ID"].as_str().unwrap().to_owned();
     assert_eq!(
-        said(&put(server, "/v1/acl/policy", ROOT, &body)),
+        status_and_text(&put(server, "/v1/acl/policy", ROOT, &body)),
         (
             500,
             "Invalid Policy: A Policy with Name \"p1\" already exists".into()
@@ -142,7 +145,7 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     let bad = json!({"Name": "p2", "Rules": "key \"a\" { policy = \"wirte\" }"}).to_string();
     let refused = put(server, "/v1/acl/policy", ROOT, bad);
     assert_eq!(refused.header("x-curia-error-line"), "1");
-    let (status, why) = said(&refused);
+    let (status, why) = status_and_text(&refused);
     assert_eq!(status, 500);
     assert!(
         why.starts_with("Failed to parse ACL rules: key \"a\": policy: \"wirte\""),
@@ -171,12 +174,12 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     let renamed = put(server, &path, ROOT, renamed);
     assert_eq!(renamed.json()["Name"], "p1b", "{}", renamed.text());
     assert_eq!(
-        said(&get(server, "/v1/acl/policy/name/p1", ROOT)),
+        status_and_text(&get(server, "/v1/acl/policy/name/p1", ROOT)),
         (404, "Requested policy does not exist: ACL not found".into())
     );
     let builtin = "/v1/acl/policy/00000000-0000-0000-0000-000000000001";
     assert_eq!(
-        said(&delete(server, builtin, ROOT)),
+        status_and_text(&delete(server, builtin, ROOT)),
         (
             500,
             "Delete operation not permitted on the builtin global-management policy".into()
@@ -184,7 +187,7 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     );
     let emptied = json!({"Name": "global-management", "Rules": ""}).to_string();
     assert_eq!(
-        said(&put(server, builtin, ROOT, emptied)),
+        status_and_text(&put(server, builtin, ROOT, emptied)),
         (
             500,
             "Changing the Rules for the builtin global-management policy is not permitted".into()
@@ -202,7 +205,7 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     );
     let missing = json!({"Name": "r2", "Policies": [{"Name": "nope"}]}).to_string();
     assert_eq!(
-        said(&put(server, "/v1/acl/role", ROOT, missing)),
+        status_and_text(&put(server, "/v1/acl/role", ROOT, missing)),
         (500, "No such ACL policy with name \"nope\"".into())
     );
     // Tokens.
@@ -240,12 +243,12 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     assert_eq!(changed["CreateIndex"], made["CreateIndex"]);
     let other = json!({"SecretID": ROOT}).to_string();
     assert_eq!(
-        said(&put(server, &path, ROOT, other)),
+        status_and_text(&put(server, &path, ROOT, other)),
         (500, "Changing a tokens SecretID is not permitted".into())
     );
     let taken = json!({"SecretID": ROOT}).to_string();
     assert_eq!(
-        said(&put(server, "/v1/acl/token", ROOT, taken)),
+        status_and_text(&put(server, "/v1/acl/token", ROOT, taken)),
         (500, "Invalid Token: SecretID is already in use".into())
     );
     let all = get(server, "/v1/acl/tokens", ROOT).json();
@@ -269,15 +272,18 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     );
     assert_eq!(get(server, &path, &reader).json()["SecretID"], "<hidden>");
     let refused = lacks(server, &reader, "'acl:write'");
-    assert_eq!(said(&put(server, "/v1/acl/token", &reader, "{}")), refused);
-    assert_eq!(said(&delete(server, &path, &reader)), refused);
     assert_eq!(
-        said(&get(server, "/v1/acl/tokens", "")),
+        status_and_text(&put(server, "/v1/acl/token", &reader, "{}")),
+        refused
+    );
+    assert_eq!(status_and_text(&delete(server, &path, &reader)), refused);
+    assert_eq!(
+        status_and_text(&get(server, "/v1/acl/tokens", "")),
         anonymous_lacks("'acl:read'")
     );
     // Deleting.
     assert_eq!(
-        said(&delete(
+        status_and_text(&delete(
             server,
             &format!("/v1/acl/token/{}", accessor(server, ROOT)),
             ROOT
@@ -289,17 +295,17 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     );
     assert!(delete(server, &path, ROOT).is_true());
     assert_eq!(
-        said(&delete(server, &path, ROOT)),
+        status_and_text(&delete(server, &path, ROOT)),
         (404, "Cannot find token to delete".into())
     );
     assert_eq!(
-        said(&get(server, &path, ROOT)),
+        status_and_text(&get(server, &path, ROOT)),
         (403, "ACL not found".into())
     );
     assert!(delete(server, &format!("/v1/acl/policy/{id}"), ROOT).is_true());
     assert!(get(server, "/v1/acl/role/name/r1", ROOT).json()["Policies"].is_null());
     assert_eq!(
-        said(&delete(
+        status_and_text(&delete(
             server,
             "/v1/acl/token/00000000-0000-0000-0000-000000000002",
             ROOT
@@ -357,7 +363,7 @@ fn rights_of_the_anonymous_token_and_the_default_policy_count() {
     let server = &group.servers[0];
     assert!(put(server, "/v1/kv/a", "", "1").is_true());
     let answer = get(server, "/v1/acl/tokens", "");
-    assert_eq!(said(&answer), anonymous_lacks("'acl:read'"));
+    assert_eq!(status_and_text(&answer), anonymous_lacks("'acl:read'"));
     assert_eq!(answer.header("x-consul-default-acl-policy"), "allow");
     policy(
         server,
@@ -368,7 +374,10 @@ fn rights_of_the_anonymous_token_and_the_default_policy_count() {
     let path = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
     assert_eq!(put(server, path, ROOT, body).status, 200);
     let denied = anonymous_lacks("'key:write' on \"private/a\"");
-    assert_eq!(said(&put(server, "/v1/kv/private/a", "", "1")), denied);
+    assert_eq!(
+        status_and_text(&put(server, "/v1/kv/private/a", "", "1")),
+        denied
+    );
     assert!(put(server, "/v1/kv/a", "", "2").is_true());
 }
 
@@ -383,7 +392,10 @@ fn every_server_enforces_rules_and_follows_their_changes() {
         let server = &group.servers[*at];
         assert!(put(server, "/v1/kv/a", &secret, "1").is_true());
         let denied = lacks(server, &secret, "'key:write' on \"b\"");
-        assert_eq!(said(&put(server, "/v1/kv/b", &secret, "1")), denied);
+        assert_eq!(
+            status_and_text(&put(server, "/v1/kv/b", &secret, "1")),
+            denied
+        );
         // Its own copy of the key may be behind, but not what it knows of rights.
         assert_ne!(get(server, "/v1/kv/a?stale", &secret).status, 403);
         assert_eq!(get(server, "/v1/kv/b?stale", &secret).status, 403);
@@ -412,16 +424,17 @@ fn every_server_enforces_rules_and_follows_their_changes() {
     let path = format!("/v1/acl/token/{}", accessor(leader, &secret));
     assert!(delete(leader, &path, ROOT).is_true());
     assert_eq!(
-        said(&get(leader, "/v1/kv/b", &secret)),
+        status_and_text(&get(leader, "/v1/kv/b", &secret)),
         (403, "ACL not found".into())
     );
     for at in &followers {
         let server = &group.servers[*at];
         wait_for("a follower that knows of the deletion", || {
             let answer = get(server, "/v1/kv/b?stale", &secret);
-            check(said(&answer) == (403, "ACL not found".into()), || {
-                answer.text()
-            })
+            check(
+                status_and_text(&answer) == (403, "ACL not found".into()),
+                || answer.text(),
+            )
         });
     }
 }
@@ -448,7 +461,10 @@ fn a_wait_is_answered_by_the_rights_at_its_end() {
     let id = accessor(server, &secret);
     assert!(delete(server, &format!("/v1/acl/token/{id}"), ROOT).is_true());
     assert!(put(server, "/v1/kv/a", ROOT, "2").is_true());
-    assert_eq!(said(&waiter.join().unwrap()), (403, "ACL not found".into()));
+    assert_eq!(
+        status_and_text(&waiter.join().unwrap()),
+        (403, "ACL not found".into())
+    );
 }
 
 #[test]
@@ -534,7 +550,7 @@ fn set_own(
     secret: &str,
 ) -> (u16, String) {
     let body = json!({ "Token": secret }).to_string();
-    said(&put(
+    status_and_text(&put(
         server,
         &format!("/v1/agent/token/{name}"),
         token,
@@ -605,7 +621,7 @@ fn tokens_of_the_server_that_cannot_be_set_are_refused_in_consuls_words() {
         ("[]", "Request decode failed: "),
         ("{\"Token\": 1}", "Request decode failed: "),
     ] {
-        let (status, text) = said(&put(server, "/v1/agent/token/default", ROOT, body));
+        let (status, text) = status_and_text(&put(server, "/v1/agent/token/default", ROOT, body));
         assert_eq!(status, 400, "{body}: {text}");
         assert!(text.starts_with(why), "{body}: {text}");
     }

@@ -29,7 +29,7 @@ use wire::{
 };
 
 use crate::cluster::{
-    acl::{ROOT, accessor, bearer, delete, get, guarded, put, said, token},
+    acl::{ROOT, accessor, bearer, delete, get, guarded, put, status_and_text, token},
     check,
     frames::Raw,
     server::Server,
@@ -448,7 +448,7 @@ fn the_command_that_is_authorized_is_the_one_that_is_applied() {
     let moved = json!({"Node": "victim", "Address": "6.6.6.6", "skip_node_update": true,
         "Service": {"Service": "web", "ID": "web-2"}});
     let refused = put(server, "/v1/catalog/register", &web, moved.to_string());
-    let (status, why) = said(&refused);
+    let (status, why) = status_and_text(&refused);
     assert!(
         status == 403 && why.ends_with("'node:write' on \"victim\""),
         "{why}"
@@ -465,7 +465,7 @@ fn the_command_that_is_authorized_is_the_one_that_is_applied() {
     let ended = json!({"Node": "victim", "SkipNodeUpdate": true, "Service": {"Service": "web", "ID": "web-2"},
         "Check": {"CheckID": "serfHealth", "ServiceID": "web-2", "Status": "critical"}});
     let refused = put(server, "/v1/catalog/register", &web, ended.to_string());
-    let (status, why) = said(&refused);
+    let (status, why) = status_and_text(&refused);
     assert!(
         status == 403 && why.ends_with("'node:write' on \"victim\""),
         "{why}"
@@ -473,7 +473,7 @@ fn the_command_that_is_authorized_is_the_one_that_is_applied() {
     let taken = json!([{"Service": {"Verb": "set", "Node": "victim",
         "Service": {"Service": "web"}}}]);
     let refused = put(server, "/v1/txn", &web, taken.to_string());
-    let (status, why) = said(&refused);
+    let (status, why) = status_and_text(&refused);
     assert!(
         status == 409 && why.contains("'service:write' on \\\"db\\\""),
         "{why}"
@@ -498,7 +498,7 @@ fn a_proxy_is_registered_and_found_only_with_rights_on_its_destination() {
             proxy.to_string(),
         )
     };
-    let (status, why) = said(&register(&mine));
+    let (status, why) = status_and_text(&register(&mine));
     assert!(
         status == 403 && why.ends_with("'service:write' on \"db\""),
         "{why}"

@@ -11,7 +11,7 @@ use crate::{
     cluster,
     cluster::{
         PATIENCE,
-        acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, said},
+        acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, status_and_text},
         check,
         group::Group,
         server::Server,
@@ -198,9 +198,15 @@ fn requests_for_the_log_that_make_no_sense_are_refused() {
         .http()
         .get("/v1/agent/monitor?loglevel=loud")
         .unwrap();
-    assert_eq!(said(&answer), (400, "Unknown log level: loud".into()));
+    assert_eq!(
+        status_and_text(&answer),
+        (400, "Unknown log level: loud".into())
+    );
     let answer = server.http().put("/v1/agent/monitor", b"").unwrap();
-    assert_eq!(said(&answer), (405, "method PUT not allowed".into()));
+    assert_eq!(
+        status_and_text(&answer),
+        (405, "method PUT not allowed".into())
+    );
     wait_until_nobody_follows(server);
 }
 
@@ -210,7 +216,7 @@ fn the_log_stream_needs_agent_read_and_ends_when_that_is_revoked() {
     let server = &group.servers[0];
     for path in ["/v1/agent/monitor", "/v1/agent/metrics/stream"] {
         assert_eq!(
-            said(&get(server, path, "")),
+            status_and_text(&get(server, path, "")),
             anonymous_lacks("'agent:read' on \"s1\"")
         );
     }

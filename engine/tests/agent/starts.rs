@@ -93,7 +93,7 @@ fn curia(args: &[&str]) -> Output {
 }
 
 /// Exit code, standard output and standard error.
-fn said(output: &Output) -> (Option<i32>, String, String) {
+fn code_and_output(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (
         output.status.code(),
@@ -421,7 +421,7 @@ fn dev_leaves_data_alone_that_a_server_needs() {
 
     fs::create_dir(&data).unwrap();
     fs::write(data.join("identity.json"), "{}").unwrap();
-    let (code, _, error) = said(&curia(&["agent", "-dev", &flag]));
+    let (code, _, error) = code_and_output(&curia(&["agent", "-dev", &flag]));
     assert_eq!(code, Some(1));
     assert!(
         error.contains("-dev and -data-dir exclude each other"),
@@ -438,13 +438,13 @@ fn validate_says_valid_or_all_that_is_wrong() {
         "data_dir = \"/nonexistent\"\nserver = true\nbind_addr = \"127.0.0.1\"\nui_dir = \"x\"\nservice {\n  name = \"web\"\n}\n",
     );
     let good = good.to_str().unwrap();
-    let (code, out, error) = said(&curia(&["validate", good]));
+    let (code, out, error) = code_and_output(&curia(&["validate", good]));
     assert_eq!((code, &*out), (Some(0), "Configuration is valid!\n"));
     assert_eq!(
         error,
         format!("{good}: ui_dir: has no effect on a curia agent\n")
     );
-    let (code, out, error) = said(&curia(&["validate", "-quiet", good]));
+    let (code, out, error) = code_and_output(&curia(&["validate", "-quiet", good]));
     assert_eq!((code, &*out, &*error), (Some(0), "", ""));
 
     write(
@@ -453,7 +453,7 @@ fn validate_says_valid_or_all_that_is_wrong() {
         "{\"ports\": {\"htp\": 1}, \"service\": {\"port\": -1}}",
     );
     write(dir.path(), "worst.json", "{");
-    let (code, out, error) = said(&curia(&["validate", dir.path().to_str().unwrap()]));
+    let (code, out, error) = code_and_output(&curia(&["validate", dir.path().to_str().unwrap()]));
     assert_eq!((code, &*out), (Some(1), ""));
     let at = |name: &str| dir.path().join(name).display().to_string();
     assert_eq!(
@@ -476,7 +476,7 @@ fn validate_says_valid_or_all_that_is_wrong() {
         "server = true bind_addr = \"127.0.0.1\"",
     );
     let args = ["validate", "-config-format=hcl", bare.to_str().unwrap()];
-    let (code, _, error) = said(&curia(&args));
+    let (code, _, error) = code_and_output(&curia(&args));
     assert_eq!(
         (code, &*error),
         (
@@ -484,7 +484,7 @@ fn validate_says_valid_or_all_that_is_wrong() {
             "Config validation failed: data_dir cannot be empty\n"
         )
     );
-    let (code, _, error) = said(&curia(&["validate"]));
+    let (code, _, error) = code_and_output(&curia(&["validate"]));
     assert_eq!(
         (code, &*error),
         (

@@ -4,7 +4,8 @@ use serde_json::json;
 
 use crate::cluster::{
     acl::{
-        ROOT, accessor, bearer, delete, get, guarded, policy, put, register_as_root, said, token,
+        ROOT, accessor, bearer, delete, get, guarded, policy, put, register_as_root,
+        status_and_text, token,
     },
     check,
     group::Group,
@@ -63,7 +64,7 @@ fn tokens_with_different_rights_never_see_each_others_results() {
 
     let path = format!("/v1/acl/token/{}", accessor(server, second));
     assert_eq!(delete(server, &path, ROOT).status, 200);
-    let refused = said(&get(server, WEB, second));
+    let refused = status_and_text(&get(server, WEB, second));
     assert_eq!(refused, (403, "ACL not found".into()));
 }
 

@@ -6,7 +6,10 @@ use serde_json::{Value, json};
 
 use crate::cluster::{
     PATIENCE,
-    acl::{ROOT, bearer, delete, get, guarded, lacks, post, put, register_as_root, said, with},
+    acl::{
+        ROOT, bearer, delete, get, guarded, lacks, post, put, register_as_root, status_and_text,
+        with,
+    },
     check,
     group::Group,
     http::Http,
@@ -130,7 +133,7 @@ fn queries_are_made_shown_changed_and_deleted_everywhere() {
     let mut other = named("other", "db");
     other["ID"] = "something".into();
     let changed = put(&group[1], &at, NONE, other.to_string());
-    assert_eq!(said(&changed), (200, String::new()));
+    assert_eq!(status_and_text(&changed), (200, String::new()));
     let answer = get(&group[2], &at, NONE);
     assert_eq!(changed.index(), answer.index());
     let now = answer.json();
@@ -145,9 +148,9 @@ fn queries_are_made_shown_changed_and_deleted_everywhere() {
     assert!(now[0]["CreateIndex"].as_u64() < now[0]["ModifyIndex"].as_u64());
 
     let gone = delete(&group[2], &at, NONE);
-    assert_eq!(said(&gone), (200, String::new()));
+    assert_eq!(status_and_text(&gone), (200, String::new()));
     assert_eq!(
-        said(&get(&group[0], &at, NONE)),
+        status_and_text(&get(&group[0], &at, NONE)),
         (404, "Query not found".into())
     );
     assert_eq!(get(&group[1], "/v1/query", NONE).text(), "[]");
@@ -207,7 +210,7 @@ fn refusals_have_consuls_statuses_and_texts() {
         ),
     ] {
         let answer = post(server, "/v1/query", NONE, query.to_string());
-        assert_eq!(said(&answer), (status, text), "{query}");
+        assert_eq!(status_and_text(&answer), (status, text), "{query}");
         assert_eq!(answer.header("content-type"), "text/plain; charset=utf-8");
     }
     for body in ["", "[]", "{\"Name\":1}"] {
@@ -222,8 +225,8 @@ fn refusals_have_consuls_statuses_and_texts() {
     let missing = format!("Cannot modify non-existent prepared query: '{unknown}'");
     let at = format!("/v1/query/{unknown}");
     let changed = put(server, &at, NONE, named("a", "web").to_string());
-    assert_eq!(said(&changed), (500, missing.clone()));
-    assert_eq!(said(&delete(server, &at, NONE)), (500, missing));
+    assert_eq!(status_and_text(&changed), (500, missing.clone()));
+    assert_eq!(status_and_text(&delete(server, &at, NONE)), (500, missing));
     let by_id = "prepared query templates can only be resolved up by name, not by ID";
     let limit = "Bad limit: strconv.Atoi: parsing \"x\": invalid syntax";
     for (path, status, text) in [
@@ -251,7 +254,7 @@ fn refusals_have_consuls_statuses_and_texts() {
         ("/v1/query?dc=other".into(), 500, "No path to datacenter"),
     ] {
         assert_eq!(
-            said(&get(server, &path, NONE)),
+            status_and_text(&get(server, &path, NONE)),
             (status, text.into()),
             "{path}"
         );
@@ -259,7 +262,7 @@ fn refusals_have_consuls_statuses_and_texts() {
     delete(server, &format!("/v1/query/{template}"), NONE);
     for path in ["/v1/query/none/execute", "/v1/query/none/explain"] {
         let answer = get(server, path, NONE);
-        assert_eq!(said(&answer), (404, "Query not found".into()));
+        assert_eq!(status_and_text(&answer), (404, "Query not found".into()));
         assert_ne!(answer.header("x-consul-index"), "");
     }
     for (method, path, allowed) in [
@@ -273,7 +276,7 @@ fn refusals_have_consuls_statuses_and_texts() {
             _ => post(server, path, NONE, "{}"),
         };
         assert_eq!(
-            said(&answer),
+            status_and_text(&answer),
             (405, format!("method {method} not allowed")),
             "{path}"
         );
@@ -523,7 +526,7 @@ fn queries_are_waited_for_and_die_with_their_session() {
     let destroy = format!("/v1/session/destroy/{session}");
     assert!(put(server, &destroy, NONE, "").is_true());
     assert_eq!(
-        said(&of_bound.join().expect("an answer")),
+        status_and_text(&of_bound.join().expect("an answer")),
         (404, "Query not found".into())
     );
     // One that is not there is not waited for; the same again moves no index.
@@ -589,7 +592,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
     query["Token"] = seer.clone().into();
     let app = created(server, t, &query);
     assert_eq!(
-        said(&post(
+        status_and_text(&post(
             server,
             "/v1/query",
             t,
@@ -604,7 +607,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
     let catch_all =
         json!({"Template": {"Type": "name_prefix_match"}, "Service": {"Service": "web"}});
     assert_eq!(
-        said(&post(server, "/v1/query", t, catch_all.to_string())),
+        status_and_text(&post(server, "/v1/query", t, catch_all.to_string())),
         denied("'query:write'")
     );
     let catch_all = created(server, &all_queries, &catch_all);
@@ -648,7 +651,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
     assert_eq!(get(server, &at(&app), t).json()[0]["Token"], hidden);
     assert_eq!(get(server, &at(&app), ROOT).json()[0]["Token"], json!(seer));
     assert_eq!(
-        said(&get(server, &at(&secret), t)),
+        status_and_text(&get(server, &at(&secret), t)),
         denied("'query:read' on \"secret\"")
     );
     let index_now = get(server, "/v1/query", ROOT).index();
@@ -659,7 +662,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
         "it does not wait to be refused"
     );
     assert_eq!(
-        said(&get(server, &at(&catch_all), t)),
+        status_and_text(&get(server, &at(&catch_all), t)),
         denied("'query:read'")
     );
     // Without a name, knowing the id is enough.
@@ -668,12 +671,12 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
         |name: &str, token: &str| get(server, &format!("/v1/query/{name}/explain"), token);
     assert_eq!(explain("app-web", t).json()["Query"]["Token"], hidden);
     assert_eq!(
-        said(&explain("secret", t)),
+        status_and_text(&explain("secret", t)),
         denied("'query:read' on \"secret\"")
     );
-    assert_eq!(said(&explain(&bound, t)), denied("'acl:write'"));
+    assert_eq!(status_and_text(&explain(&bound, t)), denied("'acl:write'"));
     assert_eq!(explain(&bound, ROOT).json()["Query"]["ID"], json!(bound));
-    assert_eq!(said(&explain("any", t)), denied("'query:read'"));
+    assert_eq!(status_and_text(&explain("any", t)), denied("'query:read'"));
 
     // Executing takes no right to the query; what is found is what the query's own token may see.
     for token in [NONE, t] {
@@ -692,7 +695,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
     assert_eq!(nodes(&executed(server, "other/execute", ROOT)).len(), 3);
     assert_eq!(nodes(&executed(server, "other/execute", NONE)).len(), 0);
     assert_eq!(
-        said(&get(server, &format!("/v1/query/{bound}/execute"), ROOT)),
+        status_and_text(&get(server, &format!("/v1/query/{bound}/execute"), ROOT)),
         (403, "ACL not found".into())
     );
 
@@ -701,20 +704,20 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
         put(server, &at(id), token, named(name, "web").to_string())
     };
     assert_eq!(
-        said(&renamed(&app, "other-2", t)),
+        status_and_text(&renamed(&app, "other-2", t)),
         denied("'query:write' on \"other-2\"")
     );
     assert_eq!(
-        said(&renamed(&other, "app-2", t)),
+        status_and_text(&renamed(&other, "app-2", t)),
         denied("'query:write' on \"other\"")
     );
     assert_eq!(renamed(&app, "app-3", t).status, 200);
     assert_eq!(
-        said(&delete(server, &at(&secret), t)),
+        status_and_text(&delete(server, &at(&secret), t)),
         denied("'query:write' on \"secret\"")
     );
     assert_eq!(
-        said(&delete(server, &at(&catch_all), t)),
+        status_and_text(&delete(server, &at(&catch_all), t)),
         denied("'query:write'")
     );
     assert_eq!(delete(server, &at(&app), t).status, 200);

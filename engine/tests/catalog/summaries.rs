@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cluster::{
-    acl::{ROOT, bearer, get, guarded, put, register_as_root, said},
+    acl::{ROOT, bearer, get, guarded, put, register_as_root, status_and_text},
     server::Server,
 };
 
@@ -107,7 +107,7 @@ fn lists_of_many_slices_are_complete() {
             json!({"Service": {"Verb": "set", "Node": node, "Service": service}})
         });
         let ops = Value::from_iter([set].into_iter().chain(services));
-        let (status, text) = said(&put(server, "/v1/txn", ROOT, ops.to_string()));
+        let (status, text) = status_and_text(&put(server, "/v1/txn", ROOT, ops.to_string()));
         assert_eq!(status, 200, "{text}");
     }
     let rules =

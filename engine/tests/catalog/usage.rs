@@ -10,7 +10,7 @@ use crate::{
         PATIENCE,
         acl::{
             ROOT, anonymous_lacks, bearer, configured, delete, get, guarded, put, register_as_root,
-            said,
+            status_and_text,
         },
         check,
         http::Http,
@@ -206,13 +206,16 @@ fn counts_are_for_operators() {
     let operator = bearer(server, "operator", "operator = \"read\"");
     assert_eq!(get(server, path, &operator).status, 200);
     assert_eq!(
-        said(&get(server, path, "")),
+        status_and_text(&get(server, path, "")),
         anonymous_lacks("'operator:read'")
     );
     let answer = put(server, path, ROOT, "");
-    assert_eq!(said(&answer), (405, "method PUT not allowed".into()));
     assert_eq!(
-        said(&get(
+        status_and_text(&answer),
+        (405, "method PUT not allowed".into())
+    );
+    assert_eq!(
+        status_and_text(&get(
             server,
             "/v1/operator/usage?stale&consistent",
             &operator

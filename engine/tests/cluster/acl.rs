@@ -66,7 +66,7 @@ pub fn register_as_root(server: &Server, registration: &Value) {
     );
 }
 
-pub fn said(answer: &Answer) -> (u16, String) {
+pub fn status_and_text(answer: &Answer) -> (u16, String) {
     (answer.status, answer.text())
 }
 

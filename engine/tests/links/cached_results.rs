@@ -1,4 +1,4 @@
-//! A random test that views, deltas on links and DNS answers equal what the catalog holds.
+//! A random test that cached results, deltas on links and DNS answers equal what the catalog holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::{
 
 const WEB: &str = "/v1/health/service/web";
 const NODES: u8 = 40;
-/// The views of so small a limit have 4 MiB.
+/// The cached results of so small a limit have 4 MiB.
 const MEMORY: &str = "-set=limits.memory_mb=64";
 /// Lists of about 100 KB that are more than that.
 const EVICTING_LISTS: usize = 60;

@@ -103,7 +103,7 @@ fn the_last_result_of_a_valid_token_outlasts_the_servers() {
         (&a, "/v1/catalog/nodes?cached", &kept),
         (&strict, WEB, &kept),
     ] {
-        let (status, text) = acl::said(&acl::get(agent, path, token));
+        let (status, text) = acl::status_and_text(&acl::get(agent, path, token));
         assert!(
             status == 500 && text.contains("No known Consul servers"),
             "{path}: {text}"

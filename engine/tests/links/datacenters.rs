@@ -5,7 +5,7 @@ use std::{process::Command, thread};
 use serde_json::{Value, json};
 
 use crate::cluster::{
-    acl::{ROOT, bearer, delete, get, policy, post, put, said, token, with},
+    acl::{ROOT, bearer, delete, get, policy, post, put, status_and_text, token, with},
     check,
     group::{Group, STEADY},
     http::Answer,
@@ -130,14 +130,17 @@ fn two_datacenters_serve_each_other_and_go_on_alone_through_a_cut() {
         Some(network) => (dc2.servers.iter()).for_each(|it| network.cut(it.ip, dc1[0].ip)),
         None => dc1[0].pause(),
     }
-    assert_eq!(said(&waiting.join().unwrap()), (500, UNREACHABLE.into()));
     assert_eq!(
-        said(&write_entry(two, ROOT, "grpc")),
+        status_and_text(&waiting.join().unwrap()),
+        (500, UNREACHABLE.into())
+    );
+    assert_eq!(
+        status_and_text(&write_entry(two, ROOT, "grpc")),
         (500, UNREACHABLE.into())
     );
     assert!(put(two, "/v1/kv/during", &app, "").is_true());
     assert_eq!(
-        said(&get(two, "/v1/kv/a", "unknown")),
+        status_and_text(&get(two, "/v1/kv/a", "unknown")),
         (403, "ACL not found".into())
     );
     assert_eq!(execute(ROOT), json!(["dc2", 1, null]));
@@ -188,7 +191,10 @@ fn serves_a_client_agent(two: &Server) {
 /// Leaves the key `a` and the service `db` in the datacenter of `one`.
 fn forwards_requests(one: &Server, two: &Server, app: &str) {
     let unknown = get(two, "/v1/kv/a?dc=dc9", app);
-    assert_eq!(said(&unknown), (500, "No path to datacenter".into()));
+    assert_eq!(
+        status_and_text(&unknown),
+        (500, "No path to datacenter".into())
+    );
     curia(two, app, &["kv", "put", "-datacenter=dc1", "a", "first"]);
     assert_eq!(get(two, "/v1/kv/a", app).status, 404);
     assert_eq!(get(two, "/v1/kv/a?dc=dc1", "").status, 403);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use ahash::{AHashMap, AHashSet};
 use curia_gateway::{json_elements::Elements, json_stream::JsonStream};
 use curia_query::shared::{Listing, digest};
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use serde_json::value::RawValue;
 
@@ -138,7 +138,7 @@ impl<'a> Builder<'a> {
         for at in 0..listing.len() {
             if parsed > SLICE_BYTES {
                 parsed = 0;
-                slice_turn().await;
+                wait_for_slice().await;
             }
             parsed += self.add(listing.row_digest(at), listing.row(at).text)?;
         }

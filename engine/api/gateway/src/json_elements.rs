@@ -10,7 +10,7 @@ use curia_query::{
     TooLong,
     shared::{ARRAY, Listing, Row, RowsBuilder},
 };
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use futures_lite::stream;
 use serde_json::value::RawValue;
 use wire::{Failure, FailureKind, limits::DOCUMENT_BYTES_MAX};
@@ -98,7 +98,7 @@ impl Elements {
                 let piece = self.from.next().await;
                 self.came = piece.ok_or_else(|| malformed("it ends within a list"))??;
             } else if self.open != 0 {
-                slice_turn().await;
+                wait_for_slice().await;
             }
             if self.open == 0 {
                 self.open = self.came[0];

@@ -11,7 +11,7 @@ use std::{fmt, mem, pin::Pin};
 
 use bytes::Bytes;
 use curia_query::{Document, Rest, TooLong, shared::Listing};
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use futures_lite::{Stream, StreamExt};
 use wire::{Failure, FailureKind, Reply as WireReply, ReplyBody, limits};
 
@@ -109,7 +109,7 @@ impl JsonStream {
             return None;
         };
         while rest.is_pending() {
-            slice_turn().await;
+            wait_for_slice().await;
             rest.next_piece();
         }
         rest.listing()
@@ -130,13 +130,13 @@ impl JsonStream {
                 Source::Over => return None,
                 Source::Here(rest) => {
                     if rest.listing().is_none() {
-                        slice_turn().await;
+                        wait_for_slice().await;
                     }
                     let (piece, goes_on) = rest.next_piece();
                     (Ok(piece), goes_on)
                 }
                 Source::View(view) => {
-                    slice_turn().await;
+                    wait_for_slice().await;
                     match view.get().map(|mut rest| rest.next_piece()) {
                         Ok((piece, goes_on)) => (Ok(piece), goes_on),
                         Err(closed) => (Err(closed), false),
@@ -293,8 +293,8 @@ mod tests {
     #[test]
     fn others_run_between_two_slices_of_a_document() {
         let run = || async {
-            let (turns, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
-            let (counted, ends) = (Rc::clone(&turns), Rc::clone(&over));
+            let (rounds, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+            let (counted, ends) = (Rc::clone(&rounds), Rc::clone(&over));
             let other = curia_runtime::spawn_local(async move {
                 while !ends.get() {
                     counted.set(counted.get() + 1);
@@ -303,10 +303,10 @@ mod tests {
             });
             let whole = list().whole().await.unwrap();
             assert!(numbers(&whole).into_iter().eq(0..ENTRIES as u64));
-            let before = turns.get();
-            assert!(before >= ENTRIES / 4, "{before} turns");
+            let before = rounds.get();
+            assert!(before >= ENTRIES / 4, "{before} rounds");
             let kept = list().through(even).unwrap().whole().await.unwrap();
-            assert!(turns.get() - before >= ENTRIES / 4);
+            assert!(rounds.get() - before >= ENTRIES / 4);
             assert!(
                 numbers(&kept)
                     .into_iter()

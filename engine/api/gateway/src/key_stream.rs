@@ -8,7 +8,7 @@ use std::{fmt, vec};
 
 use bytes::Bytes;
 use curia_query::spanning::Merge;
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use curia_state::KvKeys;
 use wire::{Failure, FailureKind, ReplyBody};
 
@@ -84,7 +84,7 @@ impl KeyStream {
             return Ok(None);
         }
         if std::mem::replace(&mut self.has_begun, true) {
-            slice_turn().await;
+            wait_for_slice().await;
         }
         let mut names: Vec<Bytes> = self.ready.by_ref().take(NAMES_PER_SLICE).collect();
         while names.is_empty()
@@ -166,8 +166,8 @@ mod tests {
     #[test]
     fn others_run_between_two_slices_of_names() {
         let run = || async {
-            let (turns, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
-            let (counted, ends) = (Rc::clone(&turns), Rc::clone(&over));
+            let (rounds, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+            let (counted, ends) = (Rc::clone(&rounds), Rc::clone(&over));
             let other = curia_runtime::spawn_local(async move {
                 while !ends.get() {
                     counted.set(counted.get() + 1);
@@ -182,15 +182,15 @@ mod tests {
                 read.extend(some);
             }
             assert!(read.len() == count && read.is_sorted());
-            let before = turns.get();
-            assert!(before >= SLICES / 2, "{before} turns");
+            let before = rounds.get();
+            assert!(before >= SLICES / 2, "{before} rounds");
             let mut names = KeyStream::from(read);
             let mut again = 0;
             while let Some(some) = names.next().await.unwrap() {
                 again += some.len();
             }
             assert_eq!(again, count);
-            assert!(turns.get() - before >= SLICES / 2);
+            assert!(rounds.get() - before >= SLICES / 2);
             over.set(true);
             other.await;
         };

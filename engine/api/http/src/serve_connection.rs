@@ -43,8 +43,8 @@ use crate::{
     serve::{HttpService, reply_to, respond},
 };
 
-/// Requests that are served without waiting for input before other tasks get a turn.
-const REQUESTS_PER_TURN: u32 = 16;
+/// Requests that are served without waiting for input before other tasks run.
+const REQUESTS_PER_YIELD: u32 = 16;
 /// The memory of hyper's buffers and of the head that it has parsed, bytes.
 const HYPER_BYTES: usize = 32 * 1024;
 /// A plain request counts in steps of this, so that short ones do not write to the shared budget; bytes.
@@ -215,7 +215,7 @@ async fn serve<G: Gateway>(
         if is_refused {
             sleep(context.load.pause_after_refusal(Instant::now())).await;
         }
-        if in_a_row >= REQUESTS_PER_TURN {
+        if in_a_row >= REQUESTS_PER_YIELD {
             in_a_row = 0;
             yield_round().await;
         }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::all;
 use crate::cluster::{
     self,
-    acl::{ROOT, anonymous_lacks, bearer, get, guarded, lacks, put, said},
+    acl::{ROOT, anonymous_lacks, bearer, get, guarded, lacks, put, status_and_text},
     wait_for,
 };
 
@@ -18,18 +18,21 @@ fn the_agents_and_operators_endpoints_are_guarded() {
     for path in ["/v1/agent/self", "/v1/agent/metrics", "/v1/agent/version"] {
         assert_eq!(get(server, path, &agent).status, 200, "{path}");
         assert_eq!(
-            said(&get(server, path, "")),
+            status_and_text(&get(server, path, "")),
             anonymous_lacks("'agent:read' on \"s1\""),
             "{path}"
         );
     }
     let reload = lacks(server, &agent, "'agent:write' on \"s1\"");
-    assert_eq!(said(&put(server, "/v1/agent/reload", &agent, "")), reload);
+    assert_eq!(
+        status_and_text(&put(server, "/v1/agent/reload", &agent, "")),
+        reload
+    );
     assert_eq!(put(server, "/v1/agent/reload", ROOT, "").status, 200);
     let path = "/v1/operator/raft/configuration";
     assert_eq!(get(server, path, &operator).status, 200);
     assert_eq!(
-        said(&get(server, path, "")),
+        status_and_text(&get(server, path, "")),
         anonymous_lacks("'operator:read'")
     );
     for path in ["/v1/status/leader", "/v1/status/peers"] {
@@ -59,7 +62,7 @@ fn services_of_the_agent_are_guarded_by_their_names() {
         )
     };
     assert_eq!(
-        said(&register(t, json!({"Name": "db", "ID": "db-1"}))),
+        status_and_text(&register(t, json!({"Name": "db", "ID": "db-1"}))),
         of_db
     );
     assert_eq!(
@@ -69,7 +72,7 @@ fn services_of_the_agent_are_guarded_by_their_names() {
     let ttl = json!({"Name": "web", "ID": "web-1", "Check": {"CheckID": "web-ttl", "TTL": "60s"}});
     assert_eq!(register(t, ttl).status, 200);
     assert_eq!(
-        said(&register(t, json!({"Name": "web", "ID": "db-1"}))),
+        status_and_text(&register(t, json!({"Name": "web", "ID": "db-1"}))),
         of_db
     );
     // What it sees.
@@ -91,13 +94,16 @@ fn services_of_the_agent_are_guarded_by_their_names() {
     );
     assert_eq!(get(server, "/v1/agent/service/web-1", t).status, 200);
     let read_db = denied("'service:read' on \"db\"");
-    assert_eq!(said(&get(server, "/v1/agent/service/db-1", t)), read_db);
     assert_eq!(
-        said(&get(server, "/v1/agent/health/service/name/db", t)),
+        status_and_text(&get(server, "/v1/agent/service/db-1", t)),
         read_db
     );
     assert_eq!(
-        said(&get(server, "/v1/agent/health/service/id/db-1", t)),
+        status_and_text(&get(server, "/v1/agent/health/service/name/db", t)),
+        read_db
+    );
+    assert_eq!(
+        status_and_text(&get(server, "/v1/agent/health/service/id/db-1", t)),
         read_db
     );
     assert_eq!(all(&get(server, "/v1/agent/members", t), &["Name"]), ["s1"]);
@@ -113,12 +119,15 @@ fn services_of_the_agent_are_guarded_by_their_names() {
         200
     );
     assert_eq!(
-        said(&check(
+        status_and_text(&check(
             json!({"Name": "d", "ServiceID": "db-1", "TTL": "60s"})
         )),
         of_db
     );
-    assert_eq!(said(&check(json!({"Name": "e", "TTL": "60s"}))), of_node);
+    assert_eq!(
+        status_and_text(&check(json!({"Name": "e", "TTL": "60s"}))),
+        of_node
+    );
     let own = json!({"Name": "of-node", "TTL": "60s"}).to_string();
     assert_eq!(
         put(server, "/v1/agent/check/register", ROOT, own).status,
@@ -126,11 +135,15 @@ fn services_of_the_agent_are_guarded_by_their_names() {
     );
     for verb in ["pass", "warn", "fail", "deregister"] {
         let path = format!("/v1/agent/check/{verb}/of-node");
-        assert_eq!(said(&put(server, &path, t, "")), of_node, "{verb}");
+        assert_eq!(
+            status_and_text(&put(server, &path, t, "")),
+            of_node,
+            "{verb}"
+        );
     }
     // Nor does a check become one's own by being registered again.
     assert_eq!(
-        said(&check(
+        status_and_text(&check(
             json!({"Name": "of-node", "ServiceID": "web-1", "TTL": "60s"})
         )),
         of_node
@@ -139,10 +152,10 @@ fn services_of_the_agent_are_guarded_by_their_names() {
         "/v1/agent/service/deregister/db-1",
         "/v1/agent/service/maintenance/db-1?enable=true",
     ] {
-        assert_eq!(said(&put(server, path, t, "")), of_db);
+        assert_eq!(status_and_text(&put(server, path, t, "")), of_db);
     }
     let maintain = "/v1/agent/maintenance?enable=true";
-    assert_eq!(said(&put(server, maintain, t, "")), of_node);
+    assert_eq!(status_and_text(&put(server, maintain, t, "")), of_node);
     // The request's token is used to sync the change to the catalog.
     assert_eq!(put(server, maintain, ROOT, "").status, 200);
     wait_for("the catalog shows maintenance", || {

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::all;
 use crate::cluster::{
     acl::{
-        ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, register_as_root, said,
+        ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, register_as_root,
+        status_and_text,
     },
     http::Answer,
     server::Server,
@@ -45,14 +46,17 @@ fn sessions_and_config_entries_are_guarded_by_their_names() {
             json!({ "Node": node }).to_string(),
         )
     };
-    assert_eq!(said(&create(t, "n2")), denied("'session:write' on \"n2\""));
     assert_eq!(
-        said(&put(server, "/v1/session/create", t, "")),
+        status_and_text(&create(t, "n2")),
+        denied("'session:write' on \"n2\"")
+    );
+    assert_eq!(
+        status_and_text(&put(server, "/v1/session/create", t, "")),
         denied("'session:write' on \"s1\"")
     );
     let allowed = create(t, "n1");
     assert_eq!(
-        said(&allowed),
+        status_and_text(&allowed),
         (500, "apply failed: Missing node registration".into())
     );
     let twice = put(
@@ -62,13 +66,16 @@ fn sessions_and_config_entries_are_guarded_by_their_names() {
         r#"{"Node": "n1", "node": "n2"}"#,
     );
     // As in Go, the last value is used, and that is the one that is authorized.
-    assert_eq!(said(&twice), lacks(server, t, "'session:write' on \"n2\""));
+    assert_eq!(
+        status_and_text(&twice),
+        lacks(server, t, "'session:write' on \"n2\"")
+    );
     assert_eq!(get(server, "/v1/session/list", t).json(), json!([]));
     // Config entries.
     let entry = |kind: &str, name: &str| json!({"Kind": kind, "Name": name}).to_string();
     assert!(put(server, "/v1/config", t, entry("service-defaults", "web")).is_true());
     assert_eq!(
-        said(&put(
+        status_and_text(&put(
             server,
             "/v1/config",
             t,
@@ -77,7 +84,7 @@ fn sessions_and_config_entries_are_guarded_by_their_names() {
         denied("'service:write' on \"db\"")
     );
     assert_eq!(
-        said(&put(
+        status_and_text(&put(
             server,
             "/v1/config",
             t,
@@ -101,11 +108,11 @@ fn sessions_and_config_entries_are_guarded_by_their_names() {
         200
     );
     assert_eq!(
-        said(&get(server, "/v1/config/service-defaults/db", t)),
+        status_and_text(&get(server, "/v1/config/service-defaults/db", t)),
         denied("'service:read' on \"db\"")
     );
     assert_eq!(
-        said(&delete(server, "/v1/config/service-defaults/db", t)),
+        status_and_text(&delete(server, "/v1/config/service-defaults/db", t)),
         denied("'service:write' on \"db\"")
     );
     assert_eq!(
@@ -220,7 +227,7 @@ fn the_catalog_is_changed_by_those_who_own_what_they_change() {
     let web = bearer(server, "web", "service \"web\" { policy = \"write\" }");
     let n1 = bearer(server, "n1", "node \"n1\" { policy = \"write\" }");
     let write = |path: &str, token: &str, body: Value| {
-        said(&put(
+        status_and_text(&put(
             server,
             &format!("/v1/catalog/{path}"),
             token,
@@ -332,7 +339,10 @@ fn sessions_of_nodes_are_seen_and_ended_by_those_who_may() {
     let refused = lacks(server, &t, "'session:write' on \"n2\"");
     for verb in ["renew", "destroy"] {
         let path = |id: &str| format!("/v1/session/{verb}/{id}");
-        assert_eq!(said(&put(server, &path(&others), &t, "")), refused);
+        assert_eq!(
+            status_and_text(&put(server, &path(&others), &t, "")),
+            refused
+        );
         assert_eq!(put(server, &path(&own), &t, "").status, 200);
     }
     assert_eq!(

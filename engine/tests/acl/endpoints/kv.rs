@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::watches::Watch;
 use crate::cluster::{
     self,
-    acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, said},
+    acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, status_and_text},
     http::Answer,
     wait_for,
 };
@@ -26,26 +26,29 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
     assert_eq!(get(server, "/v1/kv/app/a?raw", t).text(), "app/a");
     assert_eq!(get(server, "/v1/kv/app/none", t).status, 404);
     assert_eq!(
-        said(&get(server, "/v1/kv/app/secret/x", t)),
+        status_and_text(&get(server, "/v1/kv/app/secret/x", t)),
         denied("read", "app/secret/x")
     );
-    assert_eq!(said(&get(server, "/v1/kv/else", t)), denied("read", "else"));
+    assert_eq!(
+        status_and_text(&get(server, "/v1/kv/else", t)),
+        denied("read", "else")
+    );
     assert!(put(server, "/v1/kv/app/c", t, "1").is_true());
     assert_eq!(
-        said(&put(server, "/v1/kv/other", t, "1")),
+        status_and_text(&put(server, "/v1/kv/other", t, "1")),
         denied("write", "other")
     );
     assert_eq!(
-        said(&delete(server, "/v1/kv/other", t)),
+        status_and_text(&delete(server, "/v1/kv/other", t)),
         denied("write", "other")
     );
     assert!(delete(server, "/v1/kv/app/c", t).is_true());
     assert_eq!(
-        said(&get(server, "/v1/kv/app/a", "")),
+        status_and_text(&get(server, "/v1/kv/app/a", "")),
         anonymous_lacks("'key:read' on \"app/a\"")
     );
     assert_eq!(
-        said(&get(server, "/v1/kv/app/a", "no-such")),
+        status_and_text(&get(server, "/v1/kv/app/a", "no-such")),
         (403, "ACL not found".into())
     );
     // Listings leave out what is hidden, and say so to whom brought a token.
@@ -87,12 +90,12 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
     assert_eq!((nobody.status, nobody.header(reported)), (404, ""));
     // A prefix may be deleted if nothing under it is refused.
     assert_eq!(
-        said(&delete(server, "/v1/kv/app/?recurse", t)),
+        status_and_text(&delete(server, "/v1/kv/app/?recurse", t)),
         denied("write", "app/")
     );
     assert!(delete(server, "/v1/kv/app/b?recurse", t).is_true());
     assert_eq!(
-        said(&delete(server, "/v1/kv/?recurse", t)),
+        status_and_text(&delete(server, "/v1/kv/?recurse", t)),
         lacks(server, t, "'key:write'")
     );
     // Transactions: each operation by itself.
@@ -164,7 +167,7 @@ fn listing_needs_list_where_it_is_so_configured() {
     let lister = bearer(server, "lister", "key_prefix \"a/\" { policy = \"list\" }");
     for path in ["/v1/kv/a/?recurse", "/v1/kv/a/?keys"] {
         let refused = lacks(server, &reader, "'key:list' on \"a/\"");
-        assert_eq!(said(&get(server, path, &reader)), refused);
+        assert_eq!(status_and_text(&get(server, path, &reader)), refused);
         assert_eq!(get(server, path, &lister).status, 200);
     }
     assert_eq!(get(server, "/v1/kv/a/1", &reader).status, 200);

@@ -52,7 +52,7 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
     assert!(too_large(21));
 
     let address = format!("-http-addr=127.0.0.1:{http_port}");
-    let (code, out, _) = said(&curia(&["reload", &address]));
+    let (code, out, _) = code_and_output(&curia(&["reload", &address]));
     assert_eq!((code, &*out), (Some(0), "Configuration reload triggered\n"));
     agent.wait_for_log("configuration reloaded: nothing has changed");
 
@@ -66,7 +66,7 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
     );
 
     write(dir.path(), "config.json", "{\"log_levl\": \"info\"}");
-    let (code, _, error) = said(&curia(&["reload", &address]));
+    let (code, _, error) = code_and_output(&curia(&["reload", &address]));
     assert_eq!(code, Some(1));
     assert!(
         error.contains("Unexpected response code: 500")

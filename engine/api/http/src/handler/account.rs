@@ -1,4 +1,4 @@
-//! Finds the account of a request's client, which decides its turn in all queues.
+//! Finds the account of a request's client, which decides its place in all queues.
 //!
 //! A client is a token at an address. A request counts by its address alone until its token is known to be valid.
 //! Behind a link the address is that of the client agent, which tells its applications apart by [`X_CURIA_APPLICATION`].
@@ -14,7 +14,7 @@ use super::context::Context;
 use crate::{auth, connection::socket::Connection, request::params::Params};
 
 /// In a request on a link: a number from 1 to 255 that stands for the address of the application, unless that is a
-/// loopback address. It only decides turns within the caller's own share.
+/// loopback address. It only decides places within the caller's own share.
 pub(super) const X_CURIA_APPLICATION: HeaderName = HeaderName::from_static("x-curia-application");
 
 /// The value of [`X_CURIA_APPLICATION`] for a request from this address.

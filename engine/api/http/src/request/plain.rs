@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header, req
 
 /// Most headers of a plain request.
 const HEADERS_MAX: usize = 32;
-/// Longest body of a plain request, bytes. It is read without giving other tasks a turn.
+/// Longest body of a plain request, bytes. It is read without letting other tasks run.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Longest request, bytes, and most headers, whose memory an idle connection keeps.
 const REUSED_BYTES_MAX: usize = 1024;

@@ -6,7 +6,7 @@
 //!
 //! Each executor has one compressor (about 300 KiB, allocated on first use). It compresses one slice at a
 //! time and yields in between. A response is sent uncompressed if the compressor is busy with a long one, or
-//! if it does not get shorter. An idle connection costs no extra memory. The text of a view is compressed
+//! if it does not get shorter. An idle connection costs no extra memory. The text of a cached result is compressed
 //! once for all executors. Any other body is found again by its content, for as long as the memory budget has room.
 
 use std::cell::{Cell, RefCell};

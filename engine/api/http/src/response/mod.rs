@@ -11,7 +11,7 @@
 //! | a KV listing through a follower or another executor | three pieces of 128 KiB, each ending with a whole row |
 //! | a page of a KV listing, or a compressed response | its text, of up to 1 MiB and one row |
 //! | key names | 256 KiB; with `?limit`, the page |
-//! | a list of records that is not shared with a view of the catalog cache | 256 KiB |
+//! | a list of records that is not shared with the catalog cache | 256 KiB |
 //! | such a list through a follower or another executor, with an ACL filter, or over the native protocol | 1 MiB |
 //! | a cached list | its version of the shared rows; if it is filtered or reordered, also 1 MiB and 16 bytes per row |
 //! | any other JSON result | the whole result |

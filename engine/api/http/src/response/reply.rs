@@ -78,7 +78,7 @@ pub(crate) struct Reply<R: RowStream> {
 pub(crate) enum Content<R: RowStream> {
     Empty,
     Whole(Bytes),
-    /// The text of a view.
+    /// The text of a cached result.
     Shared(SharedText),
     /// Of known length, and rendered as it is read.
     Deferred(Box<RowText>),

@@ -20,8 +20,8 @@ use crate::connection::socket::Connection;
 
 /// Longest body that is copied behind its head, bytes. A longer one is a second part of the same write.
 const COPIED_BYTES_MAX: usize = 4096;
-/// Pieces of a stream after which other tasks get a turn.
-const PIECES_PER_TURN: usize = 16;
+/// Pieces of a stream after which other tasks run.
+const PIECES_PER_YIELD: usize = 16;
 
 /// Sends the responses of one executor.
 #[derive(Default)]
@@ -117,7 +117,7 @@ async fn send_stream<R: RowStream>(
             }
             _ => (connection.send([&std::mem::take(&mut pending), &piece])).await?,
         }
-        if count % PIECES_PER_TURN == 0 {
+        if count % PIECES_PER_YIELD == 0 {
             drop(piece);
             let_others_run().await;
         }

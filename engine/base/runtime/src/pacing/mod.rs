@@ -39,7 +39,7 @@ use curia_budget::Place;
 pub use long_rounds::{describe_shard_work, longest_round};
 use pin_project_lite::pin_project;
 use queue::Queue;
-pub use slices::slice_turn;
+pub use slices::wait_for_slice;
 pub use work::Work;
 
 use crate::{clock::boottime_ns, reactor};

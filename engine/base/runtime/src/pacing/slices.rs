@@ -21,7 +21,7 @@ thread_local! {
 }
 
 /// Waits until the caller may render its next slice. Clients alternate, and other tasks run between them.
-pub async fn slice_turn() {
+pub async fn wait_for_slice() {
     super::note_long();
     let (sender, receiver) = oneshot::channel();
     let served = WAITING.with_borrow(Weak::upgrade);
@@ -59,14 +59,14 @@ mod tests {
     #[test]
     fn other_tasks_run_after_each_slice_however_many_results_are_rendered() {
         crate::executor::block_on(async {
-            let mut forgotten = Box::pin(slice_turn());
+            let mut forgotten = Box::pin(wait_for_slice());
             assert!(poll_once(&mut forgotten).await.is_none());
             let slices = Rc::new(Cell::new(0));
             for _ in 0..50 {
                 let slices = Rc::clone(&slices);
                 let render = async move {
                     for _ in 0..4 {
-                        slice_turn().await;
+                        wait_for_slice().await;
                         slices.set(slices.get() + 1);
                     }
                 };

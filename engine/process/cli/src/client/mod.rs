@@ -89,12 +89,12 @@ pub(crate) struct Reply {
 
 impl Client {
     pub(crate) fn new(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, &said("CONSUL_HTTP_SSL"), ERROR_PREFIX)
+        Self::with_ssl(flags, &env_or_empty("CONSUL_HTTP_SSL"), ERROR_PREFIX)
     }
 
     /// As [`Client::new`], for a caller that puts `Error: ` before its errors itself.
     pub(crate) fn without_error_prefix(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, &said("CONSUL_HTTP_SSL"), "")
+        Self::with_ssl(flags, &env_or_empty("CONSUL_HTTP_SSL"), "")
     }
 
     /// As [`Client::new`], for the server that has started this process: what the environment says of HTTPS is
@@ -107,7 +107,7 @@ impl Client {
         let prefixed = |CliError(why)| CliError(format!("{prefix}{why}"));
         // As in Consul, an empty flag says nothing.
         let address = match &*flags.http_addr {
-            "" => said("CONSUL_HTTP_ADDR"),
+            "" => env_or_empty("CONSUL_HTTP_ADDR"),
             given => given.to_owned(),
         };
         let address = Address::parse(&address, ssl).map_err(prefixed)?;
@@ -121,7 +121,7 @@ impl Client {
             .timeout_connect(Some(CONNECT_TIMEOUT));
         let agent = match &address {
             Address::Tcp(_) if address.is_https() => {
-                tls::agent(config, &flags.tls, said).map_err(prefixed)?
+                tls::agent(config, &flags.tls, env_or_empty).map_err(prefixed)?
             }
             Address::Tcp(_) => config.build().into(),
             Address::Unix(path) => {
@@ -431,7 +431,7 @@ pub(crate) fn next_index(asked: u64, answered: u64) -> u64 {
 }
 
 /// What the environment says; empty if nothing.
-fn said(variable: &str) -> String {
+fn env_or_empty(variable: &str) -> String {
     env::var(variable).unwrap_or_default()
 }
 

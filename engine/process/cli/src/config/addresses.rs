@@ -101,7 +101,7 @@ pub(super) fn expanded(text: &str, origin: &str) -> Result<String, ConfigError> 
 
 /// The address that other servers are told: a concrete one.
 pub(super) fn advertise(layer: &Layer, bind: IpAddr) -> Result<IpAddr, ConfigError> {
-    if let Some(text) = layer.said("advertise_addr") {
+    if let Some(text) = layer.nonempty_text("advertise_addr") {
         let ip = ip(&text)?;
         if ip.is_unspecified() {
             return err(format!(
@@ -176,7 +176,9 @@ fn client_addresses(
     key: &'static str,
     port: i64,
 ) -> Result<Vec<HttpAddress>, ConfigError> {
-    let given = layer.said(key).or_else(|| layer.text("client_addr"));
+    let given = layer
+        .nonempty_text(key)
+        .or_else(|| layer.text("client_addr"));
     let Some(Sourced { value, origin }) = given else {
         let localhost = SocketAddr::from((Ipv4Addr::LOCALHOST, port.max(0) as u16));
         return Ok((port >= 0)

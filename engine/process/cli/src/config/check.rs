@@ -117,10 +117,11 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         None if dev => IpAddr::V4(Ipv4Addr::LOCALHOST),
         None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
     };
-    let advertised = match role_known && (all_read || layer.said("advertise_addr").is_some()) {
-        true => advertise(layer, bind_ip),
-        false => Ok(bind_ip),
-    };
+    let advertised =
+        match role_known && (all_read || layer.nonempty_text("advertise_addr").is_some()) {
+            true => advertise(layer, bind_ip),
+            false => Ok(bind_ip),
+        };
     let advertised = out.or(advertised, bind_ip);
     let server_bind = SocketAddr::new(bind_ip, server_port);
     let http_addresses = http_addresses(layer);
@@ -205,7 +206,8 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         http_addresses,
         unix_sockets: out.or(unix_sockets(layer), Default::default()),
         data_dir: out.or(data_dir, DataDir::Temporary),
-        dev_data_dir: (layer.said("data_dir").filter(|_| dev)).map(|it| PathBuf::from(it.value)),
+        dev_data_dir: (layer.nonempty_text("data_dir").filter(|_| dev))
+            .map(|it| PathBuf::from(it.value)),
         executors,
         executors_chosen,
         crossing_batch_max: crossing_batch
@@ -239,7 +241,9 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         audit,
         autopilot: autopilot(layer, out),
         telemetry: telemetry(layer, out),
-        pid_file: layer.said("pid_file").map(|path| PathBuf::from(path.value)),
+        pid_file: layer
+            .nonempty_text("pid_file")
+            .map(|path| PathBuf::from(path.value)),
         log_level: out.or(log_level(layer), log::LevelFilter::Info),
         log_json: layer.is_on("log_json"),
         syslog: super::sinks::syslog(layer, &mut out.warnings),
@@ -261,7 +265,7 @@ fn watched_paths(layer: &Layer) -> Vec<PathBuf> {
         .map(|(key, _)| *key)
         .filter(is_of_tls);
     let tls = keys.filter_map(|key| {
-        let mut path = PathBuf::from(layer.said(key)?.value);
+        let mut path = PathBuf::from(layer.nonempty_text(key)?.value);
         path.extend(
             key.ends_with("ca_path")
                 .then_some(curia_config::watched::ALL_BELOW),
@@ -274,7 +278,7 @@ fn watched_paths(layer: &Layer) -> Vec<PathBuf> {
 
 /// `advertise_addr_wan`, if it was given.
 fn wan_advertise(layer: &Layer) -> Result<Option<IpAddr>, ConfigError> {
-    let Some(text) = layer.said("advertise_addr_wan") else {
+    let Some(text) = layer.nonempty_text("advertise_addr_wan") else {
         return Ok(None);
     };
     match ip(&text)? {
@@ -538,7 +542,7 @@ fn limits(layer: &Layer, out: &mut Findings) -> HttpLimits {
 }
 
 fn request_limits(layer: &Layer, out: &mut Findings) -> RequestLimits {
-    let mode = match layer.said("limits.request_limits.mode") {
+    let mode = match layer.nonempty_text("limits.request_limits.mode") {
         None => Ok(RateMode::Disabled),
         Some(Sourced { value, origin }) => match value {
             "disabled" => Ok(RateMode::Disabled),
@@ -595,7 +599,7 @@ fn session_ttl_min(layer: &Layer) -> Result<Duration, ConfigError> {
 }
 
 fn node_name(layer: &Layer, warnings: &mut Vec<String>) -> Result<String, ConfigError> {
-    let Some(Sourced { value, origin }) = layer.said("node_name") else {
+    let Some(Sourced { value, origin }) = layer.nonempty_text("node_name") else {
         let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         return match name.trim() {
             "" => err("-node is missing and this machine has no host name: give -node=NAME".into()),
@@ -626,7 +630,7 @@ fn node_name(layer: &Layer, warnings: &mut Vec<String>) -> Result<String, Config
 }
 
 fn node_id(layer: &Layer) -> Result<Option<Uuid>, ConfigError> {
-    let Some(Sourced { value, origin }) = layer.said("node_id") else {
+    let Some(Sourced { value, origin }) = layer.nonempty_text("node_id") else {
         return Ok(None);
     };
     match Uuid::parse(value).filter(|id| !id.is_nil()) {

@@ -80,7 +80,7 @@ fn addresses(layer: &Layer) -> Result<Vec<SocketAddr>, ConfigError> {
     let Ok(port @ 1..) = u16::try_from(port) else {
         return Ok(Vec::new());
     };
-    let own = layer.said("addresses.dns");
+    let own = layer.nonempty_text("addresses.dns");
     let is_own = own.is_some();
     let Some(Sourced { value, origin }) = own.or_else(|| layer.text("client_addr")) else {
         return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
@@ -158,7 +158,7 @@ impl Keys<'_> {
     }
 
     fn domain(&mut self, key: &'static str) -> Option<String> {
-        let Sourced { value, origin } = self.layer.said(key)?;
+        let Sourced { value, origin } = self.layer.nonempty_text(key)?;
         let domain = value.trim_matches('.').to_ascii_lowercase();
         let is_label = |label: &str| {
             let allowed = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
@@ -186,7 +186,8 @@ impl Keys<'_> {
     }
 
     fn shuffle_recursors(&mut self) -> bool {
-        let Some(Sourced { value, origin }) = self.layer.said("dns_config.recursor_strategy")
+        let Some(Sourced { value, origin }) =
+            self.layer.nonempty_text("dns_config.recursor_strategy")
         else {
             return false;
         };

@@ -105,7 +105,7 @@ impl Layer {
 
     /// A text, unless it is empty: templates and variables leave so what is not wanted, and Consul takes most
     /// of it for absent.
-    pub(super) fn said(&self, key: &'static str) -> Option<Sourced<&str>> {
+    pub(super) fn nonempty_text(&self, key: &'static str) -> Option<Sourced<&str>> {
         self.text(key).filter(|text| !text.value.is_empty())
     }
 

@@ -82,7 +82,7 @@ fn default_policy(layer: &Layer) -> Result<DefaultPolicy, ConfigError> {
 }
 
 fn down_policy(layer: &Layer) -> Result<DownPolicy, ConfigError> {
-    match layer.said("acl.down_policy") {
+    match layer.nonempty_text("acl.down_policy") {
         None => Ok(DownPolicy::default()),
         Some(Sourced { value, origin }) => match value {
             "allow" => Ok(DownPolicy::Allow),
@@ -159,7 +159,7 @@ pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
 const LOG_FILE: &str = "consul.log";
 
 pub(super) fn log_file(layer: &Layer, out: &mut Findings) -> Option<LogFileOptions> {
-    let path = layer.said("log_file")?.value;
+    let path = layer.nonempty_text("log_file")?.value;
     // As in Consul: 0 is a day.
     let age = layer.number("log_rotate_duration");
     let age_max = duration(

@@ -50,7 +50,8 @@ impl<'a> Section<'a> {
     }
 
     fn text(self, name: &str) -> Option<Sourced<&'a str>> {
-        self.keys(name).find_map(|key| self.layer.said(key))
+        self.keys(name)
+            .find_map(|key| self.layer.nonempty_text(key))
     }
 
     /// The origin of a flag that is true.
@@ -191,7 +192,7 @@ pub(super) fn security(
     if !https_addresses.is_empty() {
         settings.https = https.endpoint(&mut found);
     }
-    if let Some(domain) = layer.said("domain") {
+    if let Some(domain) = layer.nonempty_text("domain") {
         settings.domain = domain.value.trim_matches('.').to_lowercase();
     }
     verify_outgoing(rpc, &mut settings, &mut found);
@@ -350,7 +351,7 @@ fn https_listeners(
                 None => out.warnings.push(format!("{origin}: {why}")),
             }
         }
-        if let Some(Sourced { origin, .. }) = layer.said("addresses.https") {
+        if let Some(Sourced { origin, .. }) = layer.nonempty_text("addresses.https") {
             out.warnings.push(format!("{origin}: {why}"));
         }
         return Vec::new();
@@ -424,7 +425,7 @@ fn complete_for_server(datacenter: &str, settings: &mut Settings, out: &mut Find
 fn key_settings(layer: &Layer, out: &mut Findings) -> Option<KeySettings> {
     let flags = ["encrypt_verify_incoming", "encrypt_verify_outgoing"].map(|key| layer.flag(key));
     let accepted = layer.texts("encrypt_accept");
-    let Some(primary) = layer.said("encrypt") else {
+    let Some(primary) = layer.nonempty_text("encrypt") else {
         let flags = flags.iter().flatten().filter(|flag| flag.value);
         let others = accepted.first().map(|key| &key.origin);
         for origin in flags.map(|flag| &flag.origin).chain(others) {

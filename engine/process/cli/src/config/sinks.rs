@@ -14,7 +14,7 @@ const LOCAL0: u8 = 16;
 pub(super) fn syslog(layer: &Layer, warnings: &mut Vec<String>) -> Option<SyslogOptions> {
     let Sourced { origin, .. } = layer.flag("enable_syslog").filter(|flag| flag.value)?;
     let socket = layer
-        .said("syslog_socket")
+        .nonempty_text("syslog_socket")
         .map_or("/dev/log", |it| it.value);
     if !std::path::Path::new(socket).exists() {
         warnings.push(format!(
@@ -22,18 +22,19 @@ pub(super) fn syslog(layer: &Layer, warnings: &mut Vec<String>) -> Option<Syslog
              syslog_socket"
         ));
     }
-    let facility = layer
-        .said("syslog_facility")
-        .map_or(LOCAL0, |Sourced { value, origin }| {
-            let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
-            let found = FACILITIES.split_whitespace().position(is_named);
-            found.map(|number| number as u8).unwrap_or_else(|| {
-                warnings.push(format!(
-                    "{origin}: {value:?} is no syslog facility, such as DAEMON; using LOCAL0"
-                ));
-                LOCAL0
-            })
-        });
+    let facility =
+        layer
+            .nonempty_text("syslog_facility")
+            .map_or(LOCAL0, |Sourced { value, origin }| {
+                let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
+                let found = FACILITIES.split_whitespace().position(is_named);
+                found.map(|number| number as u8).unwrap_or_else(|| {
+                    warnings.push(format!(
+                        "{origin}: {value:?} is no syslog facility, such as DAEMON; using LOCAL0"
+                    ));
+                    LOCAL0
+                })
+            });
     let socket = socket.into();
     Some(SyslogOptions { facility, socket })
 }
@@ -46,7 +47,7 @@ pub(super) fn statsd(layer: &Layer, warnings: &mut Vec<String>) -> Vec<StatsdSin
         ("telemetry.dogstatsd_addr", Some(tags)),
     ];
     let sink = |(key, tags)| {
-        let Sourced { value, origin } = layer.said(key)?;
+        let Sourced { value, origin } = layer.nonempty_text(key)?;
         let has_port =
             (value.rsplit_once(':')).is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if !has_port && !value.starts_with("unix://") {

@@ -18,12 +18,13 @@ pub(super) fn standby(
 ) -> Result<Option<StandbyOptions>, ConfigError> {
     if [HTTP, DNS, DATA_DIR, TOKEN]
         .iter()
-        .all(|key| layer.said(key).is_none())
+        .all(|key| layer.nonempty_text(key).is_none())
     {
         return Ok(None);
     }
     let refuse = |why: &str| Err(ConfigError(format!("standby: {why}")));
-    let (Some(http), Some(data_dir)) = (layer.said(HTTP), layer.said(DATA_DIR)) else {
+    let (Some(http), Some(data_dir)) = (layer.nonempty_text(HTTP), layer.nonempty_text(DATA_DIR))
+    else {
         return refuse(
             "needs consul_http_addr and consul_data_dir, those of this machine's Consul client",
         );
@@ -49,7 +50,7 @@ pub(super) fn standby(
         );
     }
     let own_dns = config.dns.addresses.iter().copied();
-    let dns = match layer.said(DNS) {
+    let dns = match layer.nonempty_text(DNS) {
         Some(dns) => Some(address(dns.value, &dns.origin, own_dns)?),
         None if config.dns.addresses.is_empty() => None,
         None => return refuse("needs consul_dns_addr, or ports.dns = -1"),

@@ -19,7 +19,7 @@ const GRANTING: [&str; 2] = ["acl.tokens.initial_management", "acl.tokens.agent_
 
 pub(super) fn examine(layer: &Layer, has_acls: bool, out: &mut Findings) {
     for key in keys_read().filter(|key| is_secret(key) && key.contains("token")) {
-        if let Some(Sourced { value, origin }) = layer.said(key) {
+        if let Some(Sourced { value, origin }) = layer.nonempty_text(key) {
             token(value, &origin, has_acls && GRANTING.contains(&key), out);
         }
     }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     /// The errors and the warnings.
-    fn said(file: Value, has_acls: bool) -> [String; 2] {
+    fn errors_and_warnings(file: Value, has_acls: bool) -> [String; 2] {
         let (mut layer, mut out) = (Layer::default(), Findings::default());
         layer.set_all(file, &|key| key.to_owned());
         examine(&layer, has_acls, &mut out);
@@ -77,8 +77,8 @@ mod tests {
             "the value holds a placeholder for a missing value: it must hold the secret alone";
         for key in GRANTING.into_iter().chain(["acl_master_token"]) {
             let (file, expected) = (json!({key: "<no value>"}), format!("{key}: {why}"));
-            assert_eq!(said(file.clone(), true), [&*expected, ""]);
-            assert_eq!(said(file, false), ["", &*expected]);
+            assert_eq!(errors_and_warnings(file.clone(), true), [&*expected, ""]);
+            assert_eq!(errors_and_warnings(file, false), ["", &*expected]);
         }
         for (file, origin) in [
             (json!({"acl.tokens.agent": "null"}), "acl.tokens.agent"),
@@ -89,13 +89,16 @@ mod tests {
                 "service.checks.token",
             ),
         ] {
-            assert_eq!(said(file, true), ["", &*format!("{origin}: {why}")]);
+            assert_eq!(
+                errors_and_warnings(file, true),
+                ["", &*format!("{origin}: {why}")]
+            );
         }
     }
 
     #[test]
     fn a_token_that_is_no_uuid_is_warned_of_and_not_quoted() {
-        let of = |text| said(json!({"acl.tokens.initial_management": text}), true);
+        let of = |text| errors_and_warnings(json!({"acl.tokens.initial_management": text}), true);
         let [errors, warnings] = of("s3cret");
         assert!(errors.is_empty() && warnings.contains("not a UUID"));
         assert!(!warnings.contains("s3cret"));

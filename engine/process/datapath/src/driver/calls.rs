@@ -46,7 +46,7 @@ use crate::{
 /// Requests in flight in the shards of one executor, from all executors together; further ones are refused. A
 /// blocking query does not count, and a command counts once more for each 4 KiB.
 pub const SHARD_REQUESTS_MAX: usize = 65_536;
-/// Messages and their items that are taken before other tasks get a turn.
+/// Messages and their items that are taken before other tasks run.
 const RECEIVED_AT_ONCE: usize = 2048;
 
 /// The receiver of an answer.

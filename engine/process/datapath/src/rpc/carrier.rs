@@ -36,7 +36,7 @@ use wire::{
 };
 
 use super::{
-    connection::{HALF_CLOSED_TIMEOUT, next_limited, take_turns},
+    connection::{HALF_CLOSED_TIMEOUT, count_and_yield, next_limited},
     dispatch::refuse,
     listener::{End, next},
     upgrade::{ROUTE, charge, greet},
@@ -214,7 +214,7 @@ impl Carrier {
     ) -> Result<(), End> {
         let mut taken = 0;
         while let Some(mut frame) = next_limited(&mut input, &mut decoder).await? {
-            take_turns(&mut taken, &frame).await;
+            count_and_yield(&mut taken, &frame).await;
             while self.is_share_used_up() {
                 self.flight_ended.rung().await;
             }

@@ -28,7 +28,7 @@ use crate::{
     reply::forwarded::over_bounds, routing::router::Router, transport::peers::REMOVAL_GRACE,
 };
 
-/// Frames that are read from one client before other tasks get a turn. Otherwise many pipelining clients would delay
+/// Frames that are read from one client before other tasks run. Otherwise many pipelining clients would delay
 /// the shard's heartbeats.
 const FRAMES_AT_ONCE: usize = 64;
 /// Bytes of a request that count as one further frame there.
@@ -151,7 +151,7 @@ impl RpcListener {
             let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query)
                 || frame.kind == FrameKind::Event && frame.flags & FLAG_OPERATION != 0;
             if is_request {
-                take_turns(&mut taken, &frame).await;
+                count_and_yield(&mut taken, &frame).await;
             }
             match &*self.phase() {
                 Phase::Serving(serving) if is_request => {
@@ -187,7 +187,7 @@ impl RpcListener {
     ) -> Result<(), End> {
         let mut taken = 0;
         while let Some(frame) = next_limited(stream, decoder).await? {
-            take_turns(&mut taken, &frame).await;
+            count_and_yield(&mut taken, &frame).await;
             dispatcher.pause_if_behind().await;
             if dispatcher.is_abandoned() {
                 break;
@@ -250,7 +250,7 @@ fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> 
 }
 
 /// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
-pub(super) async fn take_turns(taken: &mut usize, frame: &Frame) {
+pub(super) async fn count_and_yield(taken: &mut usize, frame: &Frame) {
     *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
     if *taken >= FRAMES_AT_ONCE {
         *taken = 0;

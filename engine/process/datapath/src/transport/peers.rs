@@ -37,7 +37,7 @@ use super::{
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// The same while the memory budget has no room: the pieces of a Raft snapshot in flight still fit.
 const UNSENT_BYTES_MIN: usize = 4 << 20;
-/// Bytes of answers that are read before other tasks get a turn.
+/// Bytes of answers that are read before other tasks run.
 const READ_SLICE_BYTES: usize = 256 * 1024;
 /// Idle time of a forwarding connection before the kernel probes it, and between its probes. Without them, the
 /// next write would be the one to find that the connection is gone.

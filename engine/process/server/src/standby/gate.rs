@@ -17,10 +17,10 @@ pub(super) struct Gate {
     /// Set and replaced when a route changes.
     rerouted: RefCell<Latch>,
     drained: RefCell<Latch>,
-    /// The subject and the number of each [`Turn`].
-    turns: RefCell<BTreeSet<(String, u64)>>,
-    next_turn: Cell<u64>,
-    turn_ended: RefCell<Latch>,
+    /// The subject and the number of each [`Place`].
+    places: RefCell<BTreeSet<(String, u64)>>,
+    next_place: Cell<u64>,
+    place_left: RefCell<Latch>,
 }
 
 /// A write that Consul has not answered yet.
@@ -33,12 +33,12 @@ impl Drop for SentWrite<'_> {
 }
 
 /// A renewal's place among those of its session or check.
-pub(super) struct Turn<'g>(&'g Gate, (String, u64));
+pub(super) struct Place<'g>(&'g Gate, (String, u64));
 
-impl Drop for Turn<'_> {
+impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.0.turns.borrow_mut().remove(&self.1);
-        self.0.turn_ended.take().set();
+        self.0.places.borrow_mut().remove(&self.1);
+        self.0.place_left.take().set();
     }
 }
 
@@ -57,9 +57,9 @@ impl Gate {
             consul_is_up: Latch::default(),
             rerouted: RefCell::default(),
             drained: RefCell::default(),
-            turns: RefCell::default(),
-            next_turn: Cell::default(),
-            turn_ended: RefCell::default(),
+            places: RefCell::default(),
+            next_place: Cell::default(),
+            place_left: RefCell::default(),
         }
     }
 
@@ -125,30 +125,30 @@ impl Gate {
         until(&self.drained, || self.standby().is_drained()).await;
     }
 
-    /// The number of the first turn of a subject.
-    fn first_turn(&self, subject: &str) -> Option<u64> {
-        let turns = self.turns.borrow();
-        let first = turns.range((subject.to_owned(), 0)..).next()?;
+    /// The number of the first place of a subject.
+    fn first_place(&self, subject: &str) -> Option<u64> {
+        let places = self.places.borrow();
+        let first = places.range((subject.to_owned(), 0)..).next()?;
         (first.0 == subject).then_some(first.1)
     }
 
-    /// Whether a renewal needs a [`Turn`]. Otherwise it goes to Consul at once, as any write.
-    pub(super) fn needs_turn(&self, subject: &str) -> bool {
+    /// Whether a renewal needs a [`Place`]. Otherwise it goes to Consul at once, as any write.
+    pub(super) fn needs_place(&self, subject: &str) -> bool {
         self.route(Kind::Write) != Some(Route::Consul)
             || !self.consul_is_up.is_set()
-            || self.first_turn(subject).is_some()
+            || self.first_place(subject).is_some()
     }
 
     /// Waits until the earlier renewals of a subject have ended.
-    pub(super) async fn turn(&self, subject: &str) -> Turn<'_> {
-        let number = self.next_turn.replace(self.next_turn.get() + 1);
-        let turn = Turn(self, (subject.to_owned(), number));
-        self.turns.borrow_mut().insert(turn.1.clone());
-        until(&self.turn_ended, || {
-            self.first_turn(subject) == Some(number)
+    pub(super) async fn wait_until_first(&self, subject: &str) -> Place<'_> {
+        let number = self.next_place.replace(self.next_place.get() + 1);
+        let place = Place(self, (subject.to_owned(), number));
+        self.places.borrow_mut().insert(place.1.clone());
+        until(&self.place_left, || {
+            self.first_place(subject) == Some(number)
         })
         .await;
-        turn
+        place
     }
 }
 
@@ -163,19 +163,22 @@ mod tests {
     #[test]
     fn the_renewals_of_one_check_keep_their_order_also_after_the_hold() {
         let gate = Gate::new(Record::default());
-        let first = block_on(gate.turn("a"));
-        let (mut second, mut third) = (pin!(gate.turn("a")), pin!(gate.turn("a")));
+        let first = block_on(gate.wait_until_first("a"));
+        let (mut second, mut third) = (
+            pin!(gate.wait_until_first("a")),
+            pin!(gate.wait_until_first("a")),
+        );
         assert!(block_on(poll_once(&mut second)).is_none());
         assert!(block_on(poll_once(&mut third)).is_none());
-        assert!(block_on(poll_once(gate.turn("b"))).is_some());
+        assert!(block_on(poll_once(gate.wait_until_first("b"))).is_some());
 
         gate.change(Standby::start_alone);
         gate.consul_is_up.set();
-        assert!(gate.needs_turn("a") && !gate.needs_turn("b"));
+        assert!(gate.needs_place("a") && !gate.needs_place("b"));
         drop(first);
         assert!(block_on(poll_once(&mut third)).is_none());
         drop(block_on(second));
         drop(block_on(third));
-        assert!(!gate.needs_turn("a"));
+        assert!(!gate.needs_place("a"));
     }
 }

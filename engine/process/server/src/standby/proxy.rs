@@ -215,7 +215,7 @@ impl Client {
             return self.read(kind, parts).await;
         }
         let subject = renewed(&parts.method, &parts.uri, body.size_hint().exact());
-        if let Some(subject) = subject.filter(|it| gate.needs_turn(it)) {
+        if let Some(subject) = subject.filter(|it| gate.needs_place(it)) {
             return self.renew(&subject, parts, body).await;
         }
         let route = self.route(Kind::Write, Duration::ZERO).await?;
@@ -228,10 +228,10 @@ impl Client {
         let (gate, kind, begun) = (&self.proxy.gate, Kind::Renewal, Instant::now());
         let body = body.collect().await;
         let body = body.map_err(|error| format!("cannot read the request's body: {error}"))?;
-        let (body, _turn) = (body.to_bytes(), gate.turn(subject).await);
+        let (body, _place) = (body.to_bytes(), gate.wait_until_first(subject).await);
         let mut failed_at = None;
         loop {
-            // The wait for its turn counts, or the queue of a standby that is cut off would grow without end.
+            // The wait in the queue counts, or the queue of a standby that is cut off would grow without end.
             let route = self.route(kind, begun.elapsed()).await?;
             let request = Request::from_parts(parts.clone(), Either::Right(body.clone().into()));
             if route == Route::Curia {

@@ -6,7 +6,7 @@
 use curia_acl::{Access, Resource, Rule, Rules, node_identity, service_identity};
 use curia_gateway::{Gateway, auth::ask};
 use curia_query::{AclQuery, acl::Resolved};
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use curia_syntax::go_compat::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -132,7 +132,7 @@ async fn sources(
 ) -> Vec<Source> {
     let mut sources = Vec::new();
     for policy in &token.expanded_policies {
-        slice_turn().await;
+        wait_for_slice().await;
         let places = policy.datacenters.as_deref().unwrap_or_default();
         if (places.is_empty() || places.contains(datacenter))
             && Rules::parse_stored(&policy.rules).is_ok_and(|rules| rules.has(rule))

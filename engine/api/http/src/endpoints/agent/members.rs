@@ -15,7 +15,7 @@ use curia_membership::{
     wan::WanStatus,
 };
 use curia_query::{AgentQuery, NodeHealth, RecordQuery};
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use curia_state::records::catalog::{CONSUL_VERSION, SERF_HEALTH};
 use curia_syntax::filter::Filter;
 use futures_lite::stream;
@@ -228,7 +228,7 @@ pub(super) async fn list<G: Gateway>(
             break;
         }
         if at % SLICE_ROWS == SLICE_ROWS - 1 {
-            slice_turn().await;
+            wait_for_slice().await;
         }
         is_filtered = !sees(&node.name) && template.fill(id, node).matches(&filter);
     }
@@ -246,7 +246,7 @@ pub(super) async fn list<G: Gateway>(
         async move {
             let (mut text, mut row, sees, mut last) = state?;
             if last.is_some() {
-                slice_turn().await;
+                wait_for_slice().await;
             }
             for (id, node) in clients.after(last).take(SLICE_ROWS) {
                 last = Some(id);

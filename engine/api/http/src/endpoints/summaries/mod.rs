@@ -1,7 +1,7 @@
 //! `/v1/internal/ui/services` and `nodes`: the catalog with its health, in the form that Consul's web UI reads.
 //!
 //! No figure may include a hidden instance or check. A token that may read all nodes sees a service wholly or not at
-//! all, and one that may read all services a node, so these get rows of a shared view. For other tokens the
+//! all, and one that may read all services a node, so these get rows of a cached result. For other tokens the
 //! [inventory](InventoryQuery) is filtered and then counted, a slice at a time, on the executor that serves the request.
 
 mod nodes;
@@ -33,14 +33,14 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     }
     let is_brief = call.params.get("brief").is_some() && !call.params.denies("brief");
     let mut asked = ReadOptions::parse(&call.params)?;
-    let view = match rest {
+    let cached = match rest {
         "services" => Some((
             InventoryQuery::ServiceSummaries { is_brief },
             Resource::Node,
         )),
         _ => is_brief.then_some((InventoryQuery::NodeSummaries, Resource::Service)),
     };
-    if let Some((query, counted)) = view
+    if let Some((query, counted)) = cached
         && call.principal().await?.may_read_all(counted)
     {
         let (meta, mut text) = read(&call, asked, query).await?;
@@ -50,7 +50,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         }
         asked = asked.at_once();
     }
-    let query = view.map_or(InventoryQuery::Full, |_| InventoryQuery::Brief);
+    let query = cached.map_or(InventoryQuery::Full, |_| InventoryQuery::Brief);
     let (meta, mut inventory) = read(&call, asked, query).await?;
     call.listing(&mut inventory).await?;
     // The token may have changed during a wait.

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use bytes::Bytes;
 use curia_gateway::{json_elements::Elements, json_stream::JsonStream};
 use curia_query::catalog::{ServiceSummary, SummaryNode};
-use curia_runtime::pacing::slice_turn;
+use curia_runtime::pacing::wait_for_slice;
 use futures_lite::stream;
 use wire::Failure;
 
@@ -59,7 +59,7 @@ fn written(summaries: BTreeMap<String, ServiceSummary>, is_brief: bool) -> JsonS
     JsonStream::made(stream::unfold(
         state,
         move |(mut left, mut before)| async move {
-            slice_turn().await;
+            wait_for_slice().await;
             let mut out = Vec::new();
             while out.len() < PIECE_BYTES
                 && let Some((name, summary)) = left.pop_first()

@@ -52,7 +52,7 @@ fn the_header_of_a_response_has_one_field_or_three() {
 }
 
 #[test]
-fn a_list_that_changes_often_ends_no_deltas_of_a_quiet_one_and_takes_no_room_from_views() {
+fn a_list_that_changes_often_ends_no_deltas_of_a_quiet_one_and_takes_no_room_from_cached_results() {
     for budget in [Budget::default(), Budget::new(4 << 20)] {
         let (server, agents) = (
             SentLists::new(&budget),
