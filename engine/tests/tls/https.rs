@@ -113,38 +113,35 @@ fn https_admits_only_clients_with_a_certificate_of_the_ca() {
     );
 
     let (foreign, expired) = (other.issue("-cli"), ca.expired());
-    for (trusted, shown, client_says, server_says) in [
+    for (shown, client_says, server_says) in [
+        (None, "certificate required", "presented no certificate"),
         (
-            &ca,
-            None,
-            "certificate required",
-            "presented no certificate",
-        ),
-        (
-            &ca,
             Some(&foreign),
             "unknown ca",
             "remote certificate is signed by an unknown authority",
         ),
         (
-            &ca,
             Some(&expired),
             "certificate expired",
             "expired at 2001-01-01",
         ),
-        (
-            &other,
-            Some(&cli),
-            "(60) SSL certificate",
-            "rejects the local certificate",
-        ),
     ] {
         for _ in 0..3 {
-            let (succeeded, text) = run(&mut trusted.curl(server, NAME, shown, LEADER));
+            let (succeeded, text) = run(&mut ca.curl(server, NAME, shown, LEADER));
             assert!(!succeeded && text.contains(client_says), "{text}");
         }
         assert_eq!(server.wait_for_tls_line(&["port=https", server_says]), 1);
     }
+    // Not with curl, whose current versions close the connection without an alert.
+    for _ in 0..3 {
+        let (succeeded, text) = s_client(&other, server, &cli, &[]);
+        assert!(
+            !succeeded && text.contains("certificate verify failed"),
+            "{text}"
+        );
+    }
+    let rejection = ["port=https", "rejects the local certificate"];
+    assert_eq!(server.wait_for_tls_line(&rejection), 1);
     let mut plain = TcpStream::connect((server.ip, 8501)).unwrap();
     plain.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let response = std::io::read_to_string(plain).unwrap();
