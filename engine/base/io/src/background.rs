@@ -13,7 +13,10 @@ use std::{
     io,
     os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
+    sync::{
+        Arc,
+        mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
+    },
     thread,
     thread::JoinHandle,
 };
@@ -21,8 +24,8 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, large_files, perform,
-    private::FILE_MODE, publish,
+    Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, format_pace::FormatPace,
+    large_files, perform::perform_paced, private::FILE_MODE, publish,
 };
 
 /// Most requests of each kind that may be queued. The log has one under way and snapshot work a few
@@ -45,6 +48,7 @@ pub struct BackgroundLane {
     snapshots: Worker<FileOp>,
     answers: Receiver<BackgroundDone>,
     event: Event,
+    pace: Arc<FormatPace>,
 }
 
 impl BackgroundLane {
@@ -56,9 +60,11 @@ impl BackgroundLane {
         let event = Event::new()?;
         let (outbox, answers) = channel();
         let (segments, snapshots) = (Dir::open(log)?, SnapshotDir(snapshots.to_owned()));
+        let pace = Arc::new(FormatPace::unlimited());
         Ok(Self {
+            pace: Arc::clone(&pace),
             log: Worker::start("curia-segments", &event, outbox.clone(), move |op| {
-                BackgroundDone::Log(perform(&segments, op))
+                BackgroundDone::Log(perform_paced(&segments, op, &pace))
             })?,
             snapshots: Worker::start("curia-images", &event, outbox, move |op| {
                 BackgroundDone::File(snapshots.perform(op))
@@ -71,6 +77,12 @@ impl BackgroundLane {
     /// Asks for a segment to be prepared or removed.
     pub fn log(&self, op: LogOp) {
         self.log.send(op);
+    }
+
+    /// Says how much of a new segment should be formatted by now. Until the first call, all of it is.
+    #[doc(hidden)]
+    pub fn pace_formatting(&self, due_bytes: u64) {
+        self.pace.set_due(due_bytes);
     }
 
     /// Asks for a file operation.
@@ -89,6 +101,13 @@ impl BackgroundLane {
     /// Takes the answers so far.
     pub fn reap(&self, done: &mut Vec<BackgroundDone>) {
         done.extend(self.answers.try_iter());
+    }
+}
+
+impl Drop for BackgroundLane {
+    fn drop(&mut self) {
+        // The workers are joined next.
+        self.pace.set_due(u64::MAX);
     }
 }
 
@@ -235,6 +254,25 @@ mod tests {
         let lane = BackgroundLane::start(place, place).unwrap();
         let event = lane.event.share().unwrap();
         (lane, event)
+    }
+
+    #[test]
+    fn a_segment_is_the_same_at_any_pace() {
+        let place = tempfile::tempdir().unwrap();
+        let (lane, event) = lane(place.path());
+        let format = |segment: SegmentNo, due_bytes| {
+            lane.pace_formatting(due_bytes);
+            lane.log(LogOp::Prepare {
+                segment,
+                recycle: None,
+                bytes: 300 << 10,
+                key: SectorKey(1),
+                token: segment.0,
+            });
+            event.wait();
+            fs::read(place.path().join(segment.file_name())).unwrap()
+        };
+        assert!(format(SegmentNo(1), u64::MAX) == format(SegmentNo(2), 130 << 10));
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod background;
 mod dir;
 mod epoll;
 pub mod event;
+mod format_pace;
 #[doc(hidden)]
 pub mod large_files;
 mod log_ring;
@@ -35,6 +36,7 @@ mod unreadable;
 pub use aligned::AlignedBuf;
 pub use background::{BackgroundDone, BackgroundLane, LANE_OPS_MAX};
 pub use dir::Dir;
+use format_pace::{FormatPace, PIECE_BYTES_MAX};
 pub use log_ring::{Fallbacks, LogRing, RingError, RingOptions};
 pub use perform::{perform, publish};
 pub use readiness::{Interest, Readiness};
@@ -45,8 +47,6 @@ pub use unreadable::{insist, is_unreadable};
 
 /// Direct I/O unit in bytes: offsets, lengths and addresses of log writes are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;
-/// How much of a new segment is formatted and written at a time, bytes.
-const FORMAT_PIECE_BYTES: usize = 1024 * 1024;
 
 /// One directory of files, by name. Blocking: used by recovery before a server serves, by the offline
 /// tools, and on the background threads. Production: [`dir::Dir`]; in memory: [`mem::MemDisk`].
@@ -135,6 +135,17 @@ pub fn prepare_segment(
     bytes: u64,
     key: SectorKey,
 ) -> io::Result<u64> {
+    prepare_paced(disk, segment, recycle, bytes, key, &FormatPace::unlimited())
+}
+
+fn prepare_paced(
+    disk: &dyn Disk,
+    segment: SegmentNo,
+    recycle: Option<SegmentNo>,
+    bytes: u64,
+    key: SectorKey,
+    pace: &FormatPace,
+) -> io::Result<u64> {
     let name = segment.file_name();
     if let Some(freed) = recycle.map(SegmentNo::file_name) {
         if disk.length(&freed)? == Some(bytes) {
@@ -144,7 +155,7 @@ pub fn prepare_segment(
         disk.remove(&freed)?;
     }
     let temporary = format!("{name}.new");
-    let formatted = format_file(disk, &temporary, bytes, key)
+    let formatted = format_file(disk, &temporary, bytes, key, pace)
         .and_then(|()| disk.sync(&temporary))
         .and_then(|()| disk.rename(&temporary, &name));
     if let Err(error) = formatted {
@@ -155,11 +166,17 @@ pub fn prepare_segment(
     Ok(bytes)
 }
 
-fn format_file(disk: &dyn Disk, name: &str, bytes: u64, key: SectorKey) -> io::Result<()> {
-    let mut piece = AlignedBuf::used(FORMAT_PIECE_BYTES.min(bytes as usize));
+fn format_file(
+    disk: &dyn Disk,
+    name: &str,
+    bytes: u64,
+    key: SectorKey,
+    pace: &FormatPace,
+) -> io::Result<()> {
+    let mut piece = AlignedBuf::used(PIECE_BYTES_MAX.min(bytes as usize));
     let mut offset = 0;
     while offset < bytes {
-        let length = piece.len().min((bytes - offset) as usize);
+        let length = pace.next_piece(offset).min((bytes - offset) as usize);
         let first = offset / sector::SECTOR_BYTES as u64;
         sector::format_blank(&mut piece[..length], key, first);
         disk.write_at(name, offset, &piece[..length])?;

@@ -6,7 +6,7 @@ use std::io;
 
 use curia_fault::mutant;
 
-use crate::{Disk, LogDone, LogOp, prepare_segment};
+use crate::{Disk, LogDone, LogOp, format_pace::FormatPace, prepare_paced};
 
 /// Gives a snapshot its final name ([`FileOp::Publish`](crate::FileOp::Publish)): after a power failure, a
 /// file with that name is complete. The background thread, the simulator and the fault tests all use this
@@ -23,6 +23,10 @@ pub fn publish(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
 
 /// Carries out one op on a blocking disk.
 pub fn perform(disk: &dyn Disk, op: LogOp) -> LogDone {
+    perform_paced(disk, op, &FormatPace::unlimited())
+}
+
+pub(crate) fn perform_paced(disk: &dyn Disk, op: LogOp, pace: &FormatPace) -> LogDone {
     match op {
         LogOp::Write {
             segment,
@@ -64,7 +68,7 @@ pub fn perform(disk: &dyn Disk, op: LogOp) -> LogDone {
             key,
             token,
         } => {
-            let result = prepare_segment(disk, segment, recycle, bytes, key);
+            let result = prepare_paced(disk, segment, recycle, bytes, key, pace);
             let formatted_bytes = *result.as_ref().unwrap_or(&0);
             LogDone {
                 token,

@@ -52,8 +52,7 @@ impl Log {
         while let Some(batch) = self.next_to_issue() {
             self.issue(batch, now_ns, ops);
         }
-        let held = |batch| !self.may_issue(batch);
-        let urgent = self.closed.front().is_some_and(held) || self.carry.waiting;
+        let urgent = self.waits_for_segment();
         let token = &mut self.next_token;
         self.segments
             .take_ops(&self.config, now_ns, urgent, token, ops);
@@ -64,6 +63,24 @@ impl Log {
         {
             (self.segments).prepare_ahead(&self.config, &mut self.next_token, ops);
         }
+    }
+
+    /// Whether a batch waits for the next segment, or entries that are to be relocated do.
+    #[inline]
+    fn waits_for_segment(&self) -> bool {
+        let held = |batch| !self.may_issue(batch);
+        self.closed.front().is_some_and(held) || self.carry.waiting
+    }
+
+    /// How much of the segment in preparation should be formatted by now, bytes; `u64::MAX` for full speed.
+    #[doc(hidden)]
+    pub fn format_due_bytes(&self) -> u64 {
+        let has_paused = self.is_idle() && !self.needs_mark;
+        if has_paused || self.shutting_down || self.waits_for_segment() {
+            return u64::MAX;
+        }
+        self.segments
+            .format_due_bytes(&self.config, self.used_bytes())
     }
 
     fn mark_is_due(&self, now_ns: u64) -> bool {

@@ -11,7 +11,7 @@
 //! run out of space only during preparation, which can wait and be retried.
 //!
 //! Formatting takes as much of the disk as the writes that follow. A log that is still growing therefore uses
-//! pauses to prepare several segments.
+//! pauses to prepare several segments. Between pauses, formatting follows the rate of the writes.
 //!
 //! Freed files keep their names until they are recycled or removed, always the lowest first and one at a
 //! time. The files of a log therefore have contiguous numbers at all times, so a missing number means a
@@ -27,6 +27,8 @@ use crate::types::{LogConfig, Space};
 const PREPARED_MAX: usize = 5;
 /// Further segments are prepared only while the files take less than this fraction of what the disk allows.
 const AHEAD_DISK_DIVISOR: u64 = 8;
+/// The next segment is formatted this many times as fast as the active one fills.
+const FORMAT_RATE_FACTOR: u64 = 2;
 
 /// A segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +167,23 @@ impl Segments {
         matches!(self.background, Some(Background::Prepare { .. }))
             && self.blocked.is_none()
             && self.needed_bytes() <= config.log_bytes_max
+    }
+
+    /// [`Log::format_due_bytes`](crate::Log::format_due_bytes) while writes go on, and have taken `used` bytes of the active segment.
+    pub fn format_due_bytes(&self, config: &LogConfig, used: u64) -> u64 {
+        // An unfinished file takes space that the disk's budget misses meanwhile.
+        if self.blocked.is_some() || self.bytes_max(config) < config.log_bytes_max {
+            return u64::MAX;
+        }
+        if !self.prepared.is_empty() {
+            return 0;
+        }
+        let active = self.active();
+        if !active.exists || FORMAT_RATE_FACTOR * used >= active.bytes {
+            return u64::MAX;
+        }
+        // The active segment may be from a configuration with shorter ones.
+        FORMAT_RATE_FACTOR * used * config.segment_bytes.div_ceil(active.bytes)
     }
 
     /// Whether batches may be written into the segment.

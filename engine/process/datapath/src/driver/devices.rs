@@ -109,6 +109,10 @@ impl Devices for RealDevices {
             lane.file(op);
         }
     }
+
+    fn pace_formatting(&mut self, due_bytes: u64) {
+        self.lane.borrow().pace_formatting(due_bytes);
+    }
 }
 
 async fn watch_ring(event_loop: Rc<EventLoop>, ring: Rc<RefCell<LogRing>>, writes: Writes) {

@@ -240,6 +240,8 @@ impl EventLoop {
 pub trait Devices {
     /// Submits log and file operations together, in one system call where there are any.
     fn submit(&mut self, log: &mut Vec<curia_io::LogOp>, files: &mut Vec<curia_io::FileOp>);
+    /// Says how much of a new segment should be formatted by now, bytes.
+    fn pace_formatting(&mut self, due_bytes: u64);
 }
 
 /// How soon an overdue leader task that is blocked is checked again.
@@ -305,6 +307,7 @@ async fn turns(
             .set(core.has_commit_to_broadcast());
         raft_frames.send(&event_loop.peers, &mut effects);
         event_loop.send_transfers(&mut effects);
+        devices.pace_formatting(core.log_mut().format_due_bytes());
         devices.submit(&mut effects.log, &mut effects.files);
         // After `note`, so that a revocation is known on every front before it is acknowledged.
         event_loop.answer(&mut effects.answers);

@@ -7,6 +7,7 @@ mod crash;
 mod device;
 mod durability;
 mod faults;
+mod formatting;
 mod golden;
 mod losses;
 mod reads;
