@@ -99,6 +99,7 @@ pub struct Log {
     config: LogConfig,
     /// As it was given.
     configured: LogConfig,
+    recent_peak: limits::RecentPeak,
     identity: LogIdentity,
     key: SectorKey,
     /// Which start of the server this is.
@@ -231,6 +232,7 @@ impl Log {
         Self {
             key: identity.key(),
             configured: config.clone(),
+            recent_peak: limits::RecentPeak::default(),
             config,
             identity,
             incarnation: opening.incarnation,

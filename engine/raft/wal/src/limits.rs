@@ -3,6 +3,7 @@
 //! The log must hold what arrives while a snapshot is written, so its limit grows with the snapshots. On a
 //! small disk it must also leave room for the next snapshot, without which no segment is ever freed.
 
+use curia_io::SegmentNo;
 use wire::ShardId;
 
 use crate::Log;
@@ -11,6 +12,33 @@ use crate::Log;
 const LIMIT_PER_SNAPSHOT_BYTE: u64 = 5;
 /// Bytes of segments that one snapshot frees at most, for each of its bytes.
 const FREED_PER_SNAPSHOT_BYTE: u64 = 3;
+
+/// The most closed segments that were live during the last few cycles between snapshots.
+///
+/// Its periods are counted in segments, because several shards free one cycle's segments in several steps.
+#[derive(Debug, Default)]
+pub(crate) struct RecentPeak {
+    current: u64,
+    previous: u64,
+    /// The number of the segment with which the current period began.
+    began_at: u64,
+}
+
+impl RecentPeak {
+    /// The length of a period, in cycles of the peak's length.
+    const PERIOD_CYCLES: u64 = 2;
+
+    /// Records the present number, and returns the peak.
+    fn note(&mut self, closed: u64, active: SegmentNo) -> u64 {
+        self.current = self.current.max(closed);
+        let peak = self.current.max(self.previous);
+        if active.0 > self.began_at + Self::PERIOD_CYCLES * peak {
+            self.previous = std::mem::take(&mut self.current);
+            self.began_at = active.0;
+        }
+        peak
+    }
+}
 
 impl Log {
     /// Sets the limit to the configured one plus five times `snapshot_bytes`. It falls only as segments are freed.
@@ -21,7 +49,11 @@ impl Log {
         let in_use = self.needed_bytes() + 2 * segment_bytes;
         self.config.log_bytes_max = wanted.max(in_use.min(self.config.log_bytes_max));
         // Recycling the freed segments saves formatting new ones.
-        let freed = (FREED_PER_SNAPSHOT_BYTE * snapshot_bytes / segment_bytes) as usize;
+        let expected = FREED_PER_SNAPSHOT_BYTE * snapshot_bytes / segment_bytes;
+        // Padding makes a cycle of short batches far longer than its snapshot suggests.
+        let closed = self.segments.live_count() - 1;
+        let seen = self.recent_peak.note(closed, self.segments.active().no);
+        let freed = expected.max(seen) as usize;
         self.config.free_segments_max = self.configured.free_segments_max.max(freed);
     }
 

@@ -78,3 +78,35 @@ fn a_short_disk_or_a_shutdown_ends_the_pacing() {
     rig.log.shutdown_mark(rig.now, &mut Vec::new());
     assert_eq!(rig.log.format_due_bytes(), UNPACED);
 }
+
+/// Fills `segments`, and frees them with a snapshot of a small state.
+fn cycle(rig: &mut Rig, segments: u64) {
+    let end = rig.log.segments.active().no.0 + segments;
+    while rig.log.segments.active().no.0 < end {
+        append(rig);
+        rig.run();
+        rig.log.scale_to(0);
+    }
+    let last = rig.log.last_index(S0).0;
+    rig.log
+        .put_checkpoint(S0, checkpoint(hard_state(1, 2, last), last, 1));
+    rig.run();
+}
+
+#[test]
+fn a_steady_log_formats_nothing_and_a_slower_one_gives_segments_back() {
+    let mut rig = rig();
+    cycle(&mut rig, 12);
+    cycle(&mut rig, 12);
+    let formatted = rig.log.stats().zero_fill_bytes;
+    for segments in [12, 10, 12, 11, 12] {
+        cycle(&mut rig, segments);
+    }
+    assert_eq!(rig.log.stats().zero_fill_bytes, formatted);
+
+    for _ in 0..30 {
+        cycle(&mut rig, 2);
+    }
+    let stats = rig.log.stats();
+    assert!(stats.disk_bytes <= 7 * 2 * MIB, "{stats:?}");
+}
