@@ -2,6 +2,8 @@
 //!
 //! A table runs in each [`Place`]: after a reload that sets its rules, after one that removes them, and after a start
 //! with them. The native connection stays open across the reloads.
+//!
+//! The fixed limits on requests in flight have no row: at a server, the native protocol has those of the server port.
 
 use std::{
     fs,
@@ -566,6 +568,7 @@ fn a_transaction_is_at_most_as_long_as_txn_max_req_len() {
         &[
             (txn(1, 1000), SERVED, [SERVED; 3]),
             (txn(3, 1000), SERVED, [TOO_LARGE; 3]),
+            (txn(1, 512 << 10), (413, None), [TOO_LARGE; 3]),
             (read_txn(3, 1000), SERVED, [TOO_LARGE; 3]),
             (catalog_txn(100), SERVED, [TOO_LARGE; 3]),
         ],

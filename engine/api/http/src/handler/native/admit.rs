@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 
+use curia_config::http_limits::TXN_BODY_BYTES_MAX;
 use curia_gateway::{Gateway, audit::Audited};
 use curia_runtime::pacing::{self, Work};
 use http::StatusCode;
@@ -93,7 +94,8 @@ impl<P> NativeAdmitted<P> {
         };
         (context.check_request(connection, &equivalent.method, &path, equivalent.rated))
             .map_err(failure)?;
-        if equivalent.is_txn() {
+        // Released programs send transactions up to the limit of a command, which is above this one's default.
+        if equivalent.is_txn() && context.limits().txn_bytes_max < TXN_BODY_BYTES_MAX {
             let limit = BodyLimit::of_txn(&context.limits());
             (limit.check(request.frame.payload.len() as u64)).map_err(failure)?;
         }
