@@ -11,6 +11,30 @@ macro_rules! has_fields {
     };
 }
 
+/// Compiles only while each enum has exactly these variants.
+macro_rules! has_variants {
+    ($($name:path {$($variant:ident),*})*) => {
+        $(const _: fn($name) = |value| {
+            type Enum = $name;
+            match value { $(Enum::$variant { .. } => (),)* }
+        };)*
+    };
+}
+
+has_variants! {
+    BootstrapMode {None, Alone, Expect}
+    DataDir {Temporary, At}
+    HttpAddress {Tcp, Unix}
+    LogCompletion {Eventfd, Poll}
+    acl::DefaultPolicy {Allow, Deny}
+    acl::DownPolicy {Allow, Deny, ExtendCache, AsyncCache}
+    definitions::CheckKind {Ttl, Http, Alias, Script, Grpc, Tcp}
+    definitions::CheckStatus {Passing, Warning, Critical}
+    http_limits::RateMode {Disabled, Permissive, Enforcing}
+    options::IoBackend {Auto, IoUring, Epoll}
+    options::ScriptChecks {Disabled, Local, All}
+}
+
 has_fields! {
     AgentConfig {dev, bootstrap, retry_join, join_programs, retry_interval, node_name, node_id, node_meta,
         datacenter, primary_datacenter, server_bind, gossip_port, server_advertise, wan_advertise, tagged_addresses,
