@@ -41,18 +41,26 @@ fn configured_with(size: usize, config: &Value, flags: &[&str]) -> Group {
     group
 }
 
+/// [`Server::get_any`] with a token.
+#[track_caller]
 pub fn get(server: &Server, path: &str, token: &str) -> Answer {
     server.get_any(&with(path, token))
 }
 
+/// [`Server::put_any`] with a token.
+#[track_caller]
 pub fn put(server: &Server, path: &str, token: &str, body: impl AsRef<[u8]>) -> Answer {
     server.put_any(&with(path, token), body)
 }
 
+/// [`Server::post_any`] with a token.
+#[track_caller]
 pub fn post(server: &Server, path: &str, token: &str, body: impl AsRef<[u8]>) -> Answer {
     server.post_any(&with(path, token), body)
 }
 
+/// [`Server::delete_any`] with a token.
+#[track_caller]
 pub fn delete(server: &Server, path: &str, token: &str) -> Answer {
     server.delete_any(&with(path, token))
 }
