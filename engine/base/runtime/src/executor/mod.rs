@@ -23,6 +23,7 @@ pub use backend::{BACKEND_VARIABLE, Backend, MEMLOCK_BYTES_MIN, try_io_uring};
 use curia_io::Ring;
 use glommio::LocalExecutor;
 pub use glommio::Placement;
+pub use rings::BUFFER_WARNINGS_TARGET;
 
 use crate::{reactor, watchdog::Watchdog};
 

@@ -24,6 +24,9 @@ use rustix::{
 
 use super::{MEMLOCK_BYTES_MIN, Options};
 
+/// The log target of glommio's warnings that it could not register its buffer.
+pub const BUFFER_WARNINGS_TARGET: &str = "glommio::sys::uring";
+
 /// glommio's buffer. One block above its smallest, so that the length tells our rings from those of other code.
 const GLOMMIO_BUFFER_BYTES: usize = 68 << 10;
 /// Submissions that each of glommio's rings holds: as many as fit its two smallest mappings.

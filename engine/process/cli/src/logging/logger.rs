@@ -144,5 +144,6 @@ impl Log for Logger {
 /// Libraries' own words below warnings, and glommio's warnings about registering a buffer that curia does not need.
 fn is_chatter(metadata: &Metadata<'_>) -> bool {
     let ours = metadata.target().starts_with("agent") || metadata.target().starts_with("curia_");
-    !ours && metadata.level() > Level::Warn || metadata.target() == "glommio::sys::uring"
+    !ours && metadata.level() > Level::Warn
+        || metadata.target() == curia_runtime::executor::BUFFER_WARNINGS_TARGET
 }

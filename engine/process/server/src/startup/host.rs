@@ -165,7 +165,9 @@ pub(crate) fn io_uring_error(error: &io::Error) -> String {
                  seccomp=PROFILE), and the sysctl kernel.io_uring_disabled must be 0 (it is {sysctl})"
             )
         }
-        Some(libc::EINVAL) => "curia needs Linux 5.15 or newer for io_uring".to_owned(),
+        Some(libc::EINVAL) => {
+            "for io_uring, curia needs Linux 5.15 or newer, or a late 5.10".to_owned()
+        }
         _ => LIMITS_REMEDY.to_owned(),
     };
     format!("cannot set up io_uring: {error}; {remedy}")
