@@ -1,7 +1,7 @@
 //! Creates and runs executors: glommio's on io_uring, or the fallback on epoll.
 //!
 //! Code on an executor uses [`spawn_local`](crate::spawn_local), [`sleep`](crate::timer::sleep) and the
-//! [reactor](crate::reactor), and need not know which kind it runs on. Each of those calls reads one thread-local
+//! [reactor], and need not know which kind it runs on. Each of those calls reads one thread-local
 //! number, and goes to glommio unless a `fallback` executor owns the thread. So they also work on a glommio executor
 //! that another program has made.
 
