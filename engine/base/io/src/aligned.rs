@@ -33,10 +33,11 @@ thread_local! {
     static KEPT: RefCell<Vec<Memory>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An allocation whose bytes are all initialised.
+/// An allocation of whole blocks, whose bytes are all initialised.
 struct Memory {
     start: NonNull<u8>,
-    bytes: usize,
+    /// The length, in a unit that leaves room for the flag: every op of the log holds one of these.
+    blocks: u32,
     /// From `mmap`, and not from the allocator.
     is_mapped: bool,
 }
@@ -51,7 +52,7 @@ impl Memory {
         };
         Self {
             start,
-            bytes,
+            blocks: Self::blocks(bytes),
             is_mapped: false,
         }
     }
@@ -69,9 +70,17 @@ impl Memory {
         let start = NonNull::new(start.cast()).expect("the kernel never chooses address 0");
         Self {
             start,
-            bytes,
+            blocks: Self::blocks(bytes),
             is_mapped: true,
         }
+    }
+
+    fn blocks(bytes: usize) -> u32 {
+        u32::try_from(bytes / BLOCK_BYTES).expect("a buffer is far below 16 TiB")
+    }
+
+    fn bytes(&self) -> usize {
+        self.blocks as usize * BLOCK_BYTES
     }
 
     fn layout(bytes: usize) -> Layout {
@@ -83,11 +92,11 @@ impl Drop for Memory {
     fn drop(&mut self) {
         if self.is_mapped {
             // SAFETY: mapped in `mapped` with exactly this length, and unmapped only here.
-            unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes) };
+            unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes()) };
             return;
         }
         // SAFETY: allocated in `zeroed` with exactly this layout, and freed only here.
-        unsafe { alloc::dealloc(self.start.as_ptr(), Self::layout(self.bytes)) }
+        unsafe { alloc::dealloc(self.start.as_ptr(), Self::layout(self.bytes())) }
     }
 }
 
@@ -123,9 +132,9 @@ impl AlignedBuf {
     pub fn used(bytes: usize) -> Self {
         let bytes = whole_blocks(bytes);
         let kept = KEPT.with_borrow_mut(|kept| {
-            let fit = |memory: &(usize, &Memory)| memory.1.bytes >= bytes;
+            let fit = |memory: &(usize, &Memory)| memory.1.bytes() >= bytes;
             let fit = kept.iter().enumerate().filter(fit);
-            let (at, _) = fit.min_by_key(|(_, memory)| memory.bytes)?;
+            let (at, _) = fit.min_by_key(|(_, memory)| memory.bytes())?;
             Some(kept.swap_remove(at))
         });
         Self::of(kept.unwrap_or_else(|| Memory::zeroed(bytes)), bytes)
@@ -159,7 +168,7 @@ fn whole_blocks(bytes: usize) -> usize {
 impl Drop for AlignedBuf {
     fn drop(&mut self) {
         let memory = self.memory.take();
-        let keeps = |memory: &Memory| self.slot.is_none() && memory.bytes <= KEPT_BYTES_MAX;
+        let keeps = |memory: &Memory| self.slot.is_none() && memory.bytes() <= KEPT_BYTES_MAX;
         let Some(memory) = memory.filter(keeps) else {
             return;
         };
@@ -237,7 +246,7 @@ mod tests {
         drop(AlignedBuf::new(1).with_slot(3));
         KEPT.with_borrow(|kept| {
             assert_eq!(kept.len(), KEPT_MAX);
-            assert!(kept.iter().all(|memory| memory.bytes == BLOCK_BYTES));
+            assert!(kept.iter().all(|memory| memory.bytes() == BLOCK_BYTES));
         });
     }
 }
