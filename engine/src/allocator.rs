@@ -15,6 +15,8 @@ use libmimalloc_sys::{
     mi_zalloc_aligned,
 };
 
+use crate::recent_blocks::SizeClass;
+
 /// The alignment of every block.
 const BLOCK_ALIGN_BYTES: usize = size_of::<usize>();
 
@@ -70,16 +72,25 @@ pub fn limit_libc_arenas() {
     }
 }
 
+/// The size to ask mimalloc for, bytes. A block that is kept may serve any size of its class.
+#[inline]
+fn block_bytes(layout: Layout) -> usize {
+    SizeClass::of(layout).map_or(layout.size(), |class| class.bytes)
+}
+
 /// The allocator.
 pub struct Mimalloc;
 
 // SAFETY: each function returns null or a block of at least this size and alignment, which `mi_free` releases.
 unsafe impl GlobalAlloc for Mimalloc {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if let Some(block) = SizeClass::of(layout).and_then(SizeClass::take) {
+            return block.as_ptr();
+        }
         // SAFETY: no pointer is passed.
         unsafe {
             match layout.align() {
-                ..=BLOCK_ALIGN_BYTES => mi_malloc(layout.size()).cast(),
+                ..=BLOCK_ALIGN_BYTES => mi_malloc(block_bytes(layout)).cast(),
                 align => mi_malloc_aligned(layout.size(), align).cast(),
             }
         }
@@ -89,15 +100,16 @@ unsafe impl GlobalAlloc for Mimalloc {
         // SAFETY: no pointer is passed.
         unsafe {
             match layout.align() {
-                ..=BLOCK_ALIGN_BYTES => mi_zalloc(layout.size()).cast(),
+                ..=BLOCK_ALIGN_BYTES => mi_zalloc(block_bytes(layout)).cast(),
                 align => mi_zalloc_aligned(layout.size(), align).cast(),
             }
         }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: the caller passes a block of this allocator.
+        // SAFETY: the caller passes a block of this allocator, and a size that is valid with its alignment.
         unsafe {
+            let bytes = block_bytes(Layout::from_size_align_unchecked(bytes, layout.align()));
             match layout.align() {
                 ..=BLOCK_ALIGN_BYTES => mi_realloc(block.cast(), bytes).cast(),
                 align => mi_realloc_aligned(block.cast(), bytes, align).cast(),
@@ -105,8 +117,12 @@ unsafe impl GlobalAlloc for Mimalloc {
         }
     }
 
-    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
-        // SAFETY: the caller passes a block of this allocator.
-        unsafe { mi_free(block.cast()) }
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller passes a block of this allocator, which has the size of its layout's class.
+        unsafe {
+            if !SizeClass::of(layout).is_some_and(|class| class.keep(block)) {
+                mi_free(block.cast());
+            }
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The `curia` binary.
 
 mod allocator;
+mod recent_blocks;
 
 use std::{
     process::ExitCode,

@@ -20,7 +20,7 @@ pub mod locality;
 mod memory;
 pub mod metadata;
 pub mod point;
-mod prefetch;
+pub mod prefetch;
 pub mod records;
 pub mod row;
 pub mod schema;

@@ -7,7 +7,7 @@ const LINE_BYTES: usize = 64;
 
 /// Prefetches `bytes` bytes from `start`, which may be any address.
 #[inline]
-pub(crate) fn prefetch(start: *const u8, bytes: usize) {
+pub fn prefetch(start: *const u8, bytes: usize) {
     let lines = (start.addr() % LINE_BYTES + bytes).div_ceil(LINE_BYTES);
     for line in 0..lines {
         prefetch_line(start.wrapping_add(line * LINE_BYTES));
