@@ -29,6 +29,7 @@ mod released_names;
 mod replace;
 mod ring;
 pub mod sector;
+pub mod sends;
 #[cfg(test)]
 mod test_rings;
 mod unreadable;

@@ -29,7 +29,7 @@ use std::{
 
 use io_uring::{IoUring, Submitter, squeue, types};
 
-use crate::{epoll::Epoll, event::Event, readiness::Watches};
+use crate::{epoll::Epoll, event::Event, readiness::Watches, sends::Sends};
 
 /// Submissions gathered between two calls; more cause a call of their own.
 pub(crate) const SUBMISSIONS: u32 = 256;
@@ -48,6 +48,8 @@ pub(crate) enum Owner {
     Watch = 1,
     /// The completion is ignored.
     Nobody = 2,
+    /// A queued message.
+    Send = 3,
 }
 
 impl Owner {
@@ -61,7 +63,8 @@ impl Owner {
         match user_data >> OWNER_SHIFT {
             0 => (Self::Log, id),
             1 => (Self::Watch, id),
-            _ => (Self::Nobody, id),
+            2 => (Self::Nobody, id),
+            _ => (Self::Send, id),
         }
     }
 }
@@ -79,6 +82,7 @@ pub struct Ring {
     /// The kernel has no single-issuer rings (before 6.0).
     lacks_single_issuer: bool,
     pub(crate) watches: RefCell<Watches>,
+    pub(crate) sends: Sends,
     /// Completions of the log's operations, by id.
     log_done: RefCell<Vec<(usize, i32)>>,
     log_waker: RefCell<Option<Waker>>,
@@ -137,6 +141,7 @@ impl Ring {
             event,
             lacks_single_issuer,
             watches: RefCell::default(),
+            sends: Sends::default(),
             log_done: RefCell::default(),
             log_waker: RefCell::default(),
             routed_at: Cell::new(None),
@@ -238,13 +243,16 @@ impl Ring {
     }
 
     /// Takes what has completed, without waiting, and wakes the tasks that wait for it. Makes no system
-    /// call when nothing has; on epoll, one in 100 µs at most. Returns how many completions there were.
+    /// call when nothing has and no message is queued; on epoll, one in 100 µs at most. Returns how many completions there were.
     ///
     /// # Errors
     /// When the kernel refuses to be entered.
     pub fn poll(&self) -> io::Result<usize> {
         if let Some(epoll) = self.epoll() {
             return self.route_epoll(epoll, |wakers| epoll.poll(wakers));
+        }
+        if self.sends.end_pass() {
+            self.submit();
         }
         let due = {
             let mut uring = self.uring().borrow_mut();
@@ -313,6 +321,7 @@ impl Ring {
                     log_done = true;
                 }
                 (Owner::Watch, id) => wakers.extend(self.watches.borrow_mut().fired(id)),
+                (Owner::Send, id) => wakers.extend(self.sends.completed(id, completion.result())),
                 (Owner::Nobody, _) => {}
             }
         }

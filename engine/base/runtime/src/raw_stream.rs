@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use curia_io::{Interest, Readiness, Ring};
+use curia_io::{Interest, Readiness, Ring, sends::QueuedSend};
 use curia_tls::nonblocking::would_block;
 use socket2::{Protocol, Socket};
 
@@ -27,7 +27,11 @@ pub(crate) struct RawStream {
     ring: Rc<Ring>,
     /// The last read was short, so the next one waits first.
     drained: bool,
-    socket: Socket,
+    /// Whether the next write may be queued in the ring.
+    pub(crate) may_queue: bool,
+    /// The pending write, if it is.
+    pub(crate) queued: Option<QueuedSend>,
+    socket: Rc<Socket>,
 }
 
 impl RawStream {
@@ -43,7 +47,9 @@ impl RawStream {
             writable: Readiness::new(Rc::clone(&ring), Interest::Write),
             ring,
             drained: false,
-            socket,
+            may_queue: false,
+            queued: None,
+            socket: Rc::new(socket),
         })
     }
 
@@ -116,6 +122,18 @@ impl RawStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if std::mem::take(&mut self.may_queue) && self.queued.is_none() {
+            self.queued = QueuedSend::new(&self.ring, &self.socket, bufs);
+        }
+        if let Some(queued) = &self.queued {
+            let sent = ready!(queued.poll(cx));
+            self.queued = None;
+            // After an error nothing was sent. The call below waits or fails.
+            if sent.is_ok() {
+                self.ring.mark_busy();
+                return Poll::Ready(sent);
+            }
+        }
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         loop {
             let sent = match bufs {
@@ -209,6 +227,37 @@ mod tests {
                 assert_eq!(read(&mut stream).or(stalled).await, part);
             }
         }
+    }
+
+    #[test]
+    fn queued_writes_keep_their_order_through_a_full_socket_and_fail_on_a_closed_one() {
+        on_both(async || {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let near = Socket::from(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+            near.set_send_buffer_size(64 << 10).unwrap();
+            let mut far = listener.accept().unwrap().0;
+            let content = Vec::from_iter((0..1_000_000).map(|at| (at % 251) as u8));
+            let mut received = vec![0; content.len()];
+            let reader = std::thread::spawn(move || {
+                std::thread::sleep(Duration::from_millis(200));
+                io::Read::read_exact(&mut far, &mut received).map(|()| received)
+            });
+            let mut stream = RawStream::new(near).unwrap();
+            let mut write = async |bytes: &[u8]| {
+                stream.may_queue = true;
+                poll_fn(|cx| stream.poll_write(cx, &[IoSlice::new(bytes)])).await
+            };
+            for mut message in content.chunks(3001) {
+                while !message.is_empty() {
+                    message = &message[write(message).await.unwrap()..];
+                }
+            }
+            assert!(reader.join().unwrap().unwrap() == content);
+            while write(b"x").await.is_ok() {}
+            for _ in 0..2 {
+                assert_eq!(write(b"x").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+            }
+        });
     }
 
     #[test]

@@ -167,6 +167,17 @@ impl Stream {
         }
     }
 
+    /// Lets the next write share a system call with those of other streams. While it is pending, it must be repeated
+    /// with the same bytes.
+    pub fn batch_next_write(&mut self) {
+        self.raw.may_queue = true;
+    }
+
+    /// Whether a pending write waits for its batch, and not for the reader.
+    pub fn is_write_batched(&self) -> bool {
+        self.raw.queued.is_some()
+    }
+
     /// Writes what the kernel takes at once, in one call.
     pub fn poll_write(
         &mut self,

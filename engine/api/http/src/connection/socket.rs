@@ -403,7 +403,7 @@ impl Connection {
 
     fn poll_write(&self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let sent = self.stream().borrow_mut().poll_write(cx, bufs);
-        if sent.is_ready() {
+        if sent.is_ready() || self.stream().borrow().is_write_batched() {
             self.write_blocked_since.set(None);
         } else if self.write_blocked_since.get().is_none() {
             self.write_blocked_since.set(Some(self.clock.get()));
@@ -423,6 +423,11 @@ impl Connection {
             Transport::Socket(stream) => stream.borrow_mut().poll_ended(cx),
             Transport::Link(_) => Poll::Pending,
         }
+    }
+
+    /// Lets the next [`Self::send`] share its system call with other connections.
+    pub(crate) fn batch_next_send(&self) {
+        self.stream().borrow_mut().batch_next_write();
     }
 
     /// Sends all of `parts`, in one system call if the kernel has room.

@@ -1,9 +1,9 @@
 //! Sends the response to a plain request.
 //!
-//! A short response is one write from a buffer that the executor's connections share. A streamed one is sent piece
+//! A short response is one write, whose system call the executor's connections share. A streamed one is sent piece
 //! by piece, and its head does not wait for the first piece.
 
-use std::{cell::Cell, io, io::Write, pin::Pin, time::SystemTime};
+use std::{io, io::Write, pin::Pin, time::SystemTime};
 
 use curia_budget::{Budget, Kind};
 use curia_gateway::RowStream;
@@ -18,6 +18,8 @@ use super::{
 };
 use crate::connection::socket::Connection;
 
+/// Room for the head and a short value, bytes.
+const USUAL_RESPONSE_BYTES: usize = 1024;
 /// Longest body that is copied behind its head, bytes. A longer one is a second part of the same write.
 const COPIED_BYTES_MAX: usize = 4096;
 /// Pieces of a stream after which other tasks run.
@@ -26,8 +28,6 @@ const PIECES_PER_YIELD: usize = 16;
 /// Sends the responses of one executor.
 #[derive(Default)]
 pub(crate) struct Sender {
-    /// A response that has to wait for its client takes this along, and the next one allocates another.
-    buffer: Cell<Vec<u8>>,
     date: Date,
 }
 
@@ -45,8 +45,7 @@ impl Sender {
         reply: Reply<R>,
         hold: Hold,
     ) -> impl Future<Output = io::Result<()>> + 'a {
-        let mut out = self.buffer.take();
-        out.clear();
+        let mut out = Vec::with_capacity(USUAL_RESPONSE_BYTES);
         let framing = Framing::of(reply.status, reply.content.length());
         let headers = (&reply.common, &reply.headers);
         let date = self.date.at(SystemTime::now());
@@ -73,9 +72,8 @@ impl Sender {
             if let Some(stream) = stream {
                 return stream.await;
             }
-            let sent = connection.send([&out, &long]).await;
-            self.buffer.set(out);
-            sent
+            connection.batch_next_send();
+            connection.send([&out, &long]).await
         }
     }
 }

@@ -1,0 +1,150 @@
+//! Sends short messages to many sockets in one system call.
+//!
+//! A `send` for each message wakes its reader at once, which often preempts the executor. So all messages of a pass but
+//! the first are queued in the [`Ring`]. None waits for its socket: the result is that of a non-blocking `send`.
+//!
+//! Invariant: the ring owns a message's bytes and keeps its descriptor open until the kernel has completed it.
+
+use std::{
+    cell::{Cell, RefCell},
+    io::{self, IoSlice},
+    os::fd::AsRawFd,
+    rc::Rc,
+    task::{Context, Poll, Waker},
+};
+
+use io_uring::{opcode, types};
+
+use crate::ring::{Owner, Ring};
+
+/// Longest message that is queued, bytes. Copying a longer one costs more than its own system call.
+pub const QUEUED_BYTES_MAX: usize = 4096;
+/// Most messages of one submission.
+pub const BATCH_MESSAGES_MAX: u32 = 64;
+
+/// The messages of a ring.
+#[derive(Default)]
+pub(crate) struct Sends {
+    /// By id. Cleared whenever all have completed, which the kernel does within their submission.
+    messages: RefCell<Vec<Option<Rc<Message>>>>,
+    incomplete: Cell<usize>,
+    /// Messages since the ring was last polled.
+    in_pass: Cell<u32>,
+}
+
+struct Message {
+    socket: Rc<dyn AsRawFd>,
+    bytes: Vec<u8>,
+    result: Cell<Option<i32>>,
+    waker: Cell<Option<Waker>>,
+}
+
+impl Sends {
+    /// Ends a pass. Returns whether messages may wait for their submission.
+    #[inline]
+    pub(crate) fn end_pass(&self) -> bool {
+        self.in_pass.take() > 1
+    }
+
+    /// Records a result, and returns the task to wake.
+    pub(crate) fn completed(&self, id: usize, result: i32) -> Option<Waker> {
+        let mut messages = self.messages.borrow_mut();
+        let message = messages[id].take().expect("a send completes once");
+        self.incomplete.update(|it| it - 1);
+        if self.incomplete.get() == 0 {
+            messages.clear();
+        }
+        message.result.set(Some(result));
+        message.waker.take()
+    }
+}
+
+/// A queued message. It is sent even if this value is dropped.
+pub struct QueuedSend(Rc<Message>);
+
+impl QueuedSend {
+    /// Queues a copy of `parts`. `None` means that the caller sends them itself.
+    pub fn new(
+        ring: &Ring,
+        socket: &Rc<impl AsRawFd + 'static>,
+        parts: &[IoSlice<'_>],
+    ) -> Option<Self> {
+        let length = parts.iter().map(|part| part.len()).sum();
+        if ring.epoll().is_some() || length > QUEUED_BYTES_MAX {
+            return None;
+        }
+        let sends = &ring.sends;
+        let earlier = sends.in_pass.replace(sends.in_pass.get() + 1);
+        if earlier == 0 {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(length);
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+        let message = Rc::new(Message {
+            socket: socket.clone(),
+            bytes,
+            result: Cell::new(None),
+            waker: Cell::new(None),
+        });
+        let mut messages = sends.messages.borrow_mut();
+        let fd = types::Fd(message.socket.as_raw_fd());
+        let entry = opcode::Send::new(fd, message.bytes.as_ptr(), length as u32)
+            .flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
+            .build()
+            .user_data(Owner::Send.tag(messages.len()));
+        // SAFETY: `messages` keeps the bytes and the descriptor until the completion.
+        unsafe { ring.queue(&entry) }.ok()?;
+        messages.push(Some(Rc::clone(&message)));
+        sends.incomplete.update(|it| it + 1);
+        if earlier.is_multiple_of(BATCH_MESSAGES_MAX) {
+            ring.submit();
+        }
+        Some(Self(message))
+    }
+
+    /// The number of bytes that the kernel has taken.
+    pub fn poll(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let Some(result) = self.0.result.get() else {
+            self.0.waker.set(Some(cx.waker().clone()));
+            return Poll::Pending;
+        };
+        Poll::Ready(usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Read, os::unix::net::UnixStream};
+
+    use super::*;
+    use crate::test_rings;
+
+    #[test]
+    fn messages_leave_at_batch_messages_max_or_with_their_pass_and_outlive_their_sender() {
+        let Some(ring) = test_rings::io_uring() else {
+            return;
+        };
+        let (near, mut far) = UnixStream::pair().unwrap();
+        far.set_nonblocking(true).unwrap();
+        let near = Rc::new(near);
+        let queue = |bytes: &[u8]| QueuedSend::new(&ring, &near, &[IoSlice::new(bytes)]);
+        let mut received = || far.read(&mut [0; 2 * QUEUED_BYTES_MAX]).ok();
+        for _ in 0..2 {
+            ring.poll().unwrap();
+            assert!(queue(b"the first of a pass").is_none());
+        }
+        for _ in 0..BATCH_MESSAGES_MAX {
+            assert_eq!(received(), None);
+            queue(b"x").unwrap();
+        }
+        assert_eq!(received(), Some(BATCH_MESSAGES_MAX as usize));
+
+        assert!(queue(&[0; QUEUED_BYTES_MAX + 1]).is_none());
+        queue(&[0; QUEUED_BYTES_MAX]).unwrap();
+        drop(near);
+        assert_eq!(received(), None);
+        ring.poll().unwrap();
+        assert_eq!([received(), received()], [Some(QUEUED_BYTES_MAX), Some(0)]);
+        assert!(ring.sends.messages.borrow().is_empty());
+    }
+}
