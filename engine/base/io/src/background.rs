@@ -9,10 +9,8 @@
 //! made just before the [`BackgroundLane`] is dropped.
 
 use std::{
-    fs::{File, OpenOptions},
     io,
-    os::unix::fs::{FileExt, OpenOptionsExt},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Arc,
         mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
@@ -21,11 +19,9 @@ use std::{
     thread::JoinHandle,
 };
 
-use bytes::Bytes;
-
 use crate::{
-    Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, format_pace::FormatPace,
-    large_files, perform::perform_paced, private::FILE_MODE, publish,
+    Dir, FileDone, FileOp, LogDone, LogOp, event::Event, format_pace::FormatPace,
+    perform::perform_paced, snapshot_dir::SnapshotDir,
 };
 
 /// Most requests of each kind that may be queued. The log has one under way and snapshot work a few
@@ -59,7 +55,8 @@ impl BackgroundLane {
     pub fn start(log: &Path, snapshots: &Path) -> io::Result<Self> {
         let event = Event::new()?;
         let (outbox, answers) = channel();
-        let (segments, snapshots) = (Dir::open(log)?, SnapshotDir(snapshots.to_owned()));
+        let segments = Dir::open(log)?;
+        let mut snapshots = SnapshotDir::new(snapshots);
         let pace = Arc::new(FormatPace::unlimited());
         Ok(Self {
             pace: Arc::clone(&pace),
@@ -123,7 +120,7 @@ impl<Op: Send + 'static> Worker<Op> {
         name: &str,
         event: &Event,
         outbox: Sender<Done>,
-        perform: impl Fn(Op) -> Done + Send + 'static,
+        mut perform: impl FnMut(Op) -> Done + Send + 'static,
     ) -> io::Result<Self> {
         let (requests, inbox) = sync_channel(LANE_OPS_MAX);
         let event = event.share()?;
@@ -159,96 +156,17 @@ impl<Op> Drop for Worker<Op> {
     }
 }
 
-/// The folder of the snapshots.
-struct SnapshotDir(PathBuf);
-
-impl SnapshotDir {
-    fn perform(&self, op: FileOp) -> FileDone {
-        let none = |result: io::Result<()>| result.map(|()| Bytes::new());
-        match op {
-            FileOp::Write {
-                name,
-                offset,
-                bytes,
-                token,
-            } => FileDone {
-                token,
-                result: none(self.write(&name, offset, &bytes)),
-            },
-            FileOp::Publish { from, to, token } => FileDone {
-                token,
-                result: none(self.dir().and_then(|dir| publish(&dir, &from, &to))),
-            },
-            FileOp::Read {
-                name,
-                offset,
-                length,
-                token,
-            } => FileDone {
-                token,
-                result: self.read(&name, offset, length),
-            },
-            FileOp::Remove { name, token } => FileDone {
-                token,
-                result: none(self.remove(&name)),
-            },
-        }
-    }
-
-    fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut open = OpenOptions::new();
-        // The first piece begins the file anew: what an earlier attempt left must not stay behind it.
-        open.write(true).create(true).truncate(offset == 0);
-        let file = open.mode(FILE_MODE).open(self.0.join(name))?;
-        file.write_all_at(bytes, offset)?;
-        if large_files::ends_step(offset, bytes.len()) {
-            file.sync_data()?;
-            // The next pieces reuse these pages, instead of filling the page cache with a copy of the state.
-            // The data is durable whether or not this succeeds.
-            let _ = self.dir().and_then(|dir| dir.drop_cached(name));
-        }
-        Ok(())
-    }
-
-    fn remove(&self, name: &str) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(self.0.join(name));
-        self.dir()?.remove(name)?;
-        // The file is removed whether or not this succeeds.
-        let _ = file.and_then(|file| large_files::shrink_removed(&file));
-        Ok(())
-    }
-
-    fn dir(&self) -> io::Result<Dir> {
-        Dir::open(&self.0)
-    }
-
-    fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
-        let file = File::open(self.0.join(name))?;
-        if offset == 0 {
-            // The scrub has to read the device and not the page cache. The read is valid either way.
-            let _ = crate::dir::drop_cached(&file);
-        }
-        let mut bytes = vec![0; length];
-        let mut filled = 0;
-        while filled < length {
-            match file.read_at(&mut bytes[filled..], offset + filled as u64) {
-                Ok(0) => break,
-                Ok(n) => filled += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        bytes.truncate(filled);
-        Ok(bytes.into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::PermissionsExt};
+    use std::{
+        fs::{self, OpenOptions},
+        os::unix::fs::PermissionsExt,
+    };
+
+    use bytes::Bytes;
 
     use super::*;
-    use crate::{SectorKey, SegmentNo};
+    use crate::{SectorKey, SegmentNo, private::FILE_MODE};
 
     fn lane(place: &Path) -> (BackgroundLane, Event) {
         let lane = BackgroundLane::start(place, place).unwrap();

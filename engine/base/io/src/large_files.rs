@@ -3,10 +3,40 @@
 //! A flush waits for all data that the device has cached, and for the discards of freed blocks. Hundreds of
 //! megabytes of either take longer than an election timeout, so large files are flushed and freed in steps.
 
-use std::{fs::File, io, os::unix::fs::MetadataExt};
+use std::{
+    fs::File,
+    io,
+    os::{fd::AsRawFd, unix::fs::MetadataExt},
+};
 
 /// Most bytes of a file that are written or freed between two flushes.
 pub const STEP_BYTES: u64 = 16 << 20;
+
+/// What the disk is given to write at a time, bytes. A commit may queue behind one such piece.
+pub(crate) const PIECE_BYTES: u64 = 256 << 10;
+
+/// Passes a file to the disk in pieces and flushes it in steps. Call it after `bytes` were appended at `offset`.
+///
+/// # Errors
+/// Those of the flush.
+pub fn write_back(file: &File, offset: u64, bytes: usize) -> io::Result<()> {
+    for piece in offset / PIECE_BYTES..(offset + bytes as u64) / PIECE_BYTES {
+        let start = (piece * PIECE_BYTES) as i64;
+        // SAFETY: a descriptor that `file` owns, and no pointers. The next flush reports any error.
+        unsafe {
+            libc::sync_file_range(
+                file.as_raw_fd(),
+                start,
+                PIECE_BYTES as i64,
+                libc::SYNC_FILE_RANGE_WRITE,
+            )
+        };
+    }
+    match ends_step(offset, bytes) {
+        true => file.sync_data(),
+        false => Ok(()),
+    }
+}
 
 /// Whether a flush is due after `bytes` were written at `offset`.
 pub fn ends_step(offset: u64, bytes: usize) -> bool {

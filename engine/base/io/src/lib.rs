@@ -30,6 +30,7 @@ mod replace;
 mod ring;
 pub mod sector;
 pub mod sends;
+mod snapshot_dir;
 #[cfg(test)]
 mod test_rings;
 mod unreadable;

@@ -172,9 +172,7 @@ impl Write for SpoolFile {
             self.unasked_bytes = bytes.len() as u64;
         }
         self.file.write_all(bytes)?;
-        if large_files::ends_step(self.bytes, bytes.len()) {
-            self.file.sync_data()?;
-        }
+        large_files::write_back(&self.file, self.bytes, bytes.len())?;
         self.bytes += bytes.len() as u64;
         Ok(bytes.len())
     }
