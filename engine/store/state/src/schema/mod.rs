@@ -14,7 +14,7 @@ use crate::{
     index::{Attributes, Key},
     row::{IndexRow, Row, RowError},
     table::{BuildError, Release, Table, TableBuilder, TableDef},
-    tree::{Cursor, Keyed, View},
+    tree::{Cursor, Drain, Keyed, View},
 };
 
 /// Declares a table of records: its number, name, primary index and further indexes.
@@ -139,24 +139,36 @@ pub trait RowSource: std::fmt::Debug {
     fn fill(&mut self, budget: usize, each: &mut dyn FnMut(&[u8]), out: &mut Vec<u8>) -> u32;
 }
 
-impl<R: Row> RowSource for Cursor<R> {
-    fn fill(&mut self, budget: usize, each: &mut dyn FnMut(&[u8]), out: &mut Vec<u8>) -> u32 {
-        let mut rows = 0;
-        let mut more = true;
-        while more && out.len() < budget {
-            more = self.scan_prefetched(|row| {
-                let start = out.len();
-                out.extend_from_slice(&[0; 4]);
-                row.encode(out);
-                let length = u32::try_from(out.len() - start - 4).expect("a row is far smaller");
-                out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-                each(&out[start + 4..]);
-                rows += 1;
-                out.len() < budget
-            });
+/// Implements [`RowSource`] for readers that have `scan`.
+macro_rules! row_sources {
+    ($($Reader:ident),*) => {$(
+        impl<R: Row> RowSource for $Reader<R> {
+            fn fill(&mut self, budget: usize, each: &mut dyn FnMut(&[u8]), out: &mut Vec<u8>) -> u32 {
+                let mut rows = 0;
+                let mut more = true;
+                while more && out.len() < budget {
+                    more = self.scan(|row| {
+                        each(append_row(row, out));
+                        rows += 1;
+                        out.len() < budget
+                    });
+                }
+                rows
+            }
         }
-        rows
-    }
+    )*};
+}
+row_sources!(Cursor, Drain);
+
+/// Appends a row behind its length, and returns its canonical bytes.
+#[inline]
+fn append_row<'a>(row: &impl Row, out: &'a mut Vec<u8>) -> &'a [u8] {
+    let start = out.len();
+    out.extend_from_slice(&[0; 4]);
+    row.encode(out);
+    let length = u32::try_from(out.len() - start - 4).expect("a row is far smaller");
+    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    &out[start + 4..]
 }
 
 /// Why bytes cannot be part of a state.
@@ -263,7 +275,7 @@ macro_rules! tables {
                 vec![$((
                     $Def::ID,
                     self.$field.len() as u64,
-                    Box::new(self.$field.cursor()) as Box<dyn RowSource>,
+                    Box::new(self.$field.drain()) as Box<dyn RowSource>,
                 ),)*]
             }
         }

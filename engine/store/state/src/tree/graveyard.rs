@@ -12,7 +12,7 @@
 //! thread's lists.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, RefCell, RefMut},
     rc::Rc,
 };
 
@@ -27,16 +27,19 @@ thread_local! {
 pub struct Graveyard<T>(Rc<RefCell<Waiting<T>>>);
 
 #[derive(Debug)]
-struct Waiting<T>(Vec<Link<T>>);
+struct Waiting<T> {
+    links: Vec<Link<T>>,
+    draining: Vec<usize>,
+}
 
 impl<T> Waiting<T> {
     fn push(&mut self, link: Link<T>) {
-        self.0.push(link);
+        self.links.push(link);
         WAITING.set(WAITING.get() + 1);
     }
 
     fn pop(&mut self) -> Option<Link<T>> {
-        let link = self.0.pop()?;
+        let link = self.links.pop()?;
         WAITING.set(WAITING.get() - 1);
         Some(link)
     }
@@ -44,7 +47,7 @@ impl<T> Waiting<T> {
 
 impl<T> Drop for Waiting<T> {
     fn drop(&mut self) {
-        WAITING.set(WAITING.get() - self.0.len());
+        WAITING.set(WAITING.get() - self.links.len());
     }
 }
 
@@ -63,7 +66,10 @@ impl<T: Keyed> Default for Graveyard<T> {
 impl<T: Keyed> Graveyard<T> {
     /// An empty graveyard.
     pub fn new() -> Self {
-        Self(Rc::new(RefCell::new(Waiting(Vec::new()))))
+        Self(Rc::new(RefCell::new(Waiting {
+            links: Vec::new(),
+            draining: Vec::new(),
+        })))
     }
 
     /// Takes over a reference that may be the last one. O(1).
@@ -73,9 +79,14 @@ impl<T: Keyed> Graveyard<T> {
         }
     }
 
+    /// The addresses of the buried roots whose rows a [`Drain`](super::Drain) still reads.
+    pub(super) fn draining(&self) -> RefMut<'_, Vec<usize>> {
+        RefMut::map(self.0.borrow_mut(), |it| &mut it.draining)
+    }
+
     /// Whether no node is waiting to be freed.
     pub fn is_empty(&self) -> bool {
-        self.0.borrow().0.is_empty()
+        self.0.borrow().links.is_empty()
     }
 
     /// Whether a tree or a view may still add to it.

@@ -21,6 +21,7 @@
 
 mod build;
 mod cut;
+mod drain;
 mod graveyard;
 mod insert;
 mod node;
@@ -34,6 +35,7 @@ mod view;
 mod tests;
 
 pub use build::TreeBuilder;
+pub(crate) use drain::Drain;
 pub use graveyard::Graveyard;
 use node::Link;
 pub(crate) use position::Position;
@@ -184,7 +186,7 @@ impl<T: Keyed> Tree<T> {
     #[inline]
     fn begin_write(&mut self) {
         self.note_version();
-        if self.versions.write_releases() {
+        if self.versions.write_releases(&self.graveyard) {
             self.graveyard.release_some(RELEASED_PER_WRITE);
         }
     }

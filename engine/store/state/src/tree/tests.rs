@@ -361,3 +361,38 @@ fn a_cut_never_merges_with_an_emptied_neighbour() {
         assert_eq!(tree.len(), 90);
     }
 }
+
+#[test]
+fn a_drain_frees_the_overwritten_rows_that_it_has_passed_and_the_rest_still_counts() {
+    const ROWS: usize = 1000;
+    for wanted in [ROWS / 2, ROWS] {
+        let mut tree = Tree::new();
+        let mut old = Vec::new();
+        for at in 0..ROWS {
+            let row = Row::new(&at.to_be_bytes(), 1);
+            old.push(Rc::downgrade(&row.0));
+            tree.insert(row);
+        }
+        let mut drain = tree.view().drain();
+        let mut read = 0usize;
+        while read < wanted {
+            assert!(drain.scan(|row| {
+                assert_eq!(*row, Row::new(&read.to_be_bytes(), 1));
+                read += 1;
+                !read.is_multiple_of(5)
+            }));
+            for at in (0..ROWS).filter(|_| read == 100) {
+                tree.insert(Row::new(&at.to_be_bytes(), 2));
+            }
+        }
+        let alive = || {
+            tree.graveyard().release_some(usize::MAX);
+            old.iter().filter(|it| it.strong_count() > 0).count()
+        };
+        assert!(alive() < ROWS - wanted + node::LEAF_ROWS_MAX);
+        assert!(tree.memory().held > 0);
+        assert_eq!(drain.scan(|_| true), wanted < ROWS);
+        drop(drain);
+        assert_eq!((alive(), tree.memory().held), (0, 0));
+    }
+}

@@ -7,7 +7,7 @@
 use std::rc::{Rc, Weak};
 
 use super::{
-    Keyed, Tree,
+    Graveyard, Keyed, Tree,
     node::{Inner, Leaf, Link},
 };
 use crate::memory::StateMemory;
@@ -25,10 +25,27 @@ struct Written {
     removed_bytes: u64,
 }
 
+/// Identifies a version without holding its rows.
 #[derive(Debug)]
-enum Root<T> {
+pub(super) enum Root<T> {
     Leaf(Weak<Leaf<T>>),
     Inner(Weak<Inner<T>>),
+}
+
+impl<T> Root<T> {
+    pub(super) fn of(link: &Link<T>) -> Self {
+        match link {
+            Link::Leaf(leaf) => Self::Leaf(Rc::downgrade(leaf)),
+            Link::Inner(inner) => Self::Inner(Rc::downgrade(inner)),
+        }
+    }
+
+    pub(super) fn address(&self) -> usize {
+        match self {
+            Self::Leaf(root) => root.as_ptr().addr(),
+            Self::Inner(root) => root.as_ptr().addr(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -41,12 +58,13 @@ struct Version<T> {
     before: Written,
 }
 
-impl<T> Version<T> {
-    fn is_held(&self) -> bool {
-        match &self.root {
-            Root::Leaf(root) => root.strong_count() > 0,
-            Root::Inner(root) => root.strong_count() > 0,
-        }
+impl<T: Keyed> Version<T> {
+    fn is_held(&self, graveyard: &Graveyard<T>) -> bool {
+        let holders = match &self.root {
+            Root::Leaf(root) => root.strong_count(),
+            Root::Inner(root) => root.strong_count(),
+        };
+        holders > 0 || graveyard.draining().contains(&self.root.address())
     }
 }
 
@@ -57,7 +75,7 @@ pub(super) struct Versions<T> {
     written: Written,
 }
 
-impl<T> Versions<T> {
+impl<T: Keyed> Versions<T> {
     pub(super) fn new() -> Self {
         Self {
             noted: Vec::new(),
@@ -77,14 +95,14 @@ impl<T> Versions<T> {
 
     /// Whether the next write frees rows from the graveyard.
     #[inline]
-    pub(super) fn write_releases(&mut self) -> bool {
-        while self.noted.pop_if(|it| !it.is_held()).is_some() {}
+    pub(super) fn write_releases(&mut self, graveyard: &Graveyard<T>) -> bool {
+        while self.noted.pop_if(|it| !it.is_held(graveyard)).is_some() {}
         !self.noted.is_empty() || self.written.writes.is_multiple_of(WRITES_PER_RELEASE)
     }
 
-    fn held_bytes(&self) -> u64 {
+    fn held_bytes(&self, graveyard: &Graveyard<T>) -> u64 {
         let (mut held, mut next) = (0, self.written);
-        for version in self.noted.iter().rev().filter(|it| it.is_held()) {
+        for version in self.noted.iter().rev().filter(|it| it.is_held(graveyard)) {
             let writes = next.writes.wrapping_sub(version.before.writes);
             let leaves = writes.saturating_mul(size_of::<Leaf<T>>() as u64);
             let rows = next
@@ -102,7 +120,7 @@ impl<T: Keyed> Tree<T> {
     pub(crate) fn memory(&self) -> StateMemory {
         StateMemory {
             live: self.live_bytes(),
-            held: self.versions.held_bytes(),
+            held: self.versions.held_bytes(&self.graveyard),
         }
     }
 
@@ -125,12 +143,9 @@ impl<T: Keyed> Tree<T> {
 
     #[cold]
     fn push_version(&mut self) {
+        let Some(root) = &self.root else { return };
         let version = Version {
-            root: match &self.root {
-                None => return,
-                Some(Link::Leaf(leaf)) => Root::Leaf(Rc::downgrade(leaf)),
-                Some(Link::Inner(inner)) => Root::Inner(Rc::downgrade(inner)),
-            },
+            root: Root::of(root),
             rows: self.len as u64,
             bytes: self.live_bytes(),
             // Never below that of an earlier version, so that the last one decides for all.
@@ -141,7 +156,7 @@ impl<T: Keyed> Tree<T> {
         };
         let noted = &mut self.versions.noted;
         if noted.len() == noted.capacity() {
-            noted.retain(Version::is_held);
+            noted.retain(|it| it.is_held(&self.graveyard));
             noted.reserve(noted.len());
         }
         noted.push(version);

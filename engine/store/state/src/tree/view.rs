@@ -10,7 +10,7 @@
 use arrayvec::ArrayVec;
 
 use super::{
-    Graveyard, Keyed, PREFETCH_ROWS_MIN,
+    Drain, Graveyard, Keyed,
     node::{Fence, Inner, Leaf, Link},
     prefix_successor,
 };
@@ -65,6 +65,11 @@ impl<T: Keyed> View<T> {
     /// All rows in key order.
     pub fn cursor(&self) -> Cursor<T> {
         self.prefix(&[])
+    }
+
+    /// All rows in key order, for a reader that never moves back.
+    pub(crate) fn drain(&self) -> Drain<T> {
+        Drain::new(self.root.clone(), self.len, self.graveyard.clone())
     }
 
     /// The rows whose keys start with `prefix`, in key order.
@@ -238,22 +243,8 @@ impl<T: Keyed> Cursor<T> {
 
     /// Calls `each` with the next rows until it returns false, at most to the end of a leaf. The cursor moves
     /// past the last row passed to `each`. Returns false if no row was left.
-    pub fn scan(&mut self, each: impl FnMut(&T) -> bool) -> bool {
-        self.scan_with(false, each)
-    }
-
-    /// [`Self::scan`] for a caller that reads whole rows. Those of a large tree are scattered in memory, and
-    /// their cache misses overlap if a leaf's rows are prefetched together.
-    pub(crate) fn scan_prefetched(&mut self, each: impl FnMut(&T) -> bool) -> bool {
-        self.scan_with(self.view.len >= PREFETCH_ROWS_MIN, each)
-    }
-
-    #[inline]
-    fn scan_with(&mut self, prefetches: bool, mut each: impl FnMut(&T) -> bool) -> bool {
+    pub fn scan(&mut self, mut each: impl FnMut(&T) -> bool) -> bool {
         let rows = self.take(usize::MAX);
-        if prefetches {
-            rows.iter().for_each(T::prefetch_heap);
-        }
         let shown = match rows.iter().position(|row| !each(row)) {
             Some(refused) => refused + 1,
             None => rows.len(),
