@@ -74,15 +74,32 @@ impl DiskWatch {
 
 /// The successor of a leader whose write has been pending for `pending_us`, if the voters whose recent writes were much
 /// faster form a quorum. Otherwise an election would only end its reads too.
+///
+/// After [`SLOW_RATIO_MIN`] election timeouts the disk counts as hung, and only what a voter has reported in that time
+/// counts against it. A stalled one may be waiting for entries that this leader cannot read.
 pub fn faster_successor(view: &View, roster: &Roster, pending_us: u64) -> Option<ServerId> {
-    let is_faster = |it: &Server| roster.slowest_write_us(it.id()) <= pending_us / SLOW_RATIO_MIN;
-    successor(view, is_faster).map(Server::id)
+    if curia_fault::mutant!(HungLeaderStays) {
+        return None;
+    }
+    let hung_ns = SLOW_RATIO_MIN * roster.election_ns();
+    let is_hung = pending_us >= hung_ns / 1000;
+    let is_faster = |it: &Server| {
+        it.can_append() && roster.slowest_write_us(it.id()) <= pending_us / SLOW_RATIO_MIN
+    };
+    let has_working_disk =
+        |it: &Server| it.is_available() && it.reporting && !roster.had_slow_write(it.id(), hung_ns);
+    best_of_quorum(view, |it| is_faster(it) || is_hung && has_working_disk(it)).map(Server::id)
+}
+
+/// [`best_of_quorum`] among the voters that take entries now.
+fn successor(view: &View, better: impl Fn(&Server) -> bool) -> Option<&Server> {
+    best_of_quorum(view, |it| it.can_append() && better(it))
 }
 
 /// The most up-to-date of the other voters that are `better`, if those form a quorum.
-fn successor(view: &View, better: impl Fn(&Server) -> bool) -> Option<&Server> {
+fn best_of_quorum(view: &View, better: impl Fn(&Server) -> bool) -> Option<&Server> {
     let others = view.voters().filter(|it| !it.member.leader);
-    let better: Vec<&Server> = others.filter(|it| it.can_append() && better(it)).collect();
+    let better: Vec<&Server> = others.filter(|it| better(it)).collect();
     let best = better.iter().max_by_key(|it| it.last_index);
     best.copied().filter(|_| better.len() >= view.quorum())
 }

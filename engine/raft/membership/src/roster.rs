@@ -42,6 +42,8 @@ struct Peer {
     /// The longest duration of writes that it has reported, less a sixteenth for each report since, µs. A throttled
     /// disk works in bursts, and an idle one reports nothing.
     slowest_write_us: u64,
+    /// Its `listed_ns` when it last reported a write of an election timeout or more.
+    slow_write_ns: Option<u64>,
     /// Time since it entered this roster.
     listed_ns: u64,
     /// Time since any message from it.
@@ -151,6 +153,18 @@ impl Roster {
         self.peers.get(&id).map_or(0, |peer| peer.slowest_write_us)
     }
 
+    /// The shortest election timeout, ns.
+    pub(crate) fn election_ns(&self) -> u64 {
+        self.silence_ns_max / 2
+    }
+
+    /// Whether a member has reported a write of an election timeout or more within the last `span_ns`.
+    pub(crate) fn had_slow_write(&self, id: ServerId, span_ns: u64) -> bool {
+        self.peers.get(&id).is_some_and(|peer| {
+            (peer.slow_write_ns).is_some_and(|at_ns| peer.listed_ns < at_ns + span_ns)
+        })
+    }
+
     /// Follows a new peer set.
     pub fn set_members(&mut self, peers: &PeerSet) {
         self.peers.retain(|id, _| peers.member(*id).is_some());
@@ -182,6 +196,7 @@ impl Roster {
     /// Stores a member's report. Returns true if it brought a new profile, and deserves an immediate answer.
     pub fn take(&mut self, from: ServerId, mut report: Report) -> bool {
         self.record_contact(from);
+        let is_slow = report.disk.write_us >= self.election_ns() / 1000;
         let Some(peer) = self.peers.get_mut(&from) else {
             return false;
         };
@@ -191,6 +206,9 @@ impl Roster {
             (peer.profile, peer.profile_stamp) = (profile.map(Arc::new), report.stamp);
         }
         peer.slowest_write_us = (peer.slowest_write_us / 16 * 15).max(report.disk.write_us);
+        if is_slow {
+            peer.slow_write_ns = Some(peer.listed_ns);
+        }
         report.peers = None;
         (peer.report, peer.report_age_ns) = (Some(report), 0);
         is_new

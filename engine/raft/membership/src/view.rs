@@ -57,7 +57,12 @@ impl Server {
 
     /// Whether it can acknowledge entries now.
     pub(crate) fn can_append(&self) -> bool {
-        self.alive && !self.stalled && !self.disk.full && (!self.stopping || self.member.leader)
+        self.is_available() && !self.stalled
+    }
+
+    /// Whether it responds, and has reported nothing that keeps it from taking entries.
+    pub(crate) fn is_available(&self) -> bool {
+        self.alive && !self.disk.full && (!self.stopping || self.member.leader)
     }
 
     pub(crate) fn is_read_replica(&self) -> bool {

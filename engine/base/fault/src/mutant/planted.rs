@@ -124,6 +124,7 @@ mutants! {
     OldVotersCounted: "no stale read", "The lease is counted among the voters that the server started with.";
     LeaseKeptInTransfer: "no stale read", "A leader keeps its lease after it has told a follower to campaign.";
     RepairAsksOldVoters: "a repair restores what was acknowledged", "A server under repair asks the voters of its own peer set only.";
+    HungLeaderStays: "one server's fault stops no other", "A leader whose disk hangs never gives way.";
     // Snapshots.
     SnapshotNamedEarly: "a snapshot is complete before use", "The checkpoint is written before the snapshot has its name.";
     SnapshotNotFlushed: "a snapshot is complete before use", "A snapshot gets its name without a flush.";
