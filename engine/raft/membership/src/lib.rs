@@ -2,7 +2,7 @@
 //!
 //! Servers send each other [`Report`]s. A [`Roster`] keeps them, and gives the leader a [`View`] of the
 //! cluster. Pure functions turn a view into the next single [`MembershipStep`]: [`autopilot`] by itself,
-//! [`operations`] for an operator, [`handover`] when the leader should give way. The [`Directory`] decides
+//! [`operations`] for an operator, [`handover`] and [`reach`] when the leader should give way. The [`Directory`] decides
 //! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
 //! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
 //! [`events`] is the list of what has happened to the cluster.
@@ -21,6 +21,7 @@ mod messages;
 pub mod operations;
 pub mod operator;
 pub mod peers_file;
+pub mod reach;
 pub mod recovery;
 mod roster;
 pub mod survey;

@@ -86,6 +86,12 @@ pub struct Report {
     /// The sender's memory; `None` if it enforces no limit, as before release 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
+    /// Whether the sender has heard nothing from the receiver for two election timeouts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unheard: bool,
+    /// The raft ids of the voters that the sender does not reach both ways; `None` with one shard, and up to release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreached: Option<Vec<u64>>,
 }
 
 impl Report {

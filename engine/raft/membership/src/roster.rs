@@ -231,7 +231,33 @@ impl Roster {
             disk: self.disk,
             memory: self.memory,
             stopping: self.stopping,
+            unheard: peer.is_some_and(|peer| peer.silent_ns >= self.silence_ns_max),
+            unreached: (peers.shards > 1).then(|| self.unreached(peers, self.election_ns())),
         }
+    }
+
+    /// The raft ids of the voters that have been silent for `silence_ns`, or that do not hear this server.
+    fn unreached(&self, peers: &PeerSet, silence_ns: u64) -> Vec<u64> {
+        let is_reached = |peer: &Peer| {
+            peer.silent_ns < silence_ns && peer.report.as_ref().is_some_and(|it| !it.unheard)
+        };
+        let voters = self.peers.iter().filter(|(id, _)| peers.is_voter(**id));
+        let unreached = voters.filter(|(_, peer)| !is_reached(peer));
+        unreached.map(|(id, _)| id.0).collect()
+    }
+
+    /// A voter that `other` reaches and this server does not, provided that `other` reaches all that this one does.
+    /// This server allows twice the silence that a report does, so the others miss a dead voter first.
+    pub(crate) fn reached_only_by(&self, other: ServerId, peers: &PeerSet) -> Option<ServerId> {
+        let is_recent = |peer: &&Peer| peer.report_age_ns <= self.election_ns();
+        let report = self.peers.get(&other).filter(is_recent)?.report.as_ref()?;
+        let theirs = report.unreached.as_ref()?;
+        let own = self.unreached(peers, self.silence_ns_max);
+        let reaches_as_many = report.peers_index == peers.index.0
+            && !own.contains(&other.0)
+            && theirs.iter().all(|id| own.contains(id));
+        let gained = own.into_iter().find(|id| !theirs.contains(id));
+        gained.filter(|_| reaches_as_many).map(ServerId)
     }
 
     /// Counts `passed_ns` of silence. Returns a log line for each server that has failed or returned.

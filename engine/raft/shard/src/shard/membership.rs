@@ -11,6 +11,7 @@ use curia_membership::{
     Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View, autopilot,
     describe_changes,
     handover::{DiskWatch, faster_successor},
+    reach::ReachWatch,
     recovery,
 };
 use wire::{Index, Member, PeerSet, ServerId};
@@ -48,6 +49,7 @@ pub(crate) struct Membership {
     /// The entry of the leader's last step. The next step waits until it is applied.
     step_index: Index,
     disk_watch: DiskWatch,
+    reach_watch: ReachWatch,
     health: Option<(bool, usize)>,
     /// Reports since the start, while the first election of a recovery is pending.
     waited: u32,
@@ -70,6 +72,7 @@ impl Membership {
             reconsider: false,
             step_index: Index(0),
             disk_watch: DiskWatch::default(),
+            reach_watch: ReachWatch::default(),
             health: None,
             waited: 0,
         }
@@ -81,6 +84,7 @@ impl Membership {
 
     pub(super) fn role_changed(&mut self, now_ns: u64, replica: &Replica) {
         self.roster.elected(now_ns, replica.last_index().0);
+        self.reach_watch = ReachWatch::default();
         (self.step_index, self.health, self.reconsider) = (Index(0), None, true);
     }
 }
@@ -253,19 +257,24 @@ impl Shard {
         }
     }
 
-    /// The leader's periodic check of all servers' health, and of its own disk.
+    /// The leader's periodic check of all servers' health, and of its own disk and connections.
     fn check_servers(&mut self, now_ns: u64, effects: &mut Effects) {
         let view = self.view(now_ns);
         let membership = &mut self.membership;
         (membership.roster).record_health(now_ns, &view, self.replica.last_index().0);
         membership.health = Some(autopilot::health(&view));
-        if membership.handover.is_none()
-            && now_ns >= membership.pause_until_ns
-            && let Some((to, why)) = membership.disk_watch.check(&view)
-        {
+        if membership.handover.is_some() || now_ns < membership.pause_until_ns {
+            return;
+        }
+        let mut successor = membership.disk_watch.check(&view);
+        if successor.is_some() {
+            self.report_step_down_for_disk(effects);
+        } else if self.shard.0 == 0 {
+            successor = membership.reach_watch.check(&view, &membership.roster);
+        }
+        if let Some((to, why)) = successor {
             let line = format!("shard {}: giving up leadership: {why}", self.shard);
             effects.notices.push(Notice::Warn(line));
-            self.report_step_down_for_disk(effects);
             self.begin_transfer(now_ns, to, None, effects);
         }
     }

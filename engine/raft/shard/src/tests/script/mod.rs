@@ -107,6 +107,7 @@ macro_rules! files {
 }
 
 files!(
+    cut_links,
     durability,
     failover,
     follower_reads,
