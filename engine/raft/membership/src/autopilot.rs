@@ -4,7 +4,7 @@
 //! change. A later step removes or demotes that voter, so a leader change in between loses nothing.
 //!
 //! A voter that is absent without a replacement is *suspended*: it no longer counts towards the quorum, but stays a
-//! member and votes again when it returns. Consul removes it, so that it must join again after an outage.
+//! member and votes again as soon as it has caught up. Consul removes it, so that it must join again after an outage.
 //!
 //! Invariant: absence never reduces the voters below three or `min_quorum`, and removes no server before
 //! `reconnect_timeout`.
@@ -143,8 +143,9 @@ fn may_lose_voter(view: &View, floor: usize) -> bool {
 }
 
 fn is_promotable(view: &View, server: &Server) -> bool {
+    let has_returned = view.is_suspended(server) && server.healthy && !server.flapping;
     !server.member.voter
-        && server.stable
+        && (server.stable || has_returned)
         && server.can_append()
         && server.profile.is_some()
         && !server.is_read_replica()

@@ -10,6 +10,9 @@ use wire::{Member, PeerSet, ServerId};
 
 use crate::{Disk, Memory, Profile, Report, Server, View, change::event_line};
 
+/// For this long after a suspension has ended, a further one ends only when the server is stable, ns.
+pub(crate) const FLAP_NS_MAX: u64 = 600_000_000_000;
+
 /// The configuration of a server's part in the peer set.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
@@ -51,6 +54,10 @@ struct Peer {
     /// The connection to it broke after its last message.
     disconnected: bool,
     logged_failed: bool,
+    /// Whether the last peer set had it as a non-voter with a claim to a vote.
+    suspended: bool,
+    /// Its `listed_ns` when its last suspension ended.
+    reinstated_ns: Option<u64>,
     /// On the leader: since when it has been healthy, short lapses aside.
     healthy_since_ns: Option<u64>,
     /// On the leader: since when it has been unhealthy.
@@ -169,7 +176,11 @@ impl Roster {
     pub fn set_members(&mut self, peers: &PeerSet) {
         self.peers.retain(|id, _| peers.member(*id).is_some());
         for member in peers.members.iter().filter(|it| it.raft_id != self.own) {
-            self.peers.entry(member.raft_id).or_default();
+            let peer = self.peers.entry(member.raft_id).or_default();
+            if peer.suspended && member.voter {
+                peer.reinstated_ns = Some(peer.listed_ns);
+            }
+            peer.suspended = !member.voter && peers.superseded.contains(&member.raft_id);
         }
     }
 
@@ -417,6 +428,8 @@ impl Roster {
             healthy,
             stable: healthy && stable_ns >= config.server_stabilization_time,
             stable_ns,
+            flapping: (peer.reinstated_ns)
+                .is_some_and(|at_ns| peer.listed_ns < at_ns + FLAP_NS_MAX),
             last_contact_ns: progress.silent_ns,
             last_index: progress.matched,
             disk: report.map(|report| report.disk).unwrap_or_default(),

@@ -35,6 +35,8 @@ pub struct Server {
     pub healthy: bool,
     /// Whether it has been healthy for `server_stabilization_time`.
     pub stable: bool,
+    /// Whether it has lately got its vote back after a suspension.
+    pub flapping: bool,
     /// Time since its health last changed, ns.
     pub stable_ns: u64,
     /// Time since its last response, ns; `None` if it has not responded in this term.

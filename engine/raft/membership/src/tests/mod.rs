@@ -61,6 +61,7 @@ fn server(text: &str) -> Server {
             ("leader", _) => it.member.leader = true,
             ("nonvoter", _) => it.member.voter = false,
             ("unstable", _) => it.stable = false,
+            ("flapping", _) => it.flapping = true,
             ("behind", _) => (it.healthy, it.stable) = (false, false),
             ("silent" | "failed" | "absent" | "expired", _) => {
                 it.absent = matches!(word, "absent" | "expired");

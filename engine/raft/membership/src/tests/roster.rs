@@ -3,7 +3,7 @@
 use curia_state::records::AutopilotConfig;
 
 use super::*;
-use crate::{Progress, Report, Roster, Settings};
+use crate::{Progress, Report, Roster, Settings, roster::FLAP_NS_MAX};
 
 const MS: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MS;
@@ -199,4 +199,22 @@ fn without_a_leader_liveness_comes_from_this_servers_own_contact() {
     a.record_contact(id("b"));
     a.count_silence(8 * SECOND, &set, 2);
     assert_eq!(contacts(&a, true, 2), ["c false"]);
+}
+
+#[test]
+fn a_server_is_flapping_for_flap_ns_max_after_it_got_its_vote_back() {
+    let voting = peers("a; b");
+    let suspended = peers("a; b nonvoter; set superseded=b");
+    let is_flapping = |a: &Roster| look(a, SECOND, Some(0), 1).servers[1].flapping;
+    let mut a = roster("a", &peers("a; b nonvoter"), 10);
+    a.set_members(&voting);
+    a.set_members(&suspended);
+    assert!(!is_flapping(&a), "the first promotion does not count");
+    a.set_members(&voting);
+    a.set_members(&suspended);
+    a.elected(0, 1);
+    a.count_silence(FLAP_NS_MAX - 1, &suspended, 2);
+    assert!(is_flapping(&a));
+    a.count_silence(1, &suspended, 2);
+    assert!(!is_flapping(&a));
 }
