@@ -1,5 +1,6 @@
 //! Tests of clusters with several shards.
 
+mod cut_link;
 mod native_lanes;
 mod sessions;
 mod spanning;
