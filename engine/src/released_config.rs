@@ -241,8 +241,8 @@ impl From<AgentConfig> for own::AgentConfig {
             standby: membership.standby,
             wan: membership.wan,
             membership: convert!(membership => own::MembershipOptions {
-                read_replica, leave_on_terminate, leave_on_interrupt, rejoin_after_leave, reconnect_timeout,
-                client_failure_timeout
+                read_replica, leave_on_terminate, leave_on_interrupt, reconnect_timeout, client_failure_timeout;
+                rejoin_after_leave: membership.rejoin_after_leave.then_some(true)
             }),
             io_backend: maintenance.io_backend,
             memory_bytes: maintenance.memory_bytes,
@@ -298,8 +298,8 @@ fn membership(
     standby: Option<StandbyOptions>,
 ) -> MembershipOptions {
     convert!(own => MembershipOptions {
-        read_replica, leave_on_terminate, leave_on_interrupt, rejoin_after_leave, reconnect_timeout,
-        client_failure_timeout;
+        read_replica, leave_on_terminate, leave_on_interrupt, reconnect_timeout, client_failure_timeout;
+        rejoin_after_leave: own.rejoin_after_leave == Some(true),
         is_client: is_client, wan: wan, standby: standby
     })
 }

@@ -8,4 +8,5 @@ mod kills;
 mod membership;
 mod partition;
 mod pause;
+mod rejoin;
 mod unreachable_leader;

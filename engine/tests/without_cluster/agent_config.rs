@@ -460,7 +460,7 @@ fn consuls_flags_are_taken_as_their_keys() {
     assert_eq!(meta, [("rack", "r1"), ("zone", "z:1")]);
     let expected = ["-grpc-port: has no effect on a curia agent"];
     assert_eq!(config.warnings, expected);
-    assert!(config.membership.rejoin_after_leave);
+    assert_eq!(config.membership.rejoin_after_leave, Some(true));
     assert!(config.dns.addresses.is_empty());
     let joined = server(&["-join=10.0.0.9"]).unwrap();
     assert_eq!(joined.retry_join, ["10.0.0.9:8300"]);
@@ -486,7 +486,7 @@ fn membership_and_autopilot_keys_are_read() {
         read_replica: true,
         leave_on_terminate: true,
         leave_on_interrupt: true,
-        rejoin_after_leave: false,
+        rejoin_after_leave: None,
         reconnect_timeout: Duration::from_secs(10),
     };
     assert_eq!(config.membership, expected);

@@ -69,8 +69,9 @@ pub struct MembershipOptions {
     pub leave_on_terminate: bool,
     /// `skip_leave_on_interrupt = false`: SIGINT does the same.
     pub leave_on_interrupt: bool,
-    /// `rejoin_after_leave`: when started after `curia leave`, it joins again as a new member.
-    pub rejoin_after_leave: bool,
+    /// `rejoin_after_leave`: when started after `curia leave`, it joins again as a new member. If it is not set, that
+    /// takes `retry_join` or `curia join`.
+    pub rejoin_after_leave: Option<bool>,
     /// `reconnect_timeout`: as the leader, it removes a server that has been silent for this long.
     pub reconnect_timeout: Duration,
     /// `client_failure_timeout`: as the leader, it marks a client agent as failed after this silence; `None` for the default.
@@ -83,7 +84,7 @@ impl Default for MembershipOptions {
             read_replica: false,
             leave_on_terminate: false,
             leave_on_interrupt: false,
-            rejoin_after_leave: false,
+            rejoin_after_leave: None,
             reconnect_timeout: Duration::from_secs(72 * 3600),
             client_failure_timeout: None,
         }

@@ -20,7 +20,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_agent::{anti_entropy::AntiEntropy, service::Agent, sync::OwnNode};
-use curia_cluster::{bootstrap::Own, departure::Departure, identity::DataDir};
+use curia_cluster::{bootstrap::Own, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
 use curia_consensus::Configuration;
 use curia_datapath::{
@@ -173,8 +173,9 @@ impl Executor {
         let greeter = greeter(&config, &place, core_channels.index(), status_cache.clone());
         let peers = PeerPool::new(greeter.clone(), core_channels.index() < place.logs());
         // A server that rejoins after it has left must not become a founder of another cluster.
-        let may_inherit = !config.membership.read_replica && !Departure::exists(&place.path);
-        let bootstrap_state = BootstrapState::new(own(&config, &place), may_inherit);
+        let may_inherit = !config.membership.read_replica && place.departure.is_none();
+        let bootstrap_state =
+            BootstrapState::new(own(&config, &place), may_inherit, place.departure.clone());
         bootstrap_state.publish_to(status_cache.clone());
         let event_loop = EventLoop::new(
             ring,

@@ -17,10 +17,8 @@ use std::{
     thread::JoinHandle,
 };
 
-use curia_cluster::{departure::Departure, identity::DataDir};
-use curia_config::{
-    AgentConfig, BootstrapMode, DataDir as WhereData, HttpAddress, changes::Source,
-};
+use curia_cluster::identity::DataDir;
+use curia_config::{AgentConfig, DataDir as WhereData, HttpAddress, changes::Source};
 use curia_datapath::{
     driver::status::StatusCache,
     transport::{
@@ -50,6 +48,7 @@ use crate::{
         host, https,
         outage::apply_peers_file,
         recover::ExecutorSpec,
+        rejoin,
     },
     wan::pool_file,
     watch_handlers::Watches,
@@ -101,7 +100,7 @@ pub fn run_agent(
             path.display()
         )));
     }
-    prepare_rejoin(&mut data, &mut config).context("-data-dir")?;
+    let departure = rejoin::prepare(&mut data, &mut config).context("-data-dir")?;
     if temporary.is_none() && !config.is_client {
         host::check_file_system(&path);
     }
@@ -137,6 +136,7 @@ pub fn run_agent(
     let place = ExecutorSpec {
         path: data.path().to_owned(),
         identity: data.identity().clone(),
+        departure,
         tokens: Tokens::open(
             data.path(),
             config.acl.tokens.clone(),
@@ -298,19 +298,6 @@ fn listen_for_gossip(
             None
         }
     }
-}
-
-/// Prepares a server that has left its cluster to join it again as a new member, if it is meant to.
-fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), StartError> {
-    let departure = Departure::read(data.path(), data.identity())?;
-    let rejoins = |it: &Departure| it.rejoin || config.membership.rejoin_after_leave;
-    let Some(departure) = departure.filter(rejoins) else {
-        return Ok(());
-    };
-    log::info!(target: "agent.server", "this server has left its cluster, and joins it again as a new member");
-    config.bootstrap = BootstrapMode::None;
-    config.retry_join.extend(departure.peers);
-    data.renew().map_err(StartError::of)
 }
 
 /// Runs an executor other than the first.

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use curia_fsm::Feature;
 use wire::{PeerSet, limits::VOTERS_MAX};
 
+use crate::leave::is_former_voter;
 use crate::operator::{ClusterState, ServerState, Upgrade};
 use crate::{Change, MembershipStep, Server, View};
 
@@ -239,6 +240,10 @@ fn superseded_by<'v>(view: &'v View, server: &Server) -> Option<Option<&'v Serve
     let outdated = voters.filter(|it| view.is_outdated(it));
     if outdated.clone().next().is_none() {
         return (!is_standby).then_some(None);
+    }
+    // A voter that has left to be upgraded in place takes its own vote back.
+    if !is_standby && is_former_voter(&view.peers, &server.member) {
+        return Some(None);
     }
     if awaits_migration {
         return None;

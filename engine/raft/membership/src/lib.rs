@@ -17,6 +17,7 @@ pub mod clients;
 mod directory;
 pub mod events;
 pub mod handover;
+pub mod leave;
 mod messages;
 pub mod operations;
 pub mod operator;

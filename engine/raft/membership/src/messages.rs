@@ -125,6 +125,9 @@ pub struct Details {
     pub peer_sets: Vec<ByteBuf>,
     /// In an answer: why the connection is refused.
     pub refusal: Option<String>,
+    /// The cluster that the sender has left, while it may join only that one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_cluster: Option<String>,
     /// The connection is a link for HTTP requests. In an answer: the link is accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<LinkDetails>,

@@ -62,10 +62,11 @@ pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<
 }
 
 fn look_up(current: &PeerSet, own: ServerId, entry: &Listed) -> Result<Member, String> {
-    // A failed recovery may have listed too few servers, so its left-out servers can be listed again.
+    // A failed recovery may have listed too few servers, so its left-out servers can be listed again. A server
+    // that has left may hold the last copy of the data.
     let departed = current.departed.iter().map(|it| &it.member);
     let known = departed
-        .filter(|_| current.is_recovering())
+        .filter(|it| current.is_recovering() || it.raft_id == own)
         .chain(&current.members);
     let node_id = Uuid::parse(&entry.id);
     let found = known.filter(|member| Some(member.node_id) == node_id);

@@ -99,7 +99,7 @@ pub(super) fn membership(
         leave_on_interrupt: layer
             .flag("skip_leave_on_interrupt")
             .map_or(is_client, |skip| !skip.value),
-        rejoin_after_leave: layer.is_on("rejoin_after_leave"),
+        rejoin_after_leave: layer.flag("rejoin_after_leave").map(|it| it.value),
         reconnect_timeout: reconnect_timeout(layer, warnings),
         client_failure_timeout: None,
     }

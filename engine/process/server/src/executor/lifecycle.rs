@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_cluster::{departure::Departure, identity::DataDir};
+use curia_cluster::{
+    departure::{Departure, Rejoin},
+    identity::DataDir,
+};
 use curia_datapath::{
     routing::{
         any_router::AnyRouter,
@@ -17,7 +20,8 @@ use curia_datapath::{
 use curia_gateway::{ClusterView, JoinError, ServerRequests};
 use curia_membership::{
     Greeting,
-    operator::{Operation, Selector},
+    leave::{Wait, wait_before_leave},
+    operator::{ClusterState, Operation, Selector},
 };
 use curia_runtime::{
     reactor,
@@ -32,6 +36,7 @@ use crate::startup::{
     discovery::{ask_to_join, contact, with_port},
     error::StartError,
     recover::create_logs,
+    rejoin::next_start,
     systemd,
 };
 
@@ -42,6 +47,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const DRAIN: Duration = Duration::from_millis(250);
 /// How long a leaving server waits until all shards have removed it, at most.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two questions to the leader while a leaving server waits for a returning one.
+const RETURN_POLL: Duration = Duration::from_millis(100);
 /// How long a successful `curia join` waits until both sides list each other, at most.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -111,7 +118,9 @@ impl Executor {
         refuse(None);
         let system = formed.peer_sets[0].clone();
         // A directory that names a cluster always has its logs. A server that rejoins still names its old one.
-        if Departure::exists(data.path()) {
+        if let Some(departure) = &self.place.departure {
+            // From here on only this file names the cluster, which one of release 0.5 does not.
+            departure.write(data.path())?;
             data.save().map_err(StartError::of)?;
         }
         create_logs(&self.config, &self.place, &formed.peer_sets)?;
@@ -186,6 +195,11 @@ impl Executor {
             ));
         }
         let has_cluster = self.place.directory.with(|it| it.system().is_some());
+        let left_cluster = theirs
+            .details
+            .as_ref()
+            .and_then(|it| it.left_cluster.as_ref());
+        let is_other = |id: &String| *id != self.router.peer_set().cluster_id.to_string();
         match (has_cluster, hello.has_state) {
             _ if theirs.is_twin_of(&self.greeter.greeting(Role::Probe)) => Err(format!(
                 "server {} at {} has this server's raft id: one data directory is a copy of the other, and they \
@@ -201,6 +215,11 @@ impl Executor {
                 hello.name
             )),
             (true, true) => self.greeter.admit(theirs).await,
+            (true, false) if left_cluster.is_some_and(is_other) => Err(format!(
+                "server {} has left another cluster, rejoins only that one and keeps its data; to add it to this one, \
+                 stop it and move its data directory aside",
+                hello.name
+            )),
             // The probe has told it of this cluster. Adding it here lets the caller see a refusal.
             (true, false) => {
                 let added = self
@@ -210,6 +229,7 @@ impl Executor {
                 added.map(drop).map_err(|failure| failure.message)
             }
             (false, is_member) => {
+                self.bootstrap_state.check_cluster(hello)?;
                 self.core_channels.run_on(0, move |first: Rc<Self>| {
                     (first.bootstrap_state).add_seed(&name, first.config.retry_interval);
                 });
@@ -229,11 +249,17 @@ impl Executor {
             return Ok(());
         }
         let (directory, own) = (&self.place.directory, self.place.identity.server_id());
-        let peers = self.router.peer_set();
         // The only member has nothing to leave, and keeps its data for its next start.
-        if peers.members.len() <= 1 || directory.is_removed() {
+        let is_done = || self.router.peer_set().members.len() <= 1 || directory.is_removed();
+        if is_done() {
             return Ok(());
         }
+        let waited = self.await_returning_server().await;
+        if is_done() {
+            return Ok(());
+        }
+        waited?;
+        let peers = self.router.peer_set();
         let deadline = Instant::now() + LEAVE_TIMEOUT;
         let remove = Operation::Remove(Selector::RaftId(own.0));
         directory.set_leaving(true);
@@ -255,19 +281,50 @@ impl Executor {
             raft_id: own.0,
             rejoin,
             peers: others.map(|member| member.address).collect(),
+            cluster_id: Some(peers.cluster_id.to_string()),
         };
-        let next_start = match departure.write(&self.place.path) {
-            Ok(()) if rejoin || self.config.membership.rejoin_after_leave => {
-                "its next start joins again as a new member"
-            }
-            Ok(()) => "to let it join again, start it with -rejoin",
+        let outlook = match departure.write(&self.place.path) {
+            Ok(()) => match next_start(&departure, &self.config) {
+                Rejoin::AtOnce => "its next start joins again as a new member",
+                Rejoin::OnJoin => {
+                    "to let it join again, start it with -retry-join, or use `curia join`"
+                }
+                Rejoin::Never => "to let it join again, start it with -rejoin",
+            },
             Err(why) => {
                 log::warn!(target: "agent.server", "{why}; this server cannot rejoin by itself");
                 "to let it join again, move its data directory aside and start it with -retry-join"
             }
         };
-        log::info!(target: "agent.server", "this server has left the cluster; {next_start}");
+        log::info!(target: "agent.server", "this server has left the cluster; {outlook}");
         Ok(())
+    }
+
+    /// Waits, for a bounded time, until the servers that have left before this one vote again.
+    async fn await_returning_server(&self) -> Result<(), Failure> {
+        let own = self.place.identity.server_id();
+        let begun = Instant::now();
+        let mut logged = None;
+        loop {
+            let json = self.router.operate(Operation::State).await?;
+            let state: ClusterState = serde_json::from_slice(&json).map_err(|error| {
+                let why = format!("the leader's autopilot state cannot be read: {error}");
+                Failure::new(FailureKind::Internal, why)
+            })?;
+            let wait = (self.place.directory).with(|it| wait_before_leave(own, &state, it.sets()));
+            let Some(Wait { server, limit }) = &wait else {
+                return Ok(());
+            };
+            if begun.elapsed() >= *limit {
+                log::warn!(target: "agent.server", "leaving although server {server} has no vote again after {limit:?}");
+                return Ok(());
+            }
+            if wait != logged {
+                log::info!(target: "agent.server", "before leaving, waiting up to {limit:?} until server {server} votes again");
+                logged = wait;
+            }
+            sleep(RETURN_POLL).await;
+        }
     }
 
     /// Stops the server after `curia leave`, once the answer has had time to go out.

@@ -14,6 +14,7 @@ use std::{
 
 use curia_cluster::{
     bootstrap::{Own, Promise, SEEN_NS_MAX, Seen, Step, proposer},
+    departure::Departure,
     identity::random_uuid,
 };
 use curia_config::AgentConfig;
@@ -48,11 +49,19 @@ const REFUSALS_PAUSE: Duration = Duration::from_secs(10);
 /// Most addresses of `curia join` that are probed. A further one replaces the oldest.
 const JOIN_SEEDS_MAX: usize = 32;
 
+/// The error for the clients of a server that has left, until it finds a cluster.
+const LEFT: &str = "this server has left its cluster, and serves nothing until it has joined it again; name a \
+     running member in -retry-join or `curia join`";
+
 /// What this server knows while it has no cluster.
 pub struct BootstrapState {
     own: Own,
     /// Whether it may take over another server's `-bootstrap-expect`. A read replica may not.
     may_inherit: bool,
+    /// Set if it has left a cluster, and joins no other.
+    departure: Option<Departure>,
+    /// Why it does not join the first other cluster that it has found.
+    other_cluster: OnceCell<String>,
     /// The `-bootstrap-expect` that it has taken over, and when it last heard of it, ns.
     inherited: Cell<(u16, u64)>,
     /// The addresses of `curia join`, which are probed like those of `-retry-join`.
@@ -72,10 +81,12 @@ pub struct BootstrapState {
 
 impl BootstrapState {
     /// The bootstrap state of this server.
-    pub fn new(own: Own, may_inherit: bool) -> Rc<Self> {
+    pub fn new(own: Own, may_inherit: bool, departure: Option<Departure>) -> Rc<Self> {
         Rc::new(Self {
             own,
             may_inherit,
+            departure,
+            other_cluster: OnceCell::new(),
             inherited: Cell::default(),
             added_seeds: RefCell::default(),
             contact: Cell::default(),
@@ -132,6 +143,11 @@ impl BootstrapState {
         own
     }
 
+    /// Refuses a member of a cluster other than the one that this server has left.
+    pub fn check_cluster(&self, theirs: &Hello) -> Result<(), String> {
+        (self.departure.as_ref()).map_or(Ok(()), |it| it.check_cluster(theirs))
+    }
+
     /// Why this server must not accept a proposal now.
     fn forbids(&self) -> Option<String> {
         if !self.asked_all.get() {
@@ -150,11 +166,16 @@ impl BootstrapHandler for BootstrapState {
         own.hello.expect = self.own().expect;
         if let Some(details) = &mut own.details {
             details.expect_inherited = self.own.expect == 0;
+            details.left_cluster = self.departure.as_ref().and_then(|it| it.cluster_id.clone());
         }
     }
 
     fn seen(&self, theirs: &Greeting) {
         let (hello, now_ns) = (&theirs.hello, boottime_ns());
+        if let Err(why) = self.check_cluster(hello) {
+            self.other_cluster.get_or_init(|| why);
+            return;
+        }
         self.seen.borrow_mut().note(&self.own, hello, now_ns);
         self.publish();
         if hello.datacenter != self.own.datacenter {
@@ -306,6 +327,14 @@ pub async fn find_cluster(
                 level = log::Level::Error;
                 why
             }
+            Step::Wait(_) if bootstrap_state.departure.is_some() => {
+                pause = ROUND_UNLISTED;
+                level = log::Level::Warn;
+                let other_cluster = bootstrap_state.other_cluster.get().cloned();
+                let why = other_cluster.unwrap_or_else(|| LEFT.to_owned());
+                not_listed(Some(why.clone()));
+                why
+            }
             Step::Wait(why) => why,
             Step::NotListed { server, cluster_id } => {
                 let unlisted = format!(
@@ -348,6 +377,7 @@ async fn request_admission(
         .greet(contact, &bootstrap_state.greeting(greeter))
         .await;
     let greeted = greeted.map_err(|error| format!("{contact}: {error}"))?;
+    bootstrap_state.check_cluster(&greeted.theirs.hello)?;
     ask_to_join(greeter, greeted).await
 }
 
@@ -553,6 +583,7 @@ mod tests {
                 datacenter: "dc1".to_owned(),
             },
             true,
+            None,
         )
     }
 
@@ -780,6 +811,7 @@ mod tests {
                     ..new_state().own()
                 },
                 may_inherit,
+                None,
             );
             state.seen(&greeting(is_inherited));
             assert_eq!(state.own().expect, expect);

@@ -13,6 +13,7 @@ pub(crate) mod join_program;
 pub(crate) mod memory;
 pub(crate) mod outage;
 pub(crate) mod recover;
+pub(crate) mod rejoin;
 pub mod retry_join;
 pub mod server_search;
 pub(crate) mod systemd;

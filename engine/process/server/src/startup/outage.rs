@@ -5,7 +5,7 @@
 
 use std::{fs, io};
 
-use curia_cluster::{fork, identity::log_path};
+use curia_cluster::{departure::Departure, fork, identity::log_path};
 use curia_config::AgentConfig;
 use curia_io::{Dir, private};
 use curia_membership::{
@@ -63,6 +63,7 @@ pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<()
             .context(dir.display())?;
     }
     fork::clear(&place.path)?;
+    Departure::remove(&place.path)?;
     let removed = fs::remove_file(&path).and_then(|()| fs::File::open(folder)?.sync_all());
     removed
         .context(&failed)

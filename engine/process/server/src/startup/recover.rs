@@ -342,6 +342,8 @@ pub struct ExecutorSpec {
     pub path: PathBuf,
     /// The data directory's identity.
     pub identity: Identity,
+    /// Set if the server had left its cluster before this start, and may join it again.
+    pub departure: Option<curia_cluster::departure::Departure>,
     /// The server's own tokens, those kept there included.
     pub tokens: Arc<Tokens>,
     /// The token buckets of the rate limits.

@@ -170,6 +170,17 @@ fn an_upgrade_migration_waits_for_enough_new_servers() {
 
 /// Restarts the voters with a newer version one by one, in every order.
 #[test]
+#[rustfmt::skip]
+fn a_voter_that_left_to_be_upgraded_votes_again_without_a_migration() {
+    table(&[
+        ("a leader; b; c' nonvoter v=2", ""),
+        ("a leader; b; c' nonvoter v=2; set left=c", "promote c'"),
+        ("a leader; c' v=2; b' nonvoter v=2; set left=c left=b", "promote b'"),
+        ("a leader v=2; b v=2; c' nonvoter; set left=c", ""),
+    ], steps);
+}
+
+#[test]
 fn an_upgrade_in_place_changes_no_vote() {
     let others = [
         "",

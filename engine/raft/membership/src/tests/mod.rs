@@ -7,6 +7,7 @@
 mod autopilot;
 mod directory;
 mod handover;
+mod leave;
 mod operations;
 mod peers_file;
 mod recovery;
@@ -116,6 +117,7 @@ fn view(text: &str) -> View {
                 ("level", level) => view.level = level.parse().unwrap(),
                 ("lagging", label) => view.lagging.push(id(label)),
                 ("superseded", label) => view.peers.superseded.push(id(label)),
+                ("left", label) => crate::change::depart(&mut view.peers, &server(label).member),
                 ("epoch", epoch) => view.peers.epoch = epoch.parse().unwrap(),
                 ("index", index) => view.peers.index = Index(index.parse().unwrap()),
                 ("follows", index) => view.peers.follows = Index(index.parse().unwrap()),
