@@ -17,14 +17,17 @@ pub enum Planted {
     LockDelaySkipped,
     /// A full sync leaves services in the catalog that the agent does not have.
     StaleServiceKept,
+    /// A client agent stays with a server that has fallen silent.
+    SilentServerKept,
 }
 
 impl Planted {
     /// All of them.
-    pub const ALL: [Self; 3] = [
+    pub const ALL: [Self; 4] = [
         Self::RevokedTokenExtended,
         Self::LockDelaySkipped,
         Self::StaleServiceKept,
+        Self::SilentServerKept,
     ];
 
     /// The one with this name.
