@@ -12,7 +12,7 @@ use crate::{
 
 const WEB: &str = "/v1/health/service/web";
 
-fn register(server: &Server, numbers: impl Iterator<Item = usize>, port: usize) {
+pub(super) fn register(server: &Server, numbers: impl Iterator<Item = usize>, port: usize) {
     let instance = |number| {
         let node = format!("n{number}");
         [

@@ -57,6 +57,11 @@ impl Encoded {
     }
 }
 
+/// What an [`Rc`] allocates for a value of so many bytes.
+pub(crate) fn rc_bytes(value_bytes: usize) -> usize {
+    (2 * size_of::<usize>() + value_bytes).next_multiple_of(16)
+}
+
 /// Length of a name in wire format, without compression.
 pub(crate) fn wire_bytes(name: &Name) -> usize {
     name.iter().map(|label| 1 + label.len()).sum::<usize>() + 1
@@ -78,11 +83,21 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Its memory, roughly, bytes.
+    /// Its memory in an [`Rc`], bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let records = (self.answers.iter().chain(&self.addresses)).chain(&self.extras);
-        let records = records.map(|record| size_of::<Encoded>() + record.wire.len());
-        size_of::<Self>() + records.sum::<usize>()
+        let lists = [
+            &self.answers,
+            &self.authorities,
+            &self.addresses,
+            &self.extras,
+            &self.of_alias,
+        ];
+        let of_list = |list: &Vec<Encoded>| {
+            let records = list.iter().map(|record| rc_bytes(record.wire.len()));
+            list.capacity() * size_of::<Encoded>() + records.sum::<usize>()
+        };
+        let alias = (self.alias.as_ref()).map_or(0, |name| size_of::<Name>() + name.len());
+        rc_bytes(size_of::<Self>()) + lists.into_iter().map(of_list).sum::<usize>() + alias
     }
 
     /// A group with one answer.
@@ -140,9 +155,10 @@ impl Answer {
         permutation(&self.groups, &self.tiers).take(self.groups_max)
     }
 
-    /// Its memory, roughly, bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.groups.iter().map(|group| group.bytes()).sum()
+    /// Its memory in an [`Rc`], without that of its groups, bytes.
+    pub(crate) fn own_bytes(&self) -> usize {
+        rc_bytes(size_of::<Self>())
+            + (self.groups.capacity() + self.tiers.capacity()) * size_of::<usize>()
     }
 }
 

@@ -30,6 +30,11 @@ pub trait Catalog {
 
     /// The permissions of a token, which a cached answer must not outlast; `None` if they cannot be resolved.
     fn principal<'a>(&'a self, token: &'a str) -> Resolving<'a>;
+
+    /// False while a client agent has no server. Cached answers do not expire then.
+    fn is_reachable(&self) -> bool {
+        true
+    }
 }
 
 /// The resolution of a token in progress.

@@ -2,10 +2,13 @@
 //!
 //! The server authorizes and filters each request, and forwards one for another datacenter.
 
-use std::{rc::Rc, time::Duration};
+use std::rc::Rc;
 
-use curia_gateway::{Cluster, auth::AclResolver};
-use curia_link::{LinkRequest, Links, X_CURIA_VERSION, exchange};
+use curia_gateway::{
+    Cluster,
+    auth::{AccessState, AclResolver},
+};
+use curia_link::{Forwarder, LinkRequest, X_CURIA_VERSION};
 use http::{HeaderValue, Method};
 
 use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
@@ -16,12 +19,10 @@ pub struct ClientCatalog<G> {
     pub gateway: G,
     /// `None` with ACLs disabled.
     pub acl_resolver: Option<Rc<AclResolver>>,
-    /// The links to its servers.
-    pub servers: Rc<dyn Links>,
+    /// The way to its servers.
+    pub servers: Forwarder,
     /// Its node, for `Near = "_agent"` of a prepared query.
     pub node: String,
-    /// How long a read waits for a server.
-    pub hold: Duration,
 }
 
 impl<G: Cluster> Catalog for ClientCatalog<G> {
@@ -37,10 +38,14 @@ impl<G: Cluster> Catalog for ClientCatalog<G> {
             if let Ok(known) = format!("{:x}", read.known.unwrap_or(0)).try_into() {
                 request.headers.insert(X_CURIA_VERSION, known);
             }
-            let response = exchange(&*self.servers, &request, self.hold).await;
+            let response = (self.servers)(request).await;
             let response = response.map_err(|error| ReadError::Failed(error.to_string()))?;
             Document::from_response(response).await
         })
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.gateway.client_state() == Some(AccessState::ClientAttached)
     }
 
     fn principal<'a>(&'a self, token: &'a str) -> Resolving<'a> {

@@ -31,15 +31,16 @@ pub(crate) struct Member {
     group: Option<(u128, Rc<Group>)>,
 }
 
-impl Member {
-    /// Its memory, roughly, bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        size_of::<(u128, Self)>() + self.group.as_ref().map_or(0, |(_, group)| group.bytes())
-    }
-}
-
 /// The rows behind an answer, by digest.
 pub(crate) type Members = AHashMap<u128, Member>;
+
+/// The memory of the map and of its groups, bytes.
+pub(crate) fn members_bytes(members: &Members) -> usize {
+    // A table has a control byte for each slot, and fills at most seven slots of eight.
+    let table = (members.capacity() * 8).div_ceil(7) * (1 + size_of::<(u128, Member)>());
+    let groups = members.values().filter_map(|member| member.group.as_ref());
+    table + groups.map(|(_, group)| group.bytes()).sum::<usize>()
+}
 
 type Built = Result<(Answer, Members), ReadError>;
 

@@ -12,7 +12,7 @@ use std::{
 use curia_acl::ANONYMOUS_SECRET;
 use curia_config::dns::DnsOptions;
 use curia_gateway::{
-    auth::unix_time_ns,
+    auth::{Principal, unix_time_ns},
     metrics::{Counted, Meter, Timed},
 };
 use curia_registry::tokens::{Tokens, View};
@@ -29,7 +29,7 @@ use serde::de::IgnoredAny;
 
 use crate::{
     answer::{Answer, Encoded, Group},
-    cache::{Cache, Entry},
+    cache::{Cache, Entry, FALLBACK_UNUSED_MAX, Key, UNUSED_MAX, subject_key},
     catalog::{Catalog, Document, Read, ReadError, Subject},
     instances::{Members, of_execution, of_service},
     records::{Records, host_name},
@@ -110,6 +110,17 @@ impl Resolver {
         }
     }
 
+    /// Lets unused answers expire. Call it at each [`SWEEP_INTERVAL`](crate::cache::SWEEP_INTERVAL).
+    pub(crate) fn sweep(&self) {
+        let settings = self.settings.borrow();
+        if self.sources.catalog.is_reachable() {
+            settings.cache.sweep(match settings.options.use_cache {
+                true => FALLBACK_UNUSED_MAX,
+                false => UNUSED_MAX,
+            });
+        }
+    }
+
     pub(crate) fn route(&self, Request { query, .. }: &Request) -> Route {
         Route::of(
             query.name(),
@@ -181,6 +192,26 @@ struct Resolution<'a> {
     settings: &'a Settings,
     token: &'a str,
     client: IpAddr,
+}
+
+/// A result of the catalog, with the parts of an [`Entry`] that its read decides.
+struct Fetched {
+    document: Document,
+    digest: Option<u128>,
+    principal: Option<Principal>,
+    read_at: Instant,
+}
+
+impl Fetched {
+    /// The result that an entry was made from, if it has that.
+    fn kept_in(entry: &Entry) -> Option<Self> {
+        Some(Self {
+            document: Document::of_text(entry.text.clone()?, Duration::ZERO),
+            digest: entry.digest,
+            principal: entry.principal.borrow().clone(),
+            read_at: entry.read_at.get(),
+        })
+    }
 }
 
 type Found = Result<Rc<Answer>, ReadError>;
@@ -330,25 +361,34 @@ impl Resolution<'_> {
     /// The answer that follows from a read of `subject`.
     async fn cached(&self, question: &Question, subject: Subject<'_>) -> Found {
         let Settings { options, cache, .. } = self.settings;
-        let (key, started) = (
-            crate::cache::key(&question.name, question.kind),
-            Instant::now(),
-        );
+        let key = crate::cache::key(&question.name, question.kind);
+        let started = Instant::now();
         let entry = cache.get(&key, self.token);
         // The order of a prepared query may depend on the client, and its rows on its own token.
         let use_cache = options.use_cache && !matches!(subject, Subject::Query { .. });
         let age = |entry: &Entry| started.saturating_duration_since(entry.read_at.get());
-        let reusable = entry.as_deref().filter(|entry| {
+        let is_reusable = |entry: &Rc<Entry>| {
             let is_young = options.cache_max_age.is_none_or(|max| age(entry) < max);
             use_cache && is_young && entry.is_permitted()
-        });
-        if let Some(entry) = reusable.filter(|entry| age(entry) < CACHE_REFRESH) {
+        };
+        if let Some(entry) = entry
+            .as_ref()
+            .filter(|it| is_reusable(it) && age(it) < CACHE_REFRESH)
+        {
             return Ok(Rc::clone(&entry.answer));
         }
+        let datacenter =
+            (question.datacenter.as_deref()).filter(|it| *it != self.resolver.sources.datacenter);
+        let of_subject = use_cache.then(|| subject_key(subject, datacenter));
+        let fallback = || {
+            let related = self.related(of_subject.as_ref()?, subject, datacenter);
+            let usable = related.chain(entry.clone()).filter(is_reusable);
+            usable.max_by_key(|it| it.read_at.get())
+        };
         let late = async {
-            match reusable {
-                Some(_) => sleep(CACHE_REFRESH).await,
-                None => std::future::pending().await,
+            match fallback().is_some() {
+                true => sleep(CACHE_REFRESH).await,
+                false => std::future::pending().await,
             };
             Err(ReadError::Failed("the read is late".to_owned()))
         };
@@ -358,48 +398,98 @@ impl Resolution<'_> {
                 false => None,
             };
             let known = entry.as_ref().and_then(|entry| entry.digest);
-            let document = self
-                .read(subject, question.datacenter.as_deref(), known)
-                .await?;
-            Ok((document, principal))
+            let document = self.read(subject, datacenter, known).await?;
+            Ok(Fetched {
+                digest: document.digest(),
+                document,
+                principal,
+                read_at: started,
+            })
         };
-        let (document, principal) = match (reading.or(late).await, reusable) {
-            (Ok(read), _) => read,
-            (Err(ReadError::Failed(_)), Some(entry)) if entry.is_permitted() => {
-                return Ok(Rc::clone(&entry.answer));
-            }
-            (Err(error), _) => {
-                cache.remove(&key);
-                return Err(error);
+        let fetched = match reading.or(late).await {
+            Ok(fetched) => fetched,
+            Err(error) => {
+                let Some(last) = fallback().filter(|_| matches!(error, ReadError::Failed(_)))
+                else {
+                    of_subject
+                        .iter()
+                        .chain([&key])
+                        .for_each(|key| cache.remove(key));
+                    return Err(error);
+                };
+                if entry.as_ref().is_some_and(|own| Rc::ptr_eq(own, &last)) {
+                    return Ok(Rc::clone(&last.answer));
+                }
+                Fetched::kept_in(&last).ok_or(error)?
             }
         };
-        let digest = document.digest();
-        let is_same = |entry: &&Rc<Entry>| digest.is_some() && entry.digest == digest;
-        if let Some(entry) = entry.as_ref().filter(is_same) {
-            entry.read_at.set(started);
-            entry.principal.replace(principal);
+        if let Some(entry) = entry.filter(|it| it.digest.is_some() && it.digest == fetched.digest) {
+            entry.read_at.set(fetched.read_at);
+            entry.principal.replace(fetched.principal);
+            of_subject.iter().for_each(|key| cache.insert(key, &entry));
             return Ok(Rc::clone(&entry.answer));
         }
+        Box::pin(self.replace(question, subject, fetched, &key, of_subject)).await
+    }
+
+    /// The entries with a text from which any question about `subject` can be answered.
+    fn related(
+        &self,
+        key: &Key,
+        mut subject: Subject<'_>,
+        datacenter: Option<&str>,
+    ) -> impl Iterator<Item = Rc<Entry>> + use<> {
+        let has_tag = match &mut subject {
+            Subject::Instances { tag, .. } => tag.take().is_some(),
+            _ => false,
+        };
+        let untagged = has_tag.then(|| subject_key(subject, datacenter));
+        let entries =
+            [untagged.as_ref(), Some(key)].map(|key| self.settings.cache.get(key?, self.token));
+        entries.into_iter().flatten().filter(|it| it.text.is_some())
+    }
+
+    /// Makes the entry for a new result. `of_subject` is its second key with `use_cache`.
+    async fn replace(
+        &self,
+        question: &Question,
+        subject: Subject<'_>,
+        fetched: Fetched,
+        key: &Key,
+        of_subject: Option<Key>,
+    ) -> Found {
+        let cache = &self.settings.cache;
+        let Fetched {
+            document, digest, ..
+        } = fetched;
+        let is_same = |entry: &Rc<Entry>| digest.is_some() && entry.digest == digest;
         // A result that is still arriving must not hold up other lookups.
         let _building = match digest {
-            Some(_) => Some(cache.build(&key).await),
+            Some(_) => Some(cache.build(key).await),
             None => None,
         };
-        let last = cache.get(&key, self.token);
-        if let Some(entry) = last.as_ref().filter(is_same) {
+        let last = cache.get(key, self.token);
+        if let Some(entry) = last.as_ref().filter(|it| is_same(it)) {
             return Ok(Rc::clone(&entry.answer));
         }
-        let (answer, members) = Box::pin(self.build(question, subject, document, last)).await?;
+        let text = of_subject.as_ref().and_then(|key| {
+            let same = cache.get(key, self.token).filter(is_same);
+            (same.and_then(|it| it.text.clone()))
+                .or_else(|| cache.keep_text(document.text.as_whole()?))
+        });
+        let (answer, members) = self.build(question, subject, document, last).await?;
         let answer = Rc::new(answer);
         let entry = Entry {
             answer: Rc::clone(&answer),
             digest,
             members,
             token: self.token.to_owned(),
-            principal: RefCell::new(principal),
-            read_at: Cell::new(started),
+            principal: RefCell::new(fetched.principal),
+            read_at: Cell::new(fetched.read_at),
+            text,
+            charge: None,
         };
-        cache.put(key.clone(), entry);
+        cache.put(of_subject.iter().chain([key]), entry);
         Ok(answer)
     }
 
@@ -428,7 +518,7 @@ impl Resolution<'_> {
         }
     }
 
-    /// Reads the catalog, and again at the leader if the result is too stale.
+    /// Reads the catalog, and again at the leader if the result is too stale. `datacenter` is `None` for this one.
     async fn read(
         &self,
         subject: Subject<'_>,
@@ -438,7 +528,7 @@ impl Resolution<'_> {
         let (sources, options) = (&self.resolver.sources, &self.settings.options);
         let mut read = Read {
             subject,
-            datacenter: datacenter.filter(|name| *name != sources.datacenter),
+            datacenter,
             token: self.token,
             // As in Consul, `use_cache` implies `allow_stale`.
             stale: options.allow_stale || options.use_cache,

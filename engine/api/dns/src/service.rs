@@ -18,6 +18,7 @@ use curia_runtime::{
 use socket2::Socket;
 
 use crate::{
+    cache::SWEEP_INTERVAL,
     datagrams::{BATCH_MAX, DatagramSocket, Inbox, Peer},
     recursor::{read_message, write_message},
     request::{Request, Transport},
@@ -107,6 +108,13 @@ impl DnsService {
             resolver: Resolver::new(sources, options),
             requests: Rc::default(),
             connections: Rc::default(),
+        });
+        let swept = Rc::clone(&service);
+        pacing::spawn(Work::Dns, async move {
+            loop {
+                timer::sleep(SWEEP_INTERVAL).await;
+                swept.resolver.sweep();
+            }
         });
         for Listener { udp, tcp } in listeners {
             let readable = Readiness::new(reactor::ring()?, Interest::Read);

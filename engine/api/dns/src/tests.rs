@@ -27,6 +27,7 @@ use serde_json::{Value, json};
 
 use crate::{
     DnsService, Listener, Sources,
+    cache::{FALLBACK_UNUSED_MAX, SWEEP_INTERVAL},
     catalog::{Catalog, Document, Read, ReadError, Reading},
     datagrams::DATAGRAM_BYTES_MAX,
     instances::of_service,
@@ -53,6 +54,10 @@ struct Fake {
 }
 
 impl Catalog for Fake {
+    fn is_reachable(&self) -> bool {
+        self.error.borrow().is_none()
+    }
+
     fn principal<'a>(&'a self, _: &'a str) -> crate::catalog::Resolving<'a> {
         Box::pin(async { Some(curia_gateway::auth::Principal::ANYONE) })
     }
@@ -331,6 +336,81 @@ fn use_cache_outlasts_an_outage_but_not_its_max_age_or_a_denial() {
             .replace(Some(ReadError::Failed("no leader".into())));
         assert_eq!(code(&cached).await, ResponseCode::ServFail);
         assert_eq!(other().await.response_code, ResponseCode::ServFail);
+    });
+}
+
+#[test]
+fn in_an_outage_the_latest_result_of_a_service_answers_every_question_about_it() {
+    on_executor(async || {
+        let result = Rc::new(RefCell::new(json!([instance(0, "10.0.0.1")])));
+        let shown = Rc::clone(&result);
+        let fake = Fake::new(move |_| shown.borrow().clone());
+        let resolver = fake.resolver(|it| it.use_cache = true);
+        ask(&resolver, WEB, RecordType::SRV).await;
+        ask(&resolver, "gone.service.consul.", RecordType::A).await;
+        result.replace(json!([]));
+        ask(&resolver, "gone.service.consul.", RecordType::AAAA).await;
+        let mut tagged = instance(1, "fd00::1");
+        tagged["Service"]["Tags"] = json!(["v6"]);
+        result.replace(json!([instance(0, "10.0.0.1"), tagged]));
+        ask(&resolver, WEB, RecordType::A).await;
+        sleep(CACHE_REFRESH).await;
+        fake.error
+            .replace(Some(ReadError::Failed("no server".into())));
+        for (name, kind, expected) in [
+            (WEB, RecordType::AAAA, Ok(1)),
+            (WEB, RecordType::SRV, Ok(2)),
+            ("web.service.dc1.consul.", RecordType::A, Ok(1)),
+            ("_web._v6.service.consul.", RecordType::SRV, Ok(1)),
+            (
+                "v4.web.service.consul.",
+                RecordType::A,
+                Err(ResponseCode::NXDomain),
+            ),
+            (
+                "web.service.dc2.consul.",
+                RecordType::A,
+                Err(ResponseCode::ServFail),
+            ),
+            (
+                "web.connect.consul.",
+                RecordType::A,
+                Err(ResponseCode::ServFail),
+            ),
+            (
+                "gone.service.consul.",
+                RecordType::SRV,
+                Err(ResponseCode::ServFail),
+            ),
+        ] {
+            let response = ask(&resolver, name, kind).await;
+            let found = match response.response_code {
+                ResponseCode::NoError => Ok(response.answers.len()),
+                code => Err(code),
+            };
+            assert_eq!(found, expected, "{name} {kind}");
+        }
+    });
+}
+
+#[test]
+fn an_unused_answer_expires_only_while_the_catalog_is_reachable() {
+    on_executor(async || {
+        let fake = Fake::with_instances(1);
+        let resolver = fake.resolver(|it| it.use_cache = true);
+        ask(&resolver, WEB, RecordType::A).await;
+        let outage = Some(ReadError::Failed("no server".into()));
+        let sweeps_max = FALLBACK_UNUSED_MAX.as_secs() / SWEEP_INTERVAL.as_secs();
+        for (error, sweeps, code) in [
+            (outage.clone(), sweeps_max + 1, ResponseCode::NoError),
+            (None, sweeps_max, ResponseCode::NoError),
+            (None, sweeps_max + 1, ResponseCode::ServFail),
+        ] {
+            fake.error.replace(error);
+            (0..sweeps).for_each(|_| resolver.sweep());
+            fake.error.replace(outage.clone());
+            assert_eq!(ask(&resolver, WEB, RecordType::A).await.response_code, code);
+        }
     });
 }
 

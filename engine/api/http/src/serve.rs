@@ -19,7 +19,7 @@ use curia_gateway::{
     audit::{AuditLog, Audited, Auditor},
     route_table::ROUTES,
 };
-use curia_link::{Links, LocalFuture, wan::Wan};
+use curia_link::{Forwarder, Links, LocalFuture, wan::Wan};
 use curia_runtime::pacing::{self, Work};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
 use wire::{Command, Failure};
@@ -153,6 +153,11 @@ impl<G: Gateway> HttpService<G> {
     pub fn forward_to(&self, servers: Rc<dyn Links>) {
         let is_first = (self.0.upstream.set(forward::Destination::upstream(servers))).is_ok();
         assert!(is_first, "the upstream is set once");
+    }
+
+    /// The way to the servers of [`Self::forward_to`] for other protocols; `None` on a server.
+    pub fn forwarder(&self) -> Option<Forwarder> {
+        Some(self.0.upstream.get()?.forwarder(self.0.info.hold))
     }
 
     /// Lets this service of a server forward requests to other datacenters.

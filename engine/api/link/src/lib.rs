@@ -38,7 +38,9 @@ pub use hyper_io::{ByteStream, HyperIo};
 pub use io::STREAMS_MAX;
 pub use kv::{KvOp, KvOutcome, KvRequest, KvResult, KvWrite};
 pub use receiver::serve;
-pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange, relay, relay_kv};
+pub use request::{
+    BUFFERED_BYTES_MAX, Forwarder, LinkRequest, Links, LocalFuture, exchange, relay, relay_kv,
+};
 pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VERSION};
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, check_rules, open};
 pub use routes::{ROUTES_PREFIX, internal_response};

@@ -38,6 +38,10 @@ const LINK_FAILURE_LAG: Duration = Duration::from_millis(100);
 /// A boxed future of one executor.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
+/// Sends a request to a client agent's servers as its HTTP service does, so that a known list comes as a delta.
+pub type Forwarder =
+    Box<dyn Fn(LinkRequest) -> LocalFuture<'static, Result<Response<LinkBody>, LinkError>>>;
+
 /// The links to a set of servers, any of which can answer a request.
 pub trait Links {
     /// A [usable](Link::is_usable) link. The error is the text for the user if there is none by `deadline`.

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{
-    Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
+    Answer, Broken, Forwarder, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links,
+    X_CONSUL_TOKEN,
 };
 use curia_membership::clients::Standing;
 use futures_channel::mpsc;
@@ -96,6 +97,18 @@ impl Destination {
         hold: Duration,
     ) -> Result<Response<LinkBody>, LinkError> {
         LastResults::relay(self.last_results.as_deref(), &*self.links, request, hold).await
+    }
+
+    /// Sends requests with the lists that this destination keeps.
+    pub(crate) fn forwarder(&self, hold: Duration) -> Forwarder {
+        let destination = Rc::new(Self {
+            last_results: self.last_results.clone(),
+            ..Self::new(Rc::clone(&self.links))
+        });
+        Box::new(move |request| {
+            let destination = Rc::clone(&destination);
+            Box::pin(async move { destination.relay(&request, hold).await })
+        })
     }
 
     /// Whether a request for `/v1/agent/members` is forwarded. A client agent answers it itself if it has no server,

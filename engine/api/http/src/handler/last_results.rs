@@ -322,7 +322,10 @@ pub(super) fn key(request: &LinkRequest) -> Vec<u8> {
         }
     }
     for (name, value) in &request.headers {
-        if name != header::CACHE_CONTROL && name != X_CURIA_APPLICATION {
+        if name != header::CACHE_CONTROL
+            && name != X_CURIA_APPLICATION
+            && name != curia_link::X_CURIA_VERSION
+        {
             for part in [b"\n", name.as_str().as_bytes(), b":", value.as_bytes()] {
                 key.extend_from_slice(part);
             }

@@ -67,9 +67,8 @@ impl Executor {
             AnyRouter::Client(router) => Box::new(ClientCatalog {
                 gateway: router.clone(),
                 acl_resolver: self.service.acl_resolver(),
-                servers: router.upstream().clone(),
+                servers: self.service.forwarder().expect("a client agent forwards"),
                 node: config.node_name.clone(),
-                hold: config.rpc_hold_timeout,
             }),
             AnyRouter::Server(router) => {
                 let (acl_resolver, wan) = (self.service.acl_resolver(), router.wan().clone());

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use curia_link::{LinkBody, LinkError, LinkRequest, Links, relay};
 use curia_query::shared::{self, apply_delta};
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, StatusCode};
 
 use super::{Encoding, LIST_BYTES_MAX, X_CURIA_DELTA};
 use crate::handler::last_results::{LastResults, key};
@@ -37,7 +37,10 @@ impl LastResults {
         let name = HeaderValue::try_from(format!("{base:x}")).expect("digits are header text");
         asked.headers.insert(X_CURIA_DELTA, name);
         let mut response = relay(links, &asked, hold).await?;
-        if !response.headers().contains_key(X_CURIA_DELTA) {
+        // DNS may have the version of a list whose text was evicted.
+        if !response.headers().contains_key(X_CURIA_DELTA)
+            || response.status() == StatusCode::NOT_MODIFIED
+        {
             return Ok(response);
         }
         // A delta in which every row is new is a little longer than its text.
