@@ -22,7 +22,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use crate::{
     auth,
     connection::socket::{Connection, LinkOrigin},
-    handler::{context::Context, native::NativeCaller},
+    handler::{context::Context, native::NativeCaller, shared_queries},
     request::{body::Upload, params::Params, path},
     serve::{HttpService, respond},
 };
@@ -99,6 +99,11 @@ fn start<G: Gateway>(
         let response = respond(&context, &connection, &parts, &mut body).await;
         if is_read && response.status().is_server_error() && context.stopping.has_begun() {
             return not_acted_on();
+        }
+        if is_read && shared_queries::is_known(&parts.headers, &response) {
+            let mut unchanged = Response::default();
+            *unchanged.status_mut() = StatusCode::NOT_MODIFIED;
+            return unchanged;
         }
         response.map(LinkBody::of)
     })

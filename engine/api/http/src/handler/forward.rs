@@ -355,13 +355,18 @@ impl Relay<'_> {
             shared,
             last_results,
         } = self.destination;
-        // A shared result may have been read just before this request arrived.
-        let is_consistent =
-            (params.freshness()).is_ok_and(|it| it.mode == wire::ReadMode::Consistent);
+        let has_mode = |mode| params.freshness().is_ok_and(|it| it.mode == mode);
+        let is_stale = has_mode(wire::ReadMode::Stale);
+        let is_consistent = has_mode(wire::ReadMode::Consistent);
         let answered = async {
+            // A lock's monitor should not wait for a second request.
             Some(match is_consistent {
                 true => self.destination.relay(request, hold).await,
-                false => shared.exchange(links, last_results, request, hold).await,
+                false => {
+                    shared
+                        .exchange(links, last_results, request, hold, is_stale)
+                        .await
+                }
             })
         };
         let gone = async {

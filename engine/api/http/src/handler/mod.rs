@@ -15,6 +15,6 @@ mod outgoing_token;
 pub(crate) mod rate_limit;
 mod refused_tokens;
 pub(crate) mod request;
-mod shared_queries;
+pub(crate) mod shared_queries;
 pub(crate) mod verifier;
 pub(crate) mod versions;
