@@ -10,4 +10,5 @@ mod client_kv;
 mod datacenters;
 mod deltas;
 mod routes;
+mod server_trouble;
 mod survey;

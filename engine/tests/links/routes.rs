@@ -12,7 +12,10 @@ use curia_datapath::transport::{
 };
 use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
 use curia_link::{Link, LinkError, LinkRequest, STREAMS_MAX, open};
-use curia_membership::{Details, Directory, Greeting, LinkDetails, clients::CatalogWrite};
+use curia_membership::{
+    Details, Directory, Greeting, LinkDetails,
+    clients::{CatalogWrite, ServerReport},
+};
 use curia_query::{AgentQuery, RecordQuery};
 use curia_runtime::security::Security;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +23,19 @@ use http::Method;
 use serde_json::json;
 use wire::{FailureKind, Hello, Index, Query, QueryBody, ReadMode, Role, ServerId, Wait, limits};
 
-use crate::cluster::acl::{ROOT, configured};
+use crate::cluster::{
+    acl::{ROOT, configured},
+    group::Group,
+};
+
+fn greeter() -> Greeter {
+    Greeter {
+        directory: SharedDirectory::new(Directory::new(ServerId(0), 0)),
+        bind: Ipv4Addr::UNSPECIFIED.into(),
+        security: Security::new(&Default::default()),
+        hello: Rc::new(Hello::default),
+    }
+}
 
 async fn send(link: &Link, method: Method, target: &str, token: &str) -> (u16, String) {
     let request = LinkRequest::new(method, target.to_owned()).with_token(token);
@@ -100,6 +115,24 @@ async fn settings(greeter: &Greeter, address: SocketAddr) -> Vec<u8> {
 }
 
 #[test]
+fn a_report_names_the_leader_of_each_shard() {
+    let group = Group::formed(1, &["-shards=4", "-executors=2"]);
+    let address = group[0].server_address();
+    // This listing needs all shards.
+    group[0].put_until_true("/v1/kv/k", "");
+    group[0].get_until_ok("/v1/kv/?keys");
+    curia_runtime::executor::block_on(async {
+        let (link, _) = dial(&greeter(), address, LinkDetails::default())
+            .await
+            .unwrap();
+        let (_, text) = send(&link, Method::POST, "/link/report", "").await;
+        let report: ServerReport = serde_json::from_str(&text).unwrap();
+        assert_eq!(report.leaders, vec![address.to_string(); 4]);
+        assert_eq!(report.clients, Some(0));
+    });
+}
+
+#[test]
 fn a_link_serves_the_api_with_the_callers_rights_only() {
     let tokens = json!({"initial_management": ROOT, "default": ROOT});
     let config = json!({
@@ -107,12 +140,7 @@ fn a_link_serves_the_api_with_the_callers_rights_only() {
         "http_config": {"block_endpoints": ["/v1/kv/blocked"]},
     });
     let group = configured(1, &config);
-    let greeter = Greeter {
-        directory: SharedDirectory::new(Directory::new(ServerId(0), 0)),
-        bind: Ipv4Addr::UNSPECIFIED.into(),
-        security: Security::new(&Default::default()),
-        hello: Rc::new(Hello::default),
-    };
+    let greeter = greeter();
     curia_runtime::executor::block_on(async {
         let dialled = dial(&greeter, group[0].server_address(), LinkDetails::default());
         let (link, theirs) = dialled.await.unwrap();

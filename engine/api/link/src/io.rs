@@ -3,6 +3,7 @@
 use std::{
     io::{self, IoSlice},
     mem::MaybeUninit,
+    rc::Rc,
     task::{Context, Poll},
 };
 
@@ -15,7 +16,10 @@ use curia_runtime::{
 use futures_lite::FutureExt;
 use hyper::rt::Executor;
 
-use super::hyper_io::{ByteStream, HyperIo};
+use super::{
+    hyper_io::{ByteStream, HyperIo},
+    traffic::Traffic,
+};
 
 /// Requests in flight on one link. A client agent cannot reach it: it has one request per HTTP connection.
 pub const STREAMS_MAX: u32 = 2 * CONNECTIONS_MAX as u32;
@@ -74,6 +78,8 @@ pub(super) struct LinkIo {
     stream: Stream,
     closed: Latch,
     closing: LatchWait,
+    /// At the dialling end.
+    pub(super) traffic: Option<Rc<Traffic>>,
 }
 
 impl LinkIo {
@@ -83,6 +89,7 @@ impl LinkIo {
             stream,
             closing: closed.wait(),
             closed,
+            traffic: None,
         })
     }
 
@@ -107,7 +114,11 @@ impl ByteStream for LinkIo {
         buffer: &'b mut [MaybeUninit<u8>],
     ) -> Poll<io::Result<&'b [u8]>> {
         let length = buffer.len().min(FRAME_BYTES_MAX);
-        ByteStream::poll_read(self.open_stream(cx)?, cx, &mut buffer[..length])
+        let read = ByteStream::poll_read(self.open_stream(cx)?, cx, &mut buffer[..length]);
+        if let (Poll::Ready(Ok([_, ..])), Some(traffic)) = (&read, &self.traffic) {
+            traffic.note_received();
+        }
+        read
     }
 
     fn poll_write(

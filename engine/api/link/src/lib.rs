@@ -11,7 +11,7 @@
 //! - [`relay`] does it for a request that this process has received, whose client may be slow to read.
 //! - [`relay_kv`] does that for a single-key request, which crosses the link as a command or query.
 //!
-//! Invariant: a write is sent again only after [`LinkError::NotActedOn`].
+//! Invariant: a write is sent again only after [`LinkError::NotActedOn`], or a refusal that precedes its only command.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -27,6 +27,7 @@ mod routes;
 mod sender;
 #[cfg(test)]
 mod tests;
+mod traffic;
 pub mod wan;
 
 pub use body::{Broken, LinkBody};
@@ -45,3 +46,4 @@ pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VE
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, check_rules, open};
 pub use routes::{ROUTES_PREFIX, internal_response};
 pub use sender::{Answer, Link, LinkError};
+pub use traffic::{InFlight, Traffic};

@@ -21,6 +21,7 @@ use super::{
     io::{LinkIo, server},
     request::LocalFuture,
     routes::{ROUTES_PREFIX, internal_response},
+    traffic::PING_ROUTE,
 };
 
 /// Serves a link whose Hello exchange is complete. `closed` is set when it ends, and setting it ends the link.
@@ -52,6 +53,9 @@ fn answer(
     request: Request<Incoming>,
 ) -> LocalFuture<'static, Response<LinkBody>> {
     let route = request.uri().path().strip_prefix(ROUTES_PREFIX);
+    if route == Some(PING_ROUTE) {
+        return Box::pin(ready(Response::default()));
+    }
     if route == Some(OPEN_ROUTE) {
         let server = Rc::<Server>::default();
         return Box::pin(ready(match compact.set(Rc::clone(&server)) {

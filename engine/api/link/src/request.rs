@@ -1,4 +1,4 @@
-//! A request for a link, and its retries when the link fails.
+//! A request for a link, and its retries when the link fails or its server refuses it for load.
 //!
 //! A read is sent again on the next link, and a blocking query then waits for the rest of its time. A write is
 //! sent again only if no server has acted on it.
@@ -11,7 +11,8 @@ use std::{
 use bytes::Bytes;
 use curia_runtime::timer;
 use futures_lite::FutureExt;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use wire::FailureKind;
 
 use super::{
     body::LinkBody,
@@ -29,6 +30,18 @@ pub const X_CURIA_NOT_ACTED_ON: HeaderName = HeaderName::from_static("x-curia-no
 /// In a request for instances: the [version](curia_query::shared::Version) that the caller has, or 0. In its
 /// response: that of the result, if it has one. Older servers ignore it.
 pub const X_CURIA_VERSION: HeaderName = HeaderName::from_static("x-curia-version");
+/// In the response of an internal route: the number of its failure's kind.
+pub(super) const X_CURIA_FAILURE: HeaderName = HeaderName::from_static("x-curia-failure");
+
+/// The writes that can be refused only before their command, and renewals, which may be repeated. Others, such as that
+/// of a token, read their result afterwards, and that read can be refused too.
+const SINGLE_COMMAND_PREFIXES: [&str; 5] = [
+    "/v1/kv/",
+    "/v1/txn",
+    "/v1/session/",
+    "/v1/catalog/",
+    "/link/sync",
+];
 
 /// Bytes of a response that [`exchange`] reads before it returns. The rest of a longer one is streamed.
 pub const BUFFERED_BYTES_MAX: usize = 4 << 20;
@@ -46,6 +59,17 @@ pub type Forwarder =
 pub trait Links {
     /// A [usable](Link::is_usable) link. The error is the text for the user if there is none by `deadline`.
     fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>>;
+
+    /// A link to another server, for a request that the last of `tried` has just refused for load.
+    fn instead_of<'a>(&'a self, _tried: &'a [Link]) -> LocalFuture<'a, Option<Link>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Whether the link to a silent server is soon replaced, so that a write should wait while it is
+    /// [in doubt](Link::is_in_doubt).
+    fn replaces_silent_links(&self) -> bool {
+        false
+    }
 }
 
 /// A request of the HTTP API, in a form that can be sent more than once.
@@ -106,6 +130,23 @@ impl LinkRequest {
         Ok(request)
     }
 
+    /// Whether `answer` refuses this request for load, before it had any effect.
+    fn is_refused_by(&self, answer: &Answer) -> bool {
+        let Answer::Response(response) = answer else {
+            return false;
+        };
+        let is_busy = match response.status() {
+            // Autopilot's health has this status too, without the header.
+            StatusCode::TOO_MANY_REQUESTS => response.headers().contains_key(header::RETRY_AFTER),
+            StatusCode::INTERNAL_SERVER_ERROR => {
+                failure_kind(response.headers()) == Some(FailureKind::Busy)
+            }
+            _ => false,
+        };
+        let mut prefixes = SINGLE_COMMAND_PREFIXES.iter();
+        is_busy && (self.is_read || prefixes.any(|prefix| self.target.starts_with(prefix)))
+    }
+
     fn target_at(&self, now: Instant) -> String {
         let Some(until) = self.wait_until else {
             return self.target.clone();
@@ -118,6 +159,12 @@ impl LinkRequest {
             all + "&" + pair
         })
     }
+}
+
+/// The kind of failure in the response of an internal route.
+pub(super) fn failure_kind(headers: &HeaderMap) -> Option<FailureKind> {
+    let number: usize = headers.get(X_CURIA_FAILURE)?.to_str().ok()?.parse().ok()?;
+    FailureKind::ALL.get(number).copied()
 }
 
 /// Sends a request until it has a response, and waits up to `hold` for each link that it needs.
@@ -159,9 +206,22 @@ async fn exchange_buffering(
     bytes_max: usize,
 ) -> Result<Answer, LinkError> {
     let deadline = request.wait_until.unwrap_or_else(Instant::now) + hold;
+    let mut refusing = Vec::new();
+    let mut other = None;
     loop {
-        let link = links.link(deadline.min(Instant::now() + hold)).await;
-        let link = link.map_err(LinkError::NotActedOn)?;
+        let link = match other.take() {
+            Some(link) => link,
+            None => {
+                let link = links.link(deadline.min(Instant::now() + hold)).await;
+                link.map_err(LinkError::NotActedOn)?
+            }
+        };
+        if !request.is_read && links.replaces_silent_links() && link.is_in_doubt() {
+            Box::pin(link.resolve_doubt(deadline.saturating_duration_since(Instant::now()))).await;
+            if !link.is_usable() {
+                continue;
+            }
+        }
         let moved = async {
             if !request.is_read {
                 std::future::pending::<()>().await;
@@ -169,7 +229,16 @@ async fn exchange_buffering(
             link.unusable().await;
             Err(link.lost(&"the link was given up"))
         };
-        let error = match attempt(&link, request, kv, bytes_max).or(moved).await {
+        let outcome = attempt(&link, request, kv, bytes_max).or(moved).await;
+        let error = match outcome {
+            Ok(refusal) if request.is_refused_by(&refusal) => {
+                refusing.push(link);
+                other = links.instead_of(&refusing).await;
+                match other {
+                    Some(_) => continue,
+                    None => return Ok(refusal),
+                }
+            }
             Ok(answer) => return Ok(answer),
             Err(error @ LinkError::OutcomeUnknown(_)) if !request.is_read => return Err(error),
             Err(error) => error,

@@ -12,19 +12,17 @@ use std::{
 use bytes::Bytes;
 use curia_config::http_rules::{HttpRules, admit};
 use curia_runtime::latch::Latch;
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode};
 use wire::{Failure, FailureKind, limits, texts};
 
 use super::{
     body::{Broken, LinkBody},
-    request::{LinkRequest, Links, LocalFuture, exchange},
+    request::{LinkRequest, Links, LocalFuture, X_CURIA_FAILURE, exchange, failure_kind},
     sender::Link,
 };
 
 /// The start of every internal route's path.
 pub const ROUTES_PREFIX: &str = "/link/";
-/// In the response of an internal route: the number of its failure's kind.
-const X_CURIA_FAILURE: HeaderName = HeaderName::from_static("x-curia-failure");
 
 /// The dialling end of a link, as the server sees it.
 #[derive(Clone, Default)]
@@ -180,9 +178,7 @@ async fn result_of(response: Response<LinkBody>) -> Result<LinkBody, Failure> {
     if head.status.is_success() {
         return Ok(body);
     }
-    let number = head.headers.get(X_CURIA_FAILURE);
-    let number = number.and_then(|number| number.to_str().ok()?.parse::<usize>().ok());
-    let kind = number.and_then(|number| FailureKind::ALL.get(number).copied());
+    let kind = failure_kind(&head.headers);
     let message = body.whole(limits::REPLY_BYTES_MAX).await.map_err(lost)?;
     Err(Failure::new(
         kind.unwrap_or(FailureKind::Internal),

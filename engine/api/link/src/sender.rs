@@ -1,11 +1,12 @@
 //! The dialling end of a link, which sends requests.
 
-use std::{cell::OnceCell, rc::Rc};
+use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use curia_runtime::{latch::Latch, owned_task::OwnedTask, stream::Stream};
+use curia_runtime::{latch::Latch, owned_task::OwnedTask, stream::Stream, timer};
 use futures_lite::FutureExt;
 use http::Response;
+use http_body_util::BodyExt;
 use hyper::client::conn::http2::SendRequest;
 use wire::{Failure, FailureKind, KvRow};
 
@@ -18,7 +19,11 @@ use super::{
     io::{LinkIo, client},
     kv::{KvRequest, KvResult},
     request::{LinkRequest, X_CURIA_NOT_ACTED_ON},
+    traffic::{PING_ROUTE, Traffic},
 };
+
+/// How long a link may be quiet before its server is [in doubt](Link::is_in_doubt).
+pub(super) const DOUBTED_AFTER: Duration = Duration::from_millis(500);
 
 /// Why a request has no response. The text is for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,15 +68,22 @@ impl Answer {
 /// A link to one server, for the tasks of one executor. Clones share it. It closes when all clones are
 /// dropped and its requests have ended.
 ///
-/// A link does not notice a server that hangs. Its owner sends requests at intervals, and retires it.
+/// A link does not notice a server that hangs. Its owner watches its [`Traffic`], and retires it.
 #[derive(Clone)]
 pub struct Link(Rc<Inner>);
+
+impl PartialEq for Link {
+    fn eq(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
+    }
+}
 
 struct Inner {
     sender: SendRequest<LinkBody>,
     server: String,
     retired: Latch,
     closed: Latch,
+    traffic: Rc<Traffic>,
     compact: Rc<Client>,
     /// The task that reads the compact stream.
     compact_task: OnceCell<OwnedTask>,
@@ -88,7 +100,10 @@ impl Link {
     /// Starts HTTP/2 on a stream whose Hello exchange is complete. `server` names the other end in errors.
     pub async fn over(stream: Stream, server: String) -> Result<Self, String> {
         let closed = Latch::default();
-        let handshake = client().handshake(LinkIo::new(stream, closed.clone()));
+        let traffic = Rc::new(Traffic::new());
+        let mut io = LinkIo::new(stream, closed.clone());
+        io.0.traffic = Some(Rc::clone(&traffic));
+        let handshake = client().handshake(io);
         let (sender, connection) = handshake.await.map_err(|error| error.to_string())?;
         // Each request reports the connection's error itself.
         curia_runtime::spawn_local(connection).detach();
@@ -97,6 +112,7 @@ impl Link {
             server,
             retired: Latch::default(),
             closed,
+            traffic,
             compact: Rc::default(),
             compact_task: OnceCell::new(),
         })))
@@ -127,6 +143,40 @@ impl Link {
     /// The server's name in errors.
     pub fn server(&self) -> &str {
         &self.0.server
+    }
+
+    /// What waits on this link.
+    pub fn traffic(&self) -> &Traffic {
+        &self.0.traffic
+    }
+
+    /// Sends a ping unless one is unanswered, and waits until the server sends anything.
+    pub async fn ping(&self) {
+        let unanswered = self.0.traffic.ping.borrow().clone();
+        let answered = unanswered.unwrap_or_else(|| {
+            let request = LinkRequest::internal(PING_ROUTE, Bytes::new(), true);
+            let request = request.to_http(LinkBody::default()).expect("a valid path");
+            let sent = self.0.sender.clone().send_request(request);
+            curia_runtime::spawn_local(async { drop(sent.await) }).detach();
+            self.0
+                .traffic
+                .ping
+                .borrow_mut()
+                .insert(Latch::default())
+                .clone()
+        });
+        answered.wait().await;
+    }
+
+    /// Whether the server may have fallen silent unnoticed. A write that is sent to it could not go to another.
+    pub fn is_in_doubt(&self) -> bool {
+        self.0.traffic.ping.borrow().is_some() || self.0.traffic.quiet_for() >= DOUBTED_AFTER
+    }
+
+    /// Waits until the server answers a ping or the link is unusable, but at most for `patience`.
+    pub async fn resolve_doubt(&self, patience: Duration) {
+        let _in_flight = self.0.traffic.begin_short_request();
+        timer::timeout(patience, self.unusable().or(self.ping())).await;
     }
 
     /// Whether new requests should use this link: it is neither retired nor closed.
@@ -164,6 +214,7 @@ impl Link {
     ) -> Result<Answer, LinkError> {
         // Many blocking queries end at once, and streams of their own share a result instead of copying it.
         let is_short = request.wait_until.is_none() && !self.0.closed.is_set();
+        let _in_flight = is_short.then(|| self.0.traffic.begin_short_request());
         let Some(mut call) = is_short.then(|| self.0.compact.call(request, kv)).flatten() else {
             let body = LinkBody::from(Bytes::clone(&request.body));
             let sent = Box::pin(self.send_streamed(request, body));
@@ -206,8 +257,13 @@ impl Link {
             return Err(self.closed());
         }
         let request = request.to_http(body)?;
+        let in_flight = self.0.traffic.begin_stream();
+        let counted = move |error: hyper::Error| {
+            let _until_the_body_is_dropped = &in_flight;
+            error
+        };
         match self.0.sender.clone().try_send_request(request).await {
-            Ok(response) => Ok(response.map(LinkBody::of)),
+            Ok(response) => Ok(response.map(|body| LinkBody::of(body.map_err(counted)))),
             Err(error) if error.message().is_some() => {
                 self.close();
                 Err(self.closed())

@@ -32,6 +32,7 @@ struct Seen {
     release: Latch,
     completed: Cell<usize>,
     closed: Latch,
+    is_busy: Cell<bool>,
 }
 
 impl Seen {
@@ -48,6 +49,13 @@ impl Seen {
             self.release.wait().await;
         }
         self.completed.set(self.completed.get() + 1);
+        if self.is_busy.get() {
+            let mut refusal = Response::builder().status(StatusCode::TOO_MANY_REQUESTS);
+            if head.uri.path() != "/unhealthy" {
+                refusal = refusal.header("retry-after", 1);
+            }
+            return refusal.body(LinkBody::default()).unwrap();
+        }
         Response::new(match head.uri.path() {
             "/twice" => Bytes::from(body.repeat(2)).into(),
             "/endless" => LinkBody::streamed(stream::repeat_with(move || {
@@ -79,6 +87,14 @@ impl Links for Vec<Link> {
     fn link(&self, _: Instant) -> LocalFuture<'_, Result<Link, String>> {
         let usable = self.iter().find(|link| link.is_usable());
         Box::pin(std::future::ready(Ok(usable.unwrap().clone())))
+    }
+
+    fn instead_of<'a>(&'a self, tried: &'a [Link]) -> LocalFuture<'a, Option<Link>> {
+        Box::pin(async { self.iter().find(|link| !tried.contains(link)).cloned() })
+    }
+
+    fn replaces_silent_links(&self) -> bool {
+        true
     }
 }
 
@@ -171,6 +187,46 @@ fn bodies_on_both_sides_of_compact_body_bytes_max_arrive_and_are_handled_once() 
         assert!(link.is_usable());
         drop(link);
         seen.closed.wait().await;
+    });
+}
+
+#[test]
+fn a_refused_request_goes_to_each_server_once_unless_it_may_have_had_an_effect() {
+    run(async {
+        let (first, at_first) = linked().await;
+        let (second, at_second) = linked().await;
+        let links = vec![first, second];
+        at_first.is_busy.set(true);
+        for (method, target, is_second_busy, expected) in [
+            (Method::GET, "/v1/acl/tokens", false, (200, 1)),
+            (Method::GET, "/v1/acl/tokens", true, (429, 1)),
+            (Method::GET, "/unhealthy", false, (429, 0)),
+            (Method::PUT, "/v1/kv/a", false, (200, 1)),
+            (Method::PUT, "/v1/acl/token", false, (429, 0)),
+        ] {
+            at_second.is_busy.set(is_second_busy);
+            let response = relay(&links, &request(method, target, 0), Duration::ZERO).await;
+            let status = response.unwrap().status().as_u16();
+            assert_eq!((status, at_second.completed.take()), expected, "{target}");
+            assert_eq!(at_first.completed.take(), 1);
+        }
+        assert!(links.iter().all(|link| link.traffic().is_idle()));
+    });
+}
+
+#[test]
+fn a_write_waits_for_a_ping_on_a_quiet_link_and_can_still_take_another() {
+    run(async {
+        let (near, _unserved) = streams();
+        let silent = Link::over(near, "s0".into()).await.unwrap();
+        let (other, seen) = linked().await;
+        sleep(sender::DOUBTED_AFTER).await;
+        let links = vec![silent, other];
+        let mut write = Box::pin(put_kv(&links, "/", 1));
+        assert!(poll_once(&mut write).await.is_none());
+        assert_eq!(links[0].traffic().short_requests(), 1);
+        links[0].retire();
+        assert_eq!((write.await, seen.completed.get()), (Ok(true), 1));
     });
 }
 

@@ -142,6 +142,7 @@ impl LastResults {
             };
             let failure = match forward(hold).await {
                 Ok(response) if response.status().is_server_error() => Ok(response),
+                Ok(response) if response.status() == StatusCode::TOO_MANY_REQUESTS => Ok(response),
                 Ok(response) => match self.keep(&key, permissions, response).await {
                     Ok(response) => return Ok(response),
                     Err(error) => Err(error),
@@ -182,9 +183,6 @@ impl LastResults {
         permissions: Option<Permissions>,
         mut response: Response<LinkBody>,
     ) -> Result<Response<LinkBody>, LinkError> {
-        if response.status() == StatusCode::TOO_MANY_REQUESTS {
-            return Ok(response);
-        }
         let is_result =
             response.status() == StatusCode::OK && response.headers().contains_key(X_CACHE);
         let permissions = permissions.filter(|_| is_result);
@@ -385,7 +383,7 @@ mod tests {
             request("/a", "tt"),
         );
         let offer = |request, status| keep(&results, request, status, LinkBody::default());
-        assert!(offer(&read, 200) && offer(&read, 429) && !offer(&read, 404));
+        assert!(offer(&read, 200) && !offer(&read, 404));
 
         let long = Ok(Bytes::from(vec![0; BUFFERED_BYTES_MAX + 1]));
         let long = LinkBody::streamed(futures_lite::stream::once(long));

@@ -17,7 +17,7 @@ use curia_fsm::{Feature, restore};
 use curia_io::random::random_u64;
 use curia_membership::clients::{
     ABSENT_AFTER, AddressClaim, ClusterNews, FLAG_PRESENCE, Liveness, News, Presence,
-    PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, TokenChanges, Verdict,
+    PresenceMessage, ServerReport, Standing, TICK, TICK_MAX, Timeouts, TokenChanges, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
 use curia_membership::events::{EventKind, Occurrence};
@@ -53,6 +53,8 @@ const VERDICTS_AT_ONCE: usize = 64;
 const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two log lines about refused clients.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(30);
+/// Between two counts of the catalog's live clients.
+const RECOUNT_PAUSE: Duration = Duration::from_secs(5);
 /// Most of a client's version that is kept, bytes.
 const VERSION_BYTES_MAX: usize = 64;
 
@@ -125,6 +127,8 @@ pub struct ClientAgents {
     refusals: LogThrottle,
     last_news: RefCell<ClusterNews>,
     is_stopping: Cell<bool>,
+    /// The last count of the catalog's live clients, with its time.
+    live_clients: Cell<Option<(Instant, u32)>>,
 }
 
 impl ClientAgents {
@@ -140,6 +144,7 @@ impl ClientAgents {
             refusals: LogThrottle::new(REFUSALS_PAUSE),
             last_news: RefCell::default(),
             is_stopping: Cell::new(false),
+            live_clients: Cell::new(None),
         }
     }
 
@@ -211,6 +216,24 @@ impl ClientAgents {
             }
         }
         versions
+    }
+
+    /// What this server tells a client that is choosing a server.
+    pub fn server_report(&self) -> ServerReport {
+        let recent = (self.live_clients.get()).filter(|(at, _)| at.elapsed() < RECOUNT_PAUSE);
+        let counted = recent.unwrap_or_else(|| {
+            let count = self.catalog().iter().filter(|(_, it)| it.is_alive).count();
+            (Instant::now(), count as u32)
+        });
+        self.live_clients.set(Some(counted));
+        self.send_changes();
+        let news = self.last_news.borrow();
+        ServerReport {
+            leaders: news.leaders(),
+            is_fit: news.reaches_leader && !news.is_stopping,
+            clients: Some(self.attachments.borrow().len() as u32),
+            all_clients: counted.1,
+        }
     }
 
     /// Passes an encoded user event on to the admitted clients.
@@ -437,6 +460,9 @@ impl ClientAgents {
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),
             token_changes: None,
+            further_leaders: (1..self.shards())
+                .map(|shard| status_cache.status(ShardId(shard)).leader)
+                .collect(),
         };
         let before = self.last_news.replace(news.clone());
         if before == news {
@@ -465,6 +491,10 @@ impl ClientAgents {
     fn members(&self) -> Vec<wire::Member> {
         let peers = self.event_loop.directory().with(|it| it.system().cloned());
         peers.unwrap_or_default().members
+    }
+
+    fn shards(&self) -> u16 {
+        (self.event_loop.directory()).with(|it| it.system().map_or(1, |peers| peers.shards))
     }
 
     fn leader(&self) -> Option<ServerId> {

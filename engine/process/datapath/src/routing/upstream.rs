@@ -5,6 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    rc::{Rc, Weak},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,7 +16,9 @@ use curia_config::acl::{AclOptions, DefaultPolicy};
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Answer, AnswerBody, Written, auth::AccessState};
 use curia_link::{Link, LinkRequest, Links, LocalFuture, call};
-use curia_membership::clients::{CatalogWrite, ClusterNews, Standing, advice::AclMode};
+use curia_membership::clients::{
+    CatalogWrite, ClusterNews, HEARTBEAT_TIMEOUT, Standing, advice::AclMode, choice::SILENT_AFTER,
+};
 use curia_query::RecordQuery;
 use curia_registry::tokens::Tokens;
 use curia_runtime::{latch::Latch, timer};
@@ -26,8 +29,16 @@ use crate::reply::rows::Rows;
 /// Consul's error for a client without a server.
 const NO_SERVERS: &str = "No known Consul servers";
 
-/// How long a server may take for a client's status query before the agent asks others whether it was replaced.
-pub const SILENT_AFTER: Duration = Duration::from_millis(200);
+/// How long the writes in flight on a retired link may take before it is closed.
+const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
+
+/// A client agent's links to the servers other than its own.
+pub trait Spares {
+    /// As [`Links::instead_of`].
+    fn instead_of(self: Rc<Self>, tried: &[Link]) -> LocalFuture<'_, Option<Link>>;
+    /// Retires all of them, and dials none until the agent has a server again.
+    fn give_up(&self);
+}
 
 /// The mode of an agent with these options.
 pub fn acl_mode(options: &AclOptions) -> AclMode {
@@ -45,8 +56,7 @@ pub struct Upstream {
     link: RefCell<Option<Link>>,
     /// Since when there is no link.
     lost_at: Cell<Option<Instant>>,
-    /// When a request last found the server silent.
-    silent_at: Cell<Option<Instant>>,
+    spares: RefCell<Option<Weak<dyn Spares>>>,
     /// Why there is no link.
     problem: RefCell<String>,
     /// Why a server has refused this agent's node. No link is used until a server decides otherwise.
@@ -65,7 +75,7 @@ impl Upstream {
             hold,
             link: RefCell::default(),
             lost_at: Cell::new(Some(Instant::now())),
-            silent_at: Cell::new(None),
+            spares: RefCell::default(),
             problem: RefCell::default(),
             conflict: RefCell::default(),
             cluster: RefCell::default(),
@@ -79,6 +89,11 @@ impl Upstream {
         let tokens = self.tokens.now();
         let token = tokens.agent.as_ref().or(tokens.default.as_ref());
         (token.map_or(ANONYMOUS_SECRET, |token| token.expose())).to_owned()
+    }
+
+    /// How long requests wait for a link.
+    pub fn hold(&self) -> Duration {
+        self.hold
     }
 
     /// Reads the last news of the cluster.
@@ -109,22 +124,50 @@ impl Upstream {
     pub fn set_link(&self, link: Option<Link>) -> Option<Link> {
         let lost_at = self.lost_at.get().unwrap_or_else(Instant::now);
         self.lost_at.set(link.is_none().then_some(lost_at));
-        self.silent_at.set(None);
         self.set_standing(Standing::Pending);
         self.link.replace(link).inspect(Link::retire)
     }
 
-    /// Records that the server has been silent for [`SILENT_AFTER`]. Call it at that interval while it stays so.
-    pub fn note_silence(&self) {
-        if !self.is_silent() {
-            self.changed.take().set();
-        }
-        self.silent_at.set(Some(Instant::now()));
+    /// Sends new requests on `link`. Those on the previous link stay there, and the node keeps its standing.
+    pub fn hand_over(&self, link: Link) {
+        self.link.replace(Some(link));
+        self.changed.take().set();
     }
 
-    /// Whether the server is silent now.
-    pub fn is_silent(&self) -> bool {
-        (self.silent_at.get()).is_some_and(|at| at.elapsed() < 2 * SILENT_AFTER)
+    /// The link for new requests, if there is one now.
+    pub fn current_link(&self) -> Option<Link> {
+        let link = self.link.borrow().clone();
+        link.filter(|link| link.is_usable() && self.conflict.borrow().is_none())
+    }
+
+    /// Retires a link. It is closed when its requests have ended, or are better ended and made again on another.
+    pub fn give_up(self: &Rc<Self>, link: Link) {
+        link.retire();
+        let upstream = Rc::clone(self);
+        let close = async move {
+            let is_silent = async || {
+                link.traffic().quiet_for() >= HEARTBEAT_TIMEOUT
+                    && upstream.current_link().is_some()
+                    && timer::timeout(SILENT_AFTER, link.ping()).await.is_none()
+            };
+            let ended = async {
+                while !link.traffic().is_idle() && !is_silent().await {
+                    timer::sleep(SILENT_AFTER).await;
+                }
+            };
+            timer::timeout(RETIRED_LINK_GRACE, ended).await;
+            link.close();
+        };
+        curia_runtime::spawn_local(close).detach();
+    }
+
+    /// Lets refused requests use `spares`, for as long as those exist.
+    pub fn set_spares(&self, spares: Rc<dyn Spares>) {
+        self.spares.replace(Some(Rc::downgrade(&spares)));
+    }
+
+    fn spares(&self) -> Option<Rc<dyn Spares>> {
+        self.spares.borrow().as_ref()?.upgrade()
     }
 
     /// Records why there is no link, for the errors of requests.
@@ -151,12 +194,18 @@ impl Upstream {
 
     /// Records that another agent has this agent's node, or no longer.
     pub fn set_conflict(&self, why: Option<String>) {
+        if let Some(spares) = self.spares().filter(|_| why.is_some()) {
+            spares.give_up();
+        }
         self.conflict.replace(why);
     }
 
     /// Ends all reads and refuses further requests. Writes in flight still get their responses.
     pub fn stop(&self) {
         self.set_link(None);
+        if let Some(spares) = self.spares() {
+            spares.give_up();
+        }
         self.set_problem("this agent is shutting down".to_owned());
         self.lost_at.set(Instant::now().checked_sub(self.hold));
     }
@@ -272,9 +321,7 @@ impl Links for Upstream {
     fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>> {
         Box::pin(async move {
             loop {
-                if let Some(link) = self.link.borrow().clone().filter(Link::is_usable)
-                    && self.conflict.borrow().is_none()
-                {
+                if let Some(link) = self.current_link() {
                     return Ok(link);
                 }
                 if !self.wait(deadline).await {
@@ -282,6 +329,14 @@ impl Links for Upstream {
                 }
             }
         })
+    }
+
+    fn instead_of<'a>(&'a self, tried: &'a [Link]) -> LocalFuture<'a, Option<Link>> {
+        Box::pin(async { self.spares()?.instead_of(tried).await })
+    }
+
+    fn replaces_silent_links(&self) -> bool {
+        self.cluster(|cluster| cluster.servers.len() > 1)
     }
 }
 

@@ -3,10 +3,12 @@
 //! Each request is admitted here, and leaves with its token. A stream for each connection keeps the order of its
 //! requests, and lets a client that does not read slow only itself.
 //!
-//! A connection does not move to the next link, where its requests could overtake earlier ones. It answers `NotMember`
-//! from then on, which tells the client to connect again.
+//! A connection does not move to the next link, where its requests could overtake earlier ones. Once its link is
+//! retired it answers `NotMember`, which tells the client to connect again.
 //!
-//! Invariant: a write that has left gets its server's reply or `OutcomeUnknown`, and is never sent twice.
+//! Invariant: a write that has left gets its server's reply or `OutcomeUnknown`, and is sent again only after `Busy`.
+
+mod retry;
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,10 +23,11 @@ use bytes::Bytes;
 use curia_budget::{Budget, Kind};
 use curia_gateway::ClusterView;
 use curia_http::{NativeAdmitted, NativeCaller, NativeContent, NativePermit, NativeRequest};
-use curia_link::{Link, LinkBody, LinkRequest, Links, LocalFuture};
+use curia_link::{InFlight, Link, LinkBody, LinkRequest, Links, LocalFuture};
 use curia_runtime::{
     latch::Latch,
     notify::Signal,
+    owned_task::OwnedTask,
     pacing,
     timer::{self, sleep},
     write_buffer::WriteBuffer,
@@ -43,11 +46,7 @@ use super::{
 };
 use crate::{
     reply::{forwarded::without_meta, native::complete_audit},
-    routing::{
-        any_router::AnyRouter,
-        client_router::ClientRouter,
-        upstream::{SILENT_AFTER, Upstream},
-    },
+    routing::{any_router::AnyRouter, client_router::ClientRouter, upstream::Upstream},
 };
 
 /// A connection is not read while it has this part of the agent's limits on requests and bytes in flight.
@@ -66,6 +65,12 @@ struct Flight {
     /// The token with which it leaves.
     token: Token,
     admitted: NativeAdmitted<NativePermit>,
+    /// Its payload, for as long as another server could answer it instead.
+    payload: Option<Bytes>,
+    /// The task that asks other servers after a refusal.
+    retry: Option<OwnedTask>,
+    /// `None` for a blocking query.
+    in_flight: Option<InFlight>,
 }
 
 /// One client's connection.
@@ -82,8 +87,10 @@ pub(super) struct Carrier {
     flight_ended: Signal,
     /// The last reply, or the first request that has awaited one since.
     silent_since: Cell<Instant>,
-    /// Rings when a status query leaves, which a server answers at once.
-    probed: Signal,
+    /// The write that has left last.
+    last_write: Cell<Option<RequestId>>,
+    /// Whether that write is in flight at another server, where the next one could overtake it.
+    is_write_elsewhere: Cell<bool>,
     /// Set when no further reply is taken from the server.
     is_over: Latch,
 }
@@ -107,7 +114,17 @@ struct Opened {
 }
 
 impl Opened {
+    /// Opens a stream, unless the link is retired first.
     async fn on(link: &Link) -> Result<Self, Failure> {
+        let _in_flight = link.traffic().begin_short_request();
+        let retired = async {
+            link.unusable().await;
+            Err(lost(link, FailureKind::NotMember))
+        };
+        Self::greeted(link).or(retired).await
+    }
+
+    async fn greeted(link: &Link) -> Result<Self, Failure> {
         let (to_server, output) = WriteBuffer::carried(Kind::Requests);
         let request = LinkRequest::internal(ROUTE, Bytes::new(), false);
         let to_server = Closing(to_server);
@@ -132,6 +149,14 @@ fn lost(link: &Link, kind: FailureKind) -> Failure {
     Failure::new(kind, why)
 }
 
+/// The failure of a request that was sent on `link`, and gets no reply.
+fn unanswered(link: &Link, is_write: bool) -> Failure {
+    match is_write {
+        true => lost(link, FailureKind::OutcomeUnknown),
+        false => lost(link, FailureKind::NotMember),
+    }
+}
+
 impl Carrier {
     /// Opens a stream to the server, and returns what serves the upgraded connection.
     pub(super) async fn open(
@@ -141,14 +166,19 @@ impl Carrier {
     ) -> Result<LocalFuture<'static, ()>, Failure> {
         let (upstream, info, charge) = (Rc::clone(router.upstream()), router.info(), charge()?);
         let deadline = Instant::now() + info.hold;
+        let mut refusing = Vec::new();
+        let mut other = None;
         let mut opened = loop {
-            let link = upstream.link(deadline).await;
-            let link = link.map_err(|why| Failure::new(FailureKind::NotMember, why))?;
-            let retired = async {
-                link.unusable().await;
-                Err(lost(&link, FailureKind::NotMember))
+            let link = match other.take() {
+                Some(link) => Ok(link),
+                None => upstream.link(deadline).await,
             };
-            match Opened::on(&link).or(retired).await {
+            let link = link.map_err(|why| Failure::new(FailureKind::NotMember, why))?;
+            match Opened::on(&link).await {
+                Err(refusal) if refusal.kind == FailureKind::Busy => {
+                    refusing.push(link.clone());
+                    other = Some(upstream.instead_of(&refusing).await.ok_or(refusal)?);
+                }
                 Err(_) if !link.is_usable() && Instant::now() < deadline => {}
                 opened => break opened?,
             }
@@ -171,7 +201,7 @@ impl Carrier {
     ) -> Result<(), End> {
         let (mut input, to_client) = (caller.input(), caller.write_buffer()?);
         let (decoder, token) = greet(&mut input, &to_client, &opened.hello, token).await?;
-        let carrier = Self {
+        let carrier = Rc::new(Self {
             address: caller.address(),
             caller,
             upstream,
@@ -182,9 +212,11 @@ impl Carrier {
             share: Cell::default(),
             flight_ended: Signal::default(),
             silent_since: Cell::new(Instant::now()),
-            probed: Signal::default(),
+            last_write: Cell::new(None),
+            is_write_elsewhere: Cell::new(false),
             is_over: Latch::default(),
-        };
+        });
+        let _retries = retry::Retries(&carrier);
         let requests = async {
             let result = carrier.pass_requests(input, decoder, &token).await;
             // The server then cancels the blocking queries, and answers the rest.
@@ -194,7 +226,7 @@ impl Carrier {
         };
         let replies = async {
             let passed = async { _ = carrier.pass_replies(opened.replies, opened.decoder).await };
-            (passed.or(carrier.retired()).or(carrier.report_silence())).await;
+            passed.or(carrier.retired()).await;
             carrier.give_up(|_| true);
             carrier.to_server.close();
             carrier.is_over.set();
@@ -244,6 +276,14 @@ impl Carrier {
         if !flight.admitted.is_status() {
             self.caller.replace_refused(&mut flight.token).await;
         }
+        if flight.is_write {
+            while self.is_write_elsewhere.get() {
+                self.flight_ended.rung().await;
+            }
+            if self.upstream.replaces_silent_links() && self.link.is_in_doubt() {
+                Box::pin(self.link.resolve_doubt(self.upstream.hold())).await;
+            }
+        }
         if let Err(why) = self.acquire(frame.request, &mut flight) {
             return Err(flight.admitted.refuse(why));
         }
@@ -274,7 +314,14 @@ impl Carrier {
             is_write: frame.kind == FrameKind::Propose,
             bytes: frame.payload.len(),
             token,
+            payload: Some(match admitted.waits() {
+                // It must not keep the receive buffer while it waits.
+                true => Bytes::copy_from_slice(&frame.payload),
+                false => frame.payload.clone(),
+            }),
             admitted,
+            retry: None,
+            in_flight: None,
         })
     }
 
@@ -291,25 +338,25 @@ impl Carrier {
     }
 
     /// Sends a request that has its permit.
-    fn start(&self, frame: &Frame, flight: Flight) {
+    fn start(&self, frame: &Frame, mut flight: Flight) {
         let sent = Frame {
             flags: 0,
             blob: Bytes::copy_from_slice(flight.token.expose().as_bytes()),
             ..frame.clone()
         };
         if !flight.admitted.waits() {
+            flight.in_flight = Some(self.link.traffic().begin_short_request());
             if self.share.get().0 == 0 {
                 self.silent_since.set(Instant::now());
             }
             self.share
                 .update(|(count, sum)| (count + 1, sum + flight.bytes));
         }
-        let is_status = flight.admitted.is_status();
+        if flight.is_write {
+            self.last_write.set(Some(frame.request));
+        }
         self.flights.borrow_mut().insert(frame.request, flight);
         self.send(&sent);
-        if is_status {
-            self.probed.ring();
-        }
     }
 
     fn send(&self, frame: &Frame) {
@@ -333,6 +380,9 @@ impl Carrier {
 
     fn end(&self, id: RequestId) -> Option<Flight> {
         let flight = self.flights.borrow_mut().remove(&id)?;
+        if flight.is_write {
+            self.is_write_elsewhere.set(false);
+        }
         if !flight.admitted.waits() {
             self.share
                 .update(|(count, sum)| (count - 1, sum - flight.bytes));
@@ -342,39 +392,46 @@ impl Carrier {
     }
 
     async fn pass_replies(
-        &self,
+        self: &Rc<Self>,
         mut replies: LinkBody,
         mut decoder: FrameDecoder,
     ) -> Result<(), End> {
         while let Some(frame) = next(&mut replies, &mut decoder).await? {
             self.silent_since.set(Instant::now());
             let reply = Reply::decode(&frame.payload)?;
-            if let ReplyBody::Failed(failure) = &reply.body {
-                let token = (self.flights.borrow().get(&frame.request)).map(|it| it.token.clone());
-                Box::pin(
-                    self.caller
-                        .note_refusal(&token.unwrap_or_default(), failure),
-                )
-                .await;
+            if !retry::refusal_in(&reply).is_some_and(|why| self.retry(frame.request, why)) {
+                self.pass_reply(&frame, &reply).await;
             }
-            self.room_for(frame.payload.len()).await;
-            let audited = match reply.more {
-                true => (self.flights.borrow_mut().get_mut(&frame.request))
-                    .map(|it| it.admitted.audited.take()),
-                false => self.end(frame.request).map(|it| it.admitted.audited),
-            };
-            // A request that was cancelled or given up has no flight.
-            let Some(audited) = audited else {
-                continue;
-            };
-            audited
-                .into_iter()
-                .for_each(|it| complete_audit(it, &reply));
-            pacing::count_sent(frame.payload.len());
-            self.to_client.push(|out| frame.encode(out));
-            self.to_client.flush_soon();
         }
         Ok(())
+    }
+
+    /// Sends the client a frame, whose payload is `reply`.
+    async fn pass_reply(&self, frame: &Frame, reply: &Reply) {
+        if let ReplyBody::Failed(failure) = &reply.body {
+            let token = (self.flights.borrow().get(&frame.request)).map(|it| it.token.clone());
+            Box::pin(
+                self.caller
+                    .note_refusal(&token.unwrap_or_default(), failure),
+            )
+            .await;
+        }
+        self.room_for(frame.payload.len()).await;
+        let audited = match reply.more {
+            true => (self.flights.borrow_mut().get_mut(&frame.request)).map(|flight| {
+                flight.payload = None;
+                flight.admitted.audited.take()
+            }),
+            false => self.end(frame.request).map(|it| it.admitted.audited),
+        };
+        // A request that was cancelled or given up has no flight.
+        let Some(audited) = audited else {
+            return;
+        };
+        audited.into_iter().for_each(|it| complete_audit(it, reply));
+        pacing::count_sent(frame.payload.len());
+        self.to_client.push(|out| frame.encode(out));
+        self.to_client.flush_soon();
     }
 
     /// Waits until the client can be sent `bytes`, and disconnects one that does not read.
@@ -403,38 +460,25 @@ impl Carrier {
         }
     }
 
-    /// Tells the agent while its server does not answer a status query. Never returns.
-    async fn report_silence(&self) {
-        loop {
-            self.probed.rung().await;
-            let sent = Instant::now();
-            loop {
-                sleep(SILENT_AFTER).await;
-                if self.silent_since.get() > sent || !self.to_client.has_room(usize::MAX) {
-                    break;
-                }
-                self.upstream.note_silence();
-            }
-        }
-    }
-
     /// Answers these flights without their server.
     fn give_up(&self, is_chosen: impl Fn(&Flight) -> bool) {
         let ids = Vec::from_iter(
             (self.flights.borrow().iter()).filter_map(|(id, it)| is_chosen(it).then_some(*id)),
         );
         for (id, flight) in ids.into_iter().filter_map(|id| Some((id, self.end(id)?))) {
-            let kind = match flight.is_write {
-                true => FailureKind::OutcomeUnknown,
-                false => FailureKind::NotMember,
-            };
-            let reply = without_meta(Index(0), ReplyBody::Failed(lost(&self.link, kind)));
-            if let Some(audited) = flight.admitted.audited {
-                complete_audit(audited, &reply);
-            }
-            self.to_client
-                .push(|out| reply.encode_frame(flight.shard, id, out));
+            let why = unanswered(&self.link, flight.is_write);
+            self.fail(id, flight, why);
         }
         self.to_client.flush();
+    }
+
+    /// Answers a flight that has ended. The caller flushes.
+    fn fail(&self, id: RequestId, flight: Flight, why: Failure) {
+        let reply = without_meta(Index(0), ReplyBody::Failed(why));
+        if let Some(audited) = flight.admitted.audited {
+            complete_audit(audited, &reply);
+        }
+        self.to_client
+            .push(|out| reply.encode_frame(flight.shard, id, out));
     }
 }

@@ -51,10 +51,11 @@ impl LinkRoutes for InternalRoutes {
         Box::pin(async move {
             // Each route is boxed, so that its size does not add to the others'.
             match call.name.as_str() {
-                "heartbeat" | PROBE_ROUTE if self.router.channels().index() != 0 => {
+                "heartbeat" | "report" | PROBE_ROUTE if self.router.channels().index() != 0 => {
                     Box::pin(self.router.answer_on_first::<Self>(call)).await
                 }
                 "heartbeat" => Box::pin(heartbeat::answer(self, call)).await,
+                "report" => report(&self, &call),
                 "sync" => Box::pin(sync(&self, call)).await,
                 "restored" => Box::pin(restored(&self, call)).await,
                 "query" => Box::pin(query(&self, call)).await,
@@ -72,6 +73,13 @@ impl LinkRoutes for InternalRoutes {
             }
         })
     }
+}
+
+/// Answers with this server's report. Like the news of a heartbeat stream, it needs no token.
+fn report(routes: &InternalRoutes, call: &LinkCall) -> Result<LinkBody, Failure> {
+    call.admit_as(&Method::GET, "/v1/status/leader")?;
+    let report = routes.router.client_agents().server_report();
+    Ok(Bytes::from(curia_query::json(&report)).into())
 }
 
 /// Answers whether a restore has created the client's node whose id is the body. It takes no token, because a

@@ -2,8 +2,8 @@
 //!
 //! The client sends heartbeats and takes the server's news. It moves at once when the link breaks, a heartbeat
 //! goes unanswered or the server stops. From a server that has lost the leader it moves only to one that has
-//! not, because stale reads still work during an outage. Which cluster it may attach to is decided by
-//! [`KnownServers`].
+//! not, because stale reads still work during an outage. [`choice`] decides when it leaves a silent server or one with
+//! too many clients, and [`KnownServers`] which cluster it may attach to.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,13 +13,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_datapath::{routing::upstream::Upstream, transport::lines::Lines};
+use curia_datapath::{
+    routing::upstream::{Spares, Upstream},
+    transport::lines::Lines,
+};
+use curia_fault::planted;
 use curia_io::random::random_u64;
-use curia_link::{Link, LinkBody, LinkRequest, LocalFuture, open};
+use curia_link::{Link, LinkBody, LinkRequest, Links, LocalFuture, open};
 use curia_membership::clients::{
     ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Incarnation, KNOWN_SERVERS_FILE,
-    KnownServers, News, Standing, TokenChanges,
+    KnownServers, News, SERVER_LOST_AFTER, Standing, TokenChanges,
     advice::{self, AclMode},
+    choice::{self, SILENT_AFTER, Silence},
 };
 use curia_runtime::latch::Latch;
 use curia_runtime::{
@@ -35,6 +40,8 @@ use futures_lite::{FutureExt, StreamExt};
 use super::{
     retry_join::Seed,
     server_search::{Dialled, ServerSearch},
+    silence::Monitored,
+    spare_links::{SpareLinks, report_of},
 };
 
 /// First and longest pause between two searches for a server. The clients of a dead leader have another server by the
@@ -45,8 +52,6 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 const HEARTBEAT_SLOT: Duration = Duration::from_millis(100);
 /// Between two log lines about the same problem.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-/// How long the writes in flight on a retired link may take before it is closed.
-const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
 /// How long a new link waits until its cluster is recorded on disk.
 const STORE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The bits of an ACL index that a cluster uses. Those above count the client's changes of cluster.
@@ -72,11 +77,27 @@ pub trait LocalAgent {
     fn was_deleted(&self) -> LocalFuture<'_, bool>;
 }
 
-/// A link with its heartbeat stream.
-struct Attached {
+/// A server with a link to it.
+#[derive(Clone)]
+struct Server {
+    /// The address that was dialled.
     address: SocketAddr,
+    advertised: SocketAddr,
     incarnation: Incarnation,
     link: Link,
+}
+
+/// Why the client leaves a server for another one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    LostLeader,
+    Silence,
+    Surplus,
+}
+
+/// A link with its heartbeat stream.
+struct Attached {
+    server: Server,
     token: String,
     heartbeats: mpsc::UnboundedSender<Bytes>,
     news: Lines,
@@ -87,7 +108,8 @@ struct Attached {
 /// The task that keeps the link of an [`Upstream`].
 pub struct Connector {
     upstream: Rc<Upstream>,
-    search: ServerSearch,
+    search: Rc<ServerSearch>,
+    spares: Rc<SpareLinks>,
     agent: Box<dyn LocalAgent>,
     /// Ends the pause between two searches.
     search_now: Signal,
@@ -106,9 +128,13 @@ impl Connector {
     /// A connector that does nothing until it is [run](Self::run).
     pub fn new(upstream: Rc<Upstream>, search: ServerSearch, agent: Box<dyn LocalAgent>) -> Self {
         let stored = search.known.clone();
+        let search = Rc::new(search);
+        let spares = Rc::new(SpareLinks::new(Rc::clone(&upstream), Rc::clone(&search)));
+        upstream.set_spares(spares.clone());
         Self {
             upstream,
             search,
+            spares,
             agent,
             search_now: Signal::default(),
             stopped: Latch::default(),
@@ -139,6 +165,7 @@ impl Connector {
             self.search.known.borrow_mut().adopt(theirs, answer.members);
             // No request may reach the old cluster once the join has returned.
             self.install(None);
+            self.spares.give_up();
             self.start_over.ring();
             timer::timeout(STORE_TIMEOUT, self.store()).await;
         }
@@ -204,34 +231,91 @@ impl Connector {
 
     /// Stays attached, to this server or to better ones. Returns the last one, and why it was lost.
     async fn follow_and_move(&self, mut attached: Attached) -> (SocketAddr, String) {
+        let mut left: Option<(Server, Cause)> = None;
         loop {
-            let address = attached.address;
-            let stored = self.learn(attached.incarnation, std::mem::take(&mut attached.cluster));
+            let server = attached.server.clone();
+            let stored = self.learn(server.incarnation, std::mem::take(&mut attached.cluster));
+            self.spares.set_own(server.advertised, &server.link);
             timer::timeout(STORE_TIMEOUT, stored).await;
-            log::info!(target: "agent.client", "attached to server {}", attached.link.server());
-            self.install(Some(attached.link.clone()));
-            self.upstream.set_problem(String::new());
+            self.switch_to(&server.link, left.take());
             let lost = async { Err(self.follow(attached).await) };
-            match lost.or(Box::pin(self.better_than(address))).await {
-                Ok(better) => attached = better,
-                Err(why) => return (address, why),
+            let moved = async {
+                let better = self.with_leader(server.address).await?;
+                Ok((better, Cause::LostLeader))
+            };
+            let moved = moved
+                .or(async { Ok((self.with_all_leaders(&server).await, Cause::LostLeader)) })
+                .or(async { Ok((self.after_silence(&server).await, Cause::Silence)) })
+                .or(async { Ok((self.less_loaded(&server).await, Cause::Surplus)) });
+            let outcome = lost.or(Box::pin(moved)).await;
+            match outcome {
+                Ok((better, cause)) => {
+                    attached = better;
+                    left = Some((server, cause));
+                }
+                Err(why) => return (server.address, why),
             }
         }
     }
 
+    /// Sends new requests on `link`, and deals with those at the server that was `left`.
+    fn switch_to(&self, link: &Link, left: Option<(Server, Cause)>) {
+        let why = match &left {
+            None => "",
+            Some((_, Cause::LostLeader)) => ", because the last one does not follow a leader",
+            Some((_, Cause::Silence)) => ", because the last one is silent",
+            Some((_, Cause::Surplus)) => ", because the last one has too many client agents",
+        };
+        log::info!(target: "agent.client", "attached to server {}{why}", link.server());
+        match left {
+            Some((former, Cause::Surplus)) => {
+                self.upstream.hand_over(link.clone());
+                self.spares.adopt(former.advertised, former.link);
+            }
+            Some((former, Cause::Silence)) => {
+                self.install(Some(link.clone()));
+                former.link.close();
+            }
+            Some((_, Cause::LostLeader)) | None => self.install(Some(link.clone())),
+        }
+        self.upstream.set_problem(String::new());
+    }
+
     fn install(&self, link: Option<Link>) {
         if let Some(retired) = self.upstream.set_link(link) {
-            let close = async move {
-                sleep(RETIRED_LINK_GRACE).await;
-                retired.close();
-            };
-            curia_runtime::spawn_local(close).detach();
+            self.upstream.give_up(retired);
         }
     }
 
-    /// Opens the heartbeat stream, and waits for the first news.
+    /// Attaches to a server that a search has found.
     async fn attach(&self, dialled: Dialled) -> Result<Attached, String> {
-        let (link, address) = (dialled.link, dialled.answer.address);
+        let server = Server {
+            address: dialled.answer.address,
+            advertised: dialled.answer.advertised,
+            incarnation: dialled.answer.incarnation,
+            link: dialled.link,
+        };
+        let attached = self.open_heartbeats(server).await?;
+        if let Some(warning) = dialled.warning {
+            log::warn!(target: "agent.client", "{warning}");
+        }
+        Ok(attached)
+    }
+
+    /// Attaches on the spare link to a peer of `current`.
+    async fn attach_spare(&self, current: &Server, address: SocketAddr) -> Option<Attached> {
+        let server = Server {
+            address,
+            advertised: address,
+            incarnation: current.incarnation,
+            link: self.spares.link_to(address)?,
+        };
+        Box::pin(self.open_heartbeats(server)).await.ok()
+    }
+
+    /// Opens the heartbeat stream, and waits for the first news.
+    async fn open_heartbeats(&self, server: Server) -> Result<Attached, String> {
+        let Server { link, address, .. } = &server;
         let token = self.upstream.agent_token();
         let request = LinkRequest::internal("heartbeat", Bytes::new(), false).with_token(&token);
         let mut node = serde_json::to_vec(&self.agent.node()).expect("plain data into memory");
@@ -240,7 +324,7 @@ impl Connector {
         let (heartbeats, queued) = mpsc::unbounded();
         let body = futures_lite::stream::once(Bytes::from(node)).chain(queued);
         let opened = async {
-            let news = open(&link, &request, LinkBody::streamed(body.map(Ok))).await;
+            let news = open(link, &request, LinkBody::streamed(body.map(Ok))).await;
             let mut news = Lines::new(news.map_err(|failure| failure.message)?);
             match News::parse(&news.next().await.map_err(|broken| broken.0)?) {
                 Some(News::Cluster(cluster)) if !cluster.is_stopping => Ok((news, cluster)),
@@ -249,15 +333,12 @@ impl Connector {
         };
         let late = || Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"));
         let opened = timer::timeout(HEARTBEAT_TIMEOUT, opened).await;
-        let opened = opened.unwrap_or_else(late).inspect_err(|_| link.close());
+        let opened = opened
+            .unwrap_or_else(late)
+            .inspect_err(|_| self.upstream.give_up(link.clone()));
         let (news, cluster) = opened.map_err(|why| format!("{address}: {why}"))?;
-        if let Some(warning) = dialled.warning {
-            log::warn!(target: "agent.client", "{warning}");
-        }
         Ok(Attached {
-            address,
-            incarnation: dialled.answer.incarnation,
-            link,
+            server,
             token,
             heartbeats,
             news,
@@ -267,7 +348,7 @@ impl Connector {
 
     /// Sends heartbeats and takes news. Returns why the server is given up.
     async fn follow(&self, mut attached: Attached) -> String {
-        let (incarnation, has_answered) = (attached.incarnation, Cell::new(false));
+        let (incarnation, has_answered) = (attached.server.incarnation, Cell::new(false));
         let listen = async {
             loop {
                 let line = match attached.news.next().await {
@@ -292,14 +373,14 @@ impl Connector {
                 // `listen` reports a stream that has ended.
                 let _ = (attached.heartbeats).unbounded_send(Bytes::from_static(b"\n"));
                 sleep(HEARTBEAT_TIMEOUT).await;
-                if !has_answered.get() {
+                if !has_answered.get() && !planted!(SilentServerKept) {
                     return format!("no answer to a heartbeat within {HEARTBEAT_TIMEOUT:?}");
                 }
                 sleep(to_slot(HEARTBEAT_INTERVAL - HEARTBEAT_TIMEOUT)).await;
             }
         };
         let retired = async {
-            attached.link.unusable().await;
+            attached.server.link.unusable().await;
             "the link was closed".to_owned()
         };
         listen.or(beat).or(retired).await
@@ -344,6 +425,9 @@ impl Connector {
             self.compare_acls(AclMode::Deny);
         }
         let (last, moves) = self.current.get().unwrap_or((incarnation, 0));
+        if last != incarnation {
+            self.spares.give_up();
+        }
         let moves = moves + u64::from(last != incarnation);
         self.current.set(Some((incarnation, moves)));
         // Rules that one cluster has resolved must not pass for current in another with the same index.
@@ -392,25 +476,93 @@ impl Connector {
         }
     }
 
-    /// Waits until the current server has lost the leader, and another one has not. A silent server is left for one
-    /// that knows a new leader, without waiting for the next heartbeat.
-    async fn better_than(&self, current: SocketAddr) -> Result<Attached, String> {
+    /// Waits until the current server is silent, and another one can take its place.
+    async fn after_silence(&self, current: &Server) -> Attached {
+        let monitored = Monitored {
+            link: &current.link,
+            server: current.advertised,
+            own_streams: 1,
+            leaders: &|| self.upstream.cluster(ClusterNews::leaders),
+        };
+        let successor = async |silence: &Silence| {
+            let others = self.spares.survey(SILENT_AFTER).await;
+            let chosen = silence.successor(&others, random_u64())?;
+            self.attach_spare(current, chosen).await
+        };
+        loop {
+            // The server may have become a leader, whose link is pinged sooner.
+            let changed = async {
+                self.upstream.changed().await;
+                None
+            };
+            if !self.upstream.replaces_silent_links() || planted!(SilentServerKept) {
+                changed.await;
+            } else if let Some(attached) = changed
+                .or(async { Some(monitored.while_silent(&successor).await) })
+                .await
+            {
+                return attached;
+            }
+        }
+    }
+
+    /// Waits until the current server has more than its share of the clients, and another one has less.
+    async fn less_loaded(&self, current: &Server) -> Attached {
+        let mut all_clients = 0;
+        loop {
+            sleep(choice::balance_pause(all_clients, random_u64())).await;
+            let servers = self.upstream.cluster(|cluster| cluster.servers.len());
+            if servers > 1
+                && let Some(own) = Box::pin(report_of(&current.link)).await
+            {
+                all_clients = own.all_clients;
+                if choice::has_surplus(&own, servers)
+                    && let others = self.spares.survey(HEARTBEAT_TIMEOUT).await
+                    && let Some(chosen) = choice::less_loaded(&own, &others)
+                    && let Some(attached) = self.attach_spare(current, chosen).await
+                {
+                    return attached;
+                }
+            }
+        }
+    }
+
+    /// Waits until the current server has been without the leader of a further shard for longer than an election takes,
+    /// and another one has all leaders.
+    async fn with_all_leaders(&self, current: &Server) -> Attached {
+        let until_lost = async |is_lost: bool| {
+            while (self.upstream).cluster(|it| it.further_leaders.iter().any(String::is_empty))
+                != is_lost
+            {
+                self.upstream.changed().await;
+            }
+        };
+        loop {
+            until_lost(true).await;
+            let found_again = async {
+                until_lost(false).await;
+                None
+            };
+            let moved = async {
+                sleep(SERVER_LOST_AFTER).await;
+                let others = self.spares.survey(HEARTBEAT_TIMEOUT).await;
+                let chosen = choice::with_all_leaders(&others, random_u64())?;
+                self.attach_spare(current, chosen).await
+            };
+            if let Some(attached) = found_again.or(moved).await {
+                return attached;
+            }
+        }
+    }
+
+    /// Waits until the current server has lost the leader, and another one has not.
+    async fn with_leader(&self, current: SocketAddr) -> Result<Attached, String> {
         loop {
             if self.upstream.cluster(|cluster| cluster.reaches_leader) {
-                if !self.upstream.is_silent() {
-                    self.upstream.changed().await;
-                    continue;
-                }
-                let former = self.upstream.cluster(|cluster| cluster.leader.clone());
-                if let Ok(dialled) = self.search.with_leader(current, &former).await
-                    && let Ok(attached) = self.attach(dialled).await
-                {
-                    return Ok(attached);
-                }
-                sleep(jittered(SEARCH_PAUSE_MIN)).await;
+                self.upstream.changed().await;
                 continue;
             }
-            match self.search.with_leader(current, "").await {
+            match self.search.with_leader(current).await {
                 Ok(dialled) => {
                     if let Ok(attached) = self.attach(dialled).await
                         && attached.cluster.reaches_leader

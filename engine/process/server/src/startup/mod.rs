@@ -16,4 +16,6 @@ pub(crate) mod recover;
 pub(crate) mod rejoin;
 pub mod retry_join;
 pub mod server_search;
+mod silence;
+mod spare_links;
 pub(crate) mod systemd;

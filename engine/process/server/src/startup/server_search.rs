@@ -208,17 +208,19 @@ impl ServerSearch {
         })
     }
 
-    /// Dials a server of the client's cluster other than `current` that knows a leader other than `former`. If there
-    /// is none, the error names a server that has a leader in another cluster.
-    pub(super) async fn with_leader(
-        &self,
-        current: SocketAddr,
-        former: &str,
-    ) -> Result<Dialled, Option<String>> {
+    /// Dials the server at `address`, if it belongs to the client's cluster.
+    pub(super) async fn member(&self, address: SocketAddr) -> Option<Link> {
+        let is_own = |it: &Dialled| self.known.borrow().own() == Some(it.answer.incarnation);
+        Some(self.first(&[address], false, is_own).await.ok()?.link)
+    }
+
+    /// Dials a server of the client's cluster other than `current` that knows a leader. If there is none, the error
+    /// names a server that has a leader in another cluster.
+    pub(super) async fn with_leader(&self, current: SocketAddr) -> Result<Dialled, Option<String>> {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.retain(|address| *address != current);
-        let has_leader = |it: &Dialled| !it.leader.is_empty() && it.leader != former;
+        let has_leader = |it: &Dialled| !it.leader.is_empty();
         let is_better = |it: &Dialled| has_leader(it) && known.recognises(&it.answer, &candidates);
         let found = self.first(&candidates, false, is_better).await;
         found.map_err(|round| {

@@ -64,6 +64,30 @@ pub struct ClusterNews {
     /// What has raised `acl_index`, if only a few tokens have. Release 0.2 neither sends nor reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_changes: Option<TokenChanges>,
+    /// The leader of each shard after the first, as in `leader`. Releases before 0.6 do not send them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub further_leaders: Vec<String>,
+}
+
+impl ClusterNews {
+    /// The leader's address for each shard; empty where none is known.
+    pub fn leaders(&self) -> Vec<String> {
+        [std::slice::from_ref(&self.leader), &self.further_leaders].concat()
+    }
+}
+
+/// What a server tells any client that is [choosing a server](super::choice).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerReport {
+    /// As [`ClusterNews::leaders`].
+    pub leaders: Vec<String>,
+    /// Whether it would keep a client: it reaches the leader, and is not stopping.
+    pub is_fit: bool,
+    /// The number of its clients, if it is known.
+    pub clients: Option<u32>,
+    /// The number of live clients in the catalog.
+    pub all_clients: u32,
 }
 
 /// The tokens that have changed since an ACL index, while no policy or role has.

@@ -13,6 +13,7 @@
 
 pub mod admission;
 pub mod advice;
+pub mod choice;
 mod known_servers;
 mod liveness;
 mod messages;
@@ -27,7 +28,7 @@ pub use known_servers::{Choice, Incarnation, KNOWN_SERVERS_FILE, KnownServers, S
 pub use liveness::{Liveness, Timeouts, Verdict};
 pub use messages::{
     AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
-    Standing, TokenChanges, token_tag,
+    ServerReport, Standing, TokenChanges, token_tag,
 };
 pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};
 pub use presence::Presence;
