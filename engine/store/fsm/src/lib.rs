@@ -23,6 +23,7 @@ pub mod cluster_facts;
 pub mod command;
 pub mod config;
 mod digests;
+mod dry_run;
 mod kv;
 mod legacy;
 pub mod level;
@@ -402,7 +403,10 @@ fn apply(
     let flush = &mut |txn: &mut Txn<'_>| observers.flush(txn);
     Ok(match command {
         LogCommand::Kv(kv) => kv::apply(txn, index, &kv, scratch),
-        LogCommand::KvTxn(ops) => Outcome::Txn(Box::new(txn::apply(txn, index, &ops, scratch))),
+        LogCommand::KvTxn(ops) => {
+            let outcome = txn::apply(txn, index, &ops, scratch, dry_run::DryRun::default());
+            Outcome::Txn(Box::new(outcome))
+        }
         LogCommand::Record(ref op) => records::apply(txn, index, op, flush),
         LogCommand::RaiseLevel(level) => level::apply(txn, index, level).map_err(unknown)?,
         LogCommand::Replication(command) => replication::apply(txn, index, command),

@@ -21,6 +21,7 @@ use crate::{
     command::{LogCommand, Sender},
     config,
     config::ConfigRequest,
+    dry_run::DryRun,
     legacy,
     observers::Flush,
     queries,
@@ -246,7 +247,8 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp, flush: Flush
         RecordOp::ConfigEntry(request) => config::apply(txn, index, request),
         RecordOp::PreparedQuery(request) => queries::apply(txn, index, request),
         RecordOp::Txn(ops) => {
-            return Outcome::Mixed(Box::new(txn_catalog::apply(txn, index, ops, flush)));
+            let outcome = txn_catalog::apply(txn, index, ops, flush, DryRun::default());
+            return Outcome::Mixed(Box::new(outcome));
         }
         RecordOp::LeaseClock(tick) => {
             sessions::tick(txn, index, *tick, flush);

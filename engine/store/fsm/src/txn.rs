@@ -17,7 +17,9 @@ use curia_state::{
 use wire::{Index, KvRowRef, KvVerb, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb, limits, texts};
 
 use crate::{
-    Outcome, kv,
+    Outcome,
+    dry_run::DryRun,
+    kv,
     lookahead::{GROUP_KEYS, prefetch},
     sessions,
 };
@@ -138,10 +140,21 @@ impl TxnOutcome {
         }
     }
 
+    /// The size of the result with further rows of so many bytes.
+    #[inline]
+    fn bytes_with(&self, wire_bytes: usize) -> usize {
+        let longer = if self.as_json { JSON_LONGER_MAX } else { 1 };
+        self.rows_bytes + wire_bytes * longer
+    }
+
+    /// Whether rows of so many bytes can still be added.
+    pub(crate) fn has_room_for(&self, wire_bytes: usize) -> bool {
+        self.bytes_with(wire_bytes) <= limits::TXN_ROWS_BYTES_MAX
+    }
+
     /// Adds a row to the result; `Err` if the result becomes too large.
     pub(crate) fn push(&mut self, row: Row) -> Result<(), String> {
-        let longer = if self.as_json { JSON_LONGER_MAX } else { 1 };
-        self.rows_bytes += row.wire_bytes() * longer;
+        self.rows_bytes = self.bytes_with(row.wire_bytes());
         if self.rows_bytes > limits::TXN_ROWS_BYTES_MAX {
             return Err(format!(
                 "the transaction's rows are over the limit of {} bytes; list a prefix with ?recurse instead",
@@ -185,6 +198,7 @@ pub(crate) fn apply(
     index: Index,
     ops: &TxnOps<'_>,
     scratch: &mut Vec<u8>,
+    mut dry_run: DryRun,
 ) -> TxnOutcome {
     let before = txn.savepoint();
     let mut outcome = TxnOutcome::default();
@@ -192,6 +206,12 @@ pub(crate) fn apply(
     for (at, op) in ops.iter().enumerate() {
         if at.is_multiple_of(GROUP_KEYS) {
             prefetch(txn, &mut keys);
+        }
+        if matches!(op.verb, TxnVerb::Kv(KvVerb::DeleteTree))
+            && let Some(failed) = dry_run.kv_failure(txn, index, ops, (at, &op), &outcome)
+        {
+            outcome = failed;
+            break;
         }
         let done = carry_out(txn, index, &op, scratch, &mut outcome);
         outcome.note(at, done);

@@ -14,6 +14,7 @@ use wire::{Index, TxnOp, TxnVerb, limits};
 use crate::{
     catalog,
     catalog::CatalogVerb,
+    dry_run::DryRun,
     observers::Flush,
     sessions::locks::release_ended,
     txn,
@@ -101,7 +102,7 @@ fn verb_of_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TxnVerb,
 }
 
 impl KvOp {
-    fn op(&self) -> TxnOp<'_> {
+    pub(crate) fn op(&self) -> TxnOp<'_> {
         TxnOp {
             verb: self.verb,
             key: &self.key,
@@ -150,22 +151,23 @@ pub(crate) fn apply(
     index: Index,
     ops: &MixedTxn,
     flush: Flush<'_>,
+    mut dry_run: DryRun,
 ) -> TxnOutcome {
     let (before, mut unreleased) = (txn.savepoint(), txn.changes().len());
     let mut outcome = TxnOutcome::as_json();
     let mut scratch = Vec::new();
     for (at, op) in ops.ops.iter().enumerate() {
+        if let Some(failed) = dry_run.mixed_failure(txn, index, &ops.ops, at, unreleased, &outcome)
+        {
+            outcome = failed;
+            break;
+        }
         if let MixedOp::Kv(_) = op {
             // It must find the keys of the sessions that earlier operations have ended.
             release_ended(txn, index, unreleased, &mut |_| ());
             unreleased = txn.changes().len();
         }
-        // A failed operation may leave partial changes; they are rolled back before the next one runs.
-        let ours = txn.savepoint();
-        let done = carry_out(txn, index, op, &mut scratch, &mut outcome);
-        if done.is_err() {
-            txn.rollback_to(ours);
-        }
+        let done = attempt(txn, index, op, &mut scratch, &mut outcome);
         outcome.note(at, done);
     }
     match outcome.errors.is_empty() {
@@ -195,6 +197,18 @@ pub fn read_only(tables: &Tables, ops: &MixedTxn) -> TxnOutcome {
         outcome.note(at, done);
     }
     outcome.finish()
+}
+
+/// Applies one operation. One that fails may have made some changes, which are rolled back.
+pub(crate) fn attempt(
+    txn: &mut Txn<'_>,
+    index: Index,
+    op: &MixedOp,
+    scratch: &mut Vec<u8>,
+    outcome: &mut TxnOutcome,
+) -> Result<(), String> {
+    let before = txn.savepoint();
+    carry_out(txn, index, op, scratch, outcome).inspect_err(|_| txn.rollback_to(before))
 }
 
 fn carry_out(

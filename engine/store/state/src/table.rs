@@ -200,6 +200,16 @@ impl<D: TableDef> Table<D> {
         }
     }
 
+    /// A copy that finds rows only by their primary keys. O(1).
+    pub(crate) fn without_indexes(&self) -> Self {
+        Self {
+            rows: self.rows.frozen(),
+            point: None,
+            cuts: VecDeque::new(),
+            secondaries: Vec::new(),
+        }
+    }
+
     /// An empty read-only table.
     pub(crate) fn nothing() -> Self {
         Self {
@@ -306,8 +316,11 @@ impl<D: TableDef> Table<D> {
     /// Undoes [`Self::remove_prefix`]. The table must be in the state that call left it in.
     #[inline(never)]
     pub(crate) fn undo_remove_prefix(&mut self, prefix: &[u8], before: &View<D::Row>) {
-        work::visited(before.count_prefix(prefix) / RESTORED_PER_UNIT);
         self.rows.restore(before);
+        if self.point.is_none() && self.secondaries.is_empty() {
+            return;
+        }
+        work::visited(before.count_prefix(prefix) / RESTORED_PER_UNIT);
         if let Some(cut) = self.cuts.iter().rposition(|cut| *cut.prefix == *prefix) {
             self.cuts.remove(cut);
         }

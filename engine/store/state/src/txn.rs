@@ -240,6 +240,19 @@ impl<'s> Txn<'s> {
         self.groups.truncate(kept);
     }
 
+    /// Calls `run`, and undoes its changes. Meanwhile the KV table has no indexes, so the removal of a prefix is made and
+    /// undone in constant time, and `run` cannot search keys by their session.
+    #[doc(hidden)]
+    pub fn dry_run<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.savepoint();
+        let copy = self.store.tables.kvs.without_indexes();
+        let kvs = std::mem::replace(&mut self.store.tables.kvs, copy);
+        let result = run(self);
+        self.rollback_to(before);
+        self.store.tables.kvs = kvs;
+        result
+    }
+
     fn undo(&mut self, length: usize) {
         while self.store.changes.len() > length {
             let change = self.store.changes.pop().expect("longer than nothing");

@@ -180,7 +180,7 @@ fn cas_holds(asked: u64, held: Option<u64>) -> bool {
 }
 
 /// Whether a check-and-set delete may proceed.
-fn delete_cas_holds(asked: u64, held: Option<u64>) -> bool {
+pub(crate) fn delete_cas_holds(asked: u64, held: Option<u64>) -> bool {
     held == Some(asked)
 }
 

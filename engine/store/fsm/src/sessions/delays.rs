@@ -42,6 +42,11 @@ pub fn is_delayed_key(row: &IndexRow) -> bool {
     row.key().first() == Some(&MARK)
 }
 
+/// Whether a shared delay could be taken for the own delay of this KV key.
+pub(crate) fn looks_shared(key: &[u8]) -> bool {
+    key.starts_with(SHARED)
+}
+
 fn marked(key: &[u8]) -> Vec<u8> {
     [&[MARK], key].concat()
 }

@@ -5,7 +5,7 @@
 
 use curia_fault::mutant;
 use curia_state::{
-    KvRow, Tables, Txn,
+    KvRow, RecordRow, Tables, Txn,
     records::Session,
     schema::{Change, KVS_SESSION, Kvs, RowChange},
     tree::Keyed,
@@ -24,13 +24,19 @@ pub(crate) fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
     found(|each| search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each)))
 }
 
-/// Releases the keys of the sessions that the changes from position `first` on have removed.
-pub(crate) fn release_ended(txn: &mut Txn<'_>, index: Index, first: usize, flush: Flush<'_>) {
+/// The sessions that the changes from position `first` on have removed.
+#[inline]
+pub(crate) fn ended(txn: &Txn<'_>, first: usize) -> Vec<RecordRow<Session>> {
     let ended = txn.changes()[first..].iter().filter_map(|it| match it {
         Change::Sessions(RowChange::Removed { old }) => Some(old.clone()),
         _ => None,
     });
-    for session in Vec::from_iter(ended) {
+    ended.collect()
+}
+
+/// Releases the keys of the sessions that have [`ended`].
+pub(crate) fn release_ended(txn: &mut Txn<'_>, index: Index, first: usize, flush: Flush<'_>) {
+    for session in ended(txn, first) {
         if !mutant!(SessionKeepsLocks) {
             release_all(txn, index, &session, flush);
         }
@@ -52,7 +58,7 @@ pub(super) fn release_all(txn: &mut Txn<'_>, index: Index, session: &Session, fl
 }
 
 /// Releases or deletes one key. `row` is its current row.
-pub(super) fn release(
+pub(crate) fn release(
     txn: &mut Txn<'_>,
     index: Index,
     session: &Session,
