@@ -13,11 +13,12 @@ pub struct Count {
     pub calls: usize,
     pub largest: usize,
     pub live: isize,
+    pub live_max: isize,
     pub live_blocks: isize,
 }
 
 thread_local! {
-    pub static COUNT: Cell<Count> = const { Cell::new(Count { calls: 0, largest: 0, live: 0, live_blocks: 0 }) };
+    pub static COUNT: Cell<Count> = const { Cell::new(Count { calls: 0, largest: 0, live: 0, live_max: 0, live_blocks: 0 }) };
 }
 
 static LIVE_BYTES: AtomicIsize = AtomicIsize::new(0);
@@ -32,6 +33,7 @@ fn count(allocated: usize, freed: usize) {
         count.calls += usize::from(allocated > 0);
         count.largest = count.largest.max(allocated);
         count.live += allocated as isize - freed as isize;
+        count.live_max = count.live_max.max(count.live);
         count.live_blocks += isize::from(allocated > 0) - isize::from(freed > 0);
         cell.set(count);
     });

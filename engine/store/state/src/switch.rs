@@ -11,6 +11,9 @@ use crate::{
     system::{Codec, Decimal, IndexOffset, SkippedIndexes, SystemRow},
 };
 
+/// Changes after a switch that are forgotten together.
+const FORGOTTEN_TOGETHER: usize = 64;
+
 /// A copy of the rows [`IndexOffset`] and [`SkippedIndexes`], which every write and most reads need.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Offset {
@@ -92,6 +95,22 @@ impl Txn<'_> {
         let skipped = self.store.offset.skipped + (to.0 - from.0);
         self.set_system(SkippedIndexes, &skipped, to);
         self.store.offset = Offset::of(self.tables());
+    }
+
+    /// Called between the changes that complete a switch, so that they take no memory beyond the two states. Forgets
+    /// them, since the switch stands for all, and frees as many index entries of the replaced state.
+    pub fn flush_switch(&mut self) {
+        if self.changes().len() < FORGOTTEN_TOGETHER {
+            return;
+        }
+        let switch = self.store.changes.drain(..).find(is_switch);
+        self.forget_changes();
+        self.store
+            .changes
+            .push(switch.expect("the entry has switched"));
+        for table in &self.store.leftovers {
+            table.release_entries(FORGOTTEN_TOGETHER);
+        }
     }
 
     /// Replaces the state with `new` in O(1), except for the feature level, the system metadata and the

@@ -629,6 +629,8 @@ pub(crate) struct Discarded<R: Row> {
 pub(crate) trait Release: std::fmt::Debug {
     /// Frees about `rows` rows; true while there is or can be more.
     fn release_some(&mut self, rows: usize) -> bool;
+    /// Frees about so many entries of each secondary index.
+    fn release_entries(&self, entries: usize);
     /// The memory before anything was freed, bytes.
     fn bytes(&self) -> u64;
 }
@@ -636,6 +638,12 @@ pub(crate) trait Release: std::fmt::Debug {
 impl<R: Row> Release for Discarded<R> {
     fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    fn release_entries(&self, entries: usize) {
+        for graveyard in &self.secondaries {
+            graveyard.release_some(entries);
+        }
     }
 
     fn release_some(&mut self, rows: usize) -> bool {

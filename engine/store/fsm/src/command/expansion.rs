@@ -9,8 +9,11 @@
 //! The estimate is an upper bound. It does not subtract replaced rows, which a view may keep. No outcome depends on it.
 
 use curia_state::{
-    Tables,
-    records::{AclRole, AclToken, Check, Record, Service, Session},
+    RecordRow, Tables,
+    records::{AclRole, AclToken, Check, Node, Record, Service, Session},
+    row::Row,
+    schema::{Nodes, Sessions},
+    table::TableDef,
     tree::Keyed,
 };
 use wire::limits;
@@ -22,7 +25,7 @@ use crate::{
     migration::MigrationStep,
     records::RecordOp,
     replication::{Object, Replication},
-    restore::{RestoreStep, piecewise::StagedStep},
+    restore::{RestoreStep, piecewise::StagedStep, staged::split_row},
     sessions::SessionVerb,
     txn_catalog::MixedOp,
 };
@@ -142,11 +145,7 @@ impl Estimate<'_> {
                     }
                 }
             }
-            LogCommand::StagedRestore(StagedStep::Load { bytes, .. }) => {
-                // A piece begins within a row, so this counts each byte that could begin a short MessagePack string.
-                let strings = bytes.iter().filter(|byte| matches!(byte, 0xa0..=0xa5));
-                self.sum.bytes += STRING_BYTES * strings.count();
-            }
+            LogCommand::StagedRestore(StagedStep::Load { bytes, .. }) => self.piece(bytes),
             LogCommand::StagedRestore(StagedStep::Switch { .. })
             | LogCommand::Migration(MigrationStep::Switch { .. }) => {
                 self.sum.replaces_services = true;
@@ -164,6 +163,36 @@ impl Estimate<'_> {
             | LogCommand::ReapEarly(_)
             | LogCommand::DigestCheck { .. }
             | LogCommand::Ignorable => {}
+        }
+    }
+
+    /// A piece begins within a row, so this looks at each byte that could begin a short MessagePack string, a node or a
+    /// session. Of a row that spans pieces, only the strings count.
+    fn piece(&mut self, mut bytes: &[u8]) {
+        let strings = bytes.iter().filter(|byte| matches!(byte, 0xa0..=0xa5));
+        self.sum.bytes += STRING_BYTES * strings.count();
+        let may_begin = |byte: &u8| [Nodes::ID, Sessions::ID].contains(&u16::from(*byte));
+        while let Some(start) = bytes.iter().position(may_begin) {
+            let mut rest = &bytes[start..];
+            match split_row(&mut rest) {
+                // A record is a MessagePack map.
+                Some((Nodes::ID, row @ [0x80..=0x8f | 0xde, ..])) => {
+                    if let Ok(it) = RecordRow::<Node>::decode(row) {
+                        self.node(
+                            names_bytes([&it.node]),
+                            it.meta.len(),
+                            it.tagged_addresses.len(),
+                        );
+                    }
+                }
+                Some((Sessions::ID, row @ [0x80..=0x8f | 0xde, ..])) => {
+                    if let Ok(session) = RecordRow::<Session>::decode(row) {
+                        self.session(&session);
+                    }
+                }
+                _ => rest = &bytes[start + 1..],
+            }
+            bytes = rest;
         }
     }
 

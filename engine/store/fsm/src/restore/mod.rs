@@ -8,7 +8,7 @@ pub(crate) mod locks;
 #[doc(hidden)]
 pub mod piecewise;
 pub(crate) mod records;
-mod staged;
+pub(crate) mod staged;
 #[cfg(test)]
 mod tests;
 

@@ -22,7 +22,7 @@ pub fn stage<D: TableDef>(row: &D::Row, out: &mut Vec<u8>) {
 }
 
 /// Takes the first row off `bytes` and returns it with its table; `None` if it is incomplete.
-pub(super) fn split_row<'b>(bytes: &mut &'b [u8]) -> Option<(u16, &'b [u8])> {
+pub(crate) fn split_row<'b>(bytes: &mut &'b [u8]) -> Option<(u16, &'b [u8])> {
     let (table, rest) = bytes.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let (row, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

@@ -17,7 +17,7 @@
 
 use curia_fault::mutant;
 use curia_state::{
-    IndexRow, RecordRow, Tables, Txn,
+    IndexRow, KvRow, RecordRow, Tables, Txn,
     records::{LockDelay, Session},
     schema::{Indexes, LockDelays},
     tree::{Keyed, View},
@@ -99,16 +99,33 @@ pub(crate) fn last_holder(tables: &Tables, key: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
+/// A KV key, by a row that contains it. Copies of all keys could take as much memory as half of the state.
+pub(crate) enum KeyIn {
+    Kv(KvRow),
+    OwnDelay(RecordRow<LockDelay>),
+    Marked(IndexRow),
+}
+
+impl KeyIn {
+    pub(crate) fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Kv(row) => row.key(),
+            Self::OwnDelay(delay) => &delay.key,
+            Self::Marked(row) => &row.key()[1..],
+        }
+    }
+}
+
 /// Calls `each` with every key that may have a lock-delay.
-pub(crate) fn each_key(tables: &Tables, mut each: impl FnMut(&[u8])) {
+pub(crate) fn each_key(tables: &Tables, mut each: impl FnMut(KeyIn)) {
     let mut own = tables.lock_delays.view().cursor();
     while own.scan(|delay| {
-        each(&delay.key);
+        each(KeyIn::OwnDelay(delay.clone()));
         true
     }) {}
     let mut marked = tables.indexes.view().prefix(&[MARK]);
     while marked.scan(|row| {
-        each(&row.key()[1..]);
+        each(KeyIn::Marked(row.clone()));
         true
     }) {}
 }
@@ -116,7 +133,10 @@ pub(crate) fn each_key(tables: &Tables, mut each: impl FnMut(&[u8])) {
 /// After the switch of a restore: takes over the delayed keys of the index table that it has replaced.
 pub(crate) fn keep_keys(txn: &mut Txn<'_>, replaced: &View<IndexRow>) {
     let mut marked = replaced.prefix(&[MARK]);
-    while marked.scan(|row| txn.put::<Indexes>(row.clone()).is_ok()) {}
+    while marked.scan(|row| {
+        txn.flush_switch();
+        txn.put::<Indexes>(row.clone()).is_ok()
+    }) {}
 }
 
 /// The row of a key with the oldest shared delay.
@@ -167,7 +187,18 @@ impl Delayer {
 
     /// Gives a key the lock-delay of a session that has lost it.
     pub(crate) fn delay(&mut self, txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
-        let delay_ms = (session.lock_delay.min(LOCK_DELAY_NS_MAX)).div_ceil(1_000_000);
+        self.delay_for(txn, &session.id, session.lock_delay, key);
+    }
+
+    /// The same by the session's id and lock-delay.
+    pub(crate) fn delay_for(
+        &mut self,
+        txn: &mut Txn<'_>,
+        session: &str,
+        delay_ns: u64,
+        key: &[u8],
+    ) {
+        let delay_ms = delay_ns.min(LOCK_DELAY_NS_MAX).div_ceil(1_000_000);
         if delay_ms > 0 {
             // Only a restore leaves a held key with a lock-delay, which must not be shortened.
             let tables = txn.tables();
@@ -175,7 +206,7 @@ impl Delayer {
                 .then(|| running(tables, key))
                 .flatten();
             let left_ms = earlier.map_or(0, |it| it.left_ms(lease_clock_ms(tables)));
-            rules::delay_key(txn, self, &session.id, key, delay_ms.max(left_ms));
+            rules::delay_key(txn, self, session, key, delay_ms.max(left_ms));
         }
     }
 

@@ -203,7 +203,11 @@ pub(crate) fn end<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<It
 
 /// Removes those of these sessions that exist, and the sessions that are bound to the checks that follow them.
 /// The command must then [release their keys](locks::release_ended).
-fn invalidate<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<Item = &'a String>) {
+pub(crate) fn invalidate<'a>(
+    txn: &mut Txn<'_>,
+    index: Index,
+    ids: impl IntoIterator<Item = &'a String>,
+) {
     let mut failed = FailedChecks::default();
     let mut end_one = |txn: &mut Txn<'_>, id: &str| {
         let Some(session) = get(txn.tables(), id).cloned() else {

@@ -101,7 +101,7 @@ fn commit(
     bind_all(txn, index)?;
     keys::replace(txn, index, staged)?;
     if let Some(locks) = locks {
-        locks.protect(txn, index);
+        locks.protect(txn, index, &mut |_| ());
     }
     records::end_endless(txn, index, servers);
     usage::recount(txn, index);

@@ -19,13 +19,21 @@ mod tests;
 use std::rc::Rc;
 
 use curia_state::{
-    KvRow, RecordRow, Store, Tables, Txn, records::Session, schema::Kvs, tree::View,
+    KvRow, RecordRow, Store, Tables, Txn,
+    records::Session,
+    schema::{KVS_SESSION, Kvs},
+    tree::View,
 };
 use wire::{Index, KvRowRef};
 
 use crate::{
+    observers::Flush,
     rules,
-    sessions::{self, delays, shards::inbox},
+    sessions::{
+        self,
+        delays::{self, KeyIn},
+        shards::{Holder, inbox},
+    },
 };
 
 /// The locks and lock-delays of the state that a restore replaces.
@@ -36,38 +44,43 @@ pub(crate) struct Locks {
 
 /// A key that is held or has a lock-delay.
 pub(crate) struct Lock {
-    key: Vec<u8>,
+    key: KeyIn,
     /// 0 if the key does not exist.
     pub(crate) lock_index: u64,
-    holder: Option<Rc<Session>>,
+    holder: Option<Rc<Holder>>,
 }
 
 impl Locks {
     /// Those of a state that is about to be replaced.
     pub(crate) fn of(tables: &Tables) -> Self {
-        let (sessions, mut locks) = (tables.sessions.view(), Vec::new());
+        let sessions = tables.sessions.view();
+        let mut locks = Vec::<Lock>::with_capacity(tables.kvs.len_of(&KVS_SESSION));
+        let mut add = |row: &KvRow, holder: &Holder| {
+            let last = locks.last().and_then(|it| it.holder.clone());
+            let shared = last.filter(|it| **it == *holder);
+            locks.push(Lock {
+                key: KeyIn::Kv(row.clone()),
+                lock_index: row.lock_index(),
+                holder: shared.or_else(|| Some(Rc::new(holder.clone()))),
+            });
+        };
         let mut holders = sessions.cursor();
         while holders.scan(|session| {
-            let holder = Rc::new(Session::clone(session));
-            let held = sessions::keys_of(tables, session);
-            locks.extend(held.iter().map(|row| Lock {
-                key: row.key().to_vec(),
-                lock_index: row.lock_index(),
-                holder: Some(Rc::clone(&holder)),
-            }));
+            let holder = Holder::of(session);
+            for row in sessions::keys_of(tables, session) {
+                add(&row, &holder);
+            }
             true
         }) {}
-        locks.extend(inbox::locks(tables).into_iter().map(|(row, holder)| Lock {
-            key: row.key().to_vec(),
-            lock_index: row.lock_index(),
-            holder: Some(Rc::new(holder)),
-        }));
+        for row in inbox::held_keys(tables) {
+            add(&row, &inbox::holder_of(tables, &row));
+        }
         delays::each_key(tables, |key| {
-            let row = tables.kvs.get(key);
+            let row = tables.kvs.get(key.bytes());
             let is_free = row.is_none_or(|row| row.session().is_empty());
-            if is_free && sessions::is_delayed(tables, key) {
+            if is_free && sessions::is_delayed(tables, key.bytes()) {
                 locks.push(Lock {
-                    key: key.to_vec(),
+                    key,
                     lock_index: row.map_or(0, KvRow::lock_index),
                     holder: None,
                 });
@@ -77,14 +90,15 @@ impl Locks {
     }
 
     /// Applies the rules to the restored state. Keys that change get `index`.
-    pub(crate) fn protect(self, txn: &mut Txn<'_>, index: Index) {
+    pub(crate) fn protect(self, txn: &mut Txn<'_>, index: Index, flush: Flush<'_>) {
         let (mut scratch, mut delayer) = (Vec::new(), delays::Delayer::default());
         for lock in &self.locks {
-            let restored = txn.get::<Kvs>(&lock.key).cloned();
+            flush(txn);
+            let restored = txn.get::<Kvs>(lock.key.bytes()).cloned();
             let keeps_holder =
                 (restored.as_ref()).is_some_and(|row| self.is_last_holder(txn, lock, row));
             if let Some(holder) = lock.holder.as_ref().filter(|_| !keeps_holder) {
-                delayer.delay(txn, holder, &lock.key);
+                delayer.delay_for(txn, &holder.id, holder.lock_delay, lock.key.bytes());
             }
             let Some(row) = restored else { continue };
             let wanted = KvRowRef {
@@ -123,5 +137,5 @@ pub(crate) fn switch_state(txn: &mut Txn<'_>, restored: Store, from: Index, to: 
     let (locks, indexes) = (Locks::of(txn.tables()), txn.tables().indexes.view());
     txn.switch_to(restored, from, to);
     delays::keep_keys(txn, &indexes);
-    locks.protect(txn, to);
+    locks.protect(txn, to, &mut |txn| txn.flush_switch());
 }

@@ -128,7 +128,9 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
             && !is_watched(tables, &session.node, servers, awaits_servers)
     };
     let endless = rows(&tables.sessions.view(), is_endless);
-    sessions::end(txn, to, endless.iter().map(|session| &session.id));
+    let first = txn.changes().len();
+    sessions::invalidate(txn, to, endless.iter().map(|session| &session.id));
+    sessions::locks::release_ended(txn, to, first, &mut |txn| txn.flush_switch());
     sessions::shards::after_switch(txn, to, &progress.id);
     if progress.keeps_indexes {
         txn.set_system(ReplacedIndex, &(from.0 - 1), to);

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use curia_fault::mutant;
 use curia_state::{
     KvRow, Tables, Txn,
-    records::Session,
     schema::{KVS_SESSION, Kvs},
 };
 use wire::{Index, KvRowRef};
@@ -43,22 +42,22 @@ pub fn known(tables: &Tables, id: &str) -> Option<Holder> {
     tables.system(KnownSession(id))
 }
 
-/// Every held key with its holder, known or not. Empty unless this shard [`follows`].
-pub(crate) fn locks(tables: &Tables) -> Vec<(KvRow, Session)> {
-    if !follows(tables) {
-        return Vec::new();
+/// Every held key. Empty unless this shard [`follows`].
+pub(crate) fn held_keys(tables: &Tables) -> Vec<KvRow> {
+    match follows(tables) {
+        true => found(|each| search(tables.kvs.find_prefix(&KVS_SESSION, b"", each))),
+        false => Vec::new(),
     }
-    let with_holder = |row: KvRow| {
-        let id = String::from_utf8_lossy(row.session());
-        let holder = known(tables, &id).unwrap_or_else(|| Holder {
-            id: id.into_owned(),
-            deletes: false,
-            lock_delay: UNKNOWN_LOCK_DELAY_NS,
-        });
-        (row, holder.into_session())
-    };
-    let held = found(|each| search(tables.kvs.find_prefix(&KVS_SESSION, b"", each)));
-    held.into_iter().map(with_holder).collect()
+}
+
+/// The holder of a held key, known or not.
+pub(crate) fn holder_of(tables: &Tables, row: &KvRow) -> Holder {
+    let id = String::from_utf8_lossy(row.session());
+    known(tables, &id).unwrap_or_else(|| Holder {
+        id: id.into_owned(),
+        deletes: false,
+        lock_delay: UNKNOWN_LOCK_DELAY_NS,
+    })
 }
 
 /// Applies the messages that follow the cursor. True if the cursor then covers all of them.
@@ -136,7 +135,8 @@ pub(super) fn take_page(
 /// locks are looked up by the session's spelling.
 fn settle_locks(txn: &mut Txn<'_>, index: Index, flush: Flush<'_>) {
     let (mut delayer, mut scratch) = (Delayer::default(), Vec::new());
-    for (row, holder) in locks(txn.tables()) {
+    for row in held_keys(txn.tables()) {
+        let holder = holder_of(txn.tables(), &row).into_session();
         if known(txn.tables(), &holder.id).is_none() {
             release(txn, index, &holder, &row, &mut scratch);
             delayer.delay(txn, &holder, row.key());

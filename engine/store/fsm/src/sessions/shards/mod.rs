@@ -39,7 +39,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    fn of(session: &Session) -> Self {
+    pub(crate) fn of(session: &Session) -> Self {
         Self {
             id: session.id.clone(),
             deletes: session.behavior == "delete",
