@@ -70,6 +70,12 @@ pub(crate) struct Entries {
 }
 
 impl Entries {
+    /// Moves before the first entry that is at least this index key and primary key.
+    pub(crate) fn seek(&mut self, keys: &[u8]) {
+        self.entries.seek(keys);
+        self.ahead = 0;
+    }
+
     /// The next few primary keys, or none while some of the last call's are left. A scan then ends after them.
     pub(crate) fn look_ahead(&mut self) -> ArrayVec<&[u8], LOOKAHEAD_ENTRIES> {
         if self.ahead > 0 {

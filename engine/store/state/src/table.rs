@@ -433,6 +433,25 @@ impl<D: TableDef> Table<D> {
         Ok(Found(Under::Entries(entries)))
     }
 
+    /// Like [`Self::found`] in a secondary index, for the rows whose primary keys are at least `start`.
+    #[doc(hidden)]
+    pub fn found_from<L: Lookup<D::Row>>(
+        &self,
+        index: &L,
+        query: L::Query<'_>,
+        start: &[u8],
+    ) -> Result<Found, IndexError> {
+        let mut key = Key::default();
+        index.read(query, &mut key)?;
+        let mut entries = self
+            .secondary(&index.def())
+            .found(key.as_bytes(), key.len());
+        if !start.is_empty() {
+            entries.seek(key.raw(start).as_bytes());
+        }
+        Ok(Found(Under::Entries(entries)))
+    }
+
     /// Calls `each` with the next rows of `found` until it returns false. Returns false at the end. The table
     /// must be unchanged since [`Self::found`], or be a frozen copy from that time.
     pub fn scan(&self, found: &mut Found, mut each: impl FnMut(&D::Row) -> bool) -> bool {

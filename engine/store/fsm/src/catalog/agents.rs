@@ -7,6 +7,7 @@ use curia_state::{
     RecordRow,
     index::Key,
     records::{Check, Node, Service, catalog::SERF_HEALTH},
+    schema::{Change, RowChange},
     tree::View,
 };
 use wire::{Uuid, texts};
@@ -53,6 +54,21 @@ pub fn client_health<'c>(
 ) -> Option<&'c Check> {
     let service = services.get(key(&node.node, SERVER_SERVICE).as_bytes());
     agent_health(node, checks).filter(|_| service.is_none())
+}
+
+/// Whether a change of a check or a service can alter what [`client_health`] returns for an unchanged node.
+pub fn concerns_agents(change: &Change) -> bool {
+    use RowChange::{Put, Removed};
+    match change {
+        Change::Checks(Put { new: it, .. } | Removed { old: it }) => {
+            it.check_id.eq_ignore_ascii_case(SERF_HEALTH)
+        }
+        Change::Services(Put { new: it, .. } | Removed { old: it }) => {
+            it.id.eq_ignore_ascii_case(SERVER_SERVICE)
+        }
+        Change::Checks(_) | Change::Services(_) => true,
+        _ => false,
+    }
 }
 
 fn key(node: &str, id: &str) -> Key {

@@ -175,7 +175,7 @@ fn deletes_on<'a>(tables: &Tables, op: &'a MixedOp) -> Option<&'a str> {
         }
         _ => return None,
     };
-    (*verb == Delete || delete_cas_holds(expected, Some(held))).then_some(node)
+    (*verb == Delete || delete_cas_holds(expected, Some(held))).then_some(node.as_str())
 }
 
 fn key_of(node: &str) -> Key {

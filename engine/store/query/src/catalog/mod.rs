@@ -34,6 +34,7 @@ mod plan;
 mod select;
 mod subjects;
 mod summary;
+mod tally;
 
 #[cfg(test)]
 mod tests;
@@ -245,13 +246,16 @@ impl About {
         let within = owner.map_or(&[][..], |node| key.lower(node).as_bytes());
         match narrowed.inventory {
             Some(InventoryQuery::ServiceSummaries { is_brief }) => {
-                return summary::list(tables, narrowed, is_brief, owner);
+                return summary::list(tables, narrowed, summary::Form::Summary { is_brief }, owner);
             }
             Some(inventory) => return inventory.list(tables, narrowed, within),
             None => {}
         }
         match self {
             Self::Nodes => lookup::nodes(tables, narrowed, within),
+            Self::Services if owner.is_some() && narrowed.address.is_none() => {
+                summary::list(tables, narrowed, summary::Form::Tags, owner)
+            }
             Self::Services => names::list(tables, narrowed, owner),
             Self::Service(asked) => lookup::instances(tables, narrowed, asked.clone(), within),
             Self::Node { node } | Self::NodeServices { node } => {

@@ -8,9 +8,8 @@ use std::{
 use curia_fsm::catalog::nodes;
 use curia_state::{
     RecordRow, Tables,
-    index::Arg,
     records::Service,
-    schema::{SERVICES_ADDRESS, SERVICES_SERVICE, Services},
+    schema::{SERVICES_ADDRESS, Services},
 };
 
 use super::{json::ShownInstance, select::Narrowed};
@@ -22,12 +21,9 @@ use crate::{
 
 /// All names, or `only` this one.
 pub(super) fn list(tables: &Tables, narrowed: Rc<Narrowed>, only: Option<&str>) -> Box<dyn Slices> {
-    let rows = match (&narrowed.address, only) {
-        (Some(address), _) => Rows::<Services>::under(tables, &SERVICES_ADDRESS, address),
-        (None, Some(name)) => {
-            Rows::<Services>::under(tables, &SERVICES_SERVICE, &[Arg::Text(name)])
-        }
-        (None, None) => Rows::all(tables),
+    let rows = match &narrowed.address {
+        Some(address) => Rows::<Services>::under(tables, &SERVICES_ADDRESS, address),
+        None => Rows::all(tables),
     };
     Box::new(Names {
         narrowed,
@@ -40,7 +36,6 @@ pub(super) fn list(tables: &Tables, narrowed: Rc<Narrowed>, only: Option<&str>) 
 
 struct Names {
     narrowed: Rc<Narrowed>,
-    /// The index ignores case, and this list does not.
     only: Option<String>,
     /// Those that were not looked at yet; `None` once all were.
     rows: Option<Rows<Services>>,
@@ -103,7 +98,7 @@ impl Slices for Names {
 
 /// Whether the name and the tags of an instance are shown. Adds to `looked_at` what the filter looks at,
 /// bytes.
-fn is_named(
+pub(super) fn is_named(
     tables: &Tables,
     narrowed: &Narrowed,
     service: &RecordRow<Service>,

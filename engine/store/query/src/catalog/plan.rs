@@ -17,7 +17,13 @@ use crate::{
     RecordQuery, append,
     list::{Enclosed, Made},
     prepared::ServiceQuery,
+    shared::CHUNK_BYTES_MAX,
 };
+
+/// Most text in a chunk of a service's endpoints, bytes: a few hundred rows.
+const ENDPOINTS_CHUNK_BYTES_MAX: usize = 32 * 1024;
+/// The same for the inventory.
+const INVENTORY_CHUNK_BYTES_MAX: usize = 128 * 1024;
 
 /// The plan of a query, or its complete result if that has no list.
 pub(crate) type Planned = Result<Plan, Vec<u8>>;
@@ -104,6 +110,15 @@ impl Plan {
         }
     }
 
+    /// A change costs its chunk. So rows that are not sent as they are have small chunks.
+    pub(super) fn chunk_bytes_max(&self) -> usize {
+        CHUNK_BYTES_MAX.min(match self.inventory {
+            Some(InventoryQuery::Brief) => INVENTORY_CHUNK_BYTES_MAX,
+            None if self.is_endpoints => ENDPOINTS_CHUNK_BYTES_MAX,
+            _ => usize::MAX,
+        })
+    }
+
     /// Its compiled selection; `None` for an invalid filter.
     pub(super) fn narrowed(&self, order: Order, layout: Option<Layout>) -> Option<Rc<Narrowed>> {
         let CatalogQuery { about, narrow } = &self.query;
@@ -126,6 +141,7 @@ impl Plan {
             is_endpoints: self.is_endpoints,
             order,
             layout: RefCell::new(layout),
+            tallies: RefCell::default(),
         }))
     }
 

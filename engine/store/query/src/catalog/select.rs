@@ -13,7 +13,7 @@ use curia_state::{
 use curia_syntax::filter::{FILTER_REGEXES_MAX, Filter, FilterError, Selectable, Shape};
 use serde::{Deserialize, Serialize};
 
-use super::{InventoryQuery, layout::Layout, plan::Order};
+use super::{InventoryQuery, layout::Layout, plan::Order, tally::Tallies};
 use crate::{append, list::FILTERED_ROWS, prepared::ServiceQuery, work};
 
 /// Length of an expression whose tests together cost as much as reading a row once, bytes.
@@ -65,6 +65,7 @@ pub(super) struct Narrowed {
     pub(super) rereads: usize,
     /// Where the rows were written, if the result is to be cached.
     pub(super) layout: RefCell<Option<Layout>>,
+    pub(super) tallies: RefCell<Tallies>,
 }
 
 impl Narrowed {

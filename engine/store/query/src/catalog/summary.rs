@@ -1,26 +1,28 @@
 //! The summaries of `/v1/internal/ui`: a service or a node with the counts of its instances and checks.
 //!
 //! For a token that may read all nodes, the summary of a service is a row of a cached result, which only changes of that
-//! service render again. Other tokens count the [inventory](super::inventory) with the same types.
+//! service [count](super::tally) again. Other tokens count the [inventory](super::inventory) with the same types.
 
 use std::{collections::BTreeSet, mem, rc::Rc};
 
-use curia_state::{
-    Tables,
-    index::Arg,
-    schema::{SERVICES_SERVICE, Services},
-};
+use curia_state::{RecordRow, Tables, records::Service, schema::Services};
 use serde::Serialize;
 
-use super::{FailingCheck, Health, instance::Instance, select::Narrowed};
+use super::{
+    FailingCheck, Health, instance::Instance, names::is_named, select::Narrowed, tally::Counting,
+};
 use crate::{
     append, json,
     list::{Rows, SLICE_ROWS, SLICE_WORK, Slices},
+    shared::{ARRAY, OBJECT},
     work,
 };
 
+/// A node of a set of strings, bytes. It holds at least five, or all.
+const SET_NODE_BYTES: usize = 384;
+
 /// The instances and checks of a service or node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Totals {
     /// By the worst of their own checks and their node's.
     instances: [u64; 3],
@@ -95,8 +97,9 @@ pub struct SummaryNode {
 }
 
 /// The summary of one service. Its instances are added in the order of their nodes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ServiceSummary {
+    has_instances: bool,
     kind: String,
     datacenter: String,
     tags: BTreeSet<String>,
@@ -120,14 +123,16 @@ struct ShownService<'a> {
     totals: ShownTotals<'a>,
 }
 
+fn add(set: &mut BTreeSet<String>, name: &str) {
+    if !set.contains(name) {
+        set.insert(name.to_owned());
+    }
+}
+
 impl ServiceSummary {
     /// Takes an instance's kind, `external-source` and tags.
     pub fn describe(&mut self, kind: &str, source: &str, tags: &[impl AsRef<str>]) {
-        let add = |set: &mut BTreeSet<String>, name: &str| {
-            if !set.contains(name) {
-                set.insert(name.to_owned());
-            }
-        };
+        self.has_instances = true;
         kind.clone_into(&mut self.kind);
         if !source.is_empty() {
             add(&mut self.sources, source);
@@ -152,6 +157,49 @@ impl ServiceSummary {
         }
     }
 
+    /// Adds the instances on later nodes.
+    pub fn merge(&mut self, later: &Self) {
+        if !later.has_instances {
+            return;
+        }
+        work::visited((later.tags.len() + later.sources.len()) / 8);
+        work::copied(0, later.nodes.len());
+        self.has_instances = true;
+        self.kind.clone_from(&later.kind);
+        self.datacenter.clone_from(&later.datacenter);
+        later.tags.iter().for_each(|it| add(&mut self.tags, it));
+        later
+            .sources
+            .iter()
+            .for_each(|it| add(&mut self.sources, it));
+        self.nodes.extend((!self.nodes.is_empty()).then_some(b','));
+        self.nodes.extend_from_slice(&later.nodes);
+        self.totals.add(&later.totals);
+    }
+
+    /// Its memory, bytes.
+    pub fn bytes(&self) -> usize {
+        let sets = [&self.tags, &self.sources];
+        let set_nodes: usize = sets.iter().map(|set| set.len().div_ceil(5)).sum();
+        let failing = self
+            .totals
+            .checks
+            .1
+            .iter()
+            .flat_map(|it| [&it.node, &it.name, &it.output]);
+        let texts = [&self.kind, &self.datacenter]
+            .into_iter()
+            .chain(&self.last_node)
+            .chain(failing);
+        let texts = texts.chain(sets.into_iter().flatten());
+        size_of::<(Self, FailingCheck)>()
+            + self.nodes.capacity()
+            + set_nodes * SET_NODE_BYTES
+            + texts
+                .map(|it| it.capacity().next_multiple_of(16))
+                .sum::<usize>()
+    }
+
     /// Appends its JSON.
     pub fn write(&self, name: &str, is_brief: bool, out: &mut Vec<u8>) {
         let shown = ShownService {
@@ -172,16 +220,80 @@ impl ServiceSummary {
     }
 }
 
+/// What a list shows of each service.
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    Summary {
+        is_brief: bool,
+    },
+    /// Its member of the [list of names](super::names).
+    Tags,
+}
+
+impl Form {
+    fn brackets(self) -> [u8; 2] {
+        match self {
+            Self::Summary { .. } => ARRAY,
+            Self::Tags => OBJECT,
+        }
+    }
+
+    fn count(
+        self,
+        tables: &Tables,
+        narrowed: &Narrowed,
+        summary: &mut ServiceSummary,
+        service: &RecordRow<Service>,
+    ) {
+        work::visited(service.tags.len() / 8);
+        let Self::Summary { is_brief } = self else {
+            let mut looked_at = 0;
+            if is_named(tables, narrowed, service, &mut looked_at) {
+                summary.describe("", "", &service.tags);
+            }
+            return work::rendered(looked_at);
+        };
+        let instance = Instance::new(tables, service);
+        let Some(node) = instance.node() else { return };
+        let mut own = Health::default();
+        let mut node = SummaryNode {
+            name: node.node.clone(),
+            datacenter: node.datacenter.clone(),
+            health: Health::default(),
+        };
+        for check in instance.checks() {
+            match check.service_id.is_empty() {
+                true => node.health.add(check),
+                false => own.add(check),
+            }
+        }
+        let source = service.meta.get("external-source").map_or("", |it| it);
+        summary.describe(&service.kind, source, &service.tags);
+        summary.count(&own, &node, is_brief);
+    }
+
+    fn write(self, name: &str, summary: &ServiceSummary, out: &mut Vec<u8>) {
+        match self {
+            Self::Summary { is_brief } => summary.write(name, is_brief, out),
+            Self::Tags => {
+                append(&name, out);
+                out.push(b':');
+                append(&summary.tags, out);
+            }
+        }
+    }
+}
+
 /// The summaries of all services, or `only` of this one.
 pub(super) fn list(
     tables: &Tables,
     narrowed: Rc<Narrowed>,
-    is_brief: bool,
+    form: Form,
     only: Option<&str>,
 ) -> Box<dyn Slices> {
     Box::new(Summaries {
         narrowed,
-        is_brief,
+        form,
         unnamed: only.is_none().then(|| Rows::all(tables)),
         names: only.into_iter().map(str::to_owned).collect(),
         current: None,
@@ -191,12 +303,12 @@ pub(super) fn list(
 
 struct Summaries {
     narrowed: Rc<Narrowed>,
-    is_brief: bool,
+    form: Form,
     /// The instances whose names are still to be collected.
     unnamed: Option<Rows<Services>>,
     /// The services that are not counted yet.
     names: BTreeSet<String>,
-    current: Option<(String, Rows<Services>, ServiceSummary)>,
+    current: Option<Counting>,
     is_empty: bool,
 }
 
@@ -211,45 +323,32 @@ impl Summaries {
             }
             return true;
         }
-        let Some((name, rows, summary)) = &mut self.current else {
-            self.current = self.names.pop_first().map(|name| {
-                let rows = Rows::under(tables, &SERVICES_SERVICE, &[Arg::Text(&name)]);
-                (name, rows, ServiceSummary::default())
-            });
+        let tallies = &self.narrowed.tallies;
+        let Some(counting) = &mut self.current else {
+            let name = self.names.pop_first();
+            self.current = name.map(|name| Counting::new(name, &mut tallies.borrow_mut(), tables));
             return self.current.is_some();
         };
-        let Some(service) = rows.next_row(tables) else {
-            if summary.last_node.is_some() {
-                let is_first = mem::take(&mut self.is_empty);
-                out.push(if is_first { b'[' } else { b',' });
-                let start = out.len();
-                summary.write(name, self.is_brief, out);
-                self.narrowed.record(("", name), start..out.len());
-                work::rendered(out.len() - start);
-            }
-            self.current = None;
+        if counting.step(tables, |summary, it| {
+            self.form.count(tables, &self.narrowed, summary, it)
+        }) {
             return true;
-        };
-        let instance = Instance::new(tables, &service);
-        // The index ignores case, and this list does not.
-        if let Some(node) = instance.node().filter(|_| service.service == *name) {
-            let mut own = Health::default();
-            let mut node = SummaryNode {
-                name: node.node.clone(),
-                datacenter: node.datacenter.clone(),
-                health: Health::default(),
-            };
-            for check in instance.checks() {
-                match check.service_id.is_empty() {
-                    true => node.health.add(check),
-                    false => own.add(check),
-                }
-            }
-            let source = service.meta.get("external-source").map_or("", |it| it);
-            summary.describe(&service.kind, source, &service.tags);
-            summary.count(&own, &node, self.is_brief);
-            work::visited(service.tags.len() / 8);
         }
+        let summary = counting.finish(&mut tallies.borrow_mut());
+        if summary.has_instances {
+            let is_first = mem::take(&mut self.is_empty);
+            out.push(if is_first {
+                self.form.brackets()[0]
+            } else {
+                b','
+            });
+            let start = out.len();
+            self.form.write(&counting.service, &summary, out);
+            self.narrowed
+                .record(("", &counting.service), start..out.len());
+            work::rendered(out.len() - start);
+        }
+        self.current = None;
         true
     }
 }
@@ -260,8 +359,9 @@ impl Slices for Summaries {
         for _ in (0..SLICE_ROWS).take_while(|_| work::spent() < end) {
             work::visited(1);
             if !self.step(tables, out) {
-                out.extend(self.is_empty.then_some(b'['));
-                out.push(b']');
+                let [open, close] = self.form.brackets();
+                out.extend(self.is_empty.then_some(open));
+                out.push(close);
                 return false;
             }
         }

@@ -3,21 +3,22 @@
 use std::{
     mem,
     ops::Range,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
 use curia_budget::{Budget, Charge, Kind};
 
-use super::{CHUNK_BYTES_MAX, Chunk, Chunks, Ends, Row, SharedRows};
+use super::{CHUNK_BYTES_MAX, Chunk, Ends, Row, SharedRows, next_id};
 use crate::work;
+
+/// The memory of a chunk beside its rows: itself, the owner of its text, and its place in a list; bytes.
+const CHUNK_OVERHEAD_BYTES: usize = size_of::<Chunk>() + 128;
 
 /// Builds [`SharedRows`] in order.
 pub struct RowsBuilder {
     brackets: [u8; 2],
+    chunk_bytes_max: usize,
     chunks: Vec<(usize, Arc<Chunk>)>,
     /// The open chunk, which lacks its closing bracket.
     text: Vec<u8>,
@@ -36,12 +37,19 @@ impl RowsBuilder {
     pub(crate) fn counted(brackets: [u8; 2], budget: &Budget) -> Self {
         Self {
             brackets,
+            chunk_bytes_max: CHUNK_BYTES_MAX,
             chunks: Vec::new(),
             text: Vec::new(),
             names: String::new(),
             ends: Vec::new(),
             charge: budget.charge(Kind::Views, 0),
         }
+    }
+
+    /// The same with chunks of at most so many bytes.
+    pub fn in_chunks_of(mut self, bytes: usize) -> Self {
+        self.chunk_bytes_max = bytes;
+        self
     }
 
     /// The number of rows so far.
@@ -58,7 +66,7 @@ impl RowsBuilder {
 
     /// Appends a row.
     pub fn push(&mut self, row: Row<'_>) {
-        if self.text.len() + row.text.len() + 2 > CHUNK_BYTES_MAX {
+        if self.text.len() + row.text.len() + 2 > self.chunk_bytes_max {
             self.seal();
         }
         self.text.push(self.separator());
@@ -87,17 +95,10 @@ impl RowsBuilder {
 
     /// Takes the rows.
     pub fn finish(&mut self) -> SharedRows {
-        static IDS: AtomicU64 = AtomicU64::new(0);
         self.seal();
         self.text = Vec::new();
         self.charge.set(0);
-        SharedRows(Arc::new(Chunks {
-            id: IDS.fetch_add(1, Relaxed),
-            brackets: self.brackets,
-            len: self.rows(),
-            chunks: mem::take(&mut self.chunks),
-            digest: OnceLock::new(),
-        }))
+        SharedRows::new(self.brackets, mem::take(&mut self.chunks))
     }
 
     fn copy(&mut self, chunk: &Chunk, rows: Range<usize>) {
@@ -136,13 +137,15 @@ impl RowsBuilder {
             let text = Bytes::copy_from_slice(&self.text);
             self.text.clear();
             let chunk = Chunk {
-                charge: charge(self.index_bytes()),
+                id: next_id(),
+                charge: charge(CHUNK_OVERHEAD_BYTES + self.index_bytes()),
                 // Readers keep the text after the chunk has gone.
                 text: charge(text.len()).attach(text),
                 compressed: OnceLock::new(),
                 names: mem::take(&mut self.names).into(),
                 ends: mem::take(&mut self.ends).into(),
                 digests: OnceLock::new(),
+                digest: OnceLock::new(),
             };
             self.add(Arc::new(chunk));
         }
@@ -150,7 +153,7 @@ impl RowsBuilder {
 
     /// Appends a chunk while none is open. If it fits into the last one, both become the open chunk.
     fn add(&mut self, chunk: Arc<Chunk>) {
-        let fits = |last: &Chunk| last.text.len() - 1 + chunk.text.len() <= CHUNK_BYTES_MAX;
+        let fits = |last: &Chunk| last.text.len() - 1 + chunk.text.len() <= self.chunk_bytes_max;
         match self.chunks.pop_if(|(_, last)| fits(last)) {
             Some((_, last)) => {
                 self.copy(&last, 0..last.ends.len());

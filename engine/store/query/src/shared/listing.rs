@@ -3,7 +3,7 @@
 //! Filtering, shuffling and limiting work on positions. Text is copied only for the rows that are sent, and not at
 //! all for a complete list in its own order.
 
-use std::{fmt, mem, sync::Arc};
+use std::{fmt, mem, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use curia_budget::Kind;
@@ -75,6 +75,44 @@ impl Listing {
     pub fn row_digest(&self, at: usize) -> u128 {
         let (chunk, at) = self.rows.locate(self.pick(at).1);
         chunk.digests()[at]
+    }
+
+    /// Its rows in runs, each with the sum of their digests. The next version has the same runs, except where it differs.
+    pub fn runs(&self) -> Vec<(u128, Range<usize>)> {
+        let Some(picks) = &self.picks else {
+            let chunks = self.rows.0.chunks.iter();
+            return chunks
+                .map(|(first, it)| (it.digest(), *first..first + it.ends.len()))
+                .collect();
+        };
+        let mut runs = Vec::new();
+        let mut start = 0_usize;
+        while let Some((_, position)) = picks.get(start) {
+            let (chunk, at) = self.rows.locate(*position);
+            let first = position - at;
+            let digests = picks[start..]
+                .iter()
+                .map_while(|it| chunk.digests().get(it.1.checked_sub(first)?));
+            let (sum, end) =
+                digests.fold((0, start), |(sum, end), it| (it.wrapping_add(sum), end + 1));
+            runs.push((sum, start..end));
+            start = end;
+        }
+        runs
+    }
+
+    /// The chunks of a list that is not ranked, each with an id that no other rows have in this process.
+    pub fn chunks(&self) -> Option<impl Iterator<Item = (u64, Range<usize>)>> {
+        let chunks = self.picks.is_none().then_some(&self.rows.0.chunks)?;
+        Some(
+            chunks
+                .iter()
+                .map(|(first, it)| (it.id, *first..first + it.ends.len())),
+        )
+    }
+
+    pub(super) fn all_rows(&mut self) -> Option<&mut SharedRows> {
+        self.picks.is_none().then_some(&mut self.rows)
     }
 
     /// Keeps the rows that `keeps` accepts. Returns whether any was removed.

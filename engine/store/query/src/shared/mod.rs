@@ -3,17 +3,22 @@
 //! Each row has its JSON text and the names that decide who may read it. Rows are stored in immutable chunks, so a
 //! new version of a result shares all chunks without a change with the old one.
 //!
-//! Invariant: no two adjacent chunks fit into one. So a list that fits into a reply is a single buffer.
+//! Invariant: no two adjacent chunks of a builder fit into one. So a list of the HTTP API that fits into a reply is a
+//! single buffer.
 
 mod builder;
 mod delta;
 mod listing;
+mod selection;
 #[cfg(test)]
 mod tests;
 
 use std::{
     fmt,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 pub use builder::RowsBuilder;
@@ -22,10 +27,11 @@ use curia_budget::{Charge, Kind};
 pub use delta::{Outline, apply_delta};
 pub(crate) use listing::ListingText;
 pub use listing::{Listing, Version};
+pub use selection::{Hidden, Selection};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Most text of a chunk with several rows, bytes. (Tests use little, so that lists have several chunks.)
-const CHUNK_BYTES_MAX: usize = match cfg!(test) {
+pub(crate) const CHUNK_BYTES_MAX: usize = match cfg!(test) {
     true => 2048,
     false => wire::limits::REPLY_BYTES_MAX,
 };
@@ -58,12 +64,20 @@ struct Ends {
     service: usize,
 }
 
+/// A number that is unique in the process.
+pub(crate) fn next_id() -> u64 {
+    static IDS: AtomicU64 = AtomicU64::new(0);
+    IDS.fetch_add(1, Relaxed)
+}
+
 struct Chunk {
+    id: u64,
     /// Each row after a comma, or after the opening bracket if it is the first of the list; then the closing bracket.
     text: Bytes,
     names: Box<str>,
     ends: Box<[Ends]>,
     digests: OnceLock<Box<[u128]>>,
+    digest: OnceLock<u128>,
     /// See [`SharedText::compressed`].
     compressed: OnceLock<Bytes>,
     /// For all but the two texts, which have their own.
@@ -113,6 +127,11 @@ impl Chunk {
         (0..self.ends.len()).map(|at| self.row(at))
     }
 
+    /// The sum of the digests of its rows.
+    fn digest(&self) -> u128 {
+        *(self.digest).get_or_init(|| self.digests().iter().copied().fold(0, u128::wrapping_add))
+    }
+
     fn digests(&self) -> &[u128] {
         (self.digests).get_or_init(|| self.rows().map(|row| digest(row.text)).collect())
     }
@@ -139,6 +158,18 @@ impl fmt::Debug for SharedRows {
 }
 
 impl SharedRows {
+    fn new(brackets: [u8; 2], chunks: Vec<(usize, Arc<Chunk>)>) -> Self {
+        Self(Arc::new(Chunks {
+            id: next_id(),
+            brackets,
+            len: chunks
+                .last()
+                .map_or(0, |(first, chunk)| first + chunk.ends.len()),
+            chunks,
+            digest: OnceLock::new(),
+        }))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.len
     }
@@ -183,7 +214,7 @@ impl SharedRows {
 
     /// The sum of the digests of its rows.
     fn digest(&self) -> u128 {
-        let all = self.chunks().flat_map(Chunk::digests).copied();
+        let all = self.chunks().map(Chunk::digest);
         *(self.0.digest).get_or_init(|| all.fold(0, u128::wrapping_add))
     }
 }

@@ -40,8 +40,24 @@ use crate::{
 pub(super) const CHANGES_MIN: usize = 256;
 /// A log keeps one change for so many rows of its subject. After more, rendering all rows costs about the same.
 const ROWS_PER_CHANGE: usize = 4;
-/// The memory of a change in a log, with its share of the name, bytes.
-const CHANGE_BYTES: usize = 48;
+/// The memory of an empty log with its entry in [`Logs`], and of one dropped log that is not swept yet; bytes.
+const LOG_BYTES: usize = 2 * (size_of::<Log>() + 80);
+
+/// An owner whose rows have changed.
+#[derive(Clone, Debug)]
+pub(super) struct Changed {
+    pub(super) owner: Rc<str>,
+    /// If the owner is a service's name: the node of the change.
+    pub(super) node: Option<Rc<str>>,
+}
+
+impl Changed {
+    /// The memory of its names, with their reference counts and the allocator's rounding; bytes.
+    fn heap_bytes(&self) -> usize {
+        let bytes = |name: &str| (16 + name.len() * 5 / 4).next_multiple_of(16);
+        bytes(&self.owner) + self.node.as_deref().map_or(0, bytes)
+    }
+}
 
 /// What the rows of a result belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +176,9 @@ pub(super) struct Log(RefCell<Latest>);
 
 #[derive(Debug)]
 struct Latest {
-    owners: VecDeque<(u64, Rc<str>)>,
+    owners: VecDeque<(u64, Changed)>,
+    /// The sum of their [`Changed::heap_bytes`].
+    names_bytes: usize,
     len_max: usize,
     /// The number of the newest change that was dropped.
     forgotten: u64,
@@ -185,31 +203,46 @@ impl Log {
     }
 
     /// The owners of the changes after the first `seen`, in order; `None` if they are unknown.
-    pub(super) fn owners(&self, seen: u64, kind: Owner) -> Option<Vec<Rc<str>>> {
+    pub(super) fn owners(&self, seen: u64, kind: Owner) -> Option<Vec<Changed>> {
         if self.has_passed(seen) {
             return None;
         }
         let latest = self.0.borrow();
         let unseen = latest.owners.iter().rev().take_while(|it| it.0 > seen);
-        let mut owners = Vec::from_iter(unseen.map(|it| Rc::clone(&it.1)));
+        let mut owners = Vec::from_iter(unseen.map(|it| it.1.clone()));
         work::visited(owners.len() / 8);
-        owners.sort_unstable_by(|a, b| kind.compare(a, b));
-        owners.dedup_by(|a, b| kind.compare(a, b).is_eq());
+        owners.sort_unstable_by(|a, b| kind.compare(&a.owner, &b.owner));
+        owners.dedup_by(|a, b| kind.compare(&a.owner, &b.owner).is_eq() && a.node == b.node);
         // No index has the empty name.
-        (owners.first().is_none_or(|it| !it.is_empty())).then_some(owners)
+        (owners.first().is_none_or(|it| !it.owner.is_empty())).then_some(owners)
     }
 
-    fn add(&self, owner: &str) {
+    fn add(&self, owner: &str, node: Option<&str>) {
         let number = self.count() + 1;
         let latest = &mut *self.0.borrow_mut();
-        match latest.owners.back_mut() {
-            Some(last) if *last.1 == *owner => last.0 = number,
-            _ => latest.owners.push_back((number, owner.into())),
+        if let Some((at, last)) = latest.owners.back_mut()
+            && *last.owner == *owner
+            && last.node.as_deref() == node
+        {
+            *at = number;
+            return;
         }
-        if latest.owners.len() > latest.len_max {
-            latest.forgotten = latest.owners.pop_front().map_or(0, |it| it.0);
+        if latest.owners.len() >= latest.len_max
+            && let Some((at, oldest)) = latest.owners.pop_front()
+        {
+            latest.forgotten = at;
+            latest.names_bytes -= oldest.heap_bytes();
         }
-        latest.charge.follow(latest.owners.len() * CHANGE_BYTES);
+        let changed = Changed {
+            owner: owner.into(),
+            node: node.map(Rc::from),
+        };
+        latest.names_bytes += changed.heap_bytes();
+        latest.owners.push_back((number, changed));
+        let slots_bytes = latest.owners.capacity() * size_of::<(u64, Changed)>();
+        latest
+            .charge
+            .set(LOG_BYTES + slots_bytes + latest.names_bytes);
     }
 }
 
@@ -221,6 +254,8 @@ pub(super) struct Logs {
     scopes: u16,
     /// The rows of the current run whose subjects only the state tells.
     elsewhere: Elsewhere,
+    /// Whether the current run may have added to a log.
+    has_grown: bool,
 }
 
 impl Logs {
@@ -232,9 +267,10 @@ impl Logs {
         let log = log.unwrap_or_else(|| {
             let log = Rc::new(Log(RefCell::new(Latest {
                 owners: VecDeque::new(),
+                names_bytes: 0,
                 len_max: CHANGES_MIN,
                 forgotten: 0,
-                charge: budget.charge(Kind::Views, 0),
+                charge: budget.charge(Kind::Views, LOG_BYTES),
             })));
             if self.by_subject.len() == self.by_subject.capacity() {
                 self.by_subject.retain(|_, it| it.strong_count() > 0);
@@ -249,25 +285,45 @@ impl Logs {
         log
     }
 
+    /// Forgets the dropped logs, once they outnumber the results.
+    pub(super) fn sweep(&mut self, results: usize) {
+        if self.by_subject.len() > 2 * results {
+            self.by_subject.retain(|_, it| it.strong_count() > 0);
+            self.by_subject.shrink_to_fit();
+            self.scopes = self
+                .by_subject
+                .keys()
+                .fold(0, |bits, key| bits | 1 << key.0);
+        }
+    }
+
     fn has(&self, scope: Scope) -> bool {
         self.scopes & 1 << scope as u8 != 0
     }
 
-    fn mark(&self, scope: Scope, name: &str, owner: &str) {
-        if self.has(scope)
-            && let Some(log) = self
-                .by_subject
-                .get(&scope.key(name))
-                .and_then(Weak::upgrade)
-        {
-            log.add(owner);
+    fn get(&self, scope: Scope, name: &str) -> Option<Rc<Log>> {
+        let key = self.has(scope).then(|| scope.key(name))?;
+        self.by_subject.get(&key)?.upgrade()
+    }
+
+    /// Marks a subject whose owners are nodes.
+    fn mark(&self, scope: Scope, name: &str, node: &str) {
+        if let Some(log) = self.get(scope, name) {
+            log.add(node, None);
+        }
+    }
+
+    /// Marks a subject whose owners are the names of services.
+    fn mark_name(&self, scope: Scope, instance: &Service) {
+        if let Some(log) = self.get(scope, "") {
+            log.add(&instance.service, Some(&instance.node));
         }
     }
 
     /// Marks the subjects that show an instance with its health.
     fn mark_health(&self, service: &Service) {
         self.mark(Scope::Service, &service.service, &service.node);
-        self.mark(Scope::Summaries, "", &service.service);
+        self.mark_name(Scope::Summaries, service);
         if self.has(Scope::Connect) {
             self.mark(Scope::Connect, &service.connect_name(), &service.node);
         }
@@ -278,19 +334,16 @@ impl Logs {
         self.mark(Scope::Everything, "", node);
     }
 
-    /// Adds a change, if it is one of the catalog.
+    /// Adds a change of the catalog.
     #[inline]
     pub(super) fn changed(&mut self, change: &Change) {
-        let is_catalog = matches!(
-            change,
-            Change::Nodes(_) | Change::Services(_) | Change::Checks(_)
-        );
-        if is_catalog && self.scopes != 0 {
+        if self.scopes != 0 {
             self.add(change);
         }
     }
 
     fn add(&mut self, change: &Change) {
+        self.has_grown = true;
         match change {
             Change::Nodes(change) => rows_of(change, |it| {
                 self.mark_node(&it.node);
@@ -306,9 +359,9 @@ impl Logs {
                 return rows_of(change, |it| {
                     self.mark_node(&it.node);
                     self.mark_health(it);
-                    self.mark(Scope::Instances, "", &it.service);
+                    self.mark_name(Scope::Instances, it);
                     if !keeps_names(change) {
-                        self.mark(Scope::Names, "", &it.service);
+                        self.mark_name(Scope::Names, it);
                     }
                 });
             }
@@ -318,13 +371,17 @@ impl Logs {
     }
 
     /// Marks the subjects that include the changed nodes and checks. `tables` is the state after the run.
-    pub(super) fn applied(&mut self, tables: &Tables) {
+    /// Returns whether a log may have grown.
+    pub(super) fn applied(&mut self, tables: &Tables) -> bool {
+        if !std::mem::take(&mut self.has_grown) {
+            return false;
+        }
         for (node, noted) in self.elsewhere.take() {
             match noted {
                 Noted::Node => {
                     for service in services_on(tables, &node) {
                         self.mark_health(&service);
-                        self.mark(Scope::Instances, "", &service.service);
+                        self.mark_name(Scope::Instances, &service);
                     }
                     if self.has(Scope::ChecksOfService) {
                         let query = [Arg::Text(&node)];
@@ -343,5 +400,6 @@ impl Logs {
                 Noted::Service => {}
             }
         }
+        true
     }
 }

@@ -7,13 +7,14 @@ use std::{collections::VecDeque, ops::Range, rc::Rc, vec};
 use curia_budget::Budget;
 use curia_state::Tables;
 
-use super::changes::Owner;
+use super::changes::{Changed, Owner};
 use crate::{
     catalog::{
         About,
         layout::Layout,
         plan::{Order, Plan},
         select::Narrowed,
+        tally::Tallies,
     },
     list::Slices,
     shared::{RowsBuilder, SharedRows},
@@ -29,6 +30,7 @@ pub(super) struct Rendered {
     pub(super) rows: SharedRows,
     /// Rows that rendering all of it has visited.
     pub(super) visited: usize,
+    tallies: Tallies,
 }
 
 pub(super) struct Job {
@@ -39,7 +41,9 @@ pub(super) struct Job {
     /// The rows that are being rendered.
     list: Option<Box<dyn Slices>>,
     /// The owners whose rows come next.
-    owners: vec::IntoIter<Rc<str>>,
+    owners: vec::IntoIter<Changed>,
+    /// Whether it has taken over the tallies of the old version.
+    has_tallies: bool,
     /// For each owner so far, its rows in the old version, and its first row in `builder`.
     edits: Vec<(Range<usize>, usize)>,
     /// Once all owners are rendered: the runs of old and new rows that `builder` still has to take.
@@ -50,16 +54,19 @@ impl Job {
     /// A job for the rows of `owners`, or for all rows. `None` for an invalid filter.
     pub(super) fn new(
         plan: &Plan,
-        owners: Option<Vec<Rc<str>>>,
+        owners: Option<Vec<Changed>>,
         tables: &Tables,
         budget: &Budget,
     ) -> Option<Self> {
         let narrowed = plan.narrowed(Order::default(), Some(Layout::default()))?;
+        narrowed.tallies.replace(Tallies::new(budget));
         let about = plan.query.about.clone();
         Some(Self {
             list: (owners.is_none()).then(|| about.list(tables, Rc::clone(&narrowed), None)),
             owner: Owner::of(plan),
-            builder: RowsBuilder::counted(about.brackets(), budget),
+            builder: RowsBuilder::counted(about.brackets(), budget)
+                .in_chunks_of(plan.chunk_bytes_max()),
+            has_tallies: false,
             owners: owners.unwrap_or_default().into_iter(),
             edits: Vec::new(),
             runs: None,
@@ -88,13 +95,26 @@ impl Job {
                 layout.drain(&slice, &mut self.builder);
                 if self.list.is_none() && old.is_none() {
                     let (rows, visited) = (self.builder.finish(), layout.visited);
-                    return Some(Rendered { rows, visited });
+                    let tallies = self.narrowed.tallies.take();
+                    return Some(Rendered {
+                        rows,
+                        visited,
+                        tallies,
+                    });
                 }
             } else {
                 let old = old.expect("a job for all rows ends with its list");
+                if !std::mem::replace(&mut self.has_tallies, true) {
+                    self.narrowed.tallies.replace(old.tallies.clone());
+                }
                 if let Some(rows) = self.update(tables, &old.rows) {
                     let visited = old.visited.max(rows.len());
-                    return Some(Rendered { rows, visited });
+                    let tallies = self.narrowed.tallies.take();
+                    return Some(Rendered {
+                        rows,
+                        visited,
+                        tallies,
+                    });
                 }
             }
             if work::spent() >= end {
@@ -105,8 +125,19 @@ impl Job {
 
     /// Begins the next owner, or takes the next chunk into the new version.
     fn update(&mut self, tables: &Tables, old: &SharedRows) -> Option<SharedRows> {
-        if let Some(owner) = self.owners.next() {
+        if let Some(Changed { owner, node }) = self.owners.next() {
             work::visited(2);
+            if let Some(node) = node {
+                self.narrowed.tallies.borrow_mut().outdate(&owner, &node);
+                if self
+                    .owners
+                    .as_slice()
+                    .first()
+                    .is_some_and(|next| next.owner == owner)
+                {
+                    return None;
+                }
+            }
             let kind = self.owner;
             let start = old.partition_point(|row| kind.compare(kind.of_row(row), &owner).is_lt());
             let end = old.partition_point(|row| kind.compare(kind.of_row(row), &owner).is_le());

@@ -25,8 +25,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use changes::{Log, Logs, Owner};
+use changes::{Changed, Log, Logs, Owner};
 use curia_budget::{Budget, Kind, Lru};
+use curia_fsm::catalog::agents::concerns_agents;
 use curia_state::{Tables, schema::Change};
 use job::{Job, Rendered};
 use reader::Found;
@@ -36,7 +37,7 @@ use rendering::{Rendering, Slot};
 use super::{InventoryQuery, plan::Plan};
 use crate::{
     Document, PreparedQueryRead, RecordQuery, ShardQuery, TooLong, list::Made, prepared,
-    wan::WanQuery,
+    shared::next_id, wan::WanQuery,
 };
 
 /// A cached result that nobody has read for this long is dropped, ns. The longest blocking query is shorter.
@@ -44,7 +45,7 @@ const IDLE_NS_MAX: u64 = 15 * 60 * 1_000_000_000;
 /// A result that has not fitted into the budget is rendered again after this long, ns. Each attempt evicts others.
 const UNFIT_NS_MAX: u64 = 60 * 1_000_000_000;
 /// The memory of a cached result beside its rows, its query and its changes, bytes.
-const CACHED_RESULT_BYTES: usize = 512;
+const CACHED_RESULT_BYTES: usize = 256;
 
 /// The cached results of one shard.
 #[derive(Debug)]
@@ -53,6 +54,7 @@ pub struct CatalogCache {
     logs: RefCell<Logs>,
     stats: Cell<CacheStats>,
     first_trim_ns: Option<u64>,
+    agents_version: u64,
 }
 
 /// The cached results, by encoded query. No query is in both maps.
@@ -131,6 +133,7 @@ impl CatalogCache {
             logs: RefCell::default(),
             stats: Cell::default(),
             first_trim_ns: None,
+            agents_version: next_id(),
         }
     }
 
@@ -148,16 +151,32 @@ impl CatalogCache {
     /// Notes applied changes.
     pub fn changed(&mut self, changes: &[Change]) {
         for change in changes {
-            self.logs.get_mut().changed(change);
-            if curia_state::is_switch(change) {
+            if matches!(
+                change,
+                Change::Nodes(_) | Change::Services(_) | Change::Checks(_)
+            ) {
+                self.logs.get_mut().changed(change);
+                if concerns_agents(change) {
+                    self.agents_version = next_id();
+                }
+            } else if curia_state::is_switch(change) {
                 self.replaced();
             }
         }
     }
 
+    /// A value that changes with the checks and services [of agents](concerns_agents), and when the state is replaced.
+    /// The list of client agents, which is cached outside the shard, depends on it.
+    pub fn agents_version(&self) -> u64 {
+        self.agents_version
+    }
+
     /// Ends a run of changes. `tables` is the state after it.
     pub fn applied(&mut self, tables: &Tables) {
-        self.logs.get_mut().applied(tables);
+        // One change of a node adds to the log of each of its services, so this cannot wait for the next `trim`.
+        if self.logs.get_mut().applied(tables) {
+            self.results.borrow_mut().complete.trim();
+        }
     }
 
     /// At intervals: drops the results that are idle, and those for which the budget no longer has room.
@@ -171,6 +190,9 @@ impl CatalogCache {
             results.complete.pop();
         }
         results.complete.trim();
+        self.logs
+            .get_mut()
+            .sweep(results.complete.len() + results.in_progress.len());
     }
 
     /// The counters since the start, and the current size.
@@ -258,7 +280,7 @@ impl CatalogCache {
         &self,
         key: Bytes,
         plan: &Plan,
-        update: Option<(Rendered, Vec<Rc<str>>)>,
+        update: Option<(Rendered, Vec<Changed>)>,
         tables: &Tables,
     ) -> Option<(Found, Outcome)> {
         let ((old, owners), budget) = (update.unzip(), self.budget());

@@ -23,7 +23,7 @@ use crate::{
     },
     catalog::{About, EndpointsQuery, InventoryRow, address_filter, inventory::EXCERPT_BYTES_MAX},
     prepared::{Definition, Execution},
-    shared::Listing,
+    shared::{Listing, Row, Selection},
     work,
 };
 
@@ -562,4 +562,138 @@ fn the_least_recently_used_cached_result_is_evicted_and_an_idle_one_dropped() {
     drop(second_copy);
     cached.cache.trim(IDLE_NS_MAX);
     assert_eq!(budget.used_bytes(Kind::Views), 0);
+}
+
+#[test]
+fn a_change_of_one_instance_counts_one_block_of_its_service() {
+    // Blocks have two instances here. With many tags, an instance costs much more than a block's sum.
+    let heavy = |number, tag: &str| {
+        let mut request = instance(number, "web", 0);
+        request.service.as_mut().unwrap().tags = vec![tag.to_owned(); 400];
+        request
+    };
+    let mut cached = Cached::new();
+    (0..100).for_each(|number| cached.register(heavy(number, "t")));
+    let summaries = InventoryQuery::ServiceSummaries { is_brief: true };
+    for encoded in [
+        summaries.encode(),
+        RecordQuery::Catalog(ask(About::Services)).encode(),
+    ] {
+        let whole = work_of(|| read_encoded(&cached, &encoded));
+        let [_, update] = ["u", "v"].map(|tag| {
+            cached.register(heavy(50, tag));
+            work_of(|| read_encoded(&cached, &encoded))
+        });
+        assert!((1..whole / 10).contains(&update), "{update} of {whole}");
+    }
+}
+
+/// Filters a cached result with a selection.
+fn selected(
+    cached: &Cached,
+    selection: &mut Selection,
+    keeps: impl FnMut(Row<'_>) -> bool,
+) -> Option<Bytes> {
+    let mut rows = listing(cached.begin(&health()))?;
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let hidden = Box::pin(selection.apply(&mut rows, keeps, async || ()))
+        .as_mut()
+        .poll(&mut context);
+    matches!(hidden, std::task::Poll::Ready(Some(_))).then(|| rows.into_text())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+    #[test]
+    fn blocks_and_selections_follow_a_service_on_many_nodes(
+        steps in prop::collection::vec((0..24usize, 0..6usize, any::<bool>()), 1..60),
+        visible in any::<u32>(),
+    ) {
+        let mut cached = Cached::web(25, 0);
+        let mut selection = Selection::default();
+        let keeps = |row: Row<'_>| visible >> row.node[1..].parse::<u32>().unwrap() & 1 == 1;
+        for (number, change, reads) in steps {
+            let name = format!("n{number:05}");
+            cached.apply(&match change {
+                0 => RecordOp::Register(with_check(node(&name), "alive", "", "critical")),
+                1 => RecordOp::Register(with_service(node(&name), "second", "web", &[&name])),
+                2 => RecordOp::Register(with_service(node(&name), "web", "WEB", &[])),
+                3 => RecordOp::Register(instance(number, "web", 1)),
+                _ => RecordOp::Deregister(DeregisterRequest { node: name, ..Default::default() }),
+            });
+            if reads {
+                let query = InventoryQuery::ServiceSummaries { is_brief: false };
+                let uncached = query.begin(cached.fsm.store().tables()).unwrap().whole();
+                prop_assert!(read_encoded(&cached, &query.encode()) == uncached);
+                cached.read(&ask(About::Services));
+                let mut expected = listing(cached.begin(&health())).unwrap();
+                expected.retain(keeps);
+                prop_assert_eq!(selected(&cached, &mut selection, keeps), Some(expected.into_text()));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_selection_filters_only_changed_chunks_and_copies_nothing_without_room() {
+    let mut cached = Cached::web(100, 0);
+    let mut selection = Selection::default();
+    let mut is_kept = false;
+    let mut filtered = |cached: &Cached, selection: &mut Selection| {
+        let mut rows = 0;
+        let text = selected(cached, selection, |_| {
+            rows += 1;
+            is_kept = !is_kept;
+            is_kept
+        });
+        text.map(|_| rows)
+    };
+    assert_eq!(filtered(&cached, &mut selection), Some(100));
+    assert_eq!(filtered(&cached, &mut selection), Some(0));
+    cached.register(instance(50, "web", 1));
+    assert!(matches!(filtered(&cached, &mut selection), Some(1..10)));
+    cached.cache.budget().set_bytes(1);
+    assert_eq!(filtered(&cached, &mut Selection::default()), None);
+}
+
+#[test]
+fn growing_logs_evict_results_at_once() {
+    let (mut cached, budget) = limited(20 * OUTPUT_BYTES);
+    for name in (0..20).map(|it| format!("s{it}")) {
+        (0..2).for_each(|number| cached.register(instance(number, &name, 0)));
+        cached.read(&ask(About::Service(service(&name))));
+    }
+    assert_eq!(cached.cache.stats().entries, 20);
+    for round in 0..CHANGES_MIN {
+        let status = ["passing", "warning"][round / 2 % 2];
+        cached.register(with_check(
+            node(&format!("n{:05}", round % 2)),
+            "load",
+            "",
+            status,
+        ));
+        assert!(budget.has_room(Kind::Views));
+    }
+    assert!(cached.cache.stats().entries < 10);
+}
+
+#[test]
+fn only_the_checks_and_services_of_agents_change_their_version() {
+    let mut cached = Cached::web(1, 0);
+    for (request, changes) in [
+        (instance(0, "db", 1), false),
+        (with_check(node("n00000"), "load", "", "critical"), false),
+        (
+            with_check(node("n00000"), "SerfHealth", "", "passing"),
+            true,
+        ),
+        (instance(0, "consul", 0), true),
+    ] {
+        let before = cached.cache.agents_version();
+        cached.register(request);
+        assert_eq!(cached.cache.agents_version() != before, changes);
+    }
+    let before = cached.cache.agents_version();
+    cached.cache.replaced();
+    assert_ne!(cached.cache.agents_version(), before);
 }
