@@ -7,6 +7,7 @@
 //!                                   ├── prepared_queries ──► visibility of prepared queries
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
 //! watches          what a watch may see, and when that has changed
+//! derived          what is kept of a shared result for one token
 //! config_entries   the permission that a config entry requires
 //! agent_sync       the agent's anti-entropy writes to the catalog
 //! state            the states of a datacenter and of a client agent
@@ -23,6 +24,7 @@ mod agent_sync;
 mod bootstrap;
 mod commands;
 mod config_entries;
+mod derived;
 mod filter;
 mod held;
 mod keys;
@@ -41,6 +43,7 @@ pub use agent_sync::{Bearer, SyncAuthorizer};
 pub use bootstrap::check_bootstrap;
 pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
+pub use derived::Derived;
 pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use keys::{
     Folders, Visibility, check_key, filter_rows, list_all, may_read_change, must_change, must_read,

@@ -10,8 +10,11 @@ mod text;
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_query::{
-    ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery, catalog::About, shared::Listing,
+    ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery,
+    catalog::About,
+    shared::{Hidden, Listing, Selection},
 };
+use curia_runtime::pacing::wait_for_slice;
 use rule::Names;
 pub(super) use rule::Rule;
 use wire::{Failure, limits};
@@ -207,6 +210,23 @@ impl AclFilter {
         }
         let mut rule = Rule::new(self, principal);
         Ok(listing.retain(|row| rule.shows(&Names::of(row.node, row.service))))
+    }
+
+    /// Filters shared rows in slices, as [`Selection::apply`] does. `selection` must belong to these permissions.
+    pub async fn select(
+        self,
+        principal: &Principal,
+        selection: &mut Selection,
+        listing: &mut Listing,
+    ) -> Option<Hidden> {
+        let mut rule = self.has_rows().then(|| Rule::new(self, principal))?;
+        selection
+            .apply(
+                listing,
+                |row| rule.shows(&Names::of(row.node, row.service)),
+                wait_for_slice,
+            )
+            .await
     }
 
     /// Whether it is that of a catalog result, which may come as shared rows.

@@ -2,17 +2,26 @@
 //!
 //! No figure may include a hidden instance or check. A token that may read all nodes sees a service wholly or not at
 //! all, and one that may read all services a node, so these get rows of a cached result. For other tokens the
-//! [inventory](InventoryQuery) is filtered and then counted, a slice at a time, on the executor that serves the request.
+//! [inventory](InventoryQuery) is filtered and then counted, a slice at a time, on the executor that serves the request,
+//! which [keeps](kept) the counts.
 
+mod kept;
 mod nodes;
 mod services;
 
 use curia_acl::{Access, Resource};
 use curia_gateway::{
-    AnswerBody, Gateway, auth::Principal, json_elements::Elements, json_stream::JsonStream,
+    AnswerBody, Gateway,
+    auth::{Derived, Principal},
+    json_elements::Elements,
+    json_stream::JsonStream,
 };
-use curia_query::catalog::{InventoryQuery, InventoryRow};
+use curia_query::{
+    catalog::{InventoryQuery, InventoryRow},
+    shared::Listing,
+};
 use http::StatusCode;
+use kept::KeptSummaries;
 use serde_json::value::RawValue;
 use wire::{Failure, FailureKind, QueryBody};
 
@@ -24,6 +33,10 @@ use crate::{
 };
 
 type Row<'a> = InventoryRow<'a, &'a RawValue>;
+
+thread_local! {
+    static KEPT: Derived<KeptSummaries> = Derived::default();
+}
 
 pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
     if !call.params.get("filter").unwrap_or_default().is_empty() {
@@ -52,17 +65,49 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     }
     let query = cached.map_or(InventoryQuery::Full, |_| InventoryQuery::Brief);
     let (meta, mut inventory) = read(&call, asked, query).await?;
-    call.listing(&mut inventory).await?;
+    let listing = call.listing(&mut inventory).await?;
     // The token may have changed during a wait.
     let principal = call.principal_now().await?;
-    let (rows, visible) = (Elements::of(inventory), Visible::new(&principal));
-    let (text, is_filtered) = match rest {
-        "services" => services::summarize(rows, visible, is_brief).await?,
-        _ => nodes::summarize(&call, rows, visible, is_brief).await?,
+    let mut visible = Visible::new(&principal);
+    let kept = match listing.zip(cached) {
+        Some((listing, (query, _))) if !principal.may_read_all(Resource::Node) => {
+            Box::pin(narrow(listing, query, &mut visible)).await
+        }
+        _ => None,
+    };
+    let rows = Elements::of(inventory);
+    let (text, is_filtered) = match (kept, rest) {
+        (Some(services), _) => (services.into(), visible.has_hidden_other),
+        (None, "services") => services::summarize(rows, visible, is_brief).await?,
+        (None, _) => nodes::summarize(&call, rows, visible, is_brief).await?,
     };
     (call.acl_filtered).set(Some(is_filtered && principal.reports_filtering()));
     let reply = Reply::json(call.content(text).await?);
     Ok(reply.meta(meta).level(asked.mode()))
+}
+
+/// As far as memory allows: removes the hidden rows of the inventory, and returns the summaries of services if `query`
+/// asks for them.
+async fn narrow(
+    inventory: &mut Listing,
+    query: InventoryQuery,
+    visible: &mut Visible,
+) -> Option<Listing> {
+    let principal = visible.principal.clone();
+    let work = async |kept: &mut KeptSummaries| {
+        let hidden = kept.select(&principal, inventory).await?;
+        visible.has_hidden_node = hidden.any;
+        visible.has_hidden_other = hidden.of_service;
+        match query {
+            InventoryQuery::ServiceSummaries { is_brief } => {
+                kept.services(inventory, is_brief).await.map(Some)
+            }
+            _ => Some(None),
+        }
+    };
+    let all = KEPT.with(Derived::clone);
+    all.update(&principal, query.encode(), KeptSummaries::bytes, work)
+        .await?
 }
 
 /// Removes the summaries that the caller may not read. False if it must count its own: its token has changed during a

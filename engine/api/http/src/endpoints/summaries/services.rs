@@ -14,44 +14,61 @@ use super::{Row, Visible, malformed};
 /// Text that is written between two yields, bytes; its last summary may go beyond.
 const PIECE_BYTES: usize = 64 * 1024;
 
+/// By the name of the service.
+pub(super) type Summaries = BTreeMap<String, ServiceSummary>;
+
+/// Counts rows of the brief inventory, in their order.
+#[derive(Default)]
+pub(super) struct Counter {
+    pub(super) summaries: Summaries,
+    node: SummaryNode,
+}
+
+impl Counter {
+    pub(super) fn add(&mut self, row: Row<'_>, is_brief: bool) -> Result<(), Failure> {
+        match row {
+            Row::Node(name, datacenter, health, _) => {
+                self.node = SummaryNode {
+                    name: name.into_owned(),
+                    datacenter: datacenter.into_owned(),
+                    health,
+                };
+            }
+            Row::Instance(name, kind, source, health, tags) => {
+                let summary = match self.summaries.get_mut(&*name) {
+                    Some(summary) => summary,
+                    None => self.summaries.entry(name.into_owned()).or_default(),
+                };
+                let tags: Vec<Cow<'_, str>> =
+                    serde_json::from_str(tags.get()).map_err(malformed)?;
+                summary.describe(&kind, &source, &tags);
+                summary.count(&health, &self.node, is_brief);
+            }
+            Row::Service(..) | Row::Check(..) => return Err(malformed("it is not brief")),
+        }
+        Ok(())
+    }
+}
+
 /// The list, and whether an instance was hidden. A brief one has no `Nodes`.
 pub(super) async fn summarize(
     mut rows: Elements,
     mut visible: Visible,
     is_brief: bool,
 ) -> Result<(JsonStream, bool), Failure> {
-    let (mut summaries, mut node) = (
-        BTreeMap::<String, ServiceSummary>::new(),
-        SummaryNode::default(),
-    );
+    let mut counter = Counter::default();
     while let Some(some) = rows.next().await? {
         for row in visible.rows(&some)? {
-            match row {
-                Row::Node(name, datacenter, health, _) => {
-                    node = SummaryNode {
-                        name: name.into_owned(),
-                        datacenter: datacenter.into_owned(),
-                        health,
-                    };
-                }
-                Row::Instance(name, kind, source, health, tags) => {
-                    let summary = match summaries.get_mut(&*name) {
-                        Some(summary) => summary,
-                        None => summaries.entry(name.into_owned()).or_default(),
-                    };
-                    let tags: Vec<Cow<'_, str>> =
-                        serde_json::from_str(tags.get()).map_err(malformed)?;
-                    summary.describe(&kind, &source, &tags);
-                    summary.count(&health, &node, is_brief);
-                }
-                Row::Service(..) | Row::Check(..) => return Err(malformed("it is not brief")),
-            }
+            counter.add(row, is_brief)?;
         }
     }
-    Ok((written(summaries, is_brief), visible.has_hidden_other))
+    Ok((
+        written(counter.summaries, is_brief),
+        visible.has_hidden_other,
+    ))
 }
 
-fn written(summaries: BTreeMap<String, ServiceSummary>, is_brief: bool) -> JsonStream {
+fn written(summaries: Summaries, is_brief: bool) -> JsonStream {
     if summaries.is_empty() {
         return Bytes::from_static(b"[]").into();
     }
