@@ -4,11 +4,17 @@
 
 use std::rc::Rc;
 
+use ahash::AHashMap;
 use hickory_proto::{
     op::ResponseCode,
     rr::{Name, RData, Record, RecordType},
     serialize::binary::{BinEncodable, BinEncoder, NameEncoding},
 };
+
+use crate::groups::Groups;
+
+/// Items whose positions a shuffle keeps in a list. Of the others, it keeps only those that it has moved.
+const LISTED_POSITIONS_MAX: usize = 1024;
 
 /// A resource record in wire format, without compression.
 #[derive(Clone, Debug)]
@@ -113,7 +119,7 @@ impl Group {
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) code: ResponseCode,
-    pub(crate) groups: Vec<Rc<Group>>,
+    pub(crate) groups: Groups,
     /// Where each run of groups ends that every response has in a random order. Empty for a fixed order.
     pub(crate) tiers: Vec<usize>,
     /// Whether any group has an alias.
@@ -135,7 +141,7 @@ impl Answer {
         Self {
             code: ResponseCode::NoError,
             has_alias: groups.iter().any(|group| group.alias.is_some()),
-            groups,
+            groups: groups.into(),
             tiers: Vec::new(),
             groups_max: usize::MAX,
             per_client: false,
@@ -152,7 +158,8 @@ impl Answer {
 
     /// The groups for one response.
     pub(crate) fn draw(&self) -> impl Iterator<Item = &Rc<Group>> {
-        permutation(&self.groups, &self.tiers).take(self.groups_max)
+        let drawn = positions(self.groups.len(), &self.tiers).take(self.groups_max);
+        drawn.map(|at| &self.groups[at])
     }
 
     /// Its memory in an [`Rc`], without that of its groups, bytes.
@@ -165,16 +172,33 @@ impl Answer {
 /// The items, shuffled within each run that ends at one of `tiers` (Fisher-Yates, one step per item taken).
 pub(crate) fn permutation<'a, T>(
     items: &'a [T],
-    mut tiers: &'a [usize],
+    tiers: &'a [usize],
 ) -> impl Iterator<Item = &'a T> {
-    let mut order: Vec<u32> = (0..items.len() as u32).collect();
-    (0..items.len()).map(move |at| {
+    positions(items.len(), tiers).map(|at| &items[at])
+}
+
+fn positions(len: usize, mut tiers: &[usize]) -> impl Iterator<Item = usize> {
+    let mut listed: Vec<u32> = (0..len.min(LISTED_POSITIONS_MAX) as u32).collect();
+    let mut moved: Option<AHashMap<usize, u32>> = None;
+    let mut replace = move |at: usize, new: u32| match listed.get_mut(at) {
+        Some(old) => std::mem::replace(old, new),
+        None => moved
+            .get_or_insert_default()
+            .insert(at, new)
+            .unwrap_or(at as u32),
+    };
+    (0..len).map(move |at| {
         while tiers.first().is_some_and(|end| *end <= at) {
             tiers = &tiers[1..];
         }
-        if let Some(end) = tiers.first() {
-            order.swap(at, fastrand::usize(at..items.len().min(*end)));
-        }
-        &items[order[at] as usize]
+        let drawn = tiers
+            .first()
+            .map_or(at, |end| fastrand::usize(at..len.min(*end)));
+        let first = replace(at, 0);
+        (if drawn == at {
+            first
+        } else {
+            replace(drawn, first)
+        }) as usize
     })
 }

@@ -1,15 +1,20 @@
 //! Builds the answer for a list of instances, in slices.
 //!
 //! A row is parsed and encoded only if the previous answer to the question did not have it. An answer has all
-//! instances, and each response draws its own.
+//! instances, and each response draws its own. A long list without an order is updated in a [`Pool`].
 
-use std::rc::Rc;
+mod pool;
+#[cfg(test)]
+mod tests;
+
+use std::{cell::RefCell, rc::Rc};
 
 use ahash::{AHashMap, AHashSet};
 use curia_gateway::{json_elements::Elements, json_stream::JsonStream};
 use curia_query::shared::{Listing, digest};
 use curia_runtime::pacing::wait_for_slice;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
+use pool::Pool;
 use serde_json::value::RawValue;
 
 use crate::{
@@ -22,6 +27,8 @@ use crate::{
 const SLICE_BYTES: usize = 64 * 1024;
 /// How much text a row counts as that need not be parsed, bytes.
 const KNOWN_ROW_BYTES: usize = 16;
+/// Rows from which a list is pooled.
+const POOLED_ROWS_MIN: usize = 1024;
 
 /// What a row contributes to an answer.
 #[derive(Clone)]
@@ -31,15 +38,43 @@ pub(crate) struct Member {
     group: Option<(u128, Rc<Group>)>,
 }
 
-/// The rows behind an answer, by digest.
-pub(crate) type Members = AHashMap<u128, Member>;
+/// The rows behind an answer.
+#[derive(Default)]
+pub(crate) struct Members {
+    by_digest: AHashMap<u128, Member>,
+    /// In place of that, for a long list. The next answer takes it over.
+    pool: RefCell<Option<Box<Pool>>>,
+}
 
-/// The memory of the map and of its groups, bytes.
+impl Members {
+    pub(crate) fn len(&self) -> usize {
+        self.by_digest.len() + self.pool.borrow().as_deref().map_or(0, Pool::len)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+/// The memory of the rows and of their groups, bytes.
 pub(crate) fn members_bytes(members: &Members) -> usize {
-    // A table has a control byte for each slot, and fills at most seven slots of eight.
-    let table = (members.capacity() * 8).div_ceil(7) * (1 + size_of::<(u128, Member)>());
-    let groups = members.values().filter_map(|member| member.group.as_ref());
-    table + groups.map(|(_, group)| group.bytes()).sum::<usize>()
+    let groups = members
+        .by_digest
+        .values()
+        .filter_map(|member| member.group.as_ref());
+    let pool = members.pool.borrow().as_deref().map_or(0, Pool::bytes);
+    pool + table_bytes(&members.by_digest) + groups.map(|(_, group)| group.bytes()).sum::<usize>()
+}
+
+/// The memory of a hash table, which has a control byte for each slot, and fills at most seven of eight; bytes.
+fn table_bytes<V>(table: &AHashMap<u128, V>) -> usize {
+    (table.capacity() * 8).div_ceil(7) * (1 + size_of::<(u128, V)>())
+}
+
+/// The digest of a group's first record without its owner, which has the case of whichever question came first.
+fn data_of(group: &Group) -> u128 {
+    let first = &group.answers[0];
+    digest(&first.wire[first.owner_bytes..])
 }
 
 type Built = Result<(Answer, Members), ReadError>;
@@ -55,6 +90,9 @@ pub(crate) async fn of_service(
     let mut builder = Builder::new(records, records.options.service_ttl_s(service), known);
     builder.tag = tag.map(str::to_lowercase);
     if let Some(listing) = text.listing().await {
+        if listing.len() >= POOLED_ROWS_MIN {
+            return builder.pooled(listing).await;
+        }
         builder.add_all(listing).await?;
     } else {
         let mut elements = Elements::of(text);
@@ -90,6 +128,9 @@ pub(crate) async fn of_execution(
     };
     let mut builder = Builder::new(there, executed.ttl_s(records.options), known);
     builder.is_execution = true;
+    if listing.len() >= POOLED_ROWS_MIN && tiers == [listing.len()] {
+        return builder.pooled(&listing).await;
+    }
     builder.add_all(&listing).await?;
     Ok(builder.finish(tiers))
 }
@@ -104,7 +145,7 @@ struct Builder<'a> {
     /// The digest of what else the records depend on, besides the question and the options.
     salt: u128,
     known: &'a Members,
-    members: Members,
+    members: AHashMap<u128, Member>,
     /// Each with the position of its row.
     groups: Vec<(usize, Rc<Group>)>,
     seen: AHashSet<u128>,
@@ -121,12 +162,23 @@ impl<'a> Builder<'a> {
             tag: None,
             salt: digest(records.datacenter.as_bytes()) ^ u128::from(ttl_s),
             known,
-            members: Members::with_capacity(known.len()),
+            members: AHashMap::with_capacity(known.by_digest.len()),
             groups: Vec::new(),
-            seen: AHashSet::with_capacity(known.len()),
+            seen: AHashSet::with_capacity(known.by_digest.len()),
             rows: 0,
             has_healthy: false,
         }
+    }
+
+    async fn pooled(&self, listing: &Listing) -> Built {
+        let last = self.known.pool.take().unwrap_or_default();
+        let pool = Box::pin(last.updated(self, listing)).await?;
+        let answer = pool.answer(self);
+        let members = Members {
+            pool: Some(Box::new(pool)).into(),
+            ..Members::default()
+        };
+        Ok((answer, members))
     }
 
     async fn add_all(&mut self, listing: &Listing) -> Result<(), ReadError> {
@@ -148,17 +200,12 @@ impl<'a> Builder<'a> {
 
     /// Adds a row. Returns how much text that counts as, bytes.
     fn add(&mut self, digest: u128, row: &[u8]) -> Result<usize, ReadError> {
-        let (member, bytes) = match self.known.get(&(digest ^ self.salt)) {
+        let (member, bytes) = match self.known.by_digest.get(&(digest ^ self.salt)) {
             Some(known) => (known.clone(), KNOWN_ROW_BYTES),
-            None if !self.may_have_tag(row) => return Ok(KNOWN_ROW_BYTES),
-            None => {
-                let instance: Instance = serde_json::from_slice(row)?;
-                // Not kept, or each tag would hold the whole service.
-                if self.tag.as_ref().is_some_and(|tag| !instance.has_tag(tag)) {
-                    return Ok(row.len());
-                }
-                (self.member(&instance), row.len())
-            }
+            None => match self.parse(row)? {
+                (Some(member), bytes) => (member, bytes),
+                (None, bytes) => return Ok(bytes),
+            },
         };
         self.has_healthy |= member.is_healthy;
         if let Some((data, group)) = &member.group
@@ -169,6 +216,17 @@ impl<'a> Builder<'a> {
         self.rows += 1;
         self.members.insert(digest ^ self.salt, member);
         Ok(bytes)
+    }
+
+    /// What a row contributes, and how much text that counts as, bytes. One without the tag is not kept, or each tag
+    /// would hold the whole service.
+    fn parse(&self, row: &[u8]) -> Result<(Option<Member>, usize), ReadError> {
+        if !self.may_have_tag(row) {
+            return Ok((None, KNOWN_ROW_BYTES));
+        }
+        let instance: Instance = serde_json::from_slice(row)?;
+        let has_tag = self.tag.as_ref().is_none_or(|tag| instance.has_tag(tag));
+        Ok((has_tag.then(|| self.member(&instance)), row.len()))
     }
 
     /// False if the text of a row shows, without being parsed, that it lacks the tag.
@@ -183,36 +241,44 @@ impl<'a> Builder<'a> {
     fn member(&self, instance: &Instance) -> Member {
         let is_healthy = self.is_execution || self.records.is_healthy(instance);
         let group = is_healthy.then(|| self.records.instance(instance, self.ttl_s));
-        let group = group.flatten().map(|group| {
-            // Without the owner, which has the case of whichever question came first.
-            let first = &group.answers[0];
-            (digest(&first.wire[first.owner_bytes..]), Rc::new(group))
-        });
+        let group = group.flatten().map(|it| (data_of(&it), Rc::new(it)));
         Member { is_healthy, group }
     }
 
-    fn finish(self, tiers: &[usize]) -> (Answer, Members) {
-        let mut groups = self.groups;
-        // A name has either addresses or one CNAME (RFC 1034, section 3.6.2).
-        let groups_max = if self.records.kind == RecordType::SRV {
-            usize::MAX
-        } else if groups.iter().all(|(_, group)| group.alias.is_some()) {
-            1
-        } else {
-            groups.retain(|(_, group)| group.alias.is_none());
-            self.records.options.addresses_max
-        };
-        let in_groups = |end: &usize| groups.partition_point(|(row, _)| row < end);
-        let answer = Answer {
-            code: match self.has_healthy {
+    /// The answer without its groups.
+    fn empty_answer(&self, has_healthy: bool, has_only_aliases: bool) -> Answer {
+        Answer {
+            // A name has either addresses or one CNAME (RFC 1034, section 3.6.2).
+            groups_max: match self.records.kind {
+                RecordType::SRV => usize::MAX,
+                _ if has_only_aliases => 1,
+                _ => self.records.options.addresses_max,
+            },
+            per_client: self.is_execution,
+            ..Answer::empty(match has_healthy {
                 true => ResponseCode::NoError,
                 false => ResponseCode::NXDomain,
-            },
+            })
+        }
+    }
+
+    fn finish(mut self, tiers: &[usize]) -> (Answer, Members) {
+        let mut groups = std::mem::take(&mut self.groups);
+        let has_only_aliases = groups.iter().all(|(_, group)| group.alias.is_some());
+        if self.records.kind != RecordType::SRV && !has_only_aliases {
+            groups.retain(|(_, group)| group.alias.is_none());
+        }
+        let in_groups = |end: &usize| groups.partition_point(|(row, _)| row < end);
+        let answer = Answer {
             tiers: tiers.iter().map(in_groups).collect(),
-            groups_max,
-            per_client: self.is_execution,
-            ..Answer::shared(groups.into_iter().map(|(_, group)| group).collect())
+            has_alias: groups.iter().any(|(_, group)| group.alias.is_some()),
+            groups: Vec::from_iter(groups.into_iter().map(|(_, group)| group)).into(),
+            ..self.empty_answer(self.has_healthy, has_only_aliases)
         };
-        (answer, self.members)
+        let members = Members {
+            by_digest: self.members,
+            pool: RefCell::default(),
+        };
+        (answer, members)
     }
 }

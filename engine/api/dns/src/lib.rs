@@ -31,6 +31,7 @@ mod client_catalog;
 mod datagrams;
 #[cfg(feature = "fuzzing")]
 pub mod fuzz;
+mod groups;
 mod instances;
 mod records;
 mod recursor;

@@ -608,7 +608,8 @@ impl Resolution<'_> {
     /// Draws the groups of an answer, and adds the addresses of the first host names among them.
     async fn follow(&self, answer: &Answer, kind: RecordType, depth: usize) -> Rc<Answer> {
         let started = Instant::now();
-        let mut groups: Vec<Rc<Group>> = answer.draw().cloned().collect();
+        let drawn = answer.draw().take(DRAWN_INSTANCES_MAX as usize);
+        let mut groups: Vec<Rc<Group>> = drawn.cloned().collect();
         let aliased = groups
             .iter_mut()
             .filter_map(|group| Some((group.alias.clone()?, Rc::make_mut(group))));
