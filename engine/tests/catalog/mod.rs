@@ -3,6 +3,7 @@
 mod cache;
 mod dns;
 mod http;
+mod large_service;
 mod prepared_queries;
 mod summaries;
 mod usage;

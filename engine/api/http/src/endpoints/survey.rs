@@ -2,14 +2,23 @@
 //!
 //! The server that answers asks all others. One that is silent, or of a release before 0.4, is listed as unreachable.
 
+use std::{collections::BTreeMap, mem, rc::Rc, sync::Arc};
+
 use ahash::AHashMap;
+use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_gateway::{Gateway, ServerRequests};
+use curia_budget::{Budget, Charge, Kind};
+use curia_gateway::{Gateway, ServerRequests, json_stream::JsonStream};
 use curia_membership::{
+    clients::{ClientNode, ClientNodes},
     operator::Operation,
-    survey::{ClientLoad, ClientVersions, Resources, Survey, Topic},
+    survey::{ClientLoad, Resources, Survey, Topic},
 };
+use curia_runtime::pacing::wait_for_slice;
+use futures_lite::stream;
 use serde::{Serialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
+use wire::{NodeId, Uuid};
 
 use super::agent::info::document;
 use crate::{
@@ -17,6 +26,9 @@ use crate::{
     handler::call::{Call, Outcome},
     response::reply::{Content, Reply},
 };
+
+/// Client agents that are handled between two yields.
+const SLICE_CLIENTS: usize = 1024;
 
 /// The reports of all servers, in the order of their names.
 pub(super) struct Reports<T> {
@@ -75,13 +87,6 @@ pub(crate) async fn top<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Clients<'a> {
-    clients: Vec<Client<'a>>,
-    unreachable: &'a [String],
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
 struct Client<'a> {
     name: &'a str,
     address: &'a str,
@@ -92,35 +97,111 @@ struct Client<'a> {
     version: &'a str,
 }
 
+/// The server that hears each client, and the client's version.
+type Heard = AHashMap<NodeId, Rc<(String, String)>>;
+
 pub(crate) async fn clients<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.acquire(false)?;
-    let (context, principal) = (call.context, call.principal().await?);
-    let reports = survey::<G, ClientVersions>(&context.gateway, Topic::Clients).await?;
-    let mut reported = AHashMap::<&str, (&str, &str)>::new();
-    for (server, versions) in &reports.answered {
-        for (version, ids) in versions {
-            reported.extend(ids.iter().map(|id| (&**id, (&**server, &**version))));
+    let principal = call.principal().await?;
+    let reports = survey::<G, Box<RawValue>>(&call.context.gateway, Topic::Clients).await?;
+    let nodes = call.context.gateway.client_nodes();
+    let heard = heard(&reports.answered).await?;
+    let may_report = principal.reports_filtering() && !principal.may_read_all(Resource::Node);
+    let sees =
+        move |it: &ClientNode| principal.may(Resource::Node, it.name.as_bytes(), Access::Read);
+    call.acl_filtered.set(Some(false));
+    for (at, (_, node)) in nodes.iter().enumerate().take_while(|_| may_report) {
+        if !sees(node) {
+            call.acl_filtered.set(Some(true));
+            break;
+        }
+        if at % SLICE_CLIENTS == SLICE_CLIENTS - 1 {
+            wait_for_slice().await;
         }
     }
-    let nodes = context.gateway.client_nodes();
-    let visible = (nodes.iter())
-        .filter(|(_, node)| principal.may(Resource::Node, node.name.as_bytes(), Access::Read));
-    let clients = Vec::from_iter(visible.map(|(id, node)| {
-        let (server, version) = reported.get(&*id.to_string()).copied().unwrap_or_default();
-        Client {
-            name: &node.name,
-            address: &node.address,
-            status: if node.is_alive { "alive" } else { "failed" },
-            server,
-            version,
-        }
-    }));
-    let is_filtered = clients.len() < nodes.iter().len() && principal.reports_filtering();
-    call.acl_filtered.set(Some(is_filtered));
-    let shown = Clients {
-        clients,
-        unreachable: &reports.unreachable,
+    let list = ClientList {
+        nodes,
+        _charge: Budget::process()
+            .charge(Kind::Responses, heard.capacity() * 2 * size_of::<NodeId>()),
+        heard,
+        unreachable: reports.unreachable,
+        sees: Box::new(sees),
+        last: None,
+        has_rows: false,
     };
-    let style = context.style(call.params.pretty);
-    Ok(Reply::json(Content::Whole(document(&shown, style))))
+    let slices = stream::unfold(Some(list), |list| async {
+        let mut list = list?;
+        wait_for_slice().await;
+        let (piece, goes_on) = list.next_slice();
+        Some((Ok(piece), goes_on.then_some(list)))
+    });
+    Ok(Reply::json(call.content(JsonStream::made(slices)).await?))
+}
+
+/// Reads the [`ClientVersions`](curia_membership::survey::ClientVersions) of each server.
+async fn heard(reports: &[(String, Box<RawValue>)]) -> Result<Heard, HttpError> {
+    let mut heard = Heard::new();
+    for (server, report) in reports {
+        let versions: BTreeMap<String, Vec<&str>> = serde_json::from_str(report.get())
+            .map_err(|error| HttpError::internal(format!("internal error: {error}")))?;
+        for (version, ids) in versions {
+            let source = Rc::new((server.clone(), version));
+            for some in ids.chunks(SLICE_CLIENTS) {
+                wait_for_slice().await;
+                heard.extend(
+                    some.iter()
+                        .filter_map(|id| Some((Uuid::parse(id)?, Rc::clone(&source)))),
+                );
+            }
+        }
+    }
+    Ok(heard)
+}
+
+/// The unsent part of `/v1/operator/clients`.
+struct ClientList {
+    nodes: Arc<ClientNodes>,
+    heard: Heard,
+    _charge: Charge,
+    unreachable: Vec<String>,
+    sees: Box<dyn Fn(&ClientNode) -> bool>,
+    /// The last client that was looked at.
+    last: Option<NodeId>,
+    has_rows: bool,
+}
+
+impl ClientList {
+    /// The next piece, and whether more follows.
+    fn next_slice(&mut self) -> (Bytes, bool) {
+        let mut out = Vec::new();
+        if self.last.is_none() {
+            out.extend_from_slice(br#"{"Clients":["#);
+        }
+        for (id, node) in self.nodes.after(self.last).take(SLICE_CLIENTS) {
+            self.last = Some(id);
+            if !(self.sees)(node) {
+                continue;
+            }
+            let (server, version) = self
+                .heard
+                .get(&id)
+                .map_or(("", ""), |it| (it.0.as_str(), it.1.as_str()));
+            let client = Client {
+                name: &node.name,
+                address: &node.address,
+                status: if node.is_alive { "alive" } else { "failed" },
+                server,
+                version,
+            };
+            out.extend(mem::replace(&mut self.has_rows, true).then_some(b','));
+            serde_json::to_writer(&mut out, &client).expect("strings into memory");
+        }
+        let goes_on = self.nodes.after(self.last).next().is_some();
+        if !goes_on {
+            out.extend_from_slice(br#"],"Unreachable":"#);
+            serde_json::to_writer(&mut out, &self.unreachable).expect("strings into memory");
+            out.push(b'}');
+        }
+        (out.into(), goes_on)
+    }
 }
