@@ -70,6 +70,8 @@ pub struct Attachment {
     pub standing: RefCell<Standing>,
     /// Signalled when the client's admission is to be decided again.
     pub review_due: Signal,
+    /// The [tag](curia_membership::clients::token_tag) of the token that has admitted it; `None` during a review.
+    pub token_tag: Cell<Option<u16>>,
     /// Whether a review waits for the next heartbeat.
     is_review_wanted: Cell<bool>,
     /// Time since its last heartbeat.
@@ -106,6 +108,13 @@ impl Attachment {
     fn is_admitted(&self) -> bool {
         *self.standing.borrow() == Standing::Admitted
     }
+}
+
+/// Whether a change of the ACLs may concern the token with this tag. `None` stands for any.
+fn may_include(changes: Option<&TokenChanges>, tag: Option<u16>) -> bool {
+    changes
+        .zip(tag)
+        .is_none_or(|(changes, tag)| changes.tags.contains(&tag))
 }
 
 fn version_in(heartbeat: &[u8]) -> String {
@@ -163,6 +172,7 @@ impl ClientAgents {
             version: OnceCell::new(),
             standing: RefCell::default(),
             review_due: Signal::default(),
+            token_tag: Cell::new(None),
             is_review_wanted: Cell::new(false),
             silence: Cell::default(),
             lines: RefCell::new(lines),
@@ -358,7 +368,8 @@ impl ClientAgents {
             let tables = core.member(SYSTEM)?.fsm().store().tables();
             // In the same turn as the tables, so that a new server is not taken for a client.
             let peers = directory.with(|it| it.system().cloned())?;
-            let version = Some((Scan::version(tables), peers.index));
+            let agents = core.member(SYSTEM)?.catalog_cache().agents_version();
+            let version = Some((Scan::version(tables, agents), peers.index));
             (version != scanned).then(|| (version, Scan::new(tables, &peers)))
         });
         let Some((version, mut scan)) = started.await.flatten() else {
@@ -473,10 +484,11 @@ impl ClientAgents {
             let (since, tags) = (before.acl_index, status_cache.take_changed_tags());
             news.token_changes = tags.map(|tags| TokenChanges { since, tags });
         }
+        let changes = news.token_changes.clone();
         let line = News::Cluster(news).line();
         self.each(|attachment| {
             attachment.send(line.clone());
-            if have_acls_changed {
+            if have_acls_changed && may_include(changes.as_ref(), attachment.token_tag.get()) {
                 attachment.review();
             }
         });
@@ -510,6 +522,17 @@ impl ClientAgents {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_of_some_tokens_concerns_only_their_agents_and_those_under_review() {
+        let changes = TokenChanges {
+            since: 0,
+            tags: [7].into(),
+        };
+        let found = [Some(7), Some(8), None].map(|tag| may_include(Some(&changes), tag));
+        assert_eq!(found, [true, false, true]);
+        assert!(may_include(None, Some(8)));
+    }
 
     #[test]
     fn a_version_is_printable_and_cut_at_version_bytes_max() {

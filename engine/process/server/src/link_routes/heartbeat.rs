@@ -1,7 +1,7 @@
 //! The internal route `heartbeat`: admits a client agent, and counts its heartbeats.
 //!
-//! The request lasts as long as the client stays with this server. Its admission is decided again whenever the
-//! ACLs change or the catalog no longer shows the node as alive at its address, so the token is checked before each
+//! The request lasts as long as the client stays with this server. Its admission is decided again whenever its
+//! token may have changed or the catalog no longer shows the node as alive at its address, so the token is checked before each
 //! registration.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -19,6 +19,7 @@ use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
     AddressClaim, News, Standing,
     admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
+    token_tag,
 };
 use curia_membership::events::{EventKind, Occurrence};
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
@@ -47,6 +48,8 @@ struct Claim {
     node: Node,
     /// Whether heartbeats count: the token allows the node, and the catalog has it under this id.
     counts: Cell<bool>,
+    /// The tag of its token, as last resolved.
+    token_tag: Cell<Option<u16>>,
 }
 
 /// Starts the heartbeat stream of a client, and returns its news.
@@ -71,6 +74,7 @@ pub(super) async fn answer(
         id,
         node,
         counts: Cell::new(false),
+        token_tag: Cell::new(None),
     };
     // A client must not forward anything under the name of another node.
     let clients = claim.routes.router.client_agents();
@@ -120,7 +124,11 @@ impl Claim {
     /// Decides on the admission, now and at each request to review it.
     async fn review(&self, attachment: &Attachment) {
         loop {
+            attachment.token_tag.set(None);
             let admitted = self.admit().await;
+            attachment
+                .token_tag
+                .set(self.token_tag.get().filter(|_| admitted.is_ok()));
             let has_registered = admitted == Ok(true);
             let standing = match admitted {
                 Ok(_) => Standing::Admitted,
@@ -148,6 +156,9 @@ impl Claim {
         let router = &self.routes.router;
         self.call.admit_as(&Method::PUT, "/v1/catalog/register")?;
         let principal = self.routes.principal(&self.call.token).await?;
+        let accessor = principal.accessor();
+        self.token_tag
+            .set(Uuid::parse(accessor).map(|_| token_tag(accessor)));
         principal.must(Resource::Node, self.node.node.as_bytes(), Access::Write)?;
         let (catalog, servers) = (router.client_agents().catalog(), router.peer_set().members);
         match need(self.id, &self.node, &catalog, &servers) {

@@ -89,10 +89,11 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// A value that changes whenever the result of a scan may have changed.
-    pub fn version(tables: &Tables) -> (u64, u64) {
+    /// A value that changes whenever the result of a scan may have changed. `agents` must change with the checks and
+    /// services [of agents](curia_fsm::catalog::agents::concerns_agents).
+    pub fn version(tables: &Tables, agents: u64) -> (u64, u64) {
         let nodes = tables.nodes.digest() ^ restore_grace_until_s(tables);
-        (nodes, tables.checks.digest())
+        (nodes, agents)
     }
 
     /// Starts a scan of the tables as they are now. The members of `peers` are left out, and so are removed
