@@ -15,7 +15,7 @@ use crate::{
     acl,
     catalog::{
         self,
-        validate::{self, MetaCheck},
+        validate::{self, MetaCheck, StatusCheck},
     },
     legacy::{self, level_1},
     prefix_part,
@@ -89,6 +89,18 @@ pub(crate) fn meta_check(txn: &Txn<'_>) -> MetaCheck {
     match txn.has(Feature::Locality) {
         true => validate::meta_with_locality,
         false => catalog::check_meta,
+    }
+}
+
+pub(crate) fn status_check(txn: &Txn<'_>) -> StatusCheck {
+    match txn.has(Feature::AnyCheckStatus) {
+        true => validate::any_status,
+        false => |status| match status {
+            "passing" | "warning" | "critical" => Ok(()),
+            other => Err(format!(
+                "Invalid check status {other:?}: must be passing, warning or critical"
+            )),
+        },
     }
 }
 

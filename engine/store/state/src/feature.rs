@@ -82,6 +82,7 @@ features! {
     SharedLockDelays = 7, "One lock-delay for all keys of a session";
     EarlyReap = 7, "Early removal of tombstones when memory is short";
     OutlivingSessions = 7, "Sessions that outlive their node";
+    AnyCheckStatus = 8, "Any status of a check in the catalog";
 }
 
 impl Feature {

@@ -11,7 +11,7 @@ use curia_state::{
 use wire::{Index, texts};
 
 use super::{CatalogVerb, cas_holds, delete_cas_holds, nodes, rows, same_name, services, validate};
-use crate::sessions;
+use crate::{rules, sessions};
 
 /// Tags of a service from which their size is computed once for all its checks.
 const MANY_TAGS: usize = 32;
@@ -188,7 +188,7 @@ pub fn check_op(
         )),
         CatalogVerb::Set | CatalogVerb::Cas => {
             let mut check = check.clone();
-            validate::check(&mut check)?;
+            validate::check(&mut check, rules::status_check(txn))?;
             let id = check.check_id.clone();
             ensure(txn, index, check)?;
             Ok(get(txn.tables(), node, &id).cloned())

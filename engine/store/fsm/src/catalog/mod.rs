@@ -104,12 +104,13 @@ pub enum CatalogVerb {
 /// Rejects, with Consul's message, a registration that would fail in any state. The API layer calls
 /// this to keep such commands out of the log.
 pub fn check(request: &RegisterRequest) -> Result<(), String> {
-    validate::registration(request, validate::meta_with_locality).map(drop)
+    validate::registration(request, validate::meta_with_locality, validate::any_status).map(drop)
 }
 
 /// Applies a registration at `index`. On an error (Consul's message) the caller must roll back.
 pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), String> {
-    let request = validate::registration(request, rules::meta_check(txn))?;
+    let request =
+        validate::registration(request, rules::meta_check(txn), rules::status_check(txn))?;
     let node = Node {
         id: request.id.clone(),
         node: request.node.clone(),

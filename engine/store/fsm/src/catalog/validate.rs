@@ -21,11 +21,14 @@ pub const CHECK_OUTPUT_BYTES_MAX: usize = 4096;
 /// Longest name or id of a node, service or check, bytes, so that any two fit in a key. Consul has no limit;
 /// DNS names have at most 253.
 pub const CATALOG_NAME_BYTES_MAX: usize = 2048;
+/// Longest status of a check, bytes. It is part of the keys of an index.
+const CHECK_STATUS_BYTES_MAX: usize = 64;
 
 /// Validates a registration and returns it with its defaults filled in.
 pub(super) fn registration(
     request: &RegisterRequest,
     meta: MetaCheck,
+    status: StatusCheck,
 ) -> Result<RegisterRequest, String> {
     let mut request = request.clone();
     if request.node.is_empty() {
@@ -46,7 +49,7 @@ pub(super) fn registration(
         if given.node.is_empty() {
             given.node.clone_from(&request.node);
         }
-        check(given)?;
+        check(given, status)?;
         if !same_name(&given.node, &request.node) {
             return Err(format!(
                 "check node {:?} does not match node {:?}",
@@ -93,7 +96,7 @@ pub(super) fn service(service: &mut Service, meta: MetaCheck) -> Result<(), Stri
 }
 
 /// Validates a check and fills in its defaults.
-pub(super) fn check(check: &mut Check) -> Result<(), String> {
+pub(super) fn check(check: &mut Check, status: StatusCheck) -> Result<(), String> {
     if check.check_id.is_empty() {
         check.check_id.clone_from(&check.name);
     }
@@ -101,16 +104,23 @@ pub(super) fn check(check: &mut Check) -> Result<(), String> {
         return Err("Must provide check ID or name (Check.CheckID, Check.Name)".to_owned());
     }
     name("Check ID", &check.check_id)?;
-    match &*check.status {
-        "" => check.status = "critical".to_owned(),
-        "passing" | "warning" | "critical" => {}
-        other => {
-            return Err(format!(
-                "Invalid check status {other:?}: must be passing, warning or critical"
-            ));
-        }
+    if check.status.is_empty() {
+        check.status = "critical".to_owned();
     }
-    Ok(())
+    status(&check.status)
+}
+
+/// Validates the status of a check.
+pub(crate) type StatusCheck = fn(&str) -> Result<(), String>;
+
+/// A [`StatusCheck`] that takes any word, as Consul's catalog does.
+pub(crate) fn any_status(status: &str) -> Result<(), String> {
+    match status.len() {
+        0..=CHECK_STATUS_BYTES_MAX => Ok(()),
+        bytes => Err(format!(
+            "Check status is too long: {bytes} bytes (limit: {CHECK_STATUS_BYTES_MAX} bytes)"
+        )),
+    }
 }
 
 fn name(what: &str, name: &str) -> Result<(), String> {

@@ -7,6 +7,7 @@ mod replay_level_2;
 mod replay_level_4;
 mod replay_level_6;
 mod replay_level_7;
+mod replay_level_8;
 mod txns;
 
 use curia_state::{

@@ -177,7 +177,7 @@ pub struct Check {
     pub check_id: String,
     /// Human-readable name.
     pub name: String,
-    /// `passing`, `warning` or `critical`.
+    /// `passing`, `warning` or `critical`. A check that no agent runs may have any other.
     pub status: String,
     /// Human-readable notes.
     pub notes: String,
