@@ -5,5 +5,6 @@ mod dns;
 mod http;
 mod large_service;
 mod prepared_queries;
+mod statuses;
 mod summaries;
 mod usage;
