@@ -253,6 +253,8 @@ impl Imported {
         self.polled.retain(|polled| polled != id);
         let place = Place::Status(id.to_owned());
         if id != SERF_HEALTH && !self.files.contains_key(&place.path()) {
+            // Consul shows any word that a configuration file has given.
+            let status = Status::parse(status).unwrap_or_default().as_str();
             let status =
                 json!({"CheckID": id, "Status": status, "Output": output, "Expires": WHOLE_TTL});
             self.put(&place, status);
@@ -354,6 +356,16 @@ mod tests {
             imported.service(&stored).unwrap();
         }
         imported
+    }
+
+    #[test]
+    fn an_unknown_status_is_imported_as_critical() {
+        let [unknown, critical] = ["failing", "critical"].map(|status| {
+            let mut imported = Imported::default();
+            imported.add_status("c", status, "");
+            imported.files
+        });
+        assert_eq!(unknown, critical);
     }
 
     #[test]

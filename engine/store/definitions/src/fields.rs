@@ -32,7 +32,7 @@ pub struct Findings {
     pub errors: Vec<String>,
     /// Only for files: mistakes that leave the definition out and let the server start.
     pub unusable: Vec<String>,
-    /// Only for files: keys without effect.
+    /// Only for files: keys without effect, and values that were replaced.
     pub warnings: Vec<String>,
 }
 
@@ -163,7 +163,12 @@ impl<'a> Fields<'a> {
 
     /// Warns that a field means nothing here.
     pub(crate) fn no_effect(&self, name: &str) {
-        let text = format!("{}: has no effect on a curia agent", self.path_of(name));
+        self.warn(name, "has no effect on a curia agent");
+    }
+
+    /// Records a warning about one field.
+    pub(crate) fn warn(&self, name: &str, why: &str) {
+        let text = format!("{}: {why}", self.path_of(name));
         self.findings.borrow_mut().warnings.push(text);
     }
 

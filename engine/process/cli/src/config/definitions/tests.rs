@@ -196,10 +196,6 @@ fn every_mistake_names_its_place() {
             "check: a check has exactly one type: give one of ttl, http, tcp, grpc, args and alias_service",
         ),
         (
-            json!({"check": {"name": "a", "ttl": "1s", "status": "fine"}}),
-            "check.status: must be passing, warning or critical",
-        ),
-        (
             json!({"check": {"name": "a", "ttl": "1s", "failures_before_warning": 2, "failures_before_critical": 1}}),
             "check: failures_before_warning can't be higher than failures_before_critical",
         ),
@@ -304,4 +300,15 @@ fn what_the_agent_would_not_register_is_left_out_with_a_warning() {
         reasons.map(|why| format!("{why}; the service is not registered"))
     );
     assert_eq!(found.unusable, reasons.map(|why| ConfigError(why.into())));
+}
+
+/// GitLab's PostgreSQL service has the status "failing".
+#[test]
+fn an_unknown_status_is_critical_with_a_warning() {
+    let check = json!({"name": "a", "ttl": "1s", "status": "failing"});
+    let (found, out) = read(json!({"check": check, "service": {"name": "db", "check": check}}));
+    assert!(out.errors.is_empty() && out.warnings.len() == 2, "{out:?}");
+    assert!(out.warnings[0].contains(r#"status: "failing" is not passing"#));
+    assert_eq!(found.checks[0].status, Status::Critical);
+    assert_eq!(found.services[0].checks[0].status, Status::Critical);
 }

@@ -79,14 +79,26 @@ fn invalid(why: &str) -> String {
     format!("Invalid check: {why}")
 }
 
-fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
-    let status = match &*fields.text("status") {
-        "" => Some(Status::Critical),
-        text => Status::parse(text),
-    };
-    if status.is_none() {
-        fields.refuse_field("status", bad_status, "must be passing, warning or critical");
+/// The initial status. Consul validates it in a request, but not in a file.
+fn status(fields: &Fields<'_>, bad_status: &str) -> Option<Status> {
+    let text = fields.text("status");
+    match Status::parse(&text) {
+        Some(status) => Some(status),
+        None if text.is_empty() => Some(Status::Critical),
+        None if fields.in_file() => {
+            let why = "is not passing, warning or critical; the check starts as critical";
+            fields.warn("status", &format!("{} {why}", quote(&text)));
+            Some(Status::Critical)
+        }
+        None => {
+            fields.error("status", bad_status);
+            None
+        }
     }
+}
+
+fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
+    let status = status(fields, bad_status);
     let is_set = |name| {
         let ignored = fields.in_file() && IGNORED.contains(&name);
         !ignored && fields.raw(name).is_some_and(|value| !is_unset(value))

@@ -24,7 +24,7 @@ pub struct Parsed<T> {
     pub errors: Vec<String>,
     /// Mistakes that only leave this definition out.
     pub unusable: Vec<String>,
-    /// Keys without effect.
+    /// Keys without effect, and values that were replaced.
     pub warnings: Vec<String>,
 }
 
