@@ -120,7 +120,7 @@ fn either_end_shows_the_certificate_that_the_other_wants() {
     let known = ["-client-cert", &*mine, "-client-key", &*my_key];
     reaches(&ask(&[], &[&at[..], &named, &known].concat()));
     let environment = [
-        ("CONSUL_TLS_SERVER_NAME", "web.example"),
+        ("CONSUL_TLS_SERVER_NAME", "web.example:8501"),
         ("CONSUL_CLIENT_CERT", &*mine),
         ("CONSUL_CLIENT_KEY", &*my_key),
     ];

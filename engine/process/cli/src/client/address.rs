@@ -64,7 +64,10 @@ impl Address {
         if host.is_empty() || has_path || host.starts_with('/') || host.contains([' ', '?', '#']) {
             return Err(wrong("not an address"));
         }
-        Ok(Self::Tcp(format!("{spoken}://{host}")))
+        // As in Go, a port without a host means this machine.
+        let is_port = host.starts_with(':') && !host.starts_with("::") && !host.contains('@');
+        let local = if is_port { "127.0.0.1" } else { "" };
+        Ok(Self::Tcp(format!("{spoken}://{local}{host}")))
     }
 
     /// Whether it is spoken to by HTTPS.
@@ -99,6 +102,9 @@ mod tests {
         let tcp = |base: &str| Address::Tcp(base.into());
         for (text, address) in [
             ("127.0.0.1:8500", tcp("http://127.0.0.1:8500")),
+            (":8500", tcp("http://127.0.0.1:8500")),
+            ("https://:8501/", tcp("https://127.0.0.1:8501")),
+            (":password@a:1", tcp("http://:password@a:1")),
             ("", tcp("http://127.0.0.1:8500")),
             ("http://curia.example:1/", tcp("http://curia.example:1")),
             ("http://proxy/curia/", tcp("http://proxy/curia")),

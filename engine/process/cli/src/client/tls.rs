@@ -64,7 +64,8 @@ pub(super) fn agent(
         (certificate, key) => Some(identity(Path::new(certificate), Path::new(key))?),
     };
     let name = said(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");
-    let server_name = (!name.is_empty()).then(|| ServerName::try_from(name.clone()));
+    let host = without_port(&name);
+    let server_name = (!host.is_empty()).then(|| ServerName::try_from(host.to_owned()));
     let server_name = server_name.transpose().map_err(|_| {
         CliError(format!(
             "{SERVER_NAME} {name:?}: not a valid DNS name or IP address"
@@ -79,6 +80,19 @@ pub(super) fn agent(
         connector,
         server_name,
     ))
+}
+
+/// The host of `HOST`, `HOST:PORT` or `[IPV6]:PORT`. Consul's client takes each of them as a server name.
+fn without_port(name: &str) -> &str {
+    let host = match name.rsplit_once(':') {
+        Some((host, port))
+            if port.parse::<u16>().is_ok() && (host.ends_with(']') || !host.contains(':')) =>
+        {
+            host
+        }
+        _ => name,
+    };
+    host.trim_matches(['[', ']'])
 }
 
 /// Why there is no HTTPS with a server, and what to do; `None` if the error is about something else.
@@ -123,6 +137,19 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn a_server_name_may_have_a_port() {
+        for (name, host) in [
+            ("a.b", "a.b"),
+            ("a.b:8501", "a.b"),
+            ("[::1]:8501", "::1"),
+            ("::1", "::1"),
+            (":8501", ""),
+        ] {
+            assert_eq!(without_port(name), host);
+        }
+    }
 
     #[test]
     fn files_joined_without_a_line_break_are_all_read() {
