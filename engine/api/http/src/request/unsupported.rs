@@ -1,7 +1,7 @@
-//! The routes of Consul 1.21 that curia does not serve.
+//! The routes of Consul 1.21 that curia does not serve, and those of the legacy ACL system, which tools still call.
 //!
 //! They answer 501 and name the feature, because clients take a 404 to mean that an object does not exist.
-//! Routes of Consul Enterprise and of older versions are not listed: Consul's community edition answers 404 too.
+//! Routes of Consul Enterprise are not listed: Consul's community edition answers 404 too.
 
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
@@ -28,6 +28,18 @@ const FEATURES: &[(&str, &[&str])] = &[
     (
         "WAN federation through mesh gateways is not supported: servers connect directly",
         &["internal/federation-state/", "internal/federation-states/"],
+    ),
+    (
+        "The legacy ACL system is not supported: use /v1/acl/token and /v1/acl/policy",
+        &[
+            "acl/clone/",
+            "acl/create",
+            "acl/destroy/",
+            "acl/info/",
+            "acl/list",
+            "acl/rules/translate/",
+            "acl/update",
+        ],
     ),
     (
         "The gossip keyring is not supported: curia does not use gossip",

@@ -135,6 +135,13 @@ fn every_read_names_its_backend() {
 fn unsupported_routes_are_501_and_name_the_feature() {
     let server = Server::start();
     for (method, path, feature) in [
+        ("PUT", "acl/clone/id", "legacy ACL"),
+        ("PUT", "acl/create", "legacy ACL"),
+        ("PUT", "acl/destroy/id", "legacy ACL"),
+        ("GET", "acl/info/id", "legacy ACL"),
+        ("GET", "acl/list", "legacy ACL"),
+        ("POST", "acl/rules/translate", "legacy ACL"),
+        ("PUT", "acl/update", "legacy ACL"),
         ("POST", "agent/connect/authorize", "Service mesh"),
         ("GET", "agent/connect/ca/leaf/web", "Service mesh"),
         ("GET", "catalog/gateway-services/gate", "Service mesh"),
@@ -155,7 +162,7 @@ fn unsupported_routes_are_501_and_name_the_feature() {
         assert_eq!(answer.status, 501, "{path}");
         assert!(answer.text().contains(feature), "{path}: {}", answer.text());
     }
-    for path in ["namespaces", "acl/list", "peeringsx", "health/ingressx"] {
+    for path in ["namespaces", "acl/listx", "peeringsx", "health/ingressx"] {
         assert_eq!(server.get(&format!("/v1/{path}")).status, 404, "{path}");
     }
 }
