@@ -6,4 +6,5 @@ mod recover;
 mod server;
 mod snapshot;
 mod tls;
+mod usage;
 mod watch;

@@ -27,5 +27,6 @@ pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod tls;
 pub(crate) mod top;
+pub(crate) mod usage;
 pub(crate) mod validate;
 pub(crate) mod watch;

@@ -130,6 +130,8 @@ pub(crate) enum OperatorCommand {
     Replication(super::replication::ReplicationCommand),
     Events(Box<super::cluster_events::EventsFlags>),
     Top(Box<super::top::TopFlags>),
+    #[command(subcommand)]
+    Usage(super::usage::UsageCommand),
 }
 
 #[derive(Debug, Subcommand)]

@@ -48,6 +48,11 @@ pub(crate) fn say(text: impl AsRef<str>) -> Result<(), CliError> {
 
 /// Cells in columns, two spaces apart; the first row is the heading. An empty cell shows nothing.
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
+    columns_apart(rows, "  ")
+}
+
+/// As [`columns`], with `gap` between them.
+pub(crate) fn columns_apart(rows: &[Vec<String>], gap: &str) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
@@ -60,7 +65,7 @@ pub(crate) fn columns(rows: &[Vec<String>]) -> String {
             .zip(&widths)
             .map(|(cell, width)| format!("{cell:width$}"))
             .collect();
-        out.push_str(cells.join("  ").trim_end());
+        out.push_str(cells.join(gap).trim_end());
         out.push('\n');
     }
     out
