@@ -214,10 +214,6 @@ fn protection_that_would_have_no_effect_is_refused_by_name() {
             "verify_incoming_https: plain HTTP at 0.0.0.0:8500 verifies no client",
         ),
         (
-            with_files(json!({"enable_agent_tls_for_checks": true})),
-            "enable_agent_tls_for_checks: checks cannot use the agent's CA",
-        ),
-        (
             json!({"encrypt_verify_incoming": true}),
             "encrypt_verify_incoming: there is no cluster key",
         ),

@@ -2,6 +2,7 @@
 
 mod auto_encrypt;
 mod certificates;
+mod checks;
 mod https;
 mod links;
 mod server_port;

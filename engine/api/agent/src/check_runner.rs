@@ -299,7 +299,8 @@ mod tests {
     fn with_reach<T: Send + 'static>(run: impl AsyncFnOnce(Reach) -> T + Send + 'static) -> T {
         let executor = curia_runtime::executor::spawn_thread(move || async move {
             let names = Resolver::new();
-            let trust = Trust::new(WorkerThread::new("curia-test"));
+            let security = curia_runtime::security::Security::new(&Default::default());
+            let trust = Trust::new(WorkerThread::new("curia-test"), security);
             run(Reach { names, trust }).await
         });
         executor.join().unwrap()

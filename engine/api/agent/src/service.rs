@@ -26,6 +26,7 @@ use curia_registry::{
 use curia_runtime::{
     notify::{Notifier, Signal},
     pacing::{self, Work},
+    security::Security,
     sync::Semaphore,
     timer::{self, sleep},
     worker_thread::WorkerThread,
@@ -114,6 +115,7 @@ impl Agent {
         own: OwnNode,
         data: PathBuf,
         tokens: Arc<Tokens>,
+        security: Rc<Security>,
         configured: Configured,
         broadcast_event: BroadcastEvent,
     ) -> Rc<Self> {
@@ -141,7 +143,7 @@ impl Agent {
             tokens,
             reach: Reach {
                 names: Resolver::new(),
-                trust: Trust::new(Rc::clone(&files)),
+                trust: Trust::new(Rc::clone(&files), security),
             },
             files,
             writing: Semaphore::new(1),

@@ -40,6 +40,14 @@ impl Connector {
         Self::with(&endpoint, Arc::new(AnyServer))
     }
 
+    /// A connector with all settings of `endpoint`. Unless it `verifies`, it accepts any certificate.
+    pub fn for_endpoint(endpoint: &Endpoint, verifies: bool) -> Self {
+        match verifies {
+            true => Self::of(endpoint, Name::Requested),
+            false => Self::with(endpoint, Arc::new(AnyServer)),
+        }
+    }
+
     pub(crate) fn of(endpoint: &Endpoint, name: Name) -> Self {
         Self::with(endpoint, ServerVerifier::new(&endpoint.authorities, name))
     }

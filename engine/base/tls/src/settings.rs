@@ -119,6 +119,8 @@ pub struct Settings {
     pub key: Option<KeySettings>,
     /// `auto_encrypt`.
     pub auto_encrypt: AutoEncrypt,
+    /// `enable_agent_tls_for_checks`: health checks use the CAs and the certificate of `rpc`.
+    pub for_checks: bool,
 }
 
 impl Default for Settings {
@@ -131,6 +133,7 @@ impl Default for Settings {
             domain: "consul".into(),
             key: None,
             auto_encrypt: AutoEncrypt::Off,
+            for_checks: false,
         }
     }
 }
@@ -140,6 +143,7 @@ impl Settings {
     pub fn reload(&mut self, new: &Self) {
         self.https.reload(&new.https);
         self.rpc.reload(&new.rpc);
+        self.for_checks = new.for_checks;
         if let (Some(key), Some(new)) = (&mut self.key, &new.key) {
             (key.primary, key.accepted) = (new.primary.clone(), new.accepted.clone());
         }

@@ -347,7 +347,9 @@ impl Executor {
         });
         let data = self.place.path.clone();
         let tokens = Arc::clone(&self.place.tokens);
-        let agent = Agent::start(own, data, tokens, Configured::of(config), broadcast_event);
+        let security = Rc::clone(&self.greeter.security);
+        let configured = Configured::of(config);
+        let agent = Agent::start(own, data, tokens, security, configured, broadcast_event);
         let anti_entropy = AntiEntropy::new(
             Rc::clone(&agent),
             self.gateway.clone(),

@@ -24,7 +24,7 @@ use std::{
 
 use crate::timer::sleep;
 pub use curia_tls::{Claim, auto_encrypt};
-use curia_tls::{Policy, Settings, expiry::validities, pem::Identity};
+use curia_tls::{Endpoint, Policy, Settings, expiry::validities, pem::Identity};
 use futures_lite::FutureExt;
 pub use handshake::HANDSHAKES_MAX;
 use handshake::Handshakes;
@@ -111,6 +111,15 @@ impl Security {
 
     fn policy(&self) -> Rc<Policy> {
         Rc::clone(&self.policy.borrow())
+    }
+
+    /// The TLS settings of health checks: those of the server port with `enable_agent_tls_for_checks`, or else none.
+    pub fn for_checks(&self) -> Endpoint {
+        let policy = self.policy();
+        match policy.settings().for_checks {
+            true => policy.settings().rpc.clone(),
+            false => Endpoint::default(),
+        }
     }
 
     /// The seconds until the first of the agent's certificates expires, and the first of their CAs.

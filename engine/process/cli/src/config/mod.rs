@@ -271,8 +271,7 @@ pub(crate) fn keys_read() -> impl Iterator<Item = &'static str> {
         )
     };
     KEYS.iter()
-        // That key is read only in order to refuse it.
-        .filter(move |(key, kind)| is_read(kind) && *key != "enable_agent_tls_for_checks")
+        .filter(move |(_, kind)| is_read(kind))
         .map(|(key, _)| *key)
 }
 

@@ -202,7 +202,7 @@ pub(super) fn security(
     }
     verify_own(layer, &settings, server_of.is_some(), &mut found);
     let has_tls = rpc.is_used() || https.is_used();
-    refuse_tls_for_checks(layer, has_tls, &mut found);
+    settings.for_checks = tls_for_checks(rpc, &mut found);
     for name in ["tls_min_version", "tls_cipher_suites"] {
         if let Some(given) = rpc.text(name).filter(|_| !has_tls) {
             let why = "has no effect without TLS: set cert_file and key_file";
@@ -305,19 +305,18 @@ fn verify_own(layer: &Layer, settings: &Settings, is_server: bool, out: &mut Fin
     }
 }
 
-/// Checks trust the system's CAs, which may be more than those that the key asks for.
-fn refuse_tls_for_checks(layer: &Layer, has_tls: bool, out: &mut Findings) {
-    let flag = layer.flag("enable_agent_tls_for_checks");
+/// Whether health checks use the server port's CAs and certificate.
+fn tls_for_checks(rpc: Section<'_>, out: &mut Findings) -> bool {
+    let flag = rpc.layer.flag("enable_agent_tls_for_checks");
     let Some(Sourced { origin, .. }) = flag.filter(|flag| flag.value) else {
-        return;
+        return false;
     };
-    match has_tls {
-        true => out.error(format!(
-            "{origin}: checks cannot use the agent's CA and certificate: remove the key, and name \
-             the CA in the agent's environment variable SSL_CERT_FILE"
-        )),
-        false => (out.warnings).push(format!("{origin}: has no effect on a curia agent")),
+    if !rpc.is_used() {
+        out.warnings.push(format!(
+            "{origin}: has no effect without ca_file or cert_file in tls.defaults or tls.internal_rpc"
+        ));
     }
+    true
 }
 
 fn extend_once<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
