@@ -1,6 +1,7 @@
 //! Tests of snapshot archives and restores.
 
 mod after_restore;
+mod export;
 mod migrate;
 mod move_from_consul;
 mod restore;

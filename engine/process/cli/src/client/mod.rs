@@ -84,6 +84,8 @@ pub(crate) struct Reply {
     pub(crate) elsewhere: Option<String>,
     /// The values of `X-Curia-Warning` that are printable ASCII.
     pub(crate) warnings: Vec<String>,
+    /// Whether ACLs may have hidden a part of a listing.
+    pub(crate) may_be_filtered: bool,
     pub(crate) body: Vec<u8>,
 }
 
@@ -315,6 +317,11 @@ impl Client {
         let index = index_of(&response);
         let content_hash = header("X-Consul-ContentHash");
         let elsewhere = header("Location").filter(|_| (300..400).contains(&status));
+        // A server does not tell a caller without a token what it has hidden.
+        let has_token = self.who.iter().any(|(name, _)| *name == "X-Consul-Token");
+        let denies = header("X-Consul-Default-Acl-Policy").is_some_and(|it| it == "deny");
+        let is_filtered =
+            header("X-Consul-Results-Filtered-By-ACLs").is_some_and(|it| it == "true");
         let warnings = response.headers().get_all("X-Curia-Warning").iter();
         let warnings = warnings
             .filter_map(|value| Some(value.to_str().ok()?.to_owned()))
@@ -333,6 +340,7 @@ impl Client {
             content_hash,
             elsewhere,
             warnings,
+            may_be_filtered: is_filtered || denies && !has_token,
             body,
         })
     }
@@ -377,6 +385,18 @@ impl Reply {
         match self.status {
             200 => Ok(self.body),
             _ => Err(self.refusal()),
+        }
+    }
+
+    /// Whether a read of keys has found none. The 404 of another path or program has no index, and is an error.
+    pub(crate) fn has_no_keys(&self) -> Result<bool, CliError> {
+        match (self.status, self.index) {
+            (404, 0) => Err(CliError(
+                "Unexpected response code: 404 (the response has no X-Consul-Index, so this address is not the \
+                 API: check -http-addr or CONSUL_HTTP_ADDR, which must not end in /v1 or /ui)"
+                    .into(),
+            )),
+            (status, _) => Ok(status == 404),
         }
     }
 

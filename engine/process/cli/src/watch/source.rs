@@ -164,7 +164,7 @@ impl Source {
             CliError(format!("unexpected response from the server: {error}"))
         };
         let text = match self.shape {
-            Shape::Key | Shape::Keys if reply.status == 404 => "null".into(),
+            Shape::Key | Shape::Keys if reply.has_no_keys()? => "null".into(),
             Shape::Key => {
                 let rows: Vec<Row> = reply.json()?;
                 serde_json::to_string(&rows.first()).map_err(unreadable)?
@@ -225,6 +225,7 @@ mod tests {
             content_hash: None,
             elsewhere: None,
             warnings: Vec::new(),
+            may_be_filtered: false,
             body: body.into(),
         }
     }

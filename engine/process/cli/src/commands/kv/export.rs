@@ -17,6 +17,8 @@ use crate::{
 ///
 ///   curia kv export app/ > app.json
 ///   curia kv export                           # all keys
+///
+/// It warns on standard error if ACLs may have hidden keys.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvExport {
@@ -52,10 +54,17 @@ pub(super) fn run(flags: &KvExport) -> Result<(), CliError> {
     let reply = Client::new(&flags.client)?
         .get(&kv_path(&key_of(&flags.args)), &["recurse".into()])
         .context(querying)?;
-    let rows: Vec<Row> = match reply.status {
-        404 => Vec::new(),
-        _ => reply.json().context(querying)?,
+    let may_be_filtered = reply.may_be_filtered;
+    let rows: Vec<Row> = match reply.has_no_keys().context(querying)? {
+        true => Vec::new(),
+        false => reply.json().context(querying)?,
     };
+    if may_be_filtered {
+        eprintln!(
+            "Warning: this export may be incomplete, because ACLs hide the keys that its token cannot read; \
+             use a token with key_prefix read on the whole prefix"
+        );
+    }
     let entries: Vec<Entry> = rows
         .into_iter()
         .map(|row| Entry {

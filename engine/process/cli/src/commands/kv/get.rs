@@ -67,11 +67,11 @@ pub(super) fn run(flags: &KvGet) -> Result<(), CliError> {
     };
     let querying = "Error querying Consul agent";
     let reply = client.get(&kv_path(&key), &query).context(querying)?;
-    if reply.status == 404 {
-        return match many {
-            true => Ok(()),
-            false => fail(format!("No key exists at: {key}")),
-        };
+    if reply.status == 404 && !many {
+        return fail(format!("No key exists at: {key}"));
+    }
+    if reply.has_no_keys().context(querying)? {
+        return Ok(());
     }
     let mut out = Vec::new();
     if flags.keys {
