@@ -190,6 +190,16 @@ pub fn unpack(packed: impl BufRead, state: &mut impl Write) -> Result<Meta, Arch
     }
 }
 
+/// The metadata, if it is an archive's first file, as in those that Consul and curia write. It is not verified.
+pub fn peek(packed: impl BufRead) -> Option<Meta> {
+    let mut archive = tar::Archive::new(GzDecoder::new(packed).take(SMALL_FILE_BYTES_MAX));
+    let first = archive.entries().ok()?.next()?.ok()?;
+    if *first.path_bytes() != *META.as_bytes() {
+        return None;
+    }
+    serde_json::from_reader(io::BufReader::new(first)).ok()
+}
+
 fn read(from: impl Read, state: &mut impl Write) -> Result<Meta, ArchiveError> {
     let reading = |error: io::Error| ArchiveError(format!("failed reading snapshot: {error}"));
     let left = Cell::new(BESIDE_ROWS_BYTES_MAX);

@@ -1,6 +1,7 @@
 //! Tests of `curia snapshot agent` with real servers, directories and a real S3 server.
 
 mod disaster;
+mod rebuilt;
 mod seaweedfs;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};

@@ -15,9 +15,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use curia_archive::container::{Meta, unpack};
+use curia_archive::container::{Meta, peek, unpack};
 
-use super::{open, progress::Progress};
+use super::{
+    lineage::{Break, kept_suffix},
+    open,
+    progress::Progress,
+};
 use crate::error::CliError;
 
 /// Creates a file beside `file`, named `FILE.RANDOM.unverified`. An existing file is never used: it would
@@ -57,7 +61,8 @@ pub(super) fn keep(
         .and_then(|_| out.sync_all())
         .map_err(writing)
         .and_then(|()| verify(&out, progress))
-        .and_then(|_| {
+        .and_then(|meta| set_aside(file, &meta))
+        .and_then(|()| {
             fs::rename(&unverified, file).map_err(|error| {
                 CliError(format!(
                     "Error renaming {unverified:?} to {file:?}: {error}"
@@ -70,6 +75,24 @@ pub(super) fn keep(
     }
     saved?;
     sync_folder_of(file).map_err(|error| CliError(format!("Error writing {file:?}: {error}")))
+}
+
+/// Renames `file` if it is an archive that `new` does not continue.
+fn set_aside(file: &Path, new: &Meta) -> Result<(), CliError> {
+    // Replacing a symbolic link destroys no archive, and opening a pipe would block.
+    if !fs::symlink_metadata(file).is_ok_and(|it| it.is_file()) {
+        return Ok(());
+    }
+    let old = File::open(file).ok().map(BufReader::new).and_then(peek);
+    let Some(why) = old.and_then(|old| Break::between(&old, new)) else {
+        return Ok(());
+    };
+    let mut kept = file.as_os_str().to_owned();
+    kept.push(kept_suffix());
+    fs::rename(file, &kept)
+        .map_err(|error| CliError(format!("Error renaming {file:?} to {kept:?}: {error}")))?;
+    eprintln!("Warning: the previous archive is kept as {kept:?}: {why}");
+    Ok(())
 }
 
 fn writing(error: io::Error) -> CliError {
@@ -137,7 +160,35 @@ mod tests {
 
     use curia_archive::container::pack;
 
-    use super::*;
+    use super::{super::lineage::sample, *};
+
+    #[test]
+    fn the_last_archive_of_another_history_is_not_overwritten() {
+        for (server, index, is_kept) in [
+            ("a", 5, false),
+            ("a", 6, false),
+            ("a", 4, true),
+            ("b", 6, true),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let file = folder.path().join("a.snap");
+            let (old, _) = sample("a", 5);
+            let (new, _) = sample(server, index);
+            fs::write(&file, &old).unwrap();
+            keep(&mut &new[..], &file, &Progress::hidden()).unwrap();
+            assert_eq!(fs::read(&file).unwrap(), new);
+            let paths = fs::read_dir(folder.path())
+                .unwrap()
+                .map(|it| it.unwrap().path());
+            let others = paths
+                .filter(|it| *it != file)
+                .map(|it| fs::read(it).unwrap());
+            assert_eq!(
+                Vec::from_iter(others),
+                Vec::from_iter(is_kept.then_some(old))
+            );
+        }
+    }
 
     /// An existing `FILE.unverified` is not reused: its permissions could expose the secrets in the
     /// archive.

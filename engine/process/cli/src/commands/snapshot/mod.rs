@@ -4,6 +4,7 @@ mod agent;
 mod decode;
 pub(super) mod files;
 mod inspect;
+mod lineage;
 mod progress;
 mod restore;
 mod save;

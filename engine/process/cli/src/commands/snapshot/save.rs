@@ -25,7 +25,8 @@ use crate::{
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Save {
-    /// The file to write; an existing file is replaced only after the new one is complete
+    /// The file to write; an existing file is replaced only after the new one is complete, and another
+    /// cluster's archive is kept as FILE.kept-TIME
     #[arg(value_name = "FILE")]
     args: Vec<String>,
     /// Comma-separated server details to append to the file name: version, dc, node, status (leader or

@@ -11,10 +11,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use curia_archive::container::Meta;
+
 use super::{
     LOG,
     cancel::{Cancel, Failure},
-    storage::{ArchiveId, Storage, expired},
+    retention,
+    storage::{ArchiveId, Reader, Storage},
 };
 use crate::{
     client::Client,
@@ -37,22 +40,21 @@ impl Backup {
     /// Returns a line that describes the saved archive, or all that failed.
     pub(super) fn run(&self, cancel: &Cancel) -> Result<String, String> {
         let id = ArchiveId::at(SystemTime::now());
-        let (archive, index) =
-            cancel.retry(|| self.download(cancel).map_err(Failure::transient))?;
+        let (archive, meta) = cancel.retry(|| self.download(cancel).map_err(Failure::transient))?;
         let mut failures = Vec::new();
         for storage in &self.destinations {
-            if let Err(why) = self.store(storage.as_ref(), id, &archive, cancel) {
+            if let Err(why) = self.store(storage.as_ref(), id, &archive, &meta, cancel) {
                 failures.push(format!("{storage}: {why}"));
             }
         }
         match failures.is_empty() {
-            true => Ok(format!("Saved snapshot {} at index {index}", id.0)),
+            true => Ok(format!("Saved snapshot {} at index {}", id.0, meta.index)),
             false => Err(failures.join("; ")),
         }
     }
 
-    /// A verified archive in a file without a name, and its index.
-    fn download(&self, cancel: &Cancel) -> Result<(File, u64), String> {
+    /// A verified archive in a file without a name, and its metadata.
+    fn download(&self, cancel: &Cancel) -> Result<(File, Meta), String> {
         let mut file = files::scratch(&self.scratch_path)?;
         let client = self.client.clone().with_timeout(SERVER_TIMEOUT);
         let (_, mut body) = client.download("/v1/snapshot").map_err(|error| error.0)?;
@@ -61,7 +63,7 @@ impl Backup {
             format!("cannot download the snapshot to {folder}: {error}")
         })?;
         let meta = files::verify(&file, &Progress::hidden()).map_err(|error| error.0)?;
-        Ok((file, meta.index))
+        Ok((file, meta))
     }
 
     fn store(
@@ -69,29 +71,19 @@ impl Backup {
         storage: &dyn Storage,
         id: ArchiveId,
         archive: &File,
+        meta: &Meta,
         cancel: &Cancel,
     ) -> Result<(), String> {
+        let scratch = &self.scratch_path;
+        storage.set_aside(id, meta, scratch, cancel)?;
         storage.store(id, archive, cancel)?;
         log::debug!(target: LOG, "Stored and verified snapshot {} in {storage}", id.0);
-        self.delete_expired(storage, id, cancel)
+        let reader = Reader {
+            storage,
+            scratch,
+            cancel,
+        };
+        retention::apply(&reader, id, meta, self.retain)
             .map_err(|why| format!("snapshot {} is saved, but retention failed: {why}", id.0))
-    }
-
-    fn delete_expired(
-        &self,
-        storage: &dyn Storage,
-        saved: ArchiveId,
-        cancel: &Cancel,
-    ) -> Result<(), String> {
-        // Without retention the agent needs no permission to list.
-        if self.retain == 0 {
-            return Ok(());
-        }
-        for id in expired(storage.list(cancel)?, saved, self.retain) {
-            cancel.check()?;
-            storage.delete(id, cancel)?;
-            log::info!(target: LOG, "Deleted snapshot {} from {storage}", id.0);
-        }
-        Ok(())
     }
 }

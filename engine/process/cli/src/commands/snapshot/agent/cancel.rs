@@ -22,12 +22,40 @@ pub(super) struct Failure {
     pub(super) why: String,
     /// Whether another try may succeed.
     pub(super) is_transient: bool,
+    /// Whether the object is missing or forbidden. S3 tells these apart only for a caller that may list.
+    pub(super) is_denied: bool,
 }
 
 impl Failure {
     pub(super) fn transient(why: String) -> Self {
-        let is_transient = true;
-        Self { why, is_transient }
+        Self {
+            is_transient: true,
+            ..why.into()
+        }
+    }
+
+    /// Puts the step that failed before the cause.
+    pub(super) fn during(self, step: &str) -> Self {
+        Self {
+            why: format!("{step}: {}", self.why),
+            ..self
+        }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self {
+            why,
+            is_transient: false,
+            is_denied: false,
+        }
+    }
+}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> Self {
+        failure.why
     }
 }
 
@@ -56,7 +84,7 @@ impl Cancel {
     pub(super) fn retry<T>(
         &self,
         mut step: impl FnMut() -> Result<T, Failure>,
-    ) -> Result<T, String> {
+    ) -> Result<T, Failure> {
         let mut pauses = RETRY_PAUSES.iter();
         loop {
             self.check()?;
@@ -66,7 +94,7 @@ impl Cancel {
             };
             self.check()?;
             let Some(pause) = pauses.next().filter(|_| failure.is_transient) else {
-                return Err(failure.why);
+                return Err(failure);
             };
             log::debug!(target: LOG, "Retrying: {}", failure.why);
             thread::sleep(*pause);

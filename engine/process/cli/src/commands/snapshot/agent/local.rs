@@ -4,14 +4,14 @@ use std::{
     fmt, fs,
     fs::{DirEntry, File},
     io,
-    io::Seek,
+    io::{Read, Seek},
     path::PathBuf,
     time::Duration,
 };
 
 use super::{
     LOG,
-    cancel::Cancel,
+    cancel::{Cancel, Failure},
     storage::{ArchiveId, Storage},
 };
 use crate::commands::snapshot::{files, progress::Progress};
@@ -72,6 +72,13 @@ impl Storage for Directory {
         let path = self.0.join(id.name());
         files::keep(&mut cancel.reader(&mut archive), &path, &Progress::hidden())
             .map_err(|error| error.0)
+    }
+
+    fn open(&self, id: ArchiveId) -> Result<Box<dyn Read>, Failure> {
+        match File::open(self.0.join(id.name())) {
+            Ok(file) => Ok(Box::new(file)),
+            Err(error) => Err(format!("cannot read {}: {error}", id.name()).into()),
+        }
     }
 
     fn list(&self, _: &Cancel) -> Result<Vec<ArchiveId>, String> {

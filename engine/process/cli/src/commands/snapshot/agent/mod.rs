@@ -5,13 +5,14 @@
 //! daemon     the main thread: election, schedule, signals
 //!   health     the service and its checks
 //!   backup     one backup: download, verify, store, delete old archives
-//!     storage    what a destination can do, the names of archives, and the retention rule
+//!     retention  which archives may be deleted
+//!     storage    what a destination can do, the names of archives, and which of them expire
 //!     local      a directory
 //!     s3         a bucket
 //!     cancel     cancellation and retries
 //! ```
 //!
-//! Invariant: a destination loses an archive only after a newer one was stored there and verified.
+//! Invariant: a destination loses an archive only after a newer one of the same cluster was stored there and verified.
 
 mod backup;
 mod cancel;
@@ -19,6 +20,7 @@ mod config;
 mod daemon;
 mod health;
 mod local;
+mod retention;
 mod s3;
 mod storage;
 
@@ -38,7 +40,8 @@ const LOG: &str = "agent.snapshot";
 ///
 /// Agents with the same -lock-key elect a leader, and only the leader saves. Each agent registers a
 /// service whose checks show whether backups succeed. Old snapshots are deleted only after the new
-/// one is stored and verified. With -interval=0 there is no election and no service.
+/// one is stored and verified, and the last one of an earlier cluster is kept.
+/// With -interval=0 there is no election and no service.
 ///
 /// Configuration files have Consul's snapshot_agent block. Flags override files, and files override
 /// the environment. S3 credentials come from flags or files, else from AWS_ACCESS_KEY_ID,

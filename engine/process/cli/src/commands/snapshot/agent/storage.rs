@@ -1,11 +1,16 @@
-//! The interface of a destination, the names of archives, and the retention rule.
+//! The interface of a destination, the names of archives, and which of them expire.
 
-use std::{fmt::Display, fs::File, time::SystemTime};
+use std::{fmt::Display, fs::File, io, io::Read, path::Path, time::SystemTime};
 
-use super::cancel::Cancel;
+use curia_archive::container::{Meta, peek};
+
+use super::cancel::{Cancel, Failure};
+use crate::commands::snapshot::{files, progress::Progress};
 
 /// Digits of an ID between the years 2001 and 2286.
 const ID_DIGITS: usize = 19;
+/// How much of an archive is read for its metadata. If that is not enough, all of it is read.
+const HEAD_BYTES: u64 = 64 << 10;
 
 /// The ID of an archive: the time at which its backup began, in ns since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,13 +40,66 @@ pub(super) trait Storage: Display + Send + Sync {
     /// Stores a verified archive and verifies the copy. A partial copy never has an archive's name.
     fn store(&self, id: ArchiveId, archive: &File, cancel: &Cancel) -> Result<(), String>;
 
+    /// Copies an archive that storing `new` as `id` would overwrite, unless `new` continues it.
+    fn set_aside(
+        &self,
+        _id: ArchiveId,
+        _new: &Meta,
+        _scratch: &Path,
+        _: &Cancel,
+    ) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Begins to read an archive.
+    fn open(&self, id: ArchiveId) -> Result<Box<dyn Read>, Failure>;
+
     /// The archives that retention applies to.
     fn list(&self, cancel: &Cancel) -> Result<Vec<ArchiveId>, String>;
 
     fn delete(&self, id: ArchiveId, cancel: &Cancel) -> Result<(), String>;
 }
 
-/// The archives to delete, oldest first, so that `saved` and the `retain - 1` before it remain.
+/// Reads the archives of a destination. `None` stands for a damaged archive, and an error for one that was not read.
+pub(super) struct Reader<'a> {
+    pub(super) storage: &'a dyn Storage,
+    pub(super) scratch: &'a Path,
+    pub(super) cancel: &'a Cancel,
+}
+
+impl Reader<'_> {
+    /// An archive's metadata, which need not be verified.
+    pub(super) fn meta(&self, id: ArchiveId) -> Result<Option<Meta>, Failure> {
+        let head = self.cancel.retry(|| {
+            let mut head = Vec::new();
+            let mut archive = self.storage.open(id)?.take(HEAD_BYTES);
+            archive.read_to_end(&mut head).map_err(interrupted)?;
+            Ok(head)
+        })?;
+        match peek(&head[..]) {
+            Some(meta) => Ok(Some(meta)),
+            None => Ok(self.verified(id)?.map(|(_, meta)| meta)),
+        }
+    }
+
+    /// A verified copy of an archive in a file without a name, and its metadata.
+    pub(super) fn verified(&self, id: ArchiveId) -> Result<Option<(File, Meta)>, Failure> {
+        let copy = self.cancel.retry(|| {
+            let mut copy = files::scratch(self.scratch)?;
+            let mut archive = self.storage.open(id)?;
+            io::copy(&mut self.cancel.reader(&mut archive), &mut copy).map_err(interrupted)?;
+            Ok(copy)
+        })?;
+        let meta = files::verify(&copy, &Progress::hidden()).ok();
+        Ok(meta.map(|meta| (copy, meta)))
+    }
+}
+
+fn interrupted(error: io::Error) -> Failure {
+    Failure::transient(format!("cannot copy a stored archive: {error}"))
+}
+
+/// The archives that expire, oldest first, so that `saved` and the `retain - 1` before it remain.
 ///
 /// Later archives neither count nor expire. They come from a successor or from a clock that is ahead, and
 /// must not displace the one archive that is known to be good.

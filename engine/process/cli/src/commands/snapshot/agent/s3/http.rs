@@ -110,10 +110,9 @@ fn text(response: Response<Body>) -> Result<String, Failure> {
     let body = response.into_body().into_reader();
     match body.take(DOCUMENT_BYTES_MAX + 1).read_to_string(&mut text) {
         Ok(bytes) if bytes as u64 <= DOCUMENT_BYTES_MAX => Ok(text),
-        Ok(_) => Err(Failure {
-            why: format!("the response is too long (limit: {DOCUMENT_BYTES_MAX} bytes)"),
-            is_transient: false,
-        }),
+        Ok(_) => {
+            Err(format!("the response is too long (limit: {DOCUMENT_BYTES_MAX} bytes)").into())
+        }
         Err(error) => Err(Failure::transient(format!(
             "cannot read the response: {error}"
         ))),
@@ -147,5 +146,6 @@ fn refusal(status: u16, document: &str) -> Failure {
         is_transient: status >= 500
             || matches!(status, 408 | 429)
             || matches!(code, "InternalError" | "RequestTimeout" | "SlowDown"),
+        is_denied: status == 404 || code == "AccessDenied",
     }
 }

@@ -1,6 +1,6 @@
 //! Stores archives in a bucket of S3-compatible storage.
 //!
-//! S3 shows an object only once all of it has arrived, so an upload needs no temporary name. The object is
+//! S3 shows an object only once all of it has arrived, so a new key needs no temporary name. The object is
 //! then read back and compared, because S3-compatible servers differ in the checksums that they verify. Each object
 //! and part is also sent with `Content-MD5`, which a bucket with Object Lock requires.
 
@@ -15,24 +15,28 @@ use std::{
     io,
     io::{Read, Seek},
     os::unix::fs::FileExt,
+    path::Path,
     time::Duration,
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use curia_archive::container::Meta;
 use md5::{Digest, Md5};
 use ring::digest::{Context, SHA256};
 use rusty_s3::{
     Bucket, Credentials, Method, S3Action,
     actions::{CreateMultipartUpload, ListObjectsV2},
 };
+use ureq::{Body, http::Response};
 use url::Url;
 
 use self::http::{Header, Http, document};
 use super::{
     LOG,
     cancel::{Cancel, Failure},
-    storage::{ArchiveId, Storage},
+    storage::{ArchiveId, Reader, Storage},
 };
+use crate::commands::snapshot::lineage::{Break, kept_suffix};
 
 /// A larger archive is uploaded in parts of this size, each held in memory.
 const PART_BYTES: u64 = 8 << 20;
@@ -91,12 +95,12 @@ impl S3 {
         headers: &[Header<'_>],
         body: &[u8],
         cancel: &Cancel,
-    ) -> Result<String, String> {
+    ) -> Result<String, Failure> {
         let url = signed(action, headers);
         cancel.retry(|| document(self.http.send(A::METHOD, &url, headers, body)?))
     }
 
-    fn upload(&self, key: &str, archive: &File, cancel: &Cancel) -> Result<(), String> {
+    fn upload(&self, key: &str, archive: &File, cancel: &Cancel) -> Result<(), Failure> {
         let credentials = &self.credentials.current()?;
         let bytes = archive.metadata().map_err(unreadable)?.len();
         if bytes <= PART_BYTES {
@@ -120,15 +124,16 @@ impl S3 {
             .inspect_err(|_| upload.abort())
     }
 
-    /// Reads an object back. Returns its digest, and whether the server says that it is encrypted.
-    fn read_back(&self, key: &str, cancel: &Cancel) -> Result<(Vec<u8>, bool), String> {
+    fn get(&self, key: &str) -> Result<Response<Body>, Failure> {
         let credentials = self.credentials.current()?;
-        let url = self
-            .bucket
-            .get_object(Some(&credentials), key)
-            .sign(SIGNATURE_TTL);
+        let get = self.bucket.get_object(Some(&credentials), key);
+        self.http.send(Method::Get, &signed(get, &[]), &[], b"")
+    }
+
+    /// Reads an object back. Returns its digest, and whether the server says that it is encrypted.
+    fn read_back(&self, key: &str, cancel: &Cancel) -> Result<(Vec<u8>, bool), Failure> {
         cancel.retry(|| {
-            let response = self.http.send(Method::Get, &url, &[], b"")?;
+            let response = self.get(key)?;
             let is_encrypted = response.headers().contains_key(ENCRYPTION.0);
             let mut body = response.into_body().into_reader();
             let digest = digest(&mut cancel.reader(&mut body));
@@ -137,12 +142,73 @@ impl S3 {
         })
     }
 
-    /// Deletes an object that is not what was asked for, so that retention never counts it.
-    fn discard(&self, id: ArchiveId) {
-        if let Keys::Below(_) = self.keys
-            && let Err(why) = self.delete(id, &Cancel::default())
-        {
-            log::warn!(target: LOG, "{self}: delete this object, which failed verification: {why}");
+    /// Uploads an archive and verifies the object. The failure [is denied](Failure::is_denied) only if the upload was.
+    fn put_verified(&self, key: &str, mut archive: &File, cancel: &Cancel) -> Result<(), Failure> {
+        archive.rewind().map_err(unreadable)?;
+        let expected = digest(&mut cancel.reader(&mut archive)).map_err(unreadable)?;
+        self.upload(key, archive, cancel)
+            .map_err(|it| it.during(&format!("cannot upload {key} (s3:PutObject)")))?;
+        // An object that cannot be read back stays in the bucket, and counts towards `-retain`.
+        let (found, is_encrypted) = self.read_back(key, cancel).map_err(|it| {
+            format!(
+                "cannot read {key} back to verify it (s3:GetObject): {}",
+                it.why
+            )
+        })?;
+        let defect = if found != expected {
+            "differs from the archive that was uploaded; check the S3 server"
+        } else if self.encryption.is_some() && !is_encrypted {
+            "was stored unencrypted; the S3 server ignores -aws-s3-server-side-encryption"
+        } else {
+            return Ok(());
+        };
+        // Retention must never count it. At a static key, it may be another agent's archive.
+        if !matches!(&self.keys, Keys::Static(only) if only == key) {
+            self.discard(key);
+        }
+        Err(format!("{key} {defect}").into())
+    }
+
+    /// Overwrites the static key while another key holds a verified copy.
+    fn replace(
+        &self,
+        key: &str,
+        id: ArchiveId,
+        archive: &File,
+        cancel: &Cancel,
+    ) -> Result<(), String> {
+        let copy = format!("{key}.new-{}", id.0);
+        match self.put_verified(&copy, archive, cancel) {
+            // A policy that names only the static key must not end all backups.
+            Err(failure) if failure.is_denied => {
+                self.put_verified(key, archive, cancel)?;
+                log::warn!(
+                    target: LOG,
+                    "{self} was overwritten before the new archive was verified; allow the keys {key}.* too: {}",
+                    failure.why
+                );
+                return Ok(());
+            }
+            copied => copied?,
+        }
+        self.put_verified(key, archive, cancel)
+            .map_err(|it| format!("{}; {copy} has the verified archive", it.why))?;
+        self.discard(&copy);
+        Ok(())
+    }
+
+    fn delete_key(&self, key: &str, cancel: &Cancel) -> Result<(), String> {
+        let credentials = self.credentials.current()?;
+        let delete = self.bucket.delete_object(Some(&credentials), key);
+        self.call(delete, &[], b"", cancel)
+            .map(drop)
+            .map_err(|it| format!("cannot delete {key} (s3:DeleteObject): {}", it.why))
+    }
+
+    /// Deletes an object that failed verification, or is no longer needed.
+    fn discard(&self, key: &str) {
+        if let Err(why) = self.delete_key(key, &Cancel::default()) {
+            log::warn!(target: LOG, "{self}: delete this leftover object: {why}");
         }
     }
 }
@@ -155,25 +221,49 @@ impl fmt::Display for S3 {
 }
 
 impl Storage for S3 {
-    fn store(&self, id: ArchiveId, mut archive: &File, cancel: &Cancel) -> Result<(), String> {
-        let key = self.key(id);
-        archive.rewind().map_err(unreadable)?;
-        let expected = digest(&mut cancel.reader(&mut archive)).map_err(unreadable)?;
-        self.upload(&key, archive, cancel)
-            .map_err(|why| format!("cannot upload {key} (s3:PutObject): {why}"))?;
-        // An object that cannot be read back stays in the bucket, and counts towards `-retain`.
-        let (found, is_encrypted) = self
-            .read_back(&key, cancel)
-            .map_err(|why| format!("cannot read {key} back to verify it (s3:GetObject): {why}"))?;
-        let defect = if found != expected {
-            "differs from the archive that was uploaded; check the S3 server"
-        } else if self.encryption.is_some() && !is_encrypted {
-            "was stored unencrypted; the S3 server ignores -aws-s3-server-side-encryption"
-        } else {
+    fn store(&self, id: ArchiveId, archive: &File, cancel: &Cancel) -> Result<(), String> {
+        match &self.keys {
+            Keys::Below(_) => Ok(self.put_verified(&self.key(id), archive, cancel)?),
+            Keys::Static(key) => self.replace(key, id, archive, cancel),
+        }
+    }
+
+    fn set_aside(
+        &self,
+        id: ArchiveId,
+        new: &Meta,
+        scratch: &Path,
+        cancel: &Cancel,
+    ) -> Result<(), String> {
+        let Keys::Static(key) = &self.keys else {
             return Ok(());
         };
-        self.discard(id);
-        Err(format!("{key} {defect}"))
+        let reader = Reader {
+            storage: self,
+            scratch,
+            cancel,
+        };
+        let old = match reader.meta(id) {
+            Err(failure) if failure.is_denied => None,
+            read => read?,
+        };
+        if let Some(why) = old.and_then(|old| Break::between(&old, new))
+            && let Some((archive, _)) = reader.verified(id)?
+        {
+            let kept = format!("{key}{}", kept_suffix());
+            self.put_verified(&kept, &archive, cancel)
+                .map_err(|it| format!("{}; {key} is not overwritten: {why}", it.why))?;
+            log::warn!(target: LOG, "{self}: the previous archive is kept as {kept}: {why}");
+        }
+        Ok(())
+    }
+
+    fn open(&self, id: ArchiveId) -> Result<Box<dyn Read>, Failure> {
+        let key = self.key(id);
+        match self.get(&key) {
+            Ok(response) => Ok(Box::new(response.into_body().into_reader())),
+            Err(failure) => Err(failure.during(&format!("cannot read {key} (s3:GetObject)"))),
+        }
     }
 
     fn list(&self, cancel: &Cancel) -> Result<Vec<ArchiveId>, String> {
@@ -189,7 +279,9 @@ impl Storage for S3 {
             if let Some(token) = &token {
                 list.with_continuation_token(token.clone());
             }
-            let page = self.call(list, &[], b"", cancel).map_err(failed)?;
+            let page = self
+                .call(list, &[], b"", cancel)
+                .map_err(|it| failed(it.why))?;
             let page = ListObjectsV2::parse_response(&page).map_err(|_| failed(not_s3()))?;
             let names = page
                 .contents
@@ -205,15 +297,7 @@ impl Storage for S3 {
     }
 
     fn delete(&self, id: ArchiveId, cancel: &Cancel) -> Result<(), String> {
-        let (credentials, key) = (self.credentials.current()?, self.key(id));
-        self.call(
-            self.bucket.delete_object(Some(&credentials), &key),
-            &[],
-            b"",
-            cancel,
-        )
-        .map(drop)
-        .map_err(|why| format!("cannot delete {key} (s3:DeleteObject): {why}"))
+        self.delete_key(&self.key(id), cancel)
     }
 }
 
@@ -226,7 +310,7 @@ struct Upload<'a> {
 }
 
 impl Upload<'_> {
-    fn send(&self, archive: &File, bytes: u64, cancel: &Cancel) -> Result<(), String> {
+    fn send(&self, archive: &File, bytes: u64, cancel: &Cancel) -> Result<(), Failure> {
         let Self {
             s3,
             credentials,
@@ -266,7 +350,7 @@ impl Upload<'_> {
             id,
         } = *self;
         let abort = s3.bucket.abort_multipart_upload(Some(credentials), key, id);
-        if let Err(why) = s3.call(abort, &[], b"", &Cancel::default()) {
+        if let Err(Failure { why, .. }) = s3.call(abort, &[], b"", &Cancel::default()) {
             log::warn!(target: LOG, "{s3}: cannot abort the upload of {key} (s3:AbortMultipartUpload): {why}");
         }
     }

@@ -93,6 +93,51 @@ fn an_object_that_fails_verification_is_deleted() {
 }
 
 #[test]
+fn a_static_key_is_overwritten_only_beside_a_verified_copy() {
+    let [ok, good, bad] = ["", "archive", "archivf"].map(|body| (200, body));
+    let denied = (403, "<Error><Code>AccessDenied</Code></Error>");
+    for (responses, is_stored, expected) in [
+        (
+            &[ok, good, ok, good, ok][..],
+            true,
+            "PUT copy, GET copy, PUT k, GET k, DELETE copy",
+        ),
+        (&[ok, bad, ok], false, "PUT copy, GET copy, DELETE copy"),
+        (&[ok, denied], false, "PUT copy, GET copy"),
+        (
+            &[ok, good, ok, bad],
+            false,
+            "PUT copy, GET copy, PUT k, GET k",
+        ),
+        (&[denied, ok, good], true, "PUT copy, PUT k, GET k"),
+    ] {
+        // The spare response would take a request too many.
+        let (mut s3, requests) = scripted(&[responses, &[ok]].concat());
+        s3.keys = Keys::Static("k".into());
+        assert_eq!(store(&s3, b"archive").is_ok(), is_stored, "{expected}");
+        let target = |head: String| head.split('?').next().unwrap().replace("/b/", "");
+        let sent = Vec::from_iter(requests.try_iter().map(target)).join(", ");
+        assert_eq!(sent.replace(&format!("k.new-{}", ID.0), "copy"), expected);
+    }
+}
+
+#[test]
+fn retention_keeps_an_archive_that_it_cannot_read() {
+    let name = ArchiveId(1).name();
+    let page = format!(
+        "<ListBucketResult {XMLNS}><Contents><Key>p/{name}</Key></Contents></ListBucketResult>"
+    );
+    let (s3, requests) = scripted(&[(200, &page), (403, ""), (204, "")]);
+    let reader = Reader {
+        storage: &s3,
+        scratch: &std::env::temp_dir(),
+        cancel: &Cancel::default(),
+    };
+    super::super::retention::apply(&reader, ID, &Meta::default(), 1).unwrap();
+    assert_eq!(methods(&requests), "GET GET");
+}
+
+#[test]
 fn a_failed_multipart_upload_is_aborted() {
     let created = format!(
         "<InitiateMultipartUploadResult {XMLNS}><UploadId>u</UploadId></InitiateMultipartUploadResult>"
