@@ -84,6 +84,24 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has returned damaged data."
 
+      - alert: CuriaNoBackup
+        # Only jobs of servers count. The last line covers a server that made an archive between its start and its first scrape.
+        expr: >-
+          sum by (job) (increase(curia_backup_archives[24h])) == 0
+          and on (job) curia_raft_is_leader
+          unless on (job) (curia_backup_archives > 0 and time() - process_start_time_seconds < 86400)
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: "No backup of {{ $labels.job }} has been seen in the last day."
+
+      - alert: CuriaBackupsFail
+        expr: min by (job) (curia_backup_failing) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "No snapshot agent of {{ $labels.job }} saves its archives."
+
       - alert: CuriaCertificateExpires
         # A certificate of auto_encrypt lasts 72 hours, and counts only in its last hour.
         expr: (consul_agent_tls_cert_expiry < 30 * 86400 and max_over_time(consul_agent_tls_cert_expiry[4d]) > 73 * 3600) or consul_agent_tls_cert_expiry < 3600 or curia_tls_ca_expiry < 30 * 86400

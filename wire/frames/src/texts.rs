@@ -39,6 +39,10 @@ pub const TTL_EXPIRED: &str = "TTL expired";
 pub const AGENT_ALIVE: &str = "Agent alive and reachable";
 /// The output of a critical `serfHealth` check.
 pub const AGENT_FAILED: &str = "Agent not live or unreachable";
+/// The default name of the snapshot agents' service.
+pub const SNAPSHOT_SERVICE: &str = "consul-snapshot";
+/// The name of the check by which the leading snapshot agent reports its backups.
+pub const SAVING_SNAPSHOTS: &str = "Consul Snapshot Agent Saving Snapshots";
 
 // Texts that servers of earlier releases send.
 

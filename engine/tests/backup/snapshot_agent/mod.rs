@@ -1,6 +1,7 @@
 //! Tests of `curia snapshot agent` with real servers, directories and a real S3 server.
 
 mod disaster;
+mod metrics;
 mod rebuilt;
 mod seaweedfs;
 

@@ -118,10 +118,12 @@ pub enum Counted {
     GaveUp,
     /// A DNS lookup was answered by a server that has not heard from its leader for more than 5 s.
     DnsStale,
+    /// A snapshot archive was made for a client.
+    Archive,
 }
 
-/// [`Counted`] by its number, with Consul's names.
-pub const COUNTED: [&str; 12] = [
+/// [`Counted`] by its number, with Consul's names where it has them.
+pub const COUNTED: [&str; 13] = [
     "consul.rpc.request",
     "consul.rpc.request_error",
     "consul.rpc.query",
@@ -134,6 +136,7 @@ pub const COUNTED: [&str; 12] = [
     "consul.raft.transition.heartbeat_timeout",
     "consul.raft.transition.leader_lease_timeout",
     "consul.dns.stale_queries",
+    "curia.backup.archives",
 ];
 
 /// The statistics of one timer.

@@ -499,7 +499,7 @@ fn catalog_cache_gauges(member: &Shard) -> [(&'static str, f64); 5] {
     ]
 }
 
-/// The size of the catalog, with Consul's gauge names.
+/// The size of the catalog, with Consul's gauge names, and what it shows of backups.
 fn usage_gauges(member: &Shard) -> impl Iterator<Item = (&'static str, f64)> {
     let tables = member.fsm().store().tables();
     let count = |id| usage::count(tables, id) as f64;
@@ -511,6 +511,7 @@ fn usage_gauges(member: &Shard) -> impl Iterator<Item = (&'static str, f64)> {
             "consul.state.billable_service_instances",
             count(BILLABLE_INSTANCES),
         ),
+        super::backup_gauge::of(tables),
     ];
     all.into_iter().chain(kinds)
 }

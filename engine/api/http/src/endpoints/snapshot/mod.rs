@@ -28,7 +28,7 @@ use curia_budget::Budget;
 use curia_fsm::{Feature, restore::piecewise::RESTORED_INDEX_MAX};
 use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, auth::unix_time_ns, json_stream::JsonStream,
-    watermark::position,
+    metrics::Counted, watermark::position,
 };
 use curia_query::RecordQuery;
 use futures_lite::stream;
@@ -88,6 +88,7 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let mut archive = JsonStream::made(stream::unfold(making, ArchiveJob::next));
     // The archive is complete before its first byte is read, so a failure can still be the response.
     call.gather(&mut archive).await?;
+    call.context.meter.count(Counted::Archive);
     let content = Content::Text(JsonBody::new(archive, Style::Compact));
     let gzip = HeaderValue::from_static("application/x-gzip");
     Ok(Reply::new(StatusCode::OK, content)

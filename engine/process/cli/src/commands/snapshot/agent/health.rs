@@ -27,7 +27,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const OVERDUE_AFTER_MIN: Duration = Duration::from_secs(60);
 /// The check names of Consul's agent, which alerts may match.
 const ALIVE: &str = "Consul Snapshot Agent Alive";
-const SAVING: &str = "Consul Snapshot Agent Saving Snapshots";
+const SAVING: &str = wire::texts::SAVING_SNAPSHOTS;
 
 /// What the checks report.
 #[derive(Clone, Debug, Default)]

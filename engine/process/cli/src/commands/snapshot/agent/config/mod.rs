@@ -26,7 +26,7 @@ const RETAIN: usize = 30;
 const LOCK_KEY: &str = "consul-snapshot/lock";
 const SESSION_TTL: Duration = Duration::from_secs(15);
 const MAX_FAILURES: u32 = 3;
-const SERVICE: &str = "consul-snapshot";
+const SERVICE: &str = wire::texts::SNAPSHOT_SERVICE;
 const DEREGISTER_AFTER: Duration = Duration::from_secs(72 * 3600);
 
 /// Looks up a variable; `None` if it is unset or empty.
