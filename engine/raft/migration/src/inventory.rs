@@ -21,14 +21,13 @@ const SESSIONS: &str = "sessions";
 const TAGS: &str = "tags";
 
 /// The kinds of rows that Consul derives from others, or from gossip.
-const DERIVED: [&str; 7] = [
+const DERIVED: [&str; 6] = [
     "ACLBootstrap",
     "ChunkingState",
     "CoordinateBatchUpdate",
     "Index",
     "KindServiceName",
     "SystemMetadata",
-    "Tombstone",
 ];
 
 /// Kinds of rows, with their names in messages and the field that identifies a row.
@@ -73,6 +72,8 @@ pub struct Inventory {
     rows: BTreeMap<String, BTreeMap<String, Row>>,
     /// By their IDs.
     sessions: BTreeMap<String, Session>,
+    /// The index of the last deletion of each key or prefix, until Consul reaps it.
+    tombstones: BTreeMap<String, u64>,
     /// The nodes of Consul's agents, which write their own addresses and metadata.
     agents: Nodes,
     /// The proxies, gateways and native services of a mesh.
@@ -94,6 +95,10 @@ impl Inventory {
                 let content = ["Value", "Flags", "LockIndex"].map(|field| &row[field]);
                 text(row, "Session")
                     .clone_into(&mut self.put(KEYS, text(row, "Key"), content).session);
+            }
+            "Tombstone" => {
+                let index = row["ModifyIndex"].as_u64().unwrap_or_default();
+                self.tombstones.insert(text(row, "Key").to_owned(), index);
             }
             "ConfigEntry" => {
                 let name = ["Kind", "Name"].map(|field| text(&row["Entry"], field));
@@ -207,7 +212,24 @@ impl Inventory {
                 )
             })
         };
-        kinds.into_iter().filter_map(of_kind).collect()
+        let changed = kinds.into_iter().filter_map(of_kind);
+        changed.chain(self.transient_keys(later)).collect()
+    }
+
+    /// Names the keys whose changes only a new tombstone shows, as after a short `consul lock`.
+    fn transient_keys(&self, later: &Self) -> Option<String> {
+        let is_transient = |(key, index): &(&String, &u64)| {
+            let [before, after] = [self, later].map(|it| it.rows.get(KEYS)?.get(*key));
+            before == after && self.tombstones.get(*key) < Some(*index)
+        };
+        let keys = Vec::from_iter(later.tombstones.iter().filter(is_transient).map(|it| it.0));
+        (!keys.is_empty()).then(|| {
+            format!(
+                "these keys or prefixes were used and deleted in Consul after the copy; a lock among them may have \
+                 had two holders, so check the work that it guards: {}",
+                named(keys)
+            )
+        })
     }
 }
 
@@ -303,6 +325,27 @@ mod tests {
         ] {
             let found = changes(before, after);
             assert_eq!(found.len(), count, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_has_left_only_a_tombstone_is_named() {
+        let deleted = |index: u64| ("Tombstone", json!({"Key": "k", "ModifyIndex": index}));
+        for (before, after, is_named) in [
+            (vec![], vec![deleted(9)], true),
+            (vec![deleted(5)], vec![deleted(9)], true),
+            (vec![key("1", "")], vec![key("1", ""), deleted(9)], true),
+            (vec![deleted(5)], vec![deleted(5)], false),
+            (vec![deleted(5)], vec![], false),
+            (
+                vec![session("app", "delete"), key("1", "s")],
+                vec![deleted(9)],
+                false,
+            ),
+        ] {
+            let found = changes(before, after);
+            assert_eq!(found.len(), usize::from(is_named), "{found:?}");
+            assert!(found.iter().all(|it| it.ends_with(r#"guards: ["k"]"#)));
         }
     }
 
