@@ -1,5 +1,7 @@
 //! Tests of standbys and `curia migrate`. A second cluster of curia stands in for Consul; `scripts/test-migrate` has the real one.
 
+mod ports;
+
 use std::{
     fs,
     io::{Read, Write},

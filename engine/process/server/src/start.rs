@@ -75,10 +75,12 @@ pub fn run_agent(
     if let Some(record) = standby::record(&config, &path)? {
         https::serve_watches(&mut config, &path);
         let _pid_file = PidFile::write(config.pid_file.as_deref())?;
+        standby::check_ports(&config)?;
         if !standby::await_ports(&config, &signals.stop) {
             return Ok(());
         }
         let (listeners, _) = ports.insert(listen(&mut config)?);
+        standby::require_dns(&as_read.dns.addresses, &config.dns.addresses)?;
         let setup = standby::Setup::new(&config, &path, listeners, &signals, &source)?;
         let Some(switched) = setup.run(record, choice.clone())? else {
             return Ok(());

@@ -46,7 +46,7 @@ use curia_runtime::{
 use futures_lite::FutureExt;
 use socket2::Socket;
 
-pub(crate) use self::ports::await_ports;
+pub(crate) use self::ports::{await_ports, check_ports, require_dns};
 use self::{control::Control, gate::Gate, proxy::Proxy};
 use crate::{
     executor::{Listeners, Relayed},

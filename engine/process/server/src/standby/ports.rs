@@ -11,15 +11,50 @@ use std::{
 };
 
 use curia_config::{AgentConfig, HttpAddress};
+use curia_http::{ListenError, bind_exclusive};
 use socket2::{Domain, Socket, Type};
 
 use super::TARGET;
-use crate::startup::systemd;
+use crate::startup::{error::StartError, systemd};
 
 /// Between two looks at a TCP port. A connection that comes between its two owners is refused.
 const TCP_POLL: Duration = Duration::from_millis(1);
 /// Between two looks at a Unix socket, each of which is a connection to Consul's client.
 const UNIX_POLL: Duration = Duration::from_millis(10);
+
+/// Fails if the agent could not open one of its ports even after Consul's client has freed it.
+pub(crate) fn check_ports(config: &AgentConfig) -> Result<(), StartError> {
+    let http = config.http_addresses.iter().filter_map(|it| match it {
+        HttpAddress::Tcp(address) => Some((address, "-client, -http-port")),
+        HttpAddress::Unix(_) => None,
+    });
+    let https = (config.security.https_addresses.iter()).map(|it| (it, "ports.https"));
+    let dns = (config.dns.addresses.iter()).map(|it| (it, "-client, -dns-port"));
+    let all = http.chain(https).chain(dns);
+    // The kernel reports a missing permission or address before a port that is in use.
+    for (address, flags) in all.filter(|(it, _)| try_bind(**it).is_err()) {
+        match bind_exclusive(*address, flags) {
+            Ok(_) | Err(ListenError::InUse { .. }) => {}
+            Err(error @ ListenError::Denied { .. }) => {
+                return Err(super::cannot(error).remedy(
+                    "under systemd, add AmbientCapabilities=CAP_NET_BIND_SERVICE to the unit",
+                ));
+            }
+            Err(error) => return Err(super::cannot(error)),
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless every `wanted` DNS address is served. Another agent only logs that, but a standby replaces a DNS server
+/// that the machine uses.
+pub(crate) fn require_dns(wanted: &[SocketAddr], served: &[SocketAddr]) -> Result<(), StartError> {
+    match wanted.iter().find(|it| !served.contains(it)) {
+        None => Ok(()),
+        Some(address) => Err(super::cannot(format!("the DNS port {address} cannot be opened"))
+            .remedy("move Consul's client, or whatever else listens there, to another port, or set ports.dns = -1")),
+    }
+}
 
 /// Blocks until no other process serves HTTP or HTTPS at the agent's addresses. Returns false if the agent is told
 /// to stop before.
