@@ -1,5 +1,6 @@
 //! Tests of standbys and `curia migrate`. A second cluster of curia stands in for Consul; `scripts/test-migrate` has the real one.
 
+mod interrupts;
 mod ports;
 
 use std::{

@@ -94,7 +94,7 @@ pub fn run<E: Display>(
             start_agent(config, source).map_err(|error| CliError(format!("Error: {error}")))
         }),
         Command::Validate(validate) => validate::validate(&validate),
-        Command::Migrate(command) => commands::migrate::run(&command),
+        Command::Migrate(command) => commands::migrate::run(command),
         Command::ImportAgent(flags) => commands::import_agent::run(&flags),
         Command::Reload(reload) => reload::reload(&reload),
         Command::Lock(lock) => return ended(lock::run(&lock)),

@@ -135,7 +135,7 @@ pub fn switch(clusters: &mut impl Clusters, timeout: Duration) -> Result<Decisio
     clusters.show_progress(&format!("Attempt {number}: holding requests"));
     Ok(match hold_and_copy(clusters, number, deadline) {
         Ok(()) => Decision::Switched,
-        Err(why) => decision_after_failure(clusters, number, why),
+        Err(why) => give_up(clusters, number, why),
     })
 }
 
@@ -160,8 +160,10 @@ fn hold_and_copy(
     clusters.restore(number)
 }
 
+/// Aborts an attempt, for the reason `why`, unless it has switched.
+///
 /// A restore that has failed here may yet succeed on a server, so only the log tells the decision.
-fn decision_after_failure(clusters: &mut impl Clusters, number: u64, why: String) -> Decision {
+pub fn give_up(clusters: &mut impl Clusters, number: u64, why: String) -> Decision {
     let deadline = clusters.now() + DECISION_TIMEOUT;
     while clusters.now() < deadline {
         // After a switch the token is unknown, and this fails.

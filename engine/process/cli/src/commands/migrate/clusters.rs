@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, BufReader, BufWriter, Read, Seek, Write},
+    sync::{Arc, Mutex},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -31,10 +32,18 @@ pub(super) const NOT_FOR_STANDBYS: &str = "curia-migrate";
 /// For a server that does not answer.
 pub(super) const REMEDY: &str = "Name a running server of that cluster";
 
+/// The attempts of this command.
+#[derive(Default)]
+struct Opened {
+    last: Option<u64>,
+    is_closed: bool,
+}
+
 /// The two clusters.
 pub(super) struct Both {
     curia: Client,
     pub(super) consul: Consul,
+    opened: Arc<Mutex<Opened>>,
     grace: Duration,
     begun: Instant,
     /// The last archive, in a file without a name.
@@ -56,6 +65,7 @@ impl Both {
         Ok(Self {
             curia: Client::new(curia).map_err(of_curia)?.with_remedy(REMEDY),
             consul: Consul::new(consul)?,
+            opened: Arc::default(),
             grace,
             begun: Instant::now(),
             archive: scratch(&std::env::temp_dir())?,
@@ -63,6 +73,26 @@ impl Both {
             undecided_at: Instant::now(),
             warnings: Vec::new(),
         })
+    }
+
+    /// The same clusters and attempts, for another thread.
+    pub(super) fn share(&self) -> Result<Self, String> {
+        Ok(Self {
+            curia: self.curia.clone(),
+            consul: self.consul.clone(),
+            opened: Arc::clone(&self.opened),
+            archive: scratch(&std::env::temp_dir())?,
+            archive_index: None,
+            warnings: Vec::new(),
+            ..*self
+        })
+    }
+
+    /// Refuses further attempts, and returns the number of the last one. It waits for one that is being opened.
+    pub(super) fn close(&self) -> Option<u64> {
+        let mut opened = self.opened.lock().expect("its holders do not panic");
+        opened.is_closed = true;
+        opened.last
     }
 
     fn get<T: serde::de::DeserializeOwned>(&self, route: &str) -> Result<T, String> {
@@ -135,7 +165,13 @@ impl Clusters for Both {
 
     fn open(&mut self, attempt: &Attempt) -> Result<(), String> {
         let body = serde_json::to_vec(attempt).expect("plain data");
-        accepted(self.curia.put(&format!("{ROUTES}/attempt"), &[], &body)).map(drop)
+        let mut opened = self.opened.lock().expect("its holders do not panic");
+        if opened.is_closed {
+            return Err(super::INTERRUPTED.to_owned());
+        }
+        accepted(self.curia.put(&format!("{ROUTES}/attempt"), &[], &body))?;
+        opened.last = Some(attempt.number);
+        Ok(())
     }
 
     fn abort(&mut self, number: u64) -> Result<(), String> {
@@ -187,6 +223,6 @@ impl Clusters for Both {
     }
 
     fn show_progress(&mut self, line: &str) {
-        eprintln!("{line}");
+        super::note(line);
     }
 }

@@ -21,6 +21,7 @@ const ALIVE: u64 = 1;
 const FAILED: u64 = 4;
 
 /// One of Consul's servers.
+#[derive(Clone)]
 pub(super) struct Consul(Client);
 
 fn of_consul(CliError(why): CliError) -> String {

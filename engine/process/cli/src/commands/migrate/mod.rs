@@ -3,10 +3,14 @@
 mod check;
 mod clusters;
 mod consul;
+mod interrupt;
 mod switch;
 mod tokens;
 
-use std::time::Duration;
+use std::{
+    io::{self, Write},
+    time::Duration,
+};
 
 use clap::{Args, Subcommand};
 use curia_runtime::monitor::line::escape_controls;
@@ -21,6 +25,8 @@ use crate::{
     error::CliError,
     format::output::say,
 };
+
+const INTERRUPTED: &str = "interrupted by a signal";
 
 /// Moves a fleet from Consul, through client agents that stand by.
 #[derive(Debug, Subcommand)]
@@ -40,7 +46,7 @@ pub(crate) enum MigrateCommand {
     ///
     /// It runs the check first. If a step fails, the fleet stays on Consul, and the command can be run again.
     /// After the switch it runs -fence, and exits with 0 only if Consul has no write that curia lacks. If the fleet
-    /// has switched before, it only runs -fence.
+    /// has switched before, it only runs -fence. Ctrl-C aborts a switch that is not decided yet.
     #[command(verbatim_doc_comment)]
     Switch(Box<SwitchFlags>),
     /// Takes the standby of a machine that is gone off the list.
@@ -138,13 +144,16 @@ impl CheckFlags {
     }
 }
 
-pub(crate) fn run(command: &MigrateCommand) -> Result<(), CliError> {
+pub(crate) fn run(command: MigrateCommand) -> Result<(), CliError> {
     let done = match command {
-        MigrateCommand::Check(flags) => (flags.connect(Duration::ZERO))
-            .and_then(|mut both| check::check(&mut both, flags))
-            .map(|_| "Ready to switch".to_owned()),
-        MigrateCommand::Switch(flags) => switch::switch(flags),
-        MigrateCommand::Remove(flags) => remove(flags).map_err(|CliError(why)| why),
+        MigrateCommand::Check(flags) => flags.connect(Duration::ZERO).and_then(|both| {
+            interrupt::run(both, move |both| {
+                check::check(both, &flags).map(|_| "Ready to switch".to_owned())
+            })
+        }),
+        MigrateCommand::Switch(flags) => (flags.check.connect(flags.grace))
+            .and_then(|both| interrupt::run(both, move |both| switch::switch(both, &flags))),
+        MigrateCommand::Remove(flags) => remove(&flags).map_err(|CliError(why)| why),
     };
     let lines = |why: String| Vec::from_iter(why.lines().map(escape_controls)).join("\n  ");
     say(done.map_err(|why| CliError(format!("Error: {}", lines(why))))?)
@@ -160,6 +169,11 @@ fn remove(RemoveFlags { node, client }: &RemoveFlags) -> Result<String, CliError
 
 fn warn(lines: impl IntoIterator<Item = String>) {
     for line in lines {
-        eprintln!("Warning: {}", escape_controls(&line));
+        note(&format!("Warning: {}", escape_controls(&line)));
     }
+}
+
+/// Prints a line of progress. A closed terminal or pipe must not end the command before its abort or its fence.
+fn note(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
 }

@@ -22,7 +22,7 @@ use super::{
     check::{ALREADY_SWITCHED, Ready, check},
     clusters::Both,
     consul::Consul,
-    warn,
+    note, warn,
 };
 use crate::{
     client::{Client, path_of},
@@ -36,8 +36,7 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks at the agents, or at that leader.
 const POLL: Duration = Duration::from_millis(100);
 
-pub(super) fn switch(flags: &SwitchFlags) -> Result<String, String> {
-    let both = &mut flags.check.connect(flags.grace)?;
+pub(super) fn switch(both: &mut Both, flags: &SwitchFlags) -> Result<String, String> {
     let after = Client::new(&flags.check.after_switch()).map_err(|CliError(why)| why)?;
     let fence_command = flags.check.fence.as_deref();
     if let Some(command) = fence_command
@@ -73,11 +72,15 @@ fn decide(both: &mut Both, timeout: Duration) -> Result<(), String> {
     let decision = command::switch(both, timeout).map_err(|why| {
         format!("the fleet stays on Consul; if requests are held, the servers end that within {timeout:?}:\n{why}")
     })?;
+    outcome(decision)?;
+    both.show_progress(&format!("Switched after {:.1?}", begun.elapsed()));
+    Ok(())
+}
+
+/// Succeeds if the fleet has switched.
+pub(super) fn outcome(decision: Decision) -> Result<(), String> {
     match decision {
-        Decision::Switched => {
-            both.show_progress(&format!("Switched after {:.1?}", begun.elapsed()));
-            Ok(())
-        }
+        Decision::Switched => Ok(()),
         Decision::Aborted(why) => Err(format!(
             "the switch was aborted, and the fleet stays on Consul:\n{why}"
         )),
@@ -131,7 +134,7 @@ fn verdict(both: &mut Both, curia: &Client, flags: &SwitchFlags, ready: &Ready) 
 /// Runs the fence command, and waits until Consul has no leader.
 fn fence(consul: &Consul, command: &str) -> Result<(), String> {
     const REMEDY: &str = "kill Consul's servers except the one at -consul-addr";
-    eprintln!("Running the fence command");
+    note("Running the fence command");
     let status = Command::new("/bin/sh").args(["-c", command]).status();
     match status.map_err(|error| format!("cannot run the fence command: {error}; {REMEDY}"))? {
         status if status.success() => {}
@@ -168,7 +171,10 @@ fn release(curia: &Client, standbys: &Nodes) -> Option<String> {
         }
         let attached = standbys.len() - missing.len();
         if std::mem::replace(&mut shown, attached) != attached {
-            eprintln!("Agents on curia: {attached} of {}", standbys.len());
+            note(&format!(
+                "Agents on curia: {attached} of {}",
+                standbys.len()
+            ));
         }
         if missing.is_empty() {
             return None;
