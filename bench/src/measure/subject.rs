@@ -189,12 +189,12 @@ impl Subject {
 
     /// Runs load without measuring what it costs the servers.
     pub fn drive(&mut self, rung: &Rung, watch: &mut dyn Watch) -> Result<Outcome> {
-        self.load.run(rung, &mut self.ledger, watch)
+        Ok(self.load.run(rung, &mut self.ledger, watch)?)
     }
 
     /// Opens the connections for `in_flight` requests, so that no clock has to count that.
     pub fn connect(&mut self, in_flight: usize) -> Result<()> {
-        self.load.connect(in_flight)
+        Ok(self.load.connect(in_flight)?)
     }
 
     /// Runs one slice, with the costs that the kernel, the disk and the servers' metrics show.

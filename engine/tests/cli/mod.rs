@@ -1,6 +1,7 @@
 //! Tests of the command line against real servers.
 
 mod acl;
+mod benchmark;
 mod lock;
 mod recover;
 mod server;

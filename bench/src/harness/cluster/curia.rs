@@ -1,19 +1,15 @@
-//! Probes curia servers, and encodes HTTP requests for them.
+//! Probes curia servers.
 //!
 //! Only Consul's flags and paths are used, so the same requests also work against Consul.
 
 use std::{fmt, net::SocketAddr, str::FromStr, time::Duration};
 
-use bytes::BytesMut;
 pub use curia_harness::{HTTP_PORT, SERVER_PORT};
+pub use curia_load::http::KvDialect;
 use serde_json::Value;
 
 use super::{Node, Status};
-use crate::{
-    Error, Result,
-    harness::{http, http::Response},
-    measure::load::{Consistency, Dialect, Op, Verdict},
-};
+use crate::{Error, Result, harness::http};
 
 /// Flags that a server gets besides its addresses and its data directory.
 ///
@@ -111,60 +107,6 @@ fn json(host: SocketAddr, path: &str, timeout: Duration) -> Result<Value> {
         .map_err(|e| Error::Server(format!("{host}{path}: not JSON: {e}")))
 }
 
-/// Consul's KV API.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct KvDialect;
-
-impl Dialect for KvDialect {
-    fn put(&self, host: SocketAddr, key: &[u8], value: &[u8], out: &mut BytesMut) {
-        encode("PUT", host, key, "", Some(value), out);
-    }
-
-    fn get(&self, host: SocketAddr, key: &[u8], consistency: Consistency, out: &mut BytesMut) {
-        let query = match consistency {
-            Consistency::Default => "",
-            Consistency::Consistent => "?consistent",
-            Consistency::Stale => "?stale",
-        };
-        encode("GET", host, key, query, None, out);
-    }
-
-    fn classify(&self, op: Op, response: &Response) -> Verdict {
-        match (op, response.status) {
-            (Op::Put, 200) if response.body == b"true" => Verdict::Done,
-            (Op::Get, 200) if !response.body.is_empty() => Verdict::Done,
-            (_, 429) => Verdict::Refused,
-            (_, status) => {
-                let body = String::from_utf8_lossy(&response.body);
-                let reason: String = body.chars().take(80).collect();
-                Verdict::Failed(format!("{status} {reason}"))
-            }
-        }
-    }
-}
-
-/// Keys of the ledger are URL-safe, so that nothing needs escaping.
-fn encode(
-    method: &str,
-    host: SocketAddr,
-    key: &[u8],
-    query: &str,
-    body: Option<&[u8]>,
-    out: &mut BytesMut,
-) {
-    use std::fmt::Write;
-    out.extend_from_slice(method.as_bytes());
-    out.extend_from_slice(b" /v1/kv/");
-    out.extend_from_slice(key);
-    // Writing into a buffer that grows cannot fail.
-    let _ = write!(out, "{query} HTTP/1.1\r\nHost: {host}\r\n");
-    if let Some(body) = body {
-        let _ = write!(out, "Content-Length: {}\r\n", body.len());
-    }
-    out.extend_from_slice(b"\r\n");
-    out.extend_from_slice(body.unwrap_or_default());
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,52 +118,6 @@ mod tests {
         assert_eq!(parsed(Flags::ONE_EXECUTOR), Ok(Flags::default().0));
         assert_eq!(parsed("-a=1  -b 2").unwrap(), ["-a=1", "-b", "2"]);
         assert!(parsed("executors=1").is_err() && parsed("").is_err());
-    }
-
-    #[test]
-    fn requests_are_what_consul_clients_send() {
-        let host = "127.0.0.1:8500".parse().unwrap();
-        let mut out = BytesMut::new();
-        KvDialect.put(host, b"a/b", b"value", &mut out);
-        assert_eq!(
-            String::from_utf8(out.to_vec()).unwrap(),
-            "PUT /v1/kv/a/b HTTP/1.1\r\nHost: 127.0.0.1:8500\r\nContent-Length: 5\r\n\r\nvalue"
-        );
-        let mut out = BytesMut::new();
-        KvDialect.get(host, b"a", Consistency::Stale, &mut out);
-        assert_eq!(
-            &out[..],
-            b"GET /v1/kv/a?stale HTTP/1.1\r\nHost: 127.0.0.1:8500\r\n\r\n"
-        );
-    }
-
-    #[test]
-    fn only_a_plain_yes_is_a_commit() {
-        let answer = |status, body: &[u8]| Response {
-            status,
-            body: body.to_vec(),
-            close: false,
-            index: 0,
-        };
-        assert_eq!(
-            KvDialect.classify(Op::Put, &answer(200, b"true")),
-            Verdict::Done
-        );
-        for (status, body) in [
-            (200, &b"false"[..]),
-            (200, b""),
-            (500, b"No cluster leader"),
-            (204, b""),
-        ] {
-            assert_ne!(
-                KvDialect.classify(Op::Put, &answer(status, body)),
-                Verdict::Done
-            );
-        }
-        assert_ne!(
-            KvDialect.classify(Op::Get, &answer(404, b"")),
-            Verdict::Done
-        );
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl Api {
         let response = self.exchange(method, path, token, body)?;
         match response.status {
             200 | 404 => Ok(response),
-            _ => Err(self.failure(method, path, &response.refusal())),
+            _ => Err(self.failure(method, path, &refusal(&response))),
         }
     }
 
@@ -85,9 +85,7 @@ impl Api {
         body: &Value,
     ) -> Result<Value> {
         let response = self.exchange(method, path, token, body)?;
-        response
-            .document()
-            .map_err(|why| self.failure(method, path, &why))
+        document(&response).map_err(|why| self.failure(method, path, &why))
     }
 
     /// The same, but repeats a request that is rate-limited, or that precedes the feature level.
@@ -95,7 +93,7 @@ impl Api {
         let started = Instant::now();
         loop {
             let response = self.exchange(method, path, token, body)?;
-            let why = match response.document() {
+            let why = match document(&response) {
                 Ok(document) => return Ok(document),
                 Err(why) => why,
             };
@@ -150,16 +148,18 @@ impl Api {
     }
 }
 
-impl Response {
-    /// With status 200 the body, which is null unless it is JSON. Otherwise the status and the body as a text.
-    pub fn document(&self) -> std::result::Result<Value, String> {
-        match self.status {
-            200 => Ok(serde_json::from_slice(&self.body).unwrap_or_default()),
-            _ => Err(self.refusal()),
-        }
+/// With status 200 the body, which is null unless it is JSON. Otherwise the status and the body as a text.
+pub fn document(response: &Response) -> std::result::Result<Value, String> {
+    match response.status {
+        200 => Ok(serde_json::from_slice(&response.body).unwrap_or_default()),
+        _ => Err(refusal(response)),
     }
+}
 
-    fn refusal(&self) -> String {
-        format!("{} {}", self.status, String::from_utf8_lossy(&self.body))
-    }
+fn refusal(response: &Response) -> String {
+    format!(
+        "{} {}",
+        response.status,
+        String::from_utf8_lossy(&response.body)
+    )
 }

@@ -5,8 +5,6 @@
 //! per connection, a status and a body. Response heads are parsed by `httparse`.
 
 mod api;
-mod framing;
-mod response;
 
 use std::{
     fmt::Write as _,
@@ -15,10 +13,9 @@ use std::{
     time::Duration,
 };
 
-pub use api::Api;
+pub use api::{Api, document};
 use bytes::BytesMut;
-pub use framing::{BodyCounter, Summary};
-pub use response::{Malformed, Response, ResponseReader};
+pub use curia_load::http::{BodyCounter, Malformed, Response, ResponseReader, Summary};
 
 use crate::{Context, Error, Result};
 

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Error, Result,
-    harness::http::Api,
+    harness::http::{Api, document},
     measure::{
         dns,
         start::{Participant, barrier, sleep_until},
@@ -164,7 +164,5 @@ fn connect(server: SocketAddr) -> Result<Api> {
 
 /// An error does not name the path, because failures are counted by their text.
 fn put(api: &mut Api, path: &str, body: &Value) -> Result<Value> {
-    api.exchange("PUT", path, ROOT, body)?
-        .document()
-        .map_err(Error::Server)
+    document(&api.exchange("PUT", path, ROOT, body)?).map_err(Error::Server)
 }

@@ -21,10 +21,7 @@ use std::{
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::{
-    Consistency, Op,
-    session::{Event, Session, Sessions, Verdict},
-};
+use super::{Consistency, Event, Op, Session, Sessions, Verdict};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADER_BYTES: usize = 9;

@@ -11,6 +11,8 @@
 
 use std::{fmt, num::NonZeroU8};
 
+use curia_load::{Keys, Ticket, VALUE_BYTES_MIN, append_decimal, xorshift};
+
 use crate::{Error, Result, harness::report::table::group};
 
 /// Sizes of what is written.
@@ -37,17 +39,6 @@ impl fmt::Display for Shape {
 
 /// Shortest key that has room for the prefix and a key number.
 pub const KEY_BYTES_MIN: usize = 16;
-/// Shortest value that has room for key and sequence number.
-pub const VALUE_BYTES_MIN: usize = 16;
-
-/// One write on its way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
-    /// Number of the key.
-    pub key: u32,
-    /// Sequence number of the value within its key, from 1.
-    pub sequence: u32,
-}
 
 #[derive(Clone, Copy, Default)]
 struct Entry {
@@ -210,30 +201,12 @@ impl Ledger {
             out[start + 3] = b'a' + (prefix / 16) as u8;
             out[start + 4] = b'a' + (prefix % 16) as u8;
         }
-        out.resize(start + self.shape.key_bytes, b'0');
-        let mut digits = key;
-        let mut at = start + self.shape.key_bytes;
-        while digits > 0 {
-            at -= 1;
-            out[at] = b'0' + (digits % 10) as u8;
-            digits /= 10;
-        }
+        append_decimal(key, start + self.shape.key_bytes - out.len(), out);
     }
 
     /// Appends the value's bytes: key and sequence number in hexadecimal, then filler.
     pub fn value(&self, ticket: Ticket, out: &mut Vec<u8>) {
-        let end = out.len() + self.shape.value_bytes;
-        hex8(ticket.key, out);
-        hex8(ticket.sequence, out);
-        let mut filler = u64::from(ticket.key) << 32 | u64::from(ticket.sequence) | 1;
-        // Each step gives sixteen letters from A to P, without a loop over bytes.
-        let letters = |bits: u64| (bits & 0x0f0f_0f0f_0f0f_0f0f) + 0x4141_4141_4141_4141;
-        while out.len() < end {
-            filler = xorshift(filler);
-            out.extend_from_slice(&letters(filler).to_le_bytes());
-            out.extend_from_slice(&letters(filler >> 4).to_le_bytes());
-        }
-        out.truncate(end);
+        ticket.append_value(self.shape.value_bytes, out);
     }
 
     /// Keys that hold something acknowledged, which must therefore be found.
@@ -281,15 +254,29 @@ impl Ledger {
     }
 }
 
-fn xorshift(mut x: u64) -> u64 {
-    x ^= x << 13;
-    x ^= x >> 7;
-    x ^ (x << 17)
-}
+impl Keys for Ledger {
+    fn put(
+        &mut self,
+        slot: usize,
+        slots: usize,
+        key: &mut Vec<u8>,
+        value: &mut Vec<u8>,
+    ) -> Option<Ticket> {
+        let ticket = self.next_put(slot, slots)?;
+        self.key(ticket.key, key);
+        self.value(ticket, value);
+        Some(ticket)
+    }
 
-fn hex8(n: u32, out: &mut Vec<u8>) {
-    for shift in (0..8).rev() {
-        out.push(b"0123456789abcdef"[(n >> (shift * 4) & 15) as usize]);
+    fn get(&mut self, key: &mut Vec<u8>) -> Option<()> {
+        self.next_get().map(|number| self.key(number, key))
+    }
+
+    fn ended(&mut self, ticket: Ticket, is_acknowledged: bool) {
+        match is_acknowledged {
+            true => self.acknowledged(ticket),
+            false => self.unknown(ticket),
+        }
     }
 }
 

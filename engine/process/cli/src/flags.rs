@@ -83,6 +83,7 @@ pub(crate) enum Command {
     /// Manages the Raft peers, leadership and autopilot.
     #[command(subcommand)]
     Operator(OperatorCommand),
+    Benchmark(crate::commands::benchmark::BenchmarkFlags),
     /// Inspects and repairs the write-ahead log of a stopped server.
     #[command(subcommand)]
     Log(LogCommand),

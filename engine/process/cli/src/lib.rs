@@ -124,6 +124,7 @@ pub fn run<E: Display>(
         Command::Operator(OperatorCommand::Events(flags)) => commands::cluster_events::run(&flags),
         Command::Operator(OperatorCommand::Top(flags)) => commands::top::run(&flags),
         Command::Operator(OperatorCommand::Usage(command)) => commands::usage::run(&command),
+        Command::Benchmark(flags) => commands::benchmark::run(&flags),
         Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
         Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
         Command::Tls(command) => commands::tls::run(&command),

@@ -45,6 +45,24 @@ impl Error {
     }
 }
 
+impl From<curia_load::Error> for Error {
+    fn from(error: curia_load::Error) -> Self {
+        match error {
+            curia_load::Error::Io { what, source } => Self::Io {
+                what: what.into(),
+                source,
+            },
+            other => Self::Server(other.to_string()),
+        }
+    }
+}
+
+impl From<curia_load::http::Malformed> for Error {
+    fn from(error: curia_load::http::Malformed) -> Self {
+        Self::Server(error.to_string())
+    }
+}
+
 /// Adds what was being done to an I/O error.
 pub trait Context<T> {
     /// `what` is read as "`what`: `kernel's answer`", e.g. "open the data directory /x".

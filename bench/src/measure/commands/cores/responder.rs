@@ -117,7 +117,7 @@ impl Sampled for Responder {
     fn sample(&mut self, rung: &Rung) -> Result<Slice> {
         self.load.connect(rung.in_flight)?;
         let before = Threads::own(NAME)?;
-        let load = || self.load.run(rung, &mut self.ledger, &mut Unwatched);
+        let load = || Ok(self.load.run(rung, &mut self.ledger, &mut Unwatched)?);
         let mut slice = Meter::of(Vec::new()).measure(load)?;
         // The server is a thread of the generator's process.
         let cost = &mut slice.cost;

@@ -62,7 +62,7 @@ fn of_file(path: &str) -> Result<String, String> {
 }
 
 /// `USER:PASSWORD` for a proxy before the server.
-fn basic_auth(user: &str) -> Option<String> {
+pub(super) fn basic_auth(user: &str) -> Option<String> {
     let colon = if user.contains(':') { "" } else { ":" };
     (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(format!("{user}{colon}"))))
 }

@@ -7,6 +7,7 @@ mod address;
 mod credentials;
 pub(crate) mod flags;
 pub(crate) mod kv_row;
+pub(crate) mod load;
 mod tls;
 mod unix;
 

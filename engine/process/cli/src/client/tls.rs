@@ -28,6 +28,19 @@ pub(super) fn agent(
     flags: &TlsFlags,
     environment: impl Fn(&str) -> String,
 ) -> Result<Agent, CliError> {
+    let (connector, server_name) = settings(flags, environment)?;
+    Ok(curia_https::agent(
+        config.https_only(true),
+        connector,
+        server_name,
+    ))
+}
+
+/// What starts TLS sessions, and the name to verify if that is not the address's host.
+pub(super) fn settings(
+    flags: &TlsFlags,
+    environment: impl Fn(&str) -> String,
+) -> Result<(Connector, Option<ServerName<'static>>), CliError> {
     // As in Consul, an empty flag says nothing.
     let said = |flag: &Option<String>, variable: &str| match flag.as_deref() {
         None | Some("") => environment(variable),
@@ -75,11 +88,7 @@ pub(super) fn agent(
         Some(authorities) => Connector::new(authorities, identity),
         None => Connector::unverified(identity),
     };
-    Ok(curia_https::agent(
-        config.https_only(true),
-        connector,
-        server_name,
-    ))
+    Ok((connector, server_name))
 }
 
 /// The host of `HOST`, `HOST:PORT` or `[IPV6]:PORT`. Consul's client takes each of them as a server name.

@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod autopilot;
 mod autopilot_state;
+pub(crate) mod benchmark;
 pub(crate) mod catalog;
 pub(crate) mod cluster_events;
 pub(crate) mod config_entries;

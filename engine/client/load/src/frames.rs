@@ -33,7 +33,8 @@ impl Sessions for Frames {
     fn session(&self, _: SocketAddr) -> FrameSession {
         FrameSession {
             decoder: FrameDecoder::new(limits::FRAME_BYTES_MAX),
-            greeted: false,
+            server: None,
+            is_dismissed: false,
             shards: 1,
             lane: 0,
             lanes: 0,
@@ -47,8 +48,7 @@ impl Sessions for Frames {
 }
 
 /// The native protocol for this many shards, each on an executor of its own. As in the client library, a key is
-/// sent on a connection to its shard's executor, if the keys are [placed](super::Ledger::place_on_shards) and the
-/// number of slots is a multiple of the shards.
+/// sent on a connection to its shard's executor, if slot `i` has only keys of shard `i` mod their number.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardedFrames(pub u16);
 
@@ -73,7 +73,7 @@ impl Sessions for ShardedFrames {
 }
 
 /// The native protocol, with a transaction that sets this many keys in the place of each put. The keys differ from the
-/// ledger's, and lie far apart, so nothing can be read back.
+/// put's, and lie far apart, so nothing can be read back.
 #[derive(Clone, Copy, Debug)]
 pub struct Transactions(pub u8);
 
@@ -112,7 +112,10 @@ fn transaction(key: &[u8], value: &[u8], count: u8) -> Bytes {
 /// One connection.
 pub struct FrameSession {
     decoder: FrameDecoder,
-    greeted: bool,
+    /// The server's Hello, once it has arrived.
+    pub(crate) server: Option<Box<Hello>>,
+    /// Whether a reply has told the client to connect again.
+    pub(crate) is_dismissed: bool,
     shards: u16,
     lane: u16,
     lanes: u16,
@@ -201,14 +204,14 @@ impl Session for FrameSession {
         let Some(frame) = self.decoder.next_frame().map_err(|e| e.to_string())? else {
             return Ok(None);
         };
-        match (frame.kind, self.greeted) {
+        match (frame.kind, self.server.is_some()) {
             (FrameKind::Hello, false) => {
                 let hello = Hello::decode(&frame.payload).map_err(|e| e.to_string())?;
                 if hello.protocol != limits::PROTOCOL_VERSION {
                     return Err(format!("the server speaks protocol {}", hello.protocol));
                 }
-                self.greeted = true;
                 self.shards = hello.shards.max(1);
+                self.server = Some(Box::new(hello));
                 Ok(Some(Event::Ready))
             }
             (FrameKind::Reply, true) => {
@@ -219,6 +222,7 @@ impl Session for FrameSession {
                     .and_then(|n| u32::try_from(n).ok());
                 let slot = slot.ok_or_else(|| format!("an answer to request {}", frame.request))?;
                 let reply = Reply::decode(&frame.payload).map_err(|e| e.to_string())?;
+                self.is_dismissed |= matches!(&reply.body, ReplyBody::Failed(it) if it.kind == FailureKind::NotMember);
                 let verdict = classify(op, reply);
                 Ok(Some(Event::Answer { slot, verdict }))
             }

@@ -10,23 +10,24 @@
 use std::{
     io,
     io::{Read, Write},
-    net::SocketAddr,
     time::Instant,
 };
 
 use bytes::{Buf, BytesMut};
-use mio::net::TcpStream;
+use curia_tls::Connector;
+use mio::{Interest, Token};
 
 use super::{
     Op,
     mux::RECONNECT_AFTER,
     session::{Event, Session, Sessions},
+    socket::{Address, Socket},
 };
 
 /// One connection and its session.
-pub struct Connection<S> {
+pub(crate) struct Connection<S> {
     /// The socket; `None` while down.
-    pub stream: Option<TcpStream>,
+    pub stream: Option<Box<dyn Socket>>,
     /// The socket's TLS session, if it has one.
     pub tls: Option<Box<curia_tls::Session>>,
     /// Whether only the TLS handshake keeps it from being ready.
@@ -34,7 +35,9 @@ pub struct Connection<S> {
     /// The protocol; `None` until connected.
     pub session: Option<S>,
     /// Where to.
-    pub address: SocketAddr,
+    pub address: Address,
+    /// Why the last attempt to connect has failed.
+    pub failure: Option<String>,
     /// Where it stands.
     pub state: State,
     /// Not to be dialled before.
@@ -60,18 +63,35 @@ pub enum State {
 
 impl<S: Session> Connection<S> {
     /// A connection that is down and may be dialled at once.
-    pub fn new(address: SocketAddr) -> Self {
+    pub fn new(address: Address) -> Self {
         Self {
             stream: None,
             tls: None,
             awaits_handshake: false,
             session: None,
             address,
+            failure: None,
             state: State::Down,
             retry_at: None,
             attempts: 0,
             out: BytesMut::new(),
         }
+    }
+
+    /// Begins to connect to its address.
+    pub fn dial(
+        &mut self,
+        tls: Option<&(Connector, String)>,
+        registry: &mio::Registry,
+        token: Token,
+    ) -> io::Result<()> {
+        let tls = tls.map(|(connector, name)| connector.connect(name));
+        self.tls = tls.transpose().map_err(io::Error::other)?;
+        let mut stream = self.address.dial()?;
+        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        self.stream = Some(stream);
+        self.state = State::Connecting;
+        Ok(())
     }
 
     /// Finds out how a connection attempt ended, once the socket reports anything, and greets.
@@ -83,12 +103,13 @@ impl<S: Session> Connection<S> {
         else {
             return;
         };
-        if matches!(stream.take_error(), Ok(Some(_)) | Err(_)) {
+        let connected = stream.is_connected();
+        if let Err(error) = connected {
+            self.failure = Some(error.to_string());
             self.stream = None;
             self.state = State::Down;
-        } else if stream.peer_addr().is_ok() {
-            let _ = stream.set_nodelay(true);
-            let mut session = protocol.numbered_session(self.address, number);
+        } else if let Ok(true) = connected {
+            let mut session = protocol.numbered_session(self.address.host(), number);
             let is_greeted = session.greet(&mut self.out);
             self.awaits_handshake = is_greeted && self.tls.is_some();
             self.state = match is_greeted && self.tls.is_none() {
@@ -106,7 +127,7 @@ impl<S: Session> Connection<S> {
         }
         while let Some((n, _)) = self.read().map_err(|e| e.to_string())? {
             if n == 0 {
-                return Err("closed".into());
+                return Err("connection closed by the server".into());
             }
             let session = self.session.as_mut().expect("a greeting has a session");
             while let Some(event) = session.next(Op::Put, &mut self.out)? {

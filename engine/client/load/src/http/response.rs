@@ -6,8 +6,6 @@
 //!
 //! Invariant: the responses are the same for every split of the same bytes.
 
-use crate::Error;
-
 /// Longest accepted response head, bytes.
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Longest accepted body, bytes.
@@ -19,12 +17,6 @@ const READ_BYTES: usize = 16 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a usable HTTP response: {0}")]
 pub struct Malformed(pub(super) String);
-
-impl From<Malformed> for Error {
-    fn from(e: Malformed) -> Self {
-        Error::Server(e.to_string())
-    }
-}
 
 /// One whole response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +107,8 @@ impl ResponseReader {
         let end = head.bytes + consumed;
         self.buffer.copy_within(end..self.filled, 0);
         self.filled -= end;
-        if (100..200).contains(&head.status) {
+        // Of the interim statuses, only an upgrade ends the exchange.
+        if matches!(head.status, 100 | 102..200) {
             return self.next_response();
         }
         Ok(Some(Response {

@@ -16,15 +16,16 @@ use std::{
 };
 
 use curia_tls::Connector;
-use mio::{Events, Interest, Poll, Token, net::TcpStream};
+use mio::{Events, Poll, Token};
 
 use super::{
-    DRAIN_MAX, Flow, Ledger, Load, Op, Outcome, Rung, Schedule, Ticket, Until, Watch,
+    DRAIN_MAX, Flow, Keys, Load, Op, Outcome, Rung, Schedule, Ticket, Until, Watch,
     connection::{Connection, State},
-    record,
+    rung::record,
     session::{Event, Session, Sessions, Verdict},
+    socket::{Address, await_event},
 };
-use crate::{Context, Error, Result};
+use crate::{Error, Result};
 
 /// Pause before a broken connection is made again.
 pub const RECONNECT_AFTER: Duration = Duration::from_millis(10);
@@ -40,7 +41,9 @@ pub struct Mux<P: Sessions> {
     protocol: P,
     /// What starts TLS sessions, and the name of the servers.
     tls: Option<(Connector, String)>,
-    addresses: Vec<SocketAddr>,
+    has_exact_timer: bool,
+    repeats_greetings: bool,
+    addresses: Vec<Address>,
     targets: Vec<usize>,
     poll: Poll,
     connections: Vec<Connection<P::Session>>,
@@ -59,7 +62,7 @@ struct Slot {
 /// State of one rung.
 struct Run<'a> {
     rung: &'a Rung,
-    ledger: &'a mut Ledger,
+    keys: &'a mut dyn Keys,
     watch: &'a mut dyn Watch,
     outcome: Outcome,
     started: Instant,
@@ -77,12 +80,18 @@ struct Run<'a> {
 impl<P: Sessions> Mux<P> {
     /// Will send to `addresses`, at first to all of them in turn.
     pub fn new(protocol: P, addresses: Vec<SocketAddr>) -> Result<Self> {
+        Self::at(protocol, addresses.into_iter().map(Address::Tcp).collect())
+    }
+
+    pub(crate) fn at(protocol: P, addresses: Vec<Address>) -> Result<Self> {
         Ok(Self {
             protocol,
             tls: None,
+            has_exact_timer: false,
+            repeats_greetings: true,
             targets: (0..addresses.len()).collect(),
             addresses,
-            poll: Poll::new().context(|| "create an epoll instance".into())?,
+            poll: Poll::new().map_err(Error::io("create an epoll instance"))?,
             connections: Vec::new(),
             slots: Vec::new(),
             free: Vec::new(),
@@ -96,6 +105,25 @@ impl<P: Sessions> Mux<P> {
     pub fn with_tls(mut self, connector: Connector, server_name: &str) -> Self {
         self.tls = Some((connector, server_name.to_owned()));
         self
+    }
+
+    /// The same with an open loop that wakes for each request. Otherwise it sleeps for whole milliseconds, which takes
+    /// less CPU time from servers on the same machine, and adds up to a millisecond to each latency.
+    #[must_use]
+    pub fn with_exact_timer(mut self) -> Self {
+        self.has_exact_timer = true;
+        self
+    }
+
+    /// The same, but a greeting that fails before a rung is an error at once.
+    pub(crate) fn with_one_greeting(mut self) -> Self {
+        self.repeats_greetings = false;
+        self
+    }
+
+    /// The session of the first connection, if that is open.
+    pub(crate) fn first_session(&self) -> Option<&P::Session> {
+        self.connections.first()?.session.as_ref()
     }
 
     /// Makes the connections for `slots` slots exist and waits until each is ready.
@@ -116,7 +144,7 @@ impl<P: Sessions> Mux<P> {
         self.free.clear();
         loop {
             let count = n.min(self.connections.len() + CONNECTS_AT_ONCE);
-            (self.connections).resize_with(count, || Connection::new(self.addresses[0]));
+            (self.connections).resize_with(count, || Connection::new(self.addresses[0].clone()));
             self.await_connections()?;
             if count == n {
                 return Ok(());
@@ -134,11 +162,14 @@ impl<P: Sessions> Mux<P> {
                 return Ok(());
             };
             if Instant::now() > deadline {
-                return Err(Error::Server(format!(
-                    "{}: no connection within {} s",
-                    self.connections[missing].address,
-                    CONNECT_MAX.as_secs()
-                )));
+                let Connection {
+                    address, failure, ..
+                } = &self.connections[missing];
+                let last = failure.as_deref().unwrap_or("no answer");
+                return Err(Error::Connect {
+                    address: address.clone(),
+                    cause: format!("no connection within {} s: {last}", CONNECT_MAX.as_secs()),
+                });
             }
             self.wait(&mut events, TICK)?;
             for event in events.iter() {
@@ -146,17 +177,28 @@ impl<P: Sessions> Mux<P> {
                 let connection = &mut self.connections[i];
                 connection.establish(&self.protocol, i);
                 let greeted = connection.greet();
-                if connection.flush().is_err() || greeted.is_err() {
+                if let Err(cause) =
+                    greeted.and_then(|()| connection.flush().map_err(|e| e.to_string()))
+                {
                     connection.reset(self.poll.registry());
+                    if !self.repeats_greetings {
+                        let address = connection.address.clone();
+                        return Err(Error::Connect { address, cause });
+                    }
+                    connection.failure = Some(cause);
                 }
             }
         }
     }
 
-    fn wait(&mut self, events: &mut Events, most: Duration) -> Result<()> {
+    fn wait(&mut self, events: &mut Events, mut most: Duration) -> Result<()> {
+        if self.has_exact_timer && most < TICK {
+            await_event(&self.poll, most);
+            most = Duration::ZERO;
+        }
         match self.poll.poll(events, Some(most)) {
             Err(e) if e.kind() == io::ErrorKind::Interrupted => Ok(()),
-            other => other.context(|| "wait for sockets".into()),
+            other => other.map_err(Error::io("wait for sockets")),
         }
     }
 
@@ -169,23 +211,11 @@ impl<P: Sessions> Mux<P> {
                 continue;
             }
             let target = self.targets[(i + connection.attempts) % self.targets.len()];
-            connection.address = self.addresses[target];
+            connection.address = self.addresses[target].clone();
             connection.attempts += 1;
             connection.retry_at = Some(now + RECONNECT_AFTER);
-            let Ok(mut stream) = TcpStream::connect(connection.address) else {
-                continue;
-            };
-            let interest = Interest::READABLE | Interest::WRITABLE;
-            if self
-                .poll
-                .registry()
-                .register(&mut stream, Token(i), interest)
-                .is_ok()
-            {
-                connection.stream = Some(stream);
-                connection.tls = (self.tls.as_ref())
-                    .map(|(connector, name)| connector.connect(name).expect("a valid name"));
-                connection.state = State::Connecting;
+            if let Err(error) = connection.dial(self.tls.as_ref(), self.poll.registry(), Token(i)) {
+                connection.failure = Some(error.to_string());
             }
         }
     }
@@ -232,13 +262,11 @@ impl<P: Sessions> Mux<P> {
         self.key.clear();
         let ticket = match run.rung.op {
             Op::Put => {
-                let Some(ticket) = run.ledger.next_put(slot, slots) else {
+                self.value.clear();
+                let Some(ticket) = run.keys.put(slot, slots, &mut self.key, &mut self.value) else {
                     run.exhausted = true;
                     return;
                 };
-                self.value.clear();
-                run.ledger.key(ticket.key, &mut self.key);
-                run.ledger.value(ticket, &mut self.value);
                 let (slot, out) = (slot as u32, &mut connection.out);
                 match ticket.sequence {
                     1 => session.create(slot, &self.key, &self.value, out),
@@ -247,11 +275,10 @@ impl<P: Sessions> Mux<P> {
                 Some(ticket)
             }
             Op::Get => {
-                let Some(key) = run.ledger.next_get() else {
+                if run.keys.get(&mut self.key).is_none() {
                     run.exhausted = true;
                     return;
-                };
-                run.ledger.key(key, &mut self.key);
+                }
                 session.get(
                     slot as u32,
                     &self.key,
@@ -324,7 +351,7 @@ impl<P: Sessions> Mux<P> {
             Verdict::Done => {
                 run.outcome.success(now - sent);
                 if let Some(ticket) = ticket {
-                    run.ledger.acknowledged(ticket);
+                    run.keys.ended(ticket, true);
                 }
                 run.watch.acknowledged(sent, now);
             }
@@ -369,7 +396,7 @@ impl<P: Sessions> Load for Mux<P> {
         self.connect_all(slots)
     }
 
-    fn run(&mut self, rung: &Rung, ledger: &mut Ledger, watch: &mut dyn Watch) -> Result<Outcome> {
+    fn run(&mut self, rung: &Rung, keys: &mut dyn Keys, watch: &mut dyn Watch) -> Result<Outcome> {
         self.connect_all(rung.in_flight + watch.reserve())?;
         let mut reserve = rung.in_flight..self.slots.len();
         let mut events = Events::with_capacity(1024);
@@ -383,7 +410,7 @@ impl<P: Sessions> Load for Mux<P> {
         };
         let mut run = Run {
             rung,
-            ledger,
+            keys,
             watch,
             outcome,
             started,
@@ -412,7 +439,9 @@ impl<P: Sessions> Load for Mux<P> {
                 }
             }
             let idle = run.next_due().filter(|_| !self.free.is_empty());
-            let idle = idle.and_then(|due| due.checked_duration_since(run.looked));
+            // A request that was due at the last look waits for a connection.
+            let idle = idle.filter(|due| *due >= run.looked);
+            let idle = idle.map(|due| due.saturating_duration_since(Instant::now()));
             self.wait(&mut events, idle.map_or(TICK, |idle| idle.min(TICK)))?;
             for event in events.iter() {
                 self.handle(event, &mut run);
@@ -476,275 +505,7 @@ impl Run<'_> {
     fn failed(&mut self, reason: &str, ticket: Option<Ticket>) {
         self.outcome.failure(reason);
         if let Some(ticket) = ticket {
-            self.ledger.unknown(ticket);
+            self.keys.ended(ticket, false);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::{
-        io::{Read, Write},
-        net::TcpListener,
-        sync::{
-            Once,
-            atomic::{AtomicBool, Ordering},
-        },
-    };
-
-    use bytes::BytesMut;
-
-    use super::*;
-    use crate::{
-        harness::http::Response,
-        measure::load::{Consistency, Dialect, Http, Shape, Unwatched},
-    };
-
-    /// `PUT`s answered by a script; the key travels as the path.
-    #[derive(Clone, Copy)]
-    struct Scripted;
-    impl Dialect for Scripted {
-        fn put(&self, host: SocketAddr, key: &[u8], value: &[u8], out: &mut BytesMut) {
-            let path = std::str::from_utf8(key).unwrap();
-            crate::harness::http::encode_request("PUT", path, host, value, out);
-        }
-        fn get(&self, host: SocketAddr, key: &[u8], _: Consistency, out: &mut BytesMut) {
-            out.extend_from_slice(&crate::harness::http::get(
-                std::str::from_utf8(key).unwrap(),
-                host,
-            ));
-        }
-        fn classify(&self, _: Op, response: &Response) -> Verdict {
-            match response.status {
-                200 => Verdict::Done,
-                status => Verdict::Failed(status.to_string()),
-            }
-        }
-    }
-
-    /// Serves each connection on a thread with `answer(request number on it)`; `None` closes.
-    fn server(answer: fn(usize) -> Option<&'static str>) -> SocketAddr {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        std::thread::spawn(move || {
-            for stream in listener.incoming() {
-                let mut stream = stream.unwrap();
-                std::thread::spawn(move || {
-                    let mut seen = Vec::new();
-                    let mut n = 0;
-                    let mut chunk = [0; 4096];
-                    while let Ok(got @ 1..) = stream.read(&mut chunk) {
-                        seen.extend_from_slice(&chunk[..got]);
-                        let Some(head) = seen.windows(4).position(|w| w == b"\r\n\r\n") else {
-                            continue;
-                        };
-                        let text = String::from_utf8_lossy(&seen[..head]).to_string();
-                        let length = text
-                            .split("Content-Length: ")
-                            .nth(1)
-                            .map_or(0, |t| t.split("\r\n").next().unwrap().parse().unwrap());
-                        if seen.len() < head + 4 + length {
-                            continue;
-                        }
-                        seen.drain(..head + 4 + length);
-                        let Some(reply) = answer(n) else { return };
-                        n += 1;
-                        if stream.write_all(reply.as_bytes()).is_err() {
-                            return;
-                        }
-                    }
-                });
-            }
-        });
-        address
-    }
-
-    const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ntrue";
-
-    fn ledger(keys: usize, value_bytes: usize) -> Ledger {
-        Ledger::new(Shape {
-            key_bytes: 64,
-            value_bytes,
-            keys,
-        })
-        .unwrap()
-    }
-
-    fn puts(in_flight: usize, until: Until) -> Rung {
-        Rung {
-            op: Op::Put,
-            consistency: Consistency::Default,
-            in_flight,
-            until,
-        }
-    }
-
-    #[test]
-    fn every_request_is_answered_counted_and_in_the_ledger() {
-        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
-        for in_flight in [1, 7, 64] {
-            let mut ledger = ledger(1000, 256);
-            let rung = puts(in_flight, Until::Requests(2000));
-            let outcome = load.run(&rung, &mut ledger, &mut Unwatched).unwrap();
-            assert_eq!((outcome.succeeded(), outcome.failed()), (2000, 0));
-            assert!(ledger.keys_to_find().count() > 500);
-        }
-    }
-
-    #[test]
-    fn requests_wait_until_they_are_due() {
-        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
-        let outcome = load.run(&one_each_ms(4), &mut ledger(100, 16), &mut Unwatched);
-        let outcome = outcome.unwrap();
-        assert_eq!((outcome.succeeded(), outcome.lateness.len()), (100, 100));
-        assert!(outcome.elapsed >= Duration::from_millis(99));
-    }
-
-    /// A closed loop would show one slow request.
-    #[test]
-    fn a_stall_counts_in_every_request_that_was_due_meanwhile() {
-        let script = |n| {
-            if n == 0 {
-                std::thread::sleep(Duration::from_millis(300));
-            }
-            Some(OK)
-        };
-        let mut load = Mux::new(Http(Scripted), vec![server(script)]).unwrap();
-        let outcome = load.run(&one_each_ms(1), &mut ledger(100, 16), &mut Unwatched);
-        let outcome = outcome.unwrap();
-        assert_eq!((outcome.succeeded(), outcome.failed()), (100, 0));
-        assert!(outcome.latency.min() >= 200_000_000);
-        assert!(outcome.lateness.value_at_quantile(0.05) >= 200_000_000);
-    }
-
-    fn one_each_ms(in_flight: usize) -> Rung {
-        let (per_second, time) = (1000, Duration::from_millis(100));
-        puts(in_flight, Until::OpenLoop { per_second, time })
-    }
-
-    #[test]
-    fn a_body_larger_than_the_socket_buffer_is_sent_whole() {
-        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
-        let mut ledger = ledger(4, 4 << 20);
-        let rung = puts(2, Until::Requests(6));
-        let outcome = load.run(&rung, &mut ledger, &mut Unwatched).unwrap();
-        assert_eq!(outcome.succeeded(), 6);
-    }
-
-    #[test]
-    fn a_fill_ends_by_itself_after_the_last_key() {
-        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
-        let mut ledger = ledger(333, 16);
-        ledger.start_fill();
-        let rung = puts(10, Until::Requests(u64::MAX));
-        let outcome = load.run(&rung, &mut ledger, &mut Unwatched).unwrap();
-        assert_eq!(outcome.succeeded(), 333);
-        assert_eq!(ledger.keys_to_find().count(), 333);
-    }
-
-    #[test]
-    fn refusals_and_lost_connections_are_failures_and_acknowledge_nothing() {
-        let script = |n| match n {
-            0 => Some(OK),
-            1 => Some("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"),
-            2 => Some("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"),
-            _ => None,
-        };
-        let mut load = Mux::new(Http(Scripted), vec![server(script)]).unwrap();
-        let mut ledger = ledger(100, 16);
-        let rung = puts(3, Until::Requests(90));
-        let outcome = load.run(&rung, &mut ledger, &mut Unwatched).unwrap();
-        assert_eq!(outcome.succeeded() + outcome.failed(), 90);
-        assert!(outcome.succeeded() >= 50, "{outcome:?}");
-        assert!(outcome.errors["503"] >= 25, "{:?}", outcome.errors);
-    }
-
-    #[test]
-    fn a_server_that_hangs_up_does_not_hang_the_run() {
-        let mut load = Mux::new(Http(Scripted), vec![server(|_| None)]).unwrap();
-        let rung = puts(2, Until::Requests(10));
-        let outcome = load
-            .run(&rung, &mut ledger(10, 16), &mut Unwatched)
-            .unwrap();
-        assert_eq!((outcome.succeeded(), outcome.failed()), (0, 10));
-    }
-
-    #[test]
-    fn a_watcher_can_end_a_rung_and_sees_acknowledgements() {
-        struct Stopper(u64);
-        impl Watch for Stopper {
-            fn tick(&mut self, done: u64) -> Flow {
-                if done < 100 {
-                    Flow::Continue
-                } else {
-                    Flow::Stop
-                }
-            }
-            fn acknowledged(&mut self, sent: Instant, now: Instant) {
-                assert!(now >= sent);
-                self.0 += 1;
-            }
-        }
-        let mut load = Mux::new(Http(Scripted), vec![server(|_| Some(OK))]).unwrap();
-        let mut stopper = Stopper(0);
-        let rung = puts(4, Until::Time(Duration::from_secs(600)));
-        let outcome = load.run(&rung, &mut ledger(100, 16), &mut stopper).unwrap();
-        assert!(outcome.succeeded() >= 100);
-        assert_eq!(stopper.0, outcome.succeeded());
-    }
-
-    #[test]
-    fn a_refused_connection_is_an_error_that_names_the_address() {
-        let free = curia_harness::network::reserve_port();
-        let mut load = Mux::new(Http(Scripted), vec![free, server(|_| Some(OK))]).unwrap();
-        // With one of two targets down every connection finds the other.
-        let rung = puts(4, Until::Requests(40));
-        let outcome = load
-            .run(&rung, &mut ledger(10, 16), &mut Unwatched)
-            .unwrap();
-        assert_eq!(outcome.succeeded(), 40);
-    }
-
-    /// Every slot of the rung hangs: only a slot from the reserve can see that service resumed.
-    #[test]
-    fn slots_in_reserve_are_brought_in_when_the_watcher_asks() {
-        static SWALLOWED: AtomicBool = AtomicBool::new(false);
-        static STOPPED: Once = Once::new();
-        struct Probing(u64);
-        impl Watch for Probing {
-            fn reserve(&self) -> usize {
-                5
-            }
-            fn tick(&mut self, _: u64) -> Flow {
-                if self.0 < 5 {
-                    Flow::AddSlot
-                } else {
-                    STOPPED.call_once(|| {});
-                    Flow::Stop
-                }
-            }
-            fn acknowledged(&mut self, _: Instant, _: Instant) {
-                self.0 += 1;
-            }
-        }
-        // The first request is never answered. Its connection is closed once the rung is over.
-        let script = |_| {
-            if SWALLOWED.swap(true, Ordering::Relaxed) {
-                return Some(OK);
-            }
-            STOPPED.wait();
-            None
-        };
-        let mut load = Mux::new(Http(Scripted), vec![server(script)]).unwrap();
-        let mut probing = Probing(0);
-        let rung = puts(1, Until::Time(Duration::from_secs(600)));
-        let outcome = load.run(&rung, &mut ledger(100, 16), &mut probing).unwrap();
-        assert!(probing.0 >= 5);
-        assert_eq!(
-            outcome.failed(),
-            1,
-            "the swallowed request: {:?}",
-            outcome.errors
-        );
     }
 }

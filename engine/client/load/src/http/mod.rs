@@ -2,15 +2,21 @@
 //!
 //! Pipelining would be cheaper, but Consul's clients do not use it.
 
+mod framing;
+pub(crate) mod kv;
+mod response;
+
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
+pub use framing::{BodyCounter, Summary};
+pub use kv::KvDialect;
+pub use response::{Malformed, Response, ResponseReader};
 
 use super::{
     Consistency, Op,
     session::{Event, Session, Sessions, Verdict},
 };
-use crate::harness::http::{Response, ResponseReader};
 
 /// How one product is spoken to over HTTP/1.1.
 pub trait Dialect {
@@ -26,12 +32,12 @@ pub trait Dialect {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Http<D>(pub D);
 
-impl<D: Dialect + Copy> Sessions for Http<D> {
+impl<D: Dialect + Clone> Sessions for Http<D> {
     type Session = HttpSession<D>;
 
     fn session(&self, host: SocketAddr) -> HttpSession<D> {
         HttpSession {
-            dialect: self.0,
+            dialect: self.0.clone(),
             host,
             reader: ResponseReader::default(),
             slot: None,
