@@ -21,6 +21,7 @@ use crate::{
 /// Servers publish their gauges a few times a second: read sooner, they are of the past.
 const METRICS_SETTLE: Duration = Duration::from_millis(250);
 const METRICS_MAX: Duration = Duration::from_secs(5);
+const FORMATTED_GAUGE: &str = "curia.log.zero_fill_bytes";
 
 /// Measures a slice by the kernel's counters. It asks the servers nothing and does not wait.
 #[derive(Clone, Debug, Default)]
@@ -164,7 +165,7 @@ impl Metrics {
             };
             add(&mut sum.batches, "curia.log.batches");
             add(&mut sum.submitted_bytes, "curia.log.bytes_submitted");
-            add(&mut sum.zero_fill_bytes, "curia.log.zero_fill_bytes");
+            add(&mut sum.zero_fill_bytes, FORMATTED_GAUGE);
             add(&mut sum.elections, "curia.raft.elections");
         }
         sum
@@ -178,6 +179,17 @@ impl Metrics {
         cost.elections =
             delta(self.term, earlier.term).max(delta(self.elections, earlier.elections));
     }
+}
+
+/// The bytes that a cluster of curia has written to format log segments. A segment counts when it is complete.
+/// This does not wait for the gauges, because a pause between slices would hide background work.
+pub fn formatted_bytes(cluster: &Cluster) -> Option<u64> {
+    let of = |node| curia::metrics(node, METRICS_MAX).ok()?.get(FORMATTED_GAUGE);
+    cluster
+        .nodes()
+        .iter()
+        .map(|node| Some(of(node)? as u64))
+        .sum()
 }
 
 fn delta(now: Option<u64>, then: Option<u64>) -> Option<u64> {

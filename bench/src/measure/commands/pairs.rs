@@ -17,7 +17,7 @@ use crate::{
         report::table::{Table, optional},
     },
     measure::{
-        counters::Meter,
+        counters::{Meter, formatted_bytes},
         load::{Mux, Transactions, Unwatched},
         runner::{Runner, median, ratios},
         slice::{Figures, Slice},
@@ -76,7 +76,12 @@ pub(super) struct Row {
     after_figures: Figures,
     /// CPU time of the servers' busiest thread per operation, before and after, µs.
     thread_us: [Option<f64>; 2],
+    /// Bytes that each cluster formatted, in the slice before and in the slice after: `[slice][cluster]`.
+    formatted_bytes: [Formatted; 2],
 }
+
+/// The bytes of log segments that each cluster formatted during one slice. The idle cluster shares the disk.
+type Formatted = [Option<u64>; 2];
 
 const COLUMNS: &[&str] = &[
     "in flight",
@@ -94,6 +99,8 @@ const COLUMNS: &[&str] = &[
     "before p50 ms",
     "after p50 ms",
     "generator µs",
+    "before formatted MiB",
+    "after formatted MiB",
 ];
 
 /// Runs it.
@@ -155,7 +162,8 @@ pub fn run(options: &Options) -> Result<()> {
     }
     report.note(
         "Figures are medians over the pairs. CPU time is per operation: of all servers together, of their \
-         busiest thread, and of the load generator in the runs after.",
+         busiest thread, and of the load generator in the runs after. The formatted bytes are each cluster's total \
+         over all slices; the raw rows have them by slice.",
     );
     options.common.finish(&report)
 }
@@ -191,12 +199,19 @@ impl<'a> Pairs<'a> {
             for subject in subjects.iter_mut() {
                 subject.warm_up(&rung, self.ladder.warm_up)?;
             }
+            let mut formatted = [Vec::new(), Vec::new()];
+            let mut totals = formatted_so_far(subjects);
             let [before, after] = self.runner.run_array(|step| {
                 progress.say(format!("{in_flight} in flight, {step}"));
                 let subject = &mut subjects[step.subject];
                 subject.connect(in_flight)?;
                 let meter = Meter::of(subject.cluster().pids()).with_threads(|_| String::new());
-                meter.measure(|| subject.drive_without_failure(&rung, &mut Unwatched))
+                let slice =
+                    meter.measure(|| subject.drive_without_failure(&rung, &mut Unwatched))?;
+                let earlier = std::mem::replace(&mut totals, formatted_so_far(subjects));
+                formatted[step.subject]
+                    .push([0, 1].map(|at| totals[at]?.checked_sub(earlier[at]?)));
+                Ok(slice)
             })?;
             for (pair, (before, after)) in before.iter().zip(&after).enumerate() {
                 raw(&Row {
@@ -208,15 +223,29 @@ impl<'a> Pairs<'a> {
                     before_figures: Figures::of(from_ref(before)),
                     after_figures: Figures::of(from_ref(after)),
                     thread_us: [before, after].map(Slice::busiest_thread_us),
+                    formatted_bytes: formatted.each_ref().map(|slices| slices[pair]),
                 });
             }
-            table.row(cells(in_flight, &before, &after));
+            table.row(cells(in_flight, &before, &after, &formatted.concat()));
         }
         Ok(table)
     }
 }
 
-fn cells(in_flight: usize, before: &[Slice], after: &[Slice]) -> Vec<String> {
+fn formatted_so_far(subjects: &mut [Subject]) -> Formatted {
+    [0, 1].map(|at| formatted_bytes(subjects[at].cluster()))
+}
+
+fn cells(
+    in_flight: usize,
+    before: &[Slice],
+    after: &[Slice],
+    formatted: &[Formatted],
+) -> Vec<String> {
+    let formatted_mib = |at: usize| {
+        let bytes: Option<u64> = formatted.iter().map(|slice| slice[at]).sum();
+        optional(bytes.map(|bytes| bytes as f64 / f64::from(1 << 20)))
+    };
     let rates = ratios(after, before, Slice::rate);
     let (least, greatest) = rates.range().unwrap_or_default();
     vec![
@@ -235,5 +264,7 @@ fn cells(in_flight: usize, before: &[Slice], after: &[Slice]) -> Vec<String> {
         optional(median(before, Slice::p50_ms)),
         optional(median(after, Slice::p50_ms)),
         optional(median(after, Slice::generator_cpu_us)),
+        formatted_mib(0),
+        formatted_mib(1),
     ]
 }
