@@ -19,6 +19,8 @@ use crate::{
 const CONCURRENCY_MAX: i64 = 16_384;
 /// Most bytes of values in flight, which is a server's limit too.
 const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
+/// A schedule counts in nanoseconds, so its intervals must be longer than one.
+const RATE_PER_SECOND_MAX: i64 = 100_000_000;
 const THREADS_MAX: i64 = 256;
 const DEFAULT_THREADS_MAX: usize = 8;
 const KEYS_MAX: i64 = 100_000_000;
@@ -46,7 +48,7 @@ pub(crate) struct BenchmarkFlags {
     #[arg(long, value_enum, default_value = "http")]
     protocol: Protocol,
     /// Requests per second. Latency then counts from the time when a request was due [default: no limit]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=RATE_PER_SECOND_MAX))]
     pub(super) rate: Option<u32>,
     /// Requests in flight; with -rate, the most in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..=CONCURRENCY_MAX))]
@@ -148,7 +150,7 @@ mod tests {
             ("--concurrency=N", 1, CONCURRENCY_MAX),
             ("--threads=N", 1, THREADS_MAX),
             ("--keys=N", 1, KEYS_MAX),
-            ("--rate=N", 1, u32::MAX.into()),
+            ("--rate=N", 1, RATE_PER_SECOND_MAX),
             ("--duration=Ns", 1, DURATION_MAX.as_secs() as i64),
             (
                 "--value-bytes=N",
