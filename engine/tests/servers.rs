@@ -21,4 +21,6 @@ mod tls;
 // Support code.
 mod cli_support;
 mod cluster;
+#[allow(dead_code, reason = "the other test program uses the rest")]
+mod fake_server;
 mod tls_support;

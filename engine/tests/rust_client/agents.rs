@@ -21,7 +21,7 @@ use crate::{
     links::client_agents::{client, wait_until},
 };
 
-fn environment(variables: &[(&str, &str)]) -> Config {
+pub(super) fn environment(variables: &[(&str, &str)]) -> Config {
     let find = |name: &str| {
         variables
             .iter()
@@ -53,7 +53,7 @@ fn consuls_variables_lead_to_a_client_agent_by_tcp_tls_and_a_unix_socket() {
         ("CONSUL_CLIENT_CERT", cli.cert.to_str().unwrap()),
         ("CONSUL_CLIENT_KEY", cli.key.to_str().unwrap()),
         ("CONSUL_CACERT", ca.file.to_str().unwrap()),
-        ("CONSUL_TLS_SERVER_NAME", "client.dc1.consul"),
+        ("CONSUL_TLS_SERVER_NAME", "client.dc1.consul:8501"),
     ];
     let unverified = [&tls[..3], &[("CONSUL_HTTP_SSL_VERIFY", "false")]].concat();
     run(async {
@@ -99,7 +99,12 @@ fn consuls_variables_lead_to_a_client_agent_by_tcp_tls_and_a_unix_socket() {
 }
 
 /// An agent that answers the upgrade with `status`, and names `peers`. Returns the way through it.
-fn earlier_agent(ip: IpAddr, port: u16, status: u16, peers: serde_json::Value) -> Config {
+pub(super) fn earlier_agent(
+    ip: IpAddr,
+    port: u16,
+    status: u16,
+    peers: serde_json::Value,
+) -> Config {
     let listener = TcpListener::bind((ip, port)).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {

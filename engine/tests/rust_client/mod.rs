@@ -4,6 +4,8 @@ mod agents;
 mod keys;
 mod locks;
 mod outages;
+mod registrations;
+mod warnings;
 
 use std::time::Duration;
 

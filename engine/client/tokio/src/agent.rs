@@ -73,12 +73,13 @@ impl Agent {
             ("unix", _) if wants_https => return Err(invalid("cannot take CONSUL_HTTP_SSL")),
             ("unix", _) if !rest.is_empty() => (Address::Unix(rest.into()), "", ""),
             ("http" | "https" | "tcp", (host, port))
-                if !host.is_empty()
+                if (!host.is_empty() || port.is_some())
                     && !rest.contains(|it: char| it <= ' ' || "?#".contains(it)) =>
             {
                 let port = port.map_or(Ok(if is_https { 443 } else { 80 }), str::parse);
                 let port = port.map_err(|_| invalid("has no valid port"))?;
-                let host = host.to_owned();
+                // As in Go, no host means this machine.
+                let host = if host.is_empty() { "127.0.0.1" } else { host }.to_owned();
                 (Address::Tcp { host, port }, prefix, user)
             }
             _ => return Err(invalid("cannot be used")),
@@ -209,6 +210,8 @@ mod tests {
     fn addresses_are_read_as_consul_reads_them() {
         for (text, target, host, is_https) in [
             ("a:8500", "/p", "a:8500", false),
+            (":8500", "/p", "127.0.0.1:8500", false),
+            ("https://:1", "/p", "127.0.0.1:1", true),
             ("tcp://a", "/p", "a:80", false),
             ("https://[::1]", "/p", "[::1]:443", true),
             ("http://a:1/consul/", "/consul/p", "a:1", false),
@@ -229,7 +232,7 @@ mod tests {
             head.ends_with("Authorization: Basic YTpiOmM=\r\n"),
             "{head}"
         );
-        for wrong in ["ftp://a", "unix://", "http://", "a:b", "a b", "a/\r\n"] {
+        for wrong in ["ftp://a", "unix://", "http://", ":", "a:b", "a b", "a/\r\n"] {
             assert!(Agent::parse(wrong, false).is_err(), "{wrong}");
         }
     }

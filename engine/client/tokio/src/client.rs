@@ -28,6 +28,7 @@ use crate::{
     connection::{Connection, Settings},
     driver,
     health::Health,
+    registration::Owners,
 };
 
 /// Longest timeout or TTL.
@@ -152,6 +153,9 @@ impl Client {
             tls: config.tls,
             agent,
             health: Health::new(),
+            warnings: Default::default(),
+            registrations: Owners::new()?,
+            low_level_since: OnceLock::new(),
         });
         let (runtime, (ready, connected)) = (runtime::Handle::current(), oneshot::channel());
         let mut first = Connection::new(settings, &hello, route, silence_max(after));
@@ -302,7 +306,11 @@ impl Client {
 
     pub(crate) async fn query(&self, body: QueryBody) -> Result<Reply> {
         let query = requests::query(self.mode, body);
-        self.request(&Encoded::query(&query, self.shards())?).await
+        let reply = self
+            .request(&Encoded::query(&query, self.shards())?)
+            .await?;
+        self.settings().warnings.check_read(&query.body, &reply);
+        Ok(reply)
     }
 
     /// A position at `index` in the present cluster.
@@ -352,6 +360,7 @@ impl Client {
         connection
             .request(&request, self.token()?, now, deadline)
             .await
+            .inspect(|reply| self.settings().warnings.check_read(&query.body, reply))
     }
 
     /// The token of this clone's requests.

@@ -118,6 +118,7 @@ impl Config {
             Some(agent) => configure_agent(agent, variable)?,
             None => tls(variable)?,
         };
+        warn_of_unused(&config, variable);
         Ok(config)
     }
 
@@ -161,12 +162,35 @@ fn configure_agent(
             Some(false) => Connector::unverified(identity),
             _ => Connector::new(authorities().map_err(invalid)?, identity),
         };
-        let name = variable("CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| agent.host().into());
+        let name = server_name(variable).unwrap_or_else(|| agent.host().into());
         agent.tls = Some(ClientTls::of_connector(connector, &name)?);
     }
     match ca {
         Some(_) => tls(variable),
         None => Ok(None),
+    }
+}
+
+/// The name in the certificate. As in Consul, it may be followed by a port.
+fn server_name(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let name = variable("CONSUL_TLS_SERVER_NAME")?;
+    Some(split_port(&name).0.to_owned()).filter(|host| !host.is_empty())
+}
+
+/// Warns of the variables that ask for something and have no effect.
+fn warn_of_unused(config: &Config, variable: impl Fn(&str) -> Option<String>) {
+    for name in ["CONSUL_NAMESPACE", "CONSUL_PARTITION"] {
+        if let Some(value) = variable(name).filter(|it| it != "default") {
+            log::warn!(
+                "{name}={value} is ignored: curia has only \"default\", which all clients share"
+            );
+        }
+    }
+    if config.token.is_none() && variable("CONSUL_HTTP_TOKEN_FILE").is_some() {
+        log::warn!("the file of CONSUL_HTTP_TOKEN_FILE is empty, so requests have no token");
+    }
+    if let (None, Err(error)) = (&config.tls, boolean(variable, "CONSUL_HTTP_SSL")) {
+        log::warn!("{error}; the client does not use TLS");
     }
 }
 
@@ -232,7 +256,7 @@ fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClientTls>> {
             false => Ok(None),
         };
     };
-    let name = variable("CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| "server.dc1.consul".into());
+    let name = server_name(&variable).unwrap_or_else(|| "server.dc1.consul".into());
     Ok(Some(match identity {
         None => ClientTls::new(ca, &name)?,
         Some((cert, key)) => ClientTls::with_certificate(ca, &name, cert, key)?,
@@ -307,6 +331,18 @@ mod tests {
     fn https_to_the_agent_rules_out_clear_text_to_its_servers() {
         let mut config = config(&[("CONSUL_HTTP_SSL", "true")]).unwrap();
         assert!(config.take_agent().unwrap().unwrap().tls.is_some() && config.tls.is_some());
+    }
+
+    #[test]
+    fn the_server_name_loses_its_port() {
+        for (given, name) in [
+            ("a", "a"),
+            ("a:8501", "a"),
+            ("[::1]:1", "::1"),
+            ("::1", "::1"),
+        ] {
+            assert_eq!(server_name(|_| Some(given.into())).unwrap(), name);
+        }
     }
 
     #[test]

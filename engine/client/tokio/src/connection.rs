@@ -3,7 +3,7 @@
 //! A call encodes its frame into the session's buffer and wakes the task. The mutex is never held across an await.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     task::Waker,
     time::{Duration, Instant},
 };
@@ -18,7 +18,9 @@ use curia_client_core::{
 use curia_wire::{ClusterStatus, Hello, Reply, RequestId, Token};
 use tokio::sync::oneshot;
 
-use crate::{Error, Result, agent::Agent, health::Health};
+use crate::{
+    Error, Result, agent::Agent, health::Health, registration::Owners, warnings::Warnings,
+};
 
 /// What all connections of a client have in common.
 pub(crate) struct Settings {
@@ -27,6 +29,10 @@ pub(crate) struct Settings {
     pub(crate) tls: Option<ClientTls>,
     pub(crate) agent: Option<Agent>,
     pub(crate) health: Health,
+    pub(crate) warnings: Warnings,
+    pub(crate) registrations: Owners,
+    /// When a server first refused a session that outlives its node.
+    pub(crate) low_level_since: OnceLock<Instant>,
 }
 
 /// A connection to the leader, across reconnects.
@@ -78,6 +84,20 @@ impl Connection {
             reports: false,
             state: Mutex::new(state),
         }
+    }
+
+    /// A connection without the token, for one socket.
+    pub(crate) fn anonymous(settings: &Arc<Settings>) -> Self {
+        let hello = Hello {
+            token: Token::none(),
+            ..settings.options.hello()
+        };
+        Self::new(
+            Arc::clone(settings),
+            &hello,
+            Route::new(&[], 1),
+            Duration::MAX,
+        )
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {

@@ -25,14 +25,7 @@ impl Client {
         let reply = self
             .query(requests::list(prefix.as_ref(), self.mode).body)
             .await?;
-        let rows = requests::rows(reply)?;
-        if rows.filtered && rows.value.is_empty() {
-            let prefix = String::from_utf8_lossy(prefix.as_ref());
-            log::warn!(
-                "the listing of {prefix:?} is empty because ACLs hide its keys; the token needs key:read on them"
-            );
-        }
-        Ok(rows.value)
+        Ok(requests::rows(reply)?.value)
     }
 
     /// As [`Self::list`], in pages of at most `rows` rows. Each page is read at a moment of its own.
@@ -89,6 +82,7 @@ impl Client {
     }
 
     pub(crate) async fn write(&self, command: KvCommand<'_>) -> Result<Written> {
+        self.settings().warnings.check_key(command.key);
         let write = Write::new(command, self.shards())?;
         Ok(requests::written(self.request(&write).await?)?)
     }

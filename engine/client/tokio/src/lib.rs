@@ -54,6 +54,7 @@ mod socket;
 mod stream;
 mod supervisor;
 mod txn;
+mod warnings;
 mod watch;
 
 pub use client::Client;

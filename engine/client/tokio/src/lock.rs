@@ -73,7 +73,8 @@ impl Client {
     /// Waits until this process holds the lock `key`, also through outages. To give up, drop the future, for example by
     /// `tokio::time::timeout`. Waiters have no order, unless they are [ordered](Self::with_ordered_waiters).
     ///
-    /// `curia lock PREFIX` and `consul lock PREFIX` hold the key `PREFIX/.lock`.
+    /// `curia lock PREFIX` and `consul lock PREFIX` hold the key `PREFIX/.lock`. They drop a leading `/`. This call
+    /// keeps it and logs a warning, since such a lock does not exclude theirs.
     ///
     /// # Errors
     ///

@@ -2,17 +2,21 @@
 //!
 //! The agent owns the registration and times the check, so these are requests of its HTTP API. A task makes them one
 //! after the other: a deregistration must not overtake the registration that it undoes.
+//!
+//! Invariant: a registration that was replaced does not remove its successor. Within a client, a mutex per id orders
+//! their requests. Those of other clients are recognised by the check's notes, which is not atomic.
 
 use std::{
     collections::BTreeMap,
+    sync::{Arc, PoisonError, Weak},
     time::{Duration, Instant},
 };
 
 use curia_wire::{Failure, FailureKind};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{
-    sync::watch,
+    sync::{Mutex, watch},
     time::{sleep, timeout_at},
 };
 
@@ -20,9 +24,42 @@ use crate::{
     Client, Error, Result,
     agent::Agent,
     client::DURATION_MAX,
-    session::{Ready, Stop, Task},
+    http::Response,
+    session::{Ready, Stop, Task, random_id},
     stream::Backoff,
 };
+
+/// The tag in the notes of a registration's check, before the client's random id. Other releases read it.
+const NOTES: &str = "curia-client:";
+
+/// Where a registration's task reports a lapse.
+type Lapse = watch::Sender<Option<Error>>;
+/// The registration that an id belongs to. It is locked during each request about that id.
+type Owner = Mutex<Option<Lapse>>;
+
+/// The owners of the ids that a client has registered.
+pub(crate) struct Owners {
+    by_id: std::sync::Mutex<BTreeMap<String, Weak<Owner>>>,
+    /// The notes of their checks.
+    notes: String,
+}
+
+impl Owners {
+    pub(crate) fn new() -> Result<Self> {
+        Ok(Self {
+            by_id: Default::default(),
+            notes: format!("{NOTES}{}", random_id()?),
+        })
+    }
+
+    fn of(&self, id: &str) -> Arc<Owner> {
+        let mut owners = self.by_id.lock().unwrap_or_else(PoisonError::into_inner);
+        owners.retain(|_, owner| owner.strong_count() > 0);
+        let owner = owners.get(id).and_then(Weak::upgrade).unwrap_or_default();
+        owners.insert(id.to_owned(), Arc::downgrade(&owner));
+        owner
+    }
+}
 
 /// An instance of a service that [registers](Client::register) itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +112,7 @@ pub struct Registration {
 
 impl Client {
     /// Registers an instance with the agent, with a TTL check that passes until the guard is dropped. It is registered
-    /// again if the agent forgets it.
+    /// again if the agent forgets it. It replaces a registration with the same id, whose guard then removes nothing.
     ///
     /// # Errors
     ///
@@ -98,6 +135,8 @@ impl Client {
         let keeper = Keeper {
             client: self.clone(),
             agent,
+            owner: self.settings().registrations.of(&service.id),
+            notes: self.settings().registrations.notes.clone(),
             service,
         };
         let (lapse, task) = Task::start(self, |ready, stop| keeper.run(ready, stop)).await?;
@@ -107,7 +146,7 @@ impl Client {
 
 impl Registration {
     /// Resolves with the cause while the check has not been passed for one TTL, so that the instance is not discovered.
-    /// The client keeps trying.
+    /// The client keeps trying. It also resolves, for good, once this client has registered the same id again.
     pub async fn lapsed(&self) -> Error {
         let mut lapse = self.lapse.clone();
         let cause = lapse.wait_for(Option::is_some).await.ok();
@@ -124,6 +163,8 @@ struct Keeper {
     client: Client,
     agent: Agent,
     service: Service,
+    owner: Arc<Owner>,
+    notes: String,
 }
 
 impl Keeper {
@@ -132,16 +173,25 @@ impl Keeper {
             self.service.ttl,
             self.client.settings().options.request_timeout,
         );
+        let mut owner = self.owner.lock().await;
         if let Err(error) = self.register(limit).await {
-            let may_exist = matches!(error, Error::OutcomeUnknown(_));
+            let is_unwanted = owner.is_none() && matches!(error, Error::OutcomeUnknown(_));
             let _ = ready.fail(error);
-            return if may_exist {
+            return if is_unwanted {
                 self.deregister(limit).await
             } else {
                 Ok(())
             };
         }
         let (lapse, lapsed) = watch::channel(None);
+        if let Some(former) = owner.replace(lapse.clone()) {
+            let why = format!(
+                "instance {:?} was registered again: use the new guard",
+                self.service.id
+            );
+            former.send_replace(Some(Error::Invalid(why)));
+        }
+        drop(owner);
         ready.send(lapsed);
         let (mut passed, mut failure, mut backoff) = (Instant::now(), None, Backoff::default());
         loop {
@@ -155,7 +205,13 @@ impl Keeper {
                     None => sleep((ttl / 3).saturating_sub(passed.elapsed())).await,
                 }
             };
-            if stop.unless(pause).await.is_none() {
+            let is_stopped = stop.unless(pause).await.is_none();
+            let mut owner = self.owner.lock().await;
+            if !owner.as_ref().is_some_and(|it| it.same_channel(&lapse)) {
+                return Ok(());
+            }
+            if is_stopped {
+                *owner = None;
                 return self.deregister(limit).await;
             }
             let sent = Instant::now();
@@ -184,6 +240,7 @@ impl Keeper {
             "Meta": service.meta,
             "Check": {
                 "CheckID": self.check_id(),
+                "Notes": self.notes,
                 "TTL": text(service.ttl),
                 "Status": "passing",
                 "DeregisterCriticalServiceAfter": service.deregister_after.map(|it| text(it.min(365 * DURATION_MAX))),
@@ -208,10 +265,30 @@ impl Keeper {
         }
     }
 
+    /// Whether the agent shows that another client has registered the id since.
+    async fn is_replaced(&self, limit: Duration) -> bool {
+        let response = self
+            .call("GET", "health/service/id/", &self.service.id, "", limit)
+            .await;
+        let health: Value = response
+            .ok()
+            .and_then(|it| serde_json::from_str(&it.body).ok())
+            .unwrap_or_default();
+        let checks = health["Checks"].as_array().into_iter().flatten();
+        let mut notes = checks.filter_map(|check| check["Notes"].as_str());
+        notes.any(|it| it.starts_with(NOTES) && it != self.notes)
+    }
+
     /// Tries for at most `limit`.
     async fn deregister(&self, limit: Duration) -> Result<()> {
         let (deadline, mut backoff) = (Instant::now() + limit, Backoff::default());
         loop {
+            if self
+                .is_replaced(deadline.saturating_duration_since(Instant::now()) / 2)
+                .await
+            {
+                return Ok(());
+            }
             let left = deadline.saturating_duration_since(Instant::now());
             match self
                 .put("service/deregister/", &self.service.id, "", left)
@@ -229,6 +306,28 @@ impl Keeper {
 
     /// Calls a route below `/v1/agent/`, and returns whether the agent knows `id`.
     async fn put(&self, route: &str, id: &str, body: &str, limit: Duration) -> Result<bool> {
+        let response = self.call("PUT", route, id, body, limit).await?;
+        let failed = || format!("{}: {}", self.agent, response.body);
+        match response.status {
+            200 => Ok(true),
+            404 => Ok(false),
+            401 | 403 => Err(Error::Refused(Failure::new(
+                FailureKind::Forbidden,
+                response.body,
+            ))),
+            408 | 429 | 500.. => Err(Error::Unavailable(failed())),
+            _ => Err(Error::Invalid(failed())),
+        }
+    }
+
+    async fn call(
+        &self,
+        method: &str,
+        route: &str,
+        id: &str,
+        body: &str,
+        limit: Duration,
+    ) -> Result<Response> {
         let (agent, deadline) = (&self.agent, (Instant::now() + limit).into());
         let failed = |why: &dyn std::fmt::Display| format!("{agent}: {why}");
         let late = |_| failed(&format_args!("no answer within {limit:?}"));
@@ -244,7 +343,7 @@ impl Keeper {
         );
         let call = agent.call(
             &mut socket,
-            ("PUT", &path),
+            (method, &path),
             self.client.effective_token(),
             body,
         );
@@ -252,16 +351,6 @@ impl Keeper {
         let answered = answered
             .map_err(late)
             .and_then(|it| it.map_err(|why| failed(&why)));
-        let response = answered.map_err(Error::OutcomeUnknown)?;
-        match response.status {
-            200 => Ok(true),
-            404 => Ok(false),
-            401 | 403 => Err(Error::Refused(Failure::new(
-                FailureKind::Forbidden,
-                response.body,
-            ))),
-            408 | 429 | 500.. => Err(Error::Unavailable(failed(&response.body))),
-            _ => Err(Error::Invalid(failed(&response.body))),
-        }
+        answered.map_err(Error::OutcomeUnknown)
     }
 }

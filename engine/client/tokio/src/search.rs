@@ -1,7 +1,7 @@
 //! Finds the socket that a connection uses next: the agent's, or else a server's.
 //!
 //! Invariants: a client of an agent connects only to servers that this agent has named. A client of servers never
-//! changes its cluster.
+//! changes its cluster. A cluster that requires TLS from the start is not sent the token in clear text.
 
 use std::{
     net::SocketAddr,
@@ -185,6 +185,7 @@ impl<'c> Search<'c> {
             // The agent, or its server, is of an earlier release.
             404 | 501 => {
                 self.route.set_seeds(agent.servers(bind).await?);
+                self.warn_of_fallback(agent);
                 return Ok(Answer::Redirect);
             }
             408 | 429 | 500.. => return Err(Lost::Refused(body)),
@@ -203,8 +204,30 @@ impl<'c> Search<'c> {
         Ok(Answer::Usable(socket, Box::new(hello)))
     }
 
+    fn warn_of_fallback(&self, agent: &Agent) {
+        let settings = &*self.connection.settings;
+        let how = match settings.tls {
+            Some(_) => "",
+            None => {
+                ". Unless they require TLS, requests and tokens travel in clear text; set CONSUL_CACERT for TLS"
+            }
+        };
+        settings.warnings.once(&format!(
+            "{agent} lacks the native protocol, so the client connects to its servers, where the agent's default token \
+             and node do not apply{how}"
+        ));
+    }
+
     async fn dial(&mut self, address: SocketAddr) -> Result<Answer, Lost> {
         let settings = &*self.connection.settings;
+        // The token is part of the Hello, so a server that requires TLS would refuse it too late.
+        let is_untried = settings.agent.is_some() || !settings.health.has_begun();
+        if is_untried && settings.tls.is_none() && !settings.options.token.is_none() {
+            let mut socket = Socket::tcp(address, settings.options.bind, None).await?;
+            socket
+                .greet(&Connection::anonymous(&self.connection.settings))
+                .await?;
+        }
         let mut socket = Socket::tcp(address, settings.options.bind, settings.tls.as_ref()).await?;
         let (hello, own) = (socket.greet(self.connection).await?, self.route.cluster());
         if own.is_nil() && (settings.agent.as_ref()).is_some_and(|it| !it.may_own(address, &hello))

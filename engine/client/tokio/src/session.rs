@@ -6,9 +6,7 @@
 use std::time::{Duration, Instant};
 
 use curia_client_core::requests::{self, Encoded};
-use curia_wire::{
-    Command, FailureKind, QueryBody, RecordCommand, RecordKind, ShardId, Uuid, texts,
-};
+use curia_wire::{Command, QueryBody, RecordCommand, RecordKind, ShardId, Uuid, texts};
 use serde_json::{Value, json};
 use tokio::{
     select,
@@ -18,6 +16,11 @@ use tokio::{
 };
 
 use crate::{Client, Error, Lost, Result, client::DURATION_MAX, lease::Lease, stream::Backoff};
+
+/// How long a client waits for a new cluster to raise its feature level.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The servers shorten a longer lock-delay to this.
+const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The settings of sessions, and of the locks that they hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -183,6 +186,12 @@ impl Live {
             let why = format!("the TTL of {:?} must be from 1 ms to a day", options.ttl);
             return Err(Error::Invalid(why));
         }
+        if options.lock_delay > LOCK_DELAY_MAX {
+            client.settings().warnings.once(&format!(
+                "the lock-delay of {:?} has the effect of {LOCK_DELAY_MAX:?}, the servers' limit",
+                options.lock_delay
+            ));
+        }
         let give_up = Instant::now() + client.settings().options.request_timeout;
         // A renewal that a silent server has swallowed must leave time for another.
         client.limit_silence(options.ttl / 3);
@@ -231,9 +240,12 @@ impl Live {
                 }
                 // Below feature level 7 that check is missing.
                 Err(Error::Refused(failure))
-                    if outlives && failure.kind == FailureKind::Refused =>
+                    if outlives && failure.message.contains(texts::OUTLIVES_NODE) =>
                 {
-                    may_outlive = false;
+                    may_outlive = level_may_rise(client, &node);
+                    if may_outlive {
+                        backoff.pause().await;
+                    }
                 }
                 Err(error) => return Err(error),
             }
@@ -298,6 +310,21 @@ impl Live {
     }
 }
 
+/// Whether to wait for sessions that outlive `node`. Only a client's first sessions do, since the level of a cluster with
+/// servers of an earlier release stays low.
+fn level_may_rise(client: &Client, node: &str) -> bool {
+    let settings = client.settings();
+    let waited = settings.low_level_since.get_or_init(Instant::now).elapsed();
+    let may_rise = waited < LEVEL_WAIT_MAX.min(settings.options.request_timeout / 2);
+    if !may_rise {
+        settings.warnings.once(&format!(
+            "the cluster is below feature level 7, so sessions and locks that begin now end if server {node:?} is \
+             removed: complete its upgrade, or name a node in SessionOptions"
+        ));
+    }
+    may_rise
+}
+
 /// The node of a new session, and whether it is that of a server which the program has not named.
 async fn node(client: &Client) -> Result<(String, bool)> {
     if let Some(node) = &client.sessions.node {
@@ -332,10 +359,10 @@ pub(crate) fn packed(value: &Value) -> Vec<u8> {
 }
 
 /// A random UUID, version 4.
-fn random_id() -> Result<String> {
+pub(crate) fn random_id() -> Result<String> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
-        .map_err(|why| Error::Invalid(format!("no random number for a session id: {why}")))?;
+        .map_err(|why| Error::Invalid(format!("no random number for an id: {why}")))?;
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     Ok(Uuid(bytes).to_string())

@@ -11,8 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_client_core::route::Route;
-use curia_wire::{FailureKind, Hello, Token};
+use curia_wire::{FailureKind, Hello};
 use tokio::{select, task::JoinSet, time::sleep};
 
 use crate::{
@@ -178,16 +177,7 @@ async fn new_leader(connection: &Connection, found: &Found) -> String {
 
 /// Asks the server at `address` until it names a new leader; `None` if the connection to it fails.
 async fn scout(settings: &Arc<Settings>, address: SocketAddr, silent: &Hello) -> Option<String> {
-    let hello = Hello {
-        token: Token::none(),
-        ..settings.options.hello()
-    };
-    let connection = Connection::new(
-        Arc::clone(settings),
-        &hello,
-        Route::new(&[], 1),
-        Duration::MAX,
-    );
+    let connection = Connection::anonymous(settings);
     let socket = Socket::tcp(address, settings.options.bind, settings.tls.as_ref());
     let mut socket = socket.await.ok()?;
     if socket.greet(&connection).await.ok()?.cluster_id != silent.cluster_id {

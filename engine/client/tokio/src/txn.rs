@@ -175,6 +175,8 @@ impl Client {
         let Some(first) = ops.first() else {
             return Ok((Vec::new(), Index(0)));
         };
+        let warnings = &self.settings().warnings;
+        ops.iter().for_each(|op| warnings.check_key(op.key));
         let bytes = ops.iter().map(|op| op.key.len() + op.value.len()).sum();
         requests::at_most("transaction", bytes, limits::COMMAND_BYTES_MAX)?;
         let command = Command::Txn(TxnOps::new(&ops)).encode();
@@ -192,6 +194,9 @@ impl Client {
             let shard = shard_of(first.key, self.shards());
             self.request(&Encoded::command(shard, command)?).await?
         };
+        if reply.filtered {
+            warnings.once("ACLs hide rows of a transaction; the token needs key:read on them");
+        }
         match reply.body {
             ReplyBody::Txn(result) if result.errors.is_empty() => Ok((result.rows, reply.index)),
             ReplyBody::Txn(result) => Err(Error::Aborted(result.errors)),

@@ -1,0 +1,195 @@
+//! Tests that the client does nothing weaker, and shows nothing less, without a warning.
+
+use std::{
+    cell::RefCell,
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        mpsc,
+    },
+    time::Duration,
+};
+
+use curia_client::{Client, Config, SessionOptions, Txn};
+use serde_json::json;
+use wire::{Failure, FailureKind, FrameKind, Hello, ReplyBody, RequestId, texts};
+
+use super::{
+    agents::{earlier_agent, environment},
+    connect, connect_with, next, patient,
+};
+use crate::{
+    cluster::{
+        acl::{self, ROOT},
+        group::Group,
+    },
+    fake_server::FakeServer,
+};
+
+thread_local! {
+    static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Recorder;
+
+impl log::Log for Recorder {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        let _ = LOGGED.try_with(|lines| lines.borrow_mut().push(record.args().to_string()));
+    }
+
+    fn flush(&self) {}
+}
+
+/// Runs a test and its clients on this thread, whose warnings are recorded.
+fn run(test: impl Future<Output = ()>) {
+    let _ = log::set_logger(&Recorder);
+    log::set_max_level(log::LevelFilter::Warn);
+    LOGGED.take();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.unwrap().block_on(test);
+}
+
+/// The number of warnings that contain `text`.
+fn warned(text: &str) -> usize {
+    LOGGED.with_borrow(|lines| lines.iter().filter(|it| it.contains(text)).count())
+}
+
+#[test]
+fn a_server_that_refuses_clear_text_is_not_sent_the_token() {
+    let group = Group::empty();
+    let server = FakeServer::bind();
+    let fallback = earlier_agent(group.ip(1), 8500, 404, json!([server.address]));
+    let direct = Config::new([server.address]);
+    let (sender, tokens) = mpsc::channel();
+    server.serve(move |_, mut client| {
+        if let Some(frame) = client.frame() {
+            let _ = sender.send(Hello::decode(&frame.payload).unwrap().token);
+            client.fail(RequestId(0), FailureKind::Forbidden, "");
+        }
+    });
+    run(async {
+        for mut config in [fallback, direct] {
+            config.token = "secret".into();
+            config.timeout = Duration::from_secs(2);
+            assert!(Client::connect(config).await.is_err());
+            let sent = Vec::from_iter(tokens.try_iter());
+            assert!(!sent.is_empty() && sent.iter().all(|it| it.is_none()));
+        }
+    });
+}
+
+/// A server that refuses the first `refusals` sessions that would outlive it. Reports each attempt's kind.
+fn below_level_7(refusals: usize) -> (Config, mpsc::Receiver<bool>) {
+    let server = FakeServer::bind();
+    let address = server.address;
+    let (sender, attempts) = mpsc::channel();
+    let refused = AtomicUsize::new(0);
+    server.serve(move |_, mut client| {
+        client.greet(&Hello {
+            has_state: true,
+            ..client.hello(Some(address), &[address])
+        });
+        while let Some(frame) = client.frame() {
+            let outlives = String::from_utf8_lossy(&frame.payload).contains(texts::OUTLIVES_NODE);
+            if frame.kind == FrameKind::Propose {
+                let _ = sender.send(outlives);
+            }
+            if outlives && refused.fetch_add(1, Ordering::Relaxed) < refusals {
+                let why = format!("Missing check '{}' registration", texts::OUTLIVES_NODE);
+                client.reply(
+                    frame.request,
+                    ReplyBody::Failed(Failure::new(FailureKind::Refused, why)),
+                );
+            } else {
+                client.written(frame.request, 1);
+            }
+        }
+    });
+    (Config::new([address]), attempts)
+}
+
+#[test]
+fn a_session_waits_once_for_the_feature_level() {
+    run(async {
+        let (config, attempts) = below_level_7(1);
+        let _session = connect_with(config).await.session().await.unwrap();
+        assert_eq!(Vec::from_iter(attempts.try_iter()), [true, true]);
+        assert_eq!(warned("feature level"), 0);
+
+        let (config, attempts) = below_level_7(usize::MAX);
+        let client = connect_with(config).await;
+        let _first = client.session().await.unwrap();
+        assert_eq!(attempts.try_iter().last(), Some(false));
+        let _second = client.session().await.unwrap();
+        assert_eq!(Vec::from_iter(attempts.try_iter()), [true, false]);
+        assert_eq!(warned("feature level"), 1);
+    });
+}
+
+#[test]
+fn the_fallback_slashes_long_lock_delays_and_hidden_results_are_logged_once() {
+    let group = acl::guarded(1, json!({}));
+    let rules = r#"key_prefix "" { policy = "read" } key "abc/hidden" { policy = "deny" } service "web" { policy = "read" }"#;
+    let token = acl::bearer(&group[0], "reader", rules);
+    acl::register_as_root(
+        &group[0],
+        &json!({"Node": "n", "Address": "127.0.0.1", "Service": {"Service": "web"}}),
+    );
+    run(async {
+        let mut config = earlier_agent(group.ip(1), 8500, 404, json!([group[0].server_address()]));
+        config.token = ROOT.into();
+        let lock_delay = Duration::from_secs(61);
+        let root = connect_with(config)
+            .await
+            .with_session_options(SessionOptions {
+                lock_delay,
+                ..patient()
+            });
+        let _lock = root.lock("/jobs/.lock").await.unwrap();
+        assert_eq!(
+            ["in clear text", "\"/jobs\"", "lock-delay of 61s"].map(warned),
+            [1; 3]
+        );
+        assert!(root.get("/jobs/.lock").await.unwrap().is_some());
+        for key in ["/put", "abc/hidden", "abc/shown"] {
+            root.put(key, "").await.unwrap();
+        }
+        root.txn(Txn::new().put("/txn", "")).await.unwrap();
+        next(&mut root.observe("/observed")).await;
+        assert_eq!(warned("leading slash"), 4);
+
+        let reader = connect(&group).await.with_token(&*token);
+        for _ in 0..2 {
+            reader.list("abc/shown").await.unwrap();
+            reader.list("a").await.unwrap();
+            next(&mut reader.pages("ab", 10)).await;
+            next(&mut reader.watch_prefix("abc/")).await;
+            reader.txn(Txn::new().list("abc/")).await.unwrap();
+            assert_eq!(next(&mut reader.watch_instances("web")).await, []);
+        }
+        assert_eq!(
+            ["hide keys", "hide rows", "hide instances"].map(warned),
+            [3, 1, 1]
+        );
+    });
+}
+
+#[test]
+fn variables_without_an_effect_are_logged() {
+    run(async {
+        for (name, value) in [
+            ("CONSUL_NAMESPACE", "team"),
+            ("CONSUL_PARTITION", "team"),
+            ("CONSUL_HTTP_TOKEN_FILE", "/dev/null"),
+            ("CONSUL_HTTP_SSL", "yes"),
+        ] {
+            environment(&[(name, value), ("CURIA_SERVERS", "127.0.0.1")]);
+            assert_eq!(warned(name), 1, "{name}");
+        }
+    });
+}
