@@ -12,6 +12,14 @@ pub const INSTRUCTIONS: &str = "instructions";
 /// Costs per operation, by name. Less is better.
 pub type Figures = BTreeMap<String, f64>;
 
+/// An entry of [`Figures`], to five significant digits.
+pub fn figure(name: &str, value: f64) -> (String, f64) {
+    (
+        name.to_owned(),
+        format!("{value:.4e}").parse().expect("a number"),
+    )
+}
+
 /// The result of one run of all benchmarks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Run {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    baseline::{Figures, INSTRUCTIONS},
+    baseline::{Figures, INSTRUCTIONS, figure},
     counters::{Counter, Measured, STARTS_INSTRUMENTATION, TOGGLES},
 };
 
@@ -55,17 +55,14 @@ fn instructions(profile: &str) -> Option<u64> {
     total.trim().parse().ok().filter(|total| *total > 0)
 }
 
-/// The counts per operation, to five significant digits. I/O that a benchmark does not have is left out.
+/// The counts per operation. I/O that a benchmark does not have is left out.
 fn figures(instructions: u64, (operations, counts): Measured) -> Figures {
     let counted = Counter::ALL.into_iter().zip(counts);
     counted
         .filter(|(counter, total)| *total > 0 || !counter.is_io())
         .map(|(counter, total)| (counter.name(), total))
         .chain([(INSTRUCTIONS, instructions)])
-        .map(|(name, total)| {
-            let rounded = format!("{:.4e}", total as f64 / operations as f64);
-            (name.to_owned(), rounded.parse().expect("a number"))
-        })
+        .map(|(name, total)| figure(name, total as f64 / operations as f64))
         .collect()
 }
 

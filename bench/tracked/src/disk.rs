@@ -2,13 +2,23 @@
 
 use std::io;
 
-use curia_io::{Disk, mem::MemDisk};
+use curia_io::{Disk, FileDone, FileOp, mem::MemDisk};
 
 use crate::counters::{Counter, exclude};
 
 /// A [`MemDisk`] for measured regions.
 #[derive(Default)]
 pub struct CountingDisk(MemDisk);
+
+impl CountingDisk {
+    /// Performs an operation on the file of a Raft snapshot.
+    pub fn execute_file(&self, op: FileOp) -> FileDone {
+        if let FileOp::Write { bytes, .. } = &op {
+            Counter::DiskBytes.add(bytes.len());
+        }
+        exclude(|| self.0.execute_file(op))
+    }
+}
 
 impl Disk for CountingDisk {
     fn list(&self) -> io::Result<Vec<(String, u64)>> {

@@ -15,6 +15,7 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use baseline::Run;
 use compare::Comparison;
+use counters::Counter;
 
 const USAGE: &str = "usage: scripts/track [--update]
 
@@ -26,6 +27,11 @@ fn run_all() -> Result<Run, String> {
     for (number, (name, _)) in (1..).zip(workloads::ALL) {
         eprintln!("[{number}/{}] {name}", workloads::ALL.len());
         benchmarks.insert((*name).to_owned(), callgrind::run(name)?);
+    }
+    for (name, benchmark) in workloads::AMPLIFICATION {
+        eprintln!("{name}");
+        let figure = baseline::figure(Counter::DiskBytes.name(), benchmark());
+        benchmarks.insert((*name).to_owned(), [figure].into());
     }
     Ok(Run {
         compiler: env!("TRACKED_COMPILER").to_owned(),
@@ -54,18 +60,23 @@ fn update() -> Result<ExitCode, String> {
 
 /// Runs one benchmark in this process and prints its counts, for [`callgrind::run`].
 fn run_one(name: &str) -> Result<ExitCode, String> {
+    if let Some((_, benchmark)) = workloads::AMPLIFICATION.iter().find(|it| it.0 == name) {
+        println!("{}", benchmark());
+        return Ok(ExitCode::SUCCESS);
+    }
     let Some((_, benchmark)) = workloads::ALL.iter().find(|(known, _)| *known == name) else {
-        let names: Vec<_> = workloads::ALL.iter().map(|(name, _)| *name).collect();
+        let mut names: Vec<_> = workloads::ALL.iter().map(|(name, _)| *name).collect();
+        names.extend(workloads::AMPLIFICATION.iter().map(|(name, _)| *name));
         let names = names.join(", ");
         return Err(format!("there is no benchmark {name}; choose from {names}"));
     };
-    seeds::fix();
     let counts = serde_json::to_string(&benchmark()).expect("numbers");
     println!("{counts}");
     Ok(ExitCode::SUCCESS)
 }
 
 fn main() -> ExitCode {
+    seeds::fix();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => check(),

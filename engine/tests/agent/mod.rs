@@ -13,3 +13,4 @@ mod registrations;
 mod secrets;
 mod settings;
 mod starts;
+mod system_calls;

@@ -7,7 +7,7 @@ use std::mem::take;
 
 use bytes::BytesMut;
 use curia_consensus::Configuration;
-use curia_io::perform;
+use curia_io::{FileOp, perform};
 use curia_membership::{Profile, Settings};
 use curia_shard::{
     Core, CoreConfig, Effects, Event, Reply, Request, ShardSettings, SnapshotConfig, Ticket,
@@ -23,11 +23,12 @@ use wire::{
 use super::{SHARD, frames::receive};
 use crate::{counters::exclude, disk::CountingDisk};
 
-const SERVERS: usize = 3;
+/// The servers of a cluster.
+pub const SERVERS: usize = 3;
 const CLUSTER: ClusterId = Uuid([9; 16]);
 const TICK_NS: u64 = 50_000_000;
 const ELECTION_TICKS: usize = 10;
-/// The time in which each server has one turn. No measured region is long enough for a tick.
+/// The time in which each server has one turn. No region under callgrind is long enough for a tick.
 const ROUND_NS: u64 = 1_000;
 /// Size of the entry cache and of the change history: small, so that both evict, as on a busy server.
 const CACHE_BYTES: usize = 1 << 20;
@@ -35,7 +36,7 @@ const IDENTITY: LogIdentity = LogIdentity { log_id: 1, salt: 2 };
 
 fn log_config() -> LogConfig {
     LogConfig {
-        // Every benchmark fits into one segment; formatting larger ones would only take time.
+        // A benchmark without snapshots fits into one segment; formatting larger ones would only take time.
         segment_bytes: 4 << 20,
         ..LogConfig::default()
     }
@@ -68,7 +69,13 @@ pub fn recover_log(disk: &CountingDisk) -> (Log, Recovered) {
 }
 
 /// Opens the core of server `at`, which replays the committed entries of its log.
-pub fn open_core(at: usize, disk: &CountingDisk, log: Log, recovered: &Recovered) -> Core {
+pub fn open_core(
+    at: usize,
+    disk: &CountingDisk,
+    log: Log,
+    recovered: &Recovered,
+    snapshots: SnapshotConfig,
+) -> Core {
     let member = member(at);
     let settings = ShardSettings {
         id: member.raft_id,
@@ -81,7 +88,7 @@ pub fn open_core(at: usize, disk: &CountingDisk, log: Log, recovered: &Recovered
         trailing_entries_max: 10_240,
         uncommitted_bytes_max: 64 << 20,
         restarted: false,
-        snapshots: SnapshotConfig::default(),
+        snapshots,
         history_bytes_max: CACHE_BYTES,
         membership: Settings {
             profile: Profile {
@@ -107,6 +114,7 @@ pub fn open_core(at: usize, disk: &CountingDisk, log: Log, recovered: &Recovered
 struct Server {
     core: Core,
     disk: CountingDisk,
+    snapshot_disk: CountingDisk,
     events: Vec<Event>,
     /// The connection from each server.
     decoders: [FrameDecoder; SERVERS],
@@ -118,6 +126,8 @@ pub struct Cluster {
     leader: usize,
     now_ns: u64,
     tickets: u64,
+    /// The Raft snapshots that all servers have completed.
+    snapshots: usize,
     /// Buffers that are kept from turn to turn, as a server keeps them.
     effects: Effects,
     builder: FlatBufferBuilder<'static>,
@@ -127,14 +137,15 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts the servers, and lets them elect a leader and finish its first tasks.
-    pub fn start() -> Self {
+    pub fn start(snapshots: SnapshotConfig) -> Self {
         let server = |at| {
             let disk = CountingDisk::default();
             drop(create_log(&disk));
             let (log, recovered) = recover_log(&disk);
             Server {
-                core: open_core(at, &disk, log, &recovered),
+                core: open_core(at, &disk, log, &recovered, snapshots.clone()),
                 disk,
+                snapshot_disk: CountingDisk::default(),
                 events: Vec::new(),
                 decoders: [limits::FRAME_BYTES_MAX; SERVERS].map(FrameDecoder::new),
             }
@@ -144,6 +155,7 @@ impl Cluster {
             leader: 0,
             now_ns: 0,
             tickets: 0,
+            snapshots: 0,
             effects: Effects::default(),
             builder: FlatBufferBuilder::new(),
             messages: Default::default(),
@@ -183,6 +195,16 @@ impl Cluster {
         }
     }
 
+    /// Lets time pass until the next request.
+    pub fn wait(&mut self, ns: u64) {
+        self.now_ns += ns;
+    }
+
+    /// The Raft snapshots that each server has completed.
+    pub fn snapshots(&self) -> usize {
+        self.snapshots / SERVERS
+    }
+
     /// Runs turns until no server has an event.
     fn settle(&mut self) {
         while self.servers.iter().any(|server| !server.events.is_empty()) {
@@ -200,7 +222,12 @@ impl Cluster {
         let (server, effects) = (&mut self.servers[at], &mut self.effects);
         server.core.turn(self.now_ns, &mut server.events, effects);
         assert_eq!(effects.fatal, None);
-        assert!(effects.files.is_empty(), "no snapshot is due");
+        for op in take(&mut effects.files) {
+            self.snapshots += usize::from(matches!(op, FileOp::Publish { .. }));
+            server
+                .events
+                .push(Event::File(server.snapshot_disk.execute_file(op)));
+        }
         effects.notices.clear();
         for op in effects.log.drain(..) {
             let done = exclude(|| perform(&server.disk, op));

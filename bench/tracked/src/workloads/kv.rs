@@ -2,11 +2,15 @@
 
 use bytes::Bytes;
 use curia_fsm::command::ClassifiedCommand;
-use curia_shard::{ReadBody, Reply, Request};
+use curia_shard::{ReadBody, Reply, Request, SnapshotConfig};
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
-use super::{BATCH, KEYS, VALUE, cluster::Cluster, key};
-use crate::counters::{Measured, measure};
+use super::{
+    BATCH, KEYS, VALUE,
+    cluster::{Cluster, SERVERS},
+    key,
+};
+use crate::counters::{Counter, Measured, measure};
 
 /// A command as it reaches a shard. Its entry has decoded it, which `frames/client` counts.
 fn command(number: u64) -> ClassifiedCommand {
@@ -39,7 +43,7 @@ fn body(reply: Reply) -> ReadBody {
 }
 
 fn filled() -> Cluster {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::start(SnapshotConfig::default());
     write(&mut cluster, (0..KEYS).map(command).collect(), BATCH);
     cluster
 }
@@ -54,6 +58,40 @@ pub fn put(batch: u64, puts: u64) -> Measured {
     measure(puts, || {
         write(&mut cluster, std::mem::take(&mut commands), batch);
     })
+}
+
+/// The bytes that a server writes to its disk for each byte of the commands in its log, in a steady state. `keys` are
+/// overwritten `batch` at a time, with a Raft snapshot after each `cycle_bytes` of commands.
+pub fn amplification(batch: u64, keys: u64, cycle_bytes: u64) -> f64 {
+    /// Before the measurement, in which the log grows to its size; and in it.
+    const CYCLES: usize = 3;
+    const BATCH_INTERVAL_NS: u64 = 1_000_000;
+    let mut cluster = Cluster::start(SnapshotConfig {
+        threshold_bytes: cycle_bytes,
+        threshold_entries: u64::MAX,
+        ..SnapshotConfig::default()
+    });
+    let command_bytes = super::command(0).len() as u64;
+    let mut numbers = (0..keys).cycle();
+    let mut run_cycles = || {
+        let end = cluster.snapshots() + CYCLES;
+        let mut bytes = 0;
+        while cluster.snapshots() < end {
+            assert!(
+                bytes < 2 * CYCLES as u64 * cycle_bytes,
+                "a snapshot is overdue"
+            );
+            let commands = numbers.by_ref().take(batch as usize).map(command);
+            write(&mut cluster, commands.collect(), batch);
+            cluster.wait(BATCH_INTERVAL_NS);
+            bytes += batch * command_bytes;
+        }
+        bytes
+    };
+    run_cycles();
+    let mut logged_bytes = 0;
+    let (_, counts) = measure(1, || logged_bytes = SERVERS as u64 * run_cycles());
+    counts[Counter::DiskBytes as usize] as f64 / logged_bytes as f64
 }
 
 /// Reads every key from the leader, [`BATCH`] at a time.

@@ -75,7 +75,9 @@ pub fn replay() -> Measured {
     let (log, recovered) = recover_log(&disk);
     let (mut log, mut core) = (Some(log), None);
     let measured = measure(KEYS, || {
-        core = log.take().map(|log| open_core(0, &disk, log, &recovered));
+        core = log
+            .take()
+            .map(|log| open_core(0, &disk, log, &recovered, Default::default()));
     });
     let shard = core.as_ref().and_then(|core| core.member(SHARD));
     assert_eq!(shard.expect("it is open").fsm().applied().0, LAST_INDEX);

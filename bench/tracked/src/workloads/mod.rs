@@ -16,9 +16,9 @@ use wire::{Command, KvCommand, KvVerb, ReadMode, ShardId};
 use crate::counters::Measured;
 
 /// A name, and the function that runs the benchmark.
-pub type Benchmark = (&'static str, fn() -> Measured);
+pub type Benchmark<T = Measured> = (&'static str, fn() -> T);
 
-/// All benchmarks. `docs/internals/tracking.md` describes them.
+/// The benchmarks that run under callgrind. `docs/internals/tracking.md` describes them.
 pub const ALL: &[Benchmark] = &[
     ("catalog/health", catalog::health),
     ("catalog/health-filter", catalog::health_with_filter),
@@ -34,6 +34,13 @@ pub const ALL: &[Benchmark] = &[
     ("read/list", kv::list),
     ("write/batch", || kv::put(BATCH, 2048)),
     ("write/single", || kv::put(1, 256)),
+];
+
+/// The benchmarks of bytes written per byte of log, which are too long for callgrind.
+pub const AMPLIFICATION: &[Benchmark<f64>] = &[
+    ("steady/batch", || kv::amplification(BATCH, KEYS, 8 << 20)),
+    // Padding makes this cycle longer than the free segments that a log keeps in any case.
+    ("steady/single", || kv::amplification(1, BATCH, 3 << 20)),
 ];
 
 const SHARD: ShardId = ShardId(0);

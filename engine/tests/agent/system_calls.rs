@@ -1,0 +1,245 @@
+//! Counts the system calls of a server's executor per request, and compares them with a baseline.
+//!
+//! Under ordinary load the count depends on how many requests happen to arrive together. So the executor is traced, and
+//! stands still while a burst of requests is sent. It then runs from call to call until all are answered.
+
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    io::{self, Read, Write},
+    net::{SocketAddr, TcpStream},
+    time::Instant,
+};
+
+use bytes::BytesMut;
+use curia_load::{
+    Consistency, Event, Frames, Op, Session, Sessions, Verdict,
+    http::{Http, KvDialect},
+};
+
+use crate::cluster::{PATIENCE, check, group::Group, server::Server, wait_for};
+
+const BASELINE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../perf-reports/system-calls.json"
+);
+/// With this variable, the test replaces the baseline.
+const UPDATE: &str = "CURIA_UPDATE_BASELINE";
+const BURSTS: usize = 40;
+const WORSE_PERCENT_MAX: f64 = 10.0;
+/// A further allowance per request, for a slow host on which pacing divides a burst into several rounds.
+const PACING_CALLS_MAX: f64 = 0.1;
+
+/// A traced thread, which runs only within [`Self::finish_call`].
+struct Traced(libc::pid_t);
+
+impl Traced {
+    fn executor_of(server: &Server) -> io::Result<Self> {
+        // The first executor runs on the main thread.
+        let traced = Self(server.pid());
+        traced.request(libc::PTRACE_SEIZE, 0, libc::PTRACE_O_TRACESYSGOOD as usize)?;
+        traced.run_until_stop(libc::PTRACE_INTERRUPT);
+        Ok(traced)
+    }
+
+    fn request(&self, request: libc::c_uint, address: usize, data: usize) -> io::Result<()> {
+        // SAFETY: the only request with a pointer is that of `finish_call`, which passes a buffer and its size.
+        match unsafe { libc::ptrace(request, self.0, address, data) } {
+            -1 => Err(io::Error::last_os_error()),
+            _ => Ok(()),
+        }
+    }
+
+    fn run_until_stop(&self, request: libc::c_uint) {
+        self.request(request, 0, 0).unwrap();
+        let mut status = 0;
+        // SAFETY: the pointer is to a local.
+        unsafe { libc::waitpid(self.0, &mut status, libc::__WALL) };
+        assert!(libc::WIFSTOPPED(status), "the server has ended");
+    }
+
+    /// Runs to the end of the next system call, and returns whether it [is counted](is_counted).
+    fn finish_call(&self) -> bool {
+        loop {
+            self.run_until_stop(libc::PTRACE_SYSCALL);
+            // `ptrace_syscall_info`: the kind of stop, two registers, and at an entry the call's number and arguments.
+            let mut info = [0u64; 10];
+            self.request(
+                libc::PTRACE_GET_SYSCALL_INFO,
+                size_of_val(&info),
+                info.as_mut_ptr() as usize,
+            )
+            .unwrap();
+            if info[0].to_ne_bytes()[0] == libc::PTRACE_SYSCALL_INFO_ENTRY {
+                self.run_until_stop(libc::PTRACE_SYSCALL);
+                return is_counted(info[3] as libc::c_long, &info[4..]);
+            }
+        }
+    }
+}
+
+impl Drop for Traced {
+    fn drop(&mut self) {
+        let _ = self.request(libc::PTRACE_DETACH, 0, 0);
+    }
+}
+
+/// Leaves out waiting and reading clocks, whose number of calls depends on the speed of the disk and of the host.
+fn is_counted(number: libc::c_long, arguments: &[u64]) -> bool {
+    /// The size of the signal mask that glommio passes, and the executor's own ring does not.
+    const GLOMMIO_MASK_BYTES: u64 = 8;
+    match (number, arguments) {
+        (libc::SYS_io_uring_enter, &[_, submissions, .., mask_bytes]) => {
+            submissions as u32 > 0 && mask_bytes != GLOMMIO_MASK_BYTES
+        }
+        (libc::SYS_clock_gettime | libc::SYS_membarrier, _) => false,
+        _ => true,
+    }
+}
+
+struct Connection {
+    stream: TcpStream,
+    session: Box<dyn Session>,
+    unanswered: usize,
+}
+
+impl Connection {
+    /// The connections for `requests` in flight.
+    fn open<P: Sessions<Session: 'static>>(
+        protocol: P,
+        address: SocketAddr,
+        requests: usize,
+    ) -> Vec<Self> {
+        let open = |_| {
+            let mut stream = TcpStream::connect(address).unwrap();
+            let mut session = Box::new(protocol.session(address));
+            let mut greeting = BytesMut::new();
+            let unanswered = usize::from(!session.greet(&mut greeting));
+            stream.write_all(&greeting).unwrap();
+            stream.set_nodelay(true).unwrap();
+            stream.set_nonblocking(true).unwrap();
+            Self {
+                stream,
+                session,
+                unanswered,
+            }
+        };
+        (0..protocol.connections(requests)).map(open).collect()
+    }
+
+    fn send(&mut self, op: Op, requests: usize, value: usize) {
+        let mut out = BytesMut::new();
+        for slot in 0..requests as u32 {
+            match op {
+                Op::Put => self
+                    .session
+                    .put(slot, b"key", &value.to_le_bytes(), &mut out),
+                Op::Get => self
+                    .session
+                    .get(slot, b"key", Consistency::Default, &mut out),
+            }
+        }
+        self.stream.write_all(&out).unwrap();
+        self.unanswered += requests;
+    }
+
+    fn is_answered(&mut self, op: Op) -> bool {
+        while self.unanswered > 0
+            && let Ok(bytes) = self.stream.read(self.session.space())
+        {
+            assert!(bytes > 0, "the server has closed a connection");
+            self.session.received(bytes);
+            while let Some(event) = self.session.next(op, &mut BytesMut::new()).unwrap() {
+                assert!(
+                    matches!(
+                        event,
+                        Event::Ready
+                            | Event::Answer {
+                                verdict: Verdict::Done,
+                                ..
+                            }
+                    ),
+                    "{event:?}"
+                );
+                self.unanswered -= 1;
+            }
+        }
+        self.unanswered == 0
+    }
+}
+
+fn calls_until_answered(executor: &Traced, connections: &mut [Connection], op: Op) -> u32 {
+    let began = Instant::now();
+    let mut calls = 0;
+    while !connections.iter_mut().all(|it| it.is_answered(op)) {
+        assert!(began.elapsed() < PATIENCE, "a request is not answered");
+        calls += u32::from(executor.finish_call());
+    }
+    calls
+}
+
+/// The calls per request in each of [`BURSTS`] bursts, sorted.
+fn measure(server: &Server, is_native: bool, op: Op, requests: usize) -> Vec<f64> {
+    let mut connections = match is_native {
+        true => Connection::open(Frames, server.server_address(), requests),
+        false => Connection::open(Http(KvDialect), server.http_address(), requests),
+    };
+    let executor = Traced::executor_of(server).unwrap();
+    calls_until_answered(&executor, &mut connections, op);
+    let share = requests / connections.len();
+    let mut counts = Vec::from_iter((0..BURSTS).map(|burst| {
+        connections
+            .iter_mut()
+            .for_each(|it| it.send(op, share, burst));
+        f64::from(calls_until_answered(&executor, &mut connections, op)) / requests as f64
+    }));
+    counts.sort_by(f64::total_cmp);
+    counts
+}
+
+#[test]
+fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
+    let group = Group::formed(1, &["-executors=1", "-log-level=info"]);
+    let server = &group[0];
+    server.put_until_true("/v1/kv/key", "");
+    if server.metric("curia.executor.io_uring") == 0.0 || Traced::executor_of(server).is_err() {
+        return curia_testing::skip("needs a host or container that allows io_uring and ptrace");
+    }
+    let mut baseline: BTreeMap<String, f64> =
+        serde_json::from_slice(&fs::read(BASELINE).unwrap()).unwrap();
+    for (name, is_native, op, requests) in [
+        ("http/get-single", false, Op::Get, 1),
+        ("http/get-batch", false, Op::Get, 64),
+        ("http/put-single", false, Op::Put, 1),
+        ("http/put-batch", false, Op::Put, 64),
+        ("native/get-single", true, Op::Get, 1),
+        ("native/get-batch", true, Op::Get, 64),
+        ("native/put-single", true, Op::Put, 1),
+        ("native/put-batch", true, Op::Put, 64),
+    ] {
+        if env::var_os(UPDATE).is_some() {
+            let counts = measure(server, is_native, op, requests);
+            let spread = [0, BURSTS / 10, BURSTS / 2, BURSTS * 9 / 10].map(|at| counts[at]);
+            println!("{name}: least, 10 %, median and 90 %: {spread:?}");
+            baseline.insert(name.into(), counts[BURSTS / 2]);
+            fs::write(
+                BASELINE,
+                serde_json::to_string_pretty(&baseline).unwrap() + "\n",
+            )
+            .unwrap();
+        }
+        // Timers and delays add calls to some bursts, and a regression adds them to all.
+        wait_for(name, || {
+            let calls = measure(server, is_native, op, requests)[BURSTS / 10];
+            let recorded = baseline[name];
+            check(
+                calls <= recorded * (1.0 + WORSE_PERCENT_MAX / 100.0) + PACING_CALLS_MAX,
+                || {
+                    format!(
+                        "the calls per request rose from {recorded} to {calls}; if that is intended, run this test with {UPDATE}=1"
+                    )
+                },
+            )
+        });
+    }
+}
