@@ -79,6 +79,7 @@ fn block_bytes(layout: Layout) -> usize {
 }
 
 /// The allocator.
+#[derive(Clone, Copy)]
 pub struct Mimalloc;
 
 // SAFETY: each function returns null or a block of at least this size and alignment, which `mi_free` releases.

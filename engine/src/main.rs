@@ -10,12 +10,12 @@ use std::{
 
 use curia_cli::process::signals::SignalFd;
 use curia_config::{AgentConfig, changes::Source};
-use curia_runtime::inherited;
+use curia_runtime::{heap::Counting, inherited};
 use curia_server::{Signals, StartError, confine_read_capability, run_agent};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 #[global_allocator]
-static ALLOCATOR: allocator::Mimalloc = allocator::Mimalloc;
+static ALLOCATOR: Counting<allocator::Mimalloc> = Counting(allocator::Mimalloc);
 
 /// Whether the process was started with transparent huge pages allowed.
 static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);

@@ -10,6 +10,7 @@ pub mod cpu_usage;
 pub mod dial;
 pub mod executor;
 pub mod fd_limit;
+pub mod heap;
 pub mod inherited;
 pub mod latch;
 pub mod log_throttle;

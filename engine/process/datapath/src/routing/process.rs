@@ -64,6 +64,11 @@ impl Process {
         let size = ("curia.memory.budget_bytes", budget.bytes().unwrap_or(0));
         let gauges = used.into_iter().chain([size]);
         metrics.extend(gauges.map(|(name, bytes)| (name.to_owned(), bytes as f64)));
+        let allocated = curia_runtime::heap::allocated_bytes() as f64;
+        let state = metrics.get("curia.memory.used_bytes").unwrap_or(&0.0);
+        let counted = state + used.iter().map(|(_, bytes)| *bytes as f64).sum::<f64>();
+        metrics.insert("curia.memory.allocated_bytes".into(), allocated);
+        metrics.insert("curia.memory.uncounted_bytes".into(), allocated - counted);
         metrics
     }
 }
