@@ -45,6 +45,7 @@ use crate::{
             request::NativeRequest,
         },
         request::{Outcome, Request},
+        sweep::sweep_caches,
     },
     request::{
         body::Upload,
@@ -110,7 +111,7 @@ impl<G: Gateway> HttpService<G> {
             }
             None => AclResolver::new(&info.acl, datacenter, node),
         };
-        Self(Rc::new(Context {
+        let context = Rc::new(Context {
             meter,
             acl_resolver,
             auditor: Default::default(),
@@ -131,7 +132,9 @@ impl<G: Gateway> HttpService<G> {
             upstream: Default::default(),
             wan: Default::default(),
             native: Default::default(),
-        }))
+        });
+        curia_runtime::spawn_local(sweep_caches(Rc::downgrade(&context))).detach();
+        Self(context)
     }
 
     /// Changes the limits, rules and metric settings for later requests. Timeouts do not change.

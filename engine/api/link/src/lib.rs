@@ -33,6 +33,7 @@ pub mod wan;
 pub use body::{Broken, LinkBody};
 #[cfg(feature = "fuzzing")]
 pub use compact::fuzz::check_frames;
+pub use compact::repeats::sweep_sent_bodies;
 pub use compact::server::{KvCall, KvHandler};
 pub use handler::{Handler, RequestBody};
 pub use hyper_io::{ByteStream, HyperIo};

@@ -25,13 +25,13 @@ use std::sync::{
 
 use bytes::Bytes;
 pub use fair_queue::{ClientId, FairQueue, Place};
-pub use lru::{Lru, RECENT_ENTRIES_MAX};
+pub use lru::{IDLE_MAX, Lru, OUTAGE_IDLE_MAX, RECENT_ENTRIES_MAX, SWEEP_INTERVAL};
 
 /// The size of a budget without a limit, bytes. No sum of charges overflows with it.
 const UNLIMITED_BYTES: usize = 1 << 56;
 /// Each kind has its share of this fraction of the budget, whatever the others take.
 const GUARANTEED_DIVISOR: usize = 8;
-/// The step of [`Charge::follow`], bytes.
+/// [`Charge::follow`] counts less than this too much, bytes.
 const STEP_BYTES: usize = 16 * 1024;
 /// Shortest buffer that [`Budget::hold`] counts, bytes. The charge of its connection covers a shorter one.
 pub const HELD_BYTES_MIN: usize = 16 * 1024;
@@ -133,6 +133,8 @@ pub struct Budget(Arc<Counters>);
 #[derive(Debug)]
 struct Counters {
     bytes: AtomicUsize,
+    /// The caches have their shares of at most this.
+    caches_bytes: AtomicUsize,
     used: [AtomicUsize; Kind::ALL.len()],
 }
 
@@ -148,6 +150,7 @@ impl Budget {
     pub fn new(bytes: usize) -> Self {
         Self(Arc::new(Counters {
             bytes: bytes.min(UNLIMITED_BYTES).into(),
+            caches_bytes: UNLIMITED_BYTES.into(),
             used: Default::default(),
         }))
     }
@@ -161,6 +164,11 @@ impl Budget {
     /// Changes its size. The holders of charges adapt when they next ask for room.
     pub fn set_bytes(&self, bytes: usize) {
         self.0.bytes.store(bytes.min(UNLIMITED_BYTES), Relaxed);
+    }
+
+    /// Gives the caches no more than they would have of a budget of `bytes`.
+    pub fn limit_caches(&self, bytes: usize) {
+        self.0.caches_bytes.store(bytes, Relaxed);
     }
 
     /// Its size; `None` without a limit.
@@ -187,7 +195,11 @@ impl Budget {
             false => self.pinned_bytes(),
         };
         let left = |most: usize, used: usize| most as isize - used as isize;
-        let share = bytes / kind.divisor();
+        let divided = match kind.is_cache() {
+            true => bytes.min(self.0.caches_bytes.load(Relaxed)),
+            false => bytes,
+        };
+        let share = divided / kind.divisor();
         (left(share, own).min(left(bytes, all))).max(left(share / GUARANTEED_DIVISOR, own))
     }
 
@@ -262,19 +274,19 @@ impl Charge {
         }
     }
 
-    /// As [`Self::set`], for a figure that changes with each request. Small changes are left out, because all
-    /// executors share the counter.
+    /// As [`Self::set`], for a figure that changes with each request. All executors share the counter, so it may count a
+    /// little more than the figure, but never less.
     #[inline]
     pub fn follow(&mut self, bytes: usize) {
-        if bytes.abs_diff(self.bytes) >= STEP_BYTES {
-            self.set(bytes);
+        if self.bytes.wrapping_sub(bytes) >= STEP_BYTES {
+            self.set(bytes + (bytes / 8).min(STEP_BYTES / 2));
         }
     }
 
     /// As [`Self::follow`], unless the figure has grown and there is no room. Returns whether it was taken.
     #[inline]
     pub fn try_follow(&mut self, bytes: usize) -> bool {
-        let is_taken = bytes < self.bytes + STEP_BYTES || self.has_room();
+        let is_taken = bytes <= self.bytes.max(STEP_BYTES) || self.has_room();
         if is_taken {
             self.follow(bytes);
         }

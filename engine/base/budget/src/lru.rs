@@ -1,14 +1,21 @@
-//! The map for caches: it evicts the least recently used entries while its kind has no room.
+//! The map for caches: it evicts the least recently used entries while its kind has no room, and drops idle ones.
 
-use std::{borrow::Borrow, collections::BTreeMap};
+use std::{borrow::Borrow, collections::BTreeMap, time::Duration};
 
 use crate::{Budget, Charge, Kind};
 
 /// The nodes of both maps for one entry, beside its key and value, bytes.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 80;
 
 /// Most entries of a map that is [bounded](Lru::bounded).
 pub const RECENT_ENTRIES_MAX: usize = 4096;
+
+/// The time between two [sweeps](Lru::sweep). Idle time is counted in sweeps, so a use reads no clock.
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// How long an unused entry stays. The longest blocking query takes less.
+pub const IDLE_MAX: Duration = Duration::from_secs(15 * 60);
+/// The same for an entry that is kept for an outage of the servers.
+pub const OUTAGE_IDLE_MAX: Duration = Duration::from_secs(72 * 3600);
 
 /// A map whose entries draw on a [`Budget`].
 #[derive(Debug)]
@@ -25,6 +32,7 @@ pub struct Lru<K, V> {
 struct Entry<V> {
     value: V,
     last_use: u64,
+    idle_sweeps: u32,
     bytes: usize,
 }
 
@@ -69,10 +77,14 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         self.entries.iter().map(|(key, entry)| (key, &entry.value))
     }
 
+    /// The entries, in the order in which they are evicted.
+    pub fn oldest_first(&self) -> impl Iterator<Item = (&K, &V)> {
+        (self.by_use.values()).map(|key| (key, &self.entries[key].value))
+    }
+
     /// The entry that is evicted next.
     pub fn oldest(&self) -> Option<(&K, &V)> {
-        let key = self.by_use.values().next()?;
-        Some((key, &self.entries[key].value))
+        self.oldest_first().next()
     }
 
     /// A value, which becomes the most recently used.
@@ -81,6 +93,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         K: Borrow<Q>,
     {
         let entry = self.entries.get_mut(key)?;
+        entry.idle_sweeps = 0;
         if entry.last_use != self.uses {
             let key = self.by_use.remove(&entry.last_use);
             self.uses += 1;
@@ -101,6 +114,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         let entry = Entry {
             value,
             last_use: self.uses,
+            idle_sweeps: 0,
             bytes,
         };
         self.entries.insert(key, entry);
@@ -127,6 +141,25 @@ impl<K: Ord + Clone, V> Lru<K, V> {
     /// Evicts entries until its kind has room. Call it at intervals too: other kinds may have grown.
     pub fn trim(&mut self) {
         while (self.len() > self.len_max || !self.charge.has_room()) && self.pop().is_some() {}
+    }
+
+    /// At each [`SWEEP_INTERVAL`]: drops the entries that have been idle for [`IDLE_MAX`], and trims the map.
+    pub fn sweep(&mut self) {
+        self.sweep_by(|_, _, idle| idle <= IDLE_MAX);
+    }
+
+    /// As [`Self::sweep`]. `keeps` decides on each entry, by the time since its last use.
+    pub fn sweep_by(&mut self, keeps: impl Fn(&K, &V, Duration) -> bool) {
+        self.entries.retain(|key, entry| {
+            entry.idle_sweeps += 1;
+            let stays = keeps(key, &entry.value, SWEEP_INTERVAL * entry.idle_sweeps);
+            if !stays {
+                self.by_use.remove(&entry.last_use);
+                self.charge.set(self.charge.bytes() - entry.bytes);
+            }
+            stays
+        });
+        self.trim();
     }
 
     /// Removes all entries.

@@ -44,11 +44,41 @@ fn a_buffer_counts_until_its_last_part_is_dropped() {
 fn a_followed_figure_is_refused_only_when_it_grows_without_room() {
     let budget = Budget::new(4 * STEP_BYTES);
     let mut charge = budget.charge(Kind::Requests, 0);
-    assert!(charge.try_follow(STEP_BYTES - 1) && charge.bytes() == 0);
+    assert!(charge.try_follow(STEP_BYTES / 2));
     assert!(charge.try_follow(3 * STEP_BYTES));
     assert!(!charge.try_follow(4 * STEP_BYTES));
     assert!(charge.try_follow(2 * STEP_BYTES));
-    assert_eq!(budget.used_bytes(Kind::Requests), 2 * STEP_BYTES);
+    assert_eq!(budget.used_bytes(Kind::Requests) / STEP_BYTES, 2);
+}
+
+#[test]
+fn a_followed_figure_is_never_counted_too_low() {
+    let mut charge = Budget::default().charge(Kind::Views, 0);
+    for bytes in (0..200 * KIB).chain((0..200 * KIB).rev()).step_by(97) {
+        charge.follow(bytes);
+        assert!((bytes..bytes + STEP_BYTES).contains(&charge.bytes()));
+    }
+}
+
+#[test]
+fn a_limit_of_the_caches_leaves_the_other_kinds_their_room() {
+    let budget = Budget::new(1024 * KIB);
+    budget.limit_caches(64 * KIB);
+    assert_eq!(budget.room_bytes(Kind::Views), 32 * KIB as isize);
+    assert_eq!(budget.room_bytes(Kind::Connections), 512 * KIB as isize);
+}
+
+#[test]
+fn an_entry_expires_after_idle_max_without_a_use() {
+    let mut map = Lru::new(&Budget::default(), Kind::Views);
+    (0..2).for_each(|key| map.insert(key, (), KIB));
+    for _ in 0..IDLE_MAX.as_secs() / SWEEP_INTERVAL.as_secs() {
+        map.sweep();
+    }
+    assert!(map.len() == 2 && map.get(&1).is_some());
+    map.sweep();
+    assert!(map.get(&0).is_none() && map.get(&1).is_some());
+    assert!(map.budget().used_bytes(Kind::Views) < 2 * KIB);
 }
 
 #[test]

@@ -22,7 +22,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use curia_budget::{Budget, Charge, Kind};
+use curia_budget::{Budget, Charge, HELD_BYTES_MIN, Kind};
 use futures_lite::{AsyncWriteExt, FutureExt};
 use socket2::Socket;
 
@@ -292,7 +292,8 @@ impl WriteBuffer {
 
     fn count(&self) {
         let bytes = self.buffer.borrow().capacity() + self.sending.get();
-        self.charge.borrow_mut().follow(bytes);
+        // The charge of the connection covers the remainder.
+        self.charge.borrow_mut().set(bytes - bytes % HELD_BYTES_MIN);
     }
 
     /// Ends when a client has stalled while there is no room.

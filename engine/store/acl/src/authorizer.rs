@@ -47,6 +47,19 @@ impl Layer {
         Self(grants.into())
     }
 
+    /// What it has allocated, bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let bytes_of = |grants: &Grants| {
+            let exact = grants.exact.iter().map(|(name, _)| name);
+            let names = exact.chain(grants.prefixes.iter().map(|it| &it.prefix));
+            size_of::<Grants>()
+                + grants.exact.capacity() * size_of::<(Box<[u8]>, Access)>()
+                + grants.prefixes.capacity() * size_of::<PrefixGrant>()
+                + names.map(|it| it.len().next_multiple_of(16)).sum::<usize>()
+        };
+        self.0.iter().map(bytes_of).sum()
+    }
+
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }

@@ -14,6 +14,8 @@ use crate::{Layer, Rules, RulesError, node_identity, service_identity};
 const OWN_LAYER_BYTES_MIN: usize = 1024;
 /// What a layer costs without any rule, bytes.
 const LAYER_BYTES: usize = 1024;
+/// The nodes of the map for one layer, bytes.
+const ENTRY_BYTES: usize = 192;
 /// Growth of the cache at which unused layers are dropped, bytes of sources. A larger cache may double.
 const SWEEP_BYTES_MIN: usize = 256 * 1024;
 
@@ -70,6 +72,7 @@ pub struct Compiler {
     /// Of the sources that the last sweep has kept, and of those added since.
     kept_bytes: usize,
     added_bytes: usize,
+    memory_bytes: usize,
 }
 
 impl Compiler {
@@ -80,14 +83,34 @@ impl Compiler {
         }
         let layer = source.compile()?;
         if self.added_bytes >= self.kept_bytes.max(SWEEP_BYTES_MIN) {
-            self.layers.retain(|_, layer| layer.is_shared());
-            self.kept_bytes = self.layers.keys().map(Source::bytes).sum();
-            self.added_bytes = 0;
+            self.sweep();
         }
         self.added_bytes += source.bytes();
+        self.memory_bytes += memory_of(&source, &layer);
         self.layers.insert(source, layer.clone());
         Ok((layer, true))
     }
+
+    /// Drops the layers that no authorizer has.
+    #[doc(hidden)]
+    pub fn sweep(&mut self) {
+        for (source, layer) in self.layers.extract_if(.., |_, layer| !layer.is_shared()) {
+            self.memory_bytes -= memory_of(&source, &layer);
+        }
+        self.kept_bytes = self.layers.keys().map(Source::bytes).sum();
+        self.added_bytes = 0;
+    }
+
+    /// What its layers and their sources have allocated, bytes.
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+}
+
+fn memory_of(source: &Source, layer: &Layer) -> usize {
+    let texts = source.texts().iter().map(|it| size_of_val(it) + it.len());
+    ENTRY_BYTES + texts.sum::<usize>() + layer.memory_bytes()
 }
 
 #[cfg(test)]

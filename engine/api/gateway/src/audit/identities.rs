@@ -103,6 +103,9 @@ fn keep(by_hash: &mut Lru<u64, Rc<Identity>>, hash: u64, identity: &Rc<Identity>
 pub(super) trait Identities {
     fn resolver(&self) -> &AclResolver;
 
+    /// As [`Lru::sweep`].
+    fn sweep(&self);
+
     /// The identity of a token, if that needs no lookup.
     fn known(&self, secret: &str) -> Option<Rc<Identity>>;
 
@@ -173,6 +176,10 @@ impl<G: Cluster> Cache<G> {
 impl<G: Cluster> Identities for Cache<G> {
     fn resolver(&self) -> &AclResolver {
         &self.resolver
+    }
+
+    fn sweep(&self) {
+        self.by_hash.borrow_mut().sweep();
     }
 
     fn known(&self, secret: &str) -> Option<Rc<Identity>> {

@@ -67,6 +67,11 @@ pub struct Auditor {
 }
 
 impl Auditor {
+    /// As [`curia_budget::Lru::sweep`], for the identities of tokens.
+    pub fn sweep(&self) {
+        self.identities.iter().for_each(|it| it.sweep());
+    }
+
     /// The auditor of `executor`.
     pub fn new<G: Cluster>(
         log: Arc<AuditLog>,

@@ -13,6 +13,8 @@
 //! Index and stamp are read before the lookup: permissions compiled from a newer state are at worst compiled again.
 //! Secrets are compared in constant time, and the map that holds them hashes with a random key.
 
+mod eviction;
+
 use std::{
     borrow::Cow,
     cell::{Cell, RefCell},
@@ -51,11 +53,8 @@ use super::{
 };
 use crate::{AnswerBody, Cluster};
 
-/// Most tokens that an executor caches: two for each of its blocking queries. One more evicts a random eighth,
-/// and so does one for which the memory budget has no room.
+/// Most tokens that an executor caches: two for each of its blocking queries.
 pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
-/// The memory of a cached token, without the compiled rules that it shares with others; bytes.
-const TOKEN_BYTES: usize = 512;
 /// Most lookups in a server's own state by one executor's blocking queries. Each result is a copy of the token's
 /// policies, and thousands of queries wake at once.
 pub(super) const WATCHER_LOOKUPS_MAX: u64 = 64;
@@ -74,6 +73,7 @@ struct Bearer {
     /// [`crate::ClusterView::token_stamp`] then, if this server's own state had it.
     stamp: Cell<Option<u64>>,
     made: Instant,
+    last_use: eviction::LastUse,
     /// `None` for permissions that come from the configuration.
     version: Option<Version>,
 }
@@ -261,6 +261,8 @@ pub struct AclResolver {
     hasher: RandomState,
     cache: RefCell<AHashMap<u64, Rc<Bearer>>>,
     charge: RefCell<Charge>,
+    /// The number of tokens that have been cached.
+    insertions: Cell<u64>,
     lookups: Arc<TokenLookups>,
     compiler: RefCell<Compiler>,
     watcher_lookups: Semaphore,
@@ -290,6 +292,7 @@ impl AclResolver {
                 hasher: RandomState::new(),
                 cache: RefCell::default(),
                 charge: Budget::process().charge(Kind::Tokens, 0).into(),
+                insertions: Cell::new(0),
                 lookups,
                 compiler: RefCell::default(),
                 watcher_lookups: Semaphore::new(WATCHER_LOOKUPS_MAX),
@@ -400,25 +403,10 @@ impl AclResolver {
                 index: Cell::new(index),
                 stamp: Cell::new(stamp),
                 made: Instant::now(),
+                last_use: Default::default(),
                 version: Some(version),
             });
-            let mut cache = self.cache.borrow_mut();
-            let mut charge = self.charge.borrow_mut();
-            charge.follow(cache.len() * TOKEN_BYTES);
-            if cache.len() >= TOKENS_CACHED_MAX || !charge.has_room() {
-                // The slots are random, and so is their order.
-                let mut seen = 0;
-                cache.retain(|_, bearer| {
-                    seen += 1;
-                    seen % 8 != 0 && !bearer.has_expired()
-                });
-            } else if cache.len() == cache.capacity() {
-                // Logins leave many expired tokens behind. The reserve keeps these sweeps rare.
-                cache.retain(|_, bearer| !bearer.has_expired());
-                let live = cache.len();
-                cache.reserve(live);
-            }
-            cache.insert(self.hasher.hash_one(secret), Rc::clone(&bearer));
+            self.keep(secret, &bearer);
             alive(&bearer)
         }))
     }
@@ -518,7 +506,9 @@ impl AclResolver {
     fn cached_for(&self, secret: &str) -> Option<Rc<Bearer>> {
         let slot = self.hasher.hash_one(secret);
         let cached = self.cache.borrow().get(&slot).cloned();
-        cached.filter(|bearer| same(&bearer.secret, secret))
+        let bearer = cached.filter(|bearer| same(&bearer.secret, secret))?;
+        self.note_use(&bearer);
+        Some(bearer)
     }
 
     /// The server's own tokens, now.
@@ -653,6 +643,7 @@ impl AclResolver {
             index: Cell::new(0),
             stamp: Cell::new(None),
             made: Instant::now(),
+            last_use: Default::default(),
             version: None,
         })))
     }
@@ -690,6 +681,7 @@ impl AclResolver {
                 index: Cell::new(0),
                 stamp: Cell::new(None),
                 made: Instant::now(),
+                last_use: Default::default(),
                 version: None,
             })))),
             _ if self.lookups.is_not_found(secret) => Err(not_found()),

@@ -70,7 +70,7 @@ pub(crate) struct Destination {
     links: Rc<dyn Links>,
     shared: SharedQueries,
     /// `None` for another datacenter.
-    last_results: Option<Rc<LastResults>>,
+    pub(super) last_results: Option<Rc<LastResults>>,
 }
 
 impl Destination {

@@ -3,6 +3,8 @@
 //! Every read still goes to a server, so a result is never stale while there is one, and nothing is refreshed in
 //! the background. The server marks the results of the endpoints that Consul caches with `X-Cache`.
 //!
+//! Equal bodies share their memory, whatever their tokens. The results that can answer in an outage are evicted last.
+//!
 //! Invariant: a result is served only for the token that it was read with, and only while this agent knows of no
 //! change to that token's permissions since before the read.
 
@@ -14,8 +16,11 @@ use std::{
 
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
-use curia_budget::{Budget, Kind, Lru};
-use curia_gateway::{Gateway, auth::Principal};
+use curia_budget::{Budget, IDLE_MAX, Kind, Lru, OUTAGE_IDLE_MAX, RECENT_ENTRIES_MAX};
+use curia_gateway::{
+    Gateway,
+    auth::{AccessState, Principal},
+};
 use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN};
 use curia_runtime::timer::{self, sleep};
 use futures_lite::FutureExt;
@@ -34,6 +39,12 @@ use crate::{
 
 /// Bytes charged for the headers of a result.
 const HEADERS_BYTES: usize = 2048;
+/// The shortest body for which an equal one is looked for, bytes.
+const SHARED_BYTES_MIN: usize = 16 * 1024;
+/// The oldest results, among which one that cannot answer in an outage is looked for.
+const EVICTION_CANDIDATES_MAX: usize = 1024;
+/// More than the table charges for an entry beside its key and headers, bytes.
+const ENTRY_BYTES_MAX: usize = 1024;
 /// How long a read that a kept result can answer waits for a server. A move between servers takes less.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -202,7 +213,7 @@ impl LastResults {
         };
         // Copies, because both are parts of larger buffers.
         let (name, body) = (self.last(key).filter(|(_, last)| *last == body))
-            .unwrap_or_else(|| (0, self.counted(body.to_vec())));
+            .unwrap_or_else(|| (0, self.counted(0, body.to_vec())));
         let copy = |(name, value): (&HeaderName, &HeaderValue)| {
             Some((
                 name.clone(),
@@ -227,7 +238,7 @@ impl LastResults {
 
     /// Replaces a request's result with a list that a server has named, and returns its body.
     pub(super) fn keep_list(&self, key: &[u8], name: u128, text: Vec<u8>) -> Bytes {
-        let body = self.counted(text);
+        let body = self.counted(name, text);
         self.insert(key, name, body.clone(), None);
         body
     }
@@ -239,8 +250,18 @@ impl LastResults {
         }
     }
 
-    fn counted(&self, body: Vec<u8>) -> Bytes {
-        let charge = self.0.borrow().budget().charge(Kind::Views, body.len());
+    /// An equal body that is kept under this name, or else `body` with its charge.
+    fn counted(&self, name: u128, mut body: Vec<u8>) -> Bytes {
+        let table = self.0.borrow();
+        if body.len() >= SHARED_BYTES_MIN
+            && let Some((_, equal)) = table
+                .iter()
+                .find(|(_, it)| it.name == name && it.body == body)
+        {
+            return equal.body.clone();
+        }
+        body.shrink_to_fit();
+        let charge = table.budget().charge(Kind::Views, body.len());
         charge.attach(body.into())
     }
 
@@ -251,7 +272,39 @@ impl LastResults {
             name,
             fallback,
         };
-        self.0.borrow_mut().insert(key.into(), entry, bytes);
+        let mut table = self.0.borrow_mut();
+        table.remove(key);
+        while table.len() >= RECENT_ENTRIES_MAX
+            || table.budget().room_bytes(Kind::Views) <= (bytes + ENTRY_BYTES_MAX) as isize
+        {
+            let list = (table.oldest_first().take(EVICTION_CANDIDATES_MAX))
+                .find_map(|(key, it)| it.fallback.is_none().then(|| Rc::clone(key)));
+            let Some(list) = list else { break };
+            table.remove(&list);
+        }
+        table.insert(key.into(), entry, bytes);
+    }
+
+    /// As [`Lru::sweep`]. It also drops the results of tokens that are known to be deleted.
+    pub(super) fn sweep<G: Gateway>(&self, context: &Context<G>) {
+        let is_attached = context.gateway.client_state() == Some(AccessState::ClientAttached);
+        let resolver = context.acl_resolver.as_ref();
+        self.expire(is_attached, |token| {
+            resolver.is_some_and(|it| it.is_unknown(token))
+        });
+    }
+
+    fn expire(&self, is_attached: bool, is_deleted: impl Fn(&str) -> bool) {
+        self.0.borrow_mut().sweep_by(|key, entry, idle| {
+            let token = key.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            let idle_max = match entry.fallback.as_ref().map(|it| &it.permissions) {
+                Some(Permissions::Resolved(principal)) if !principal.is_current() => IDLE_MAX,
+                Some(_) if is_attached => OUTAGE_IDLE_MAX,
+                Some(_) => Duration::MAX,
+                None => IDLE_MAX,
+            };
+            idle <= idle_max && !str::from_utf8(token).is_ok_and(&is_deleted)
+        });
     }
 
     /// Drops results after the response to a forwarded request, on an agent that resolves no tokens. The next
@@ -367,12 +420,50 @@ mod tests {
     fn beyond_the_budget_the_result_read_longest_ago_is_evicted() {
         let (budget, fitting, body_bytes) = (Budget::new(2 << 20), 16, 60 << 10);
         let results = LastResults(Lru::new(&budget, Kind::Views).into());
-        let body = Bytes::from(vec![0; body_bytes]);
         let numbered = |number: usize| request(&format!("/{number}"), "t");
         for number in (0..fitting).chain([0, fitting]) {
-            assert!(keep(&results, &numbered(number), 200, body.clone().into()));
+            let body = Bytes::from(vec![number as u8; body_bytes]);
+            assert!(keep(&results, &numbered(number), 200, body.into()));
         }
         assert!((0..=fitting).all(|number| has(&results, &numbered(number)) == (number != 1)));
+    }
+
+    #[test]
+    fn lists_share_equal_bodies_and_evict_no_result_for_an_outage() {
+        let budget = Budget::new(2 << 20);
+        let results = LastResults(Lru::new(&budget, Kind::Views).into());
+        let cached = request("/a?cached", "t");
+        assert!(keep(&results, &cached, 200, LinkBody::default()));
+        for token in 0..100 {
+            results.keep_list(&[token], 1, vec![0; 100 << 10]);
+        }
+        assert!(results.last(&[0]).is_some() && budget.used_bytes(Kind::Views) < 200 << 10);
+        for token in 100..200 {
+            results.keep_list(&[token], 1, vec![token; 100 << 10]);
+        }
+        assert!(results.last(&[100]).is_none() && has(&results, &cached));
+    }
+
+    #[test]
+    fn idle_results_expire_but_not_those_that_an_outage_needs() {
+        let results = LastResults::default();
+        let cached = request("/a?cached", "t");
+        let list = request("/a", "t");
+        let of_deleted = request("/a", "deleted");
+        assert!(keep(&results, &cached, 200, LinkBody::default()));
+        for read in [&list, &of_deleted] {
+            results.keep_list(&key(read), 1, Vec::new());
+        }
+        let kept_after = |time: Duration, is_attached| {
+            for _ in 0..=time.as_secs() / curia_budget::SWEEP_INTERVAL.as_secs() {
+                results.expire(is_attached, |token| token == "deleted");
+            }
+            [&cached, &list, &of_deleted].map(|read| has(&results, read))
+        };
+        assert_eq!(kept_after(Duration::ZERO, true), [true, true, false]);
+        assert_eq!(kept_after(IDLE_MAX, true), [true, false, false]);
+        assert_eq!(kept_after(OUTAGE_IDLE_MAX, false), [true, false, false]);
+        assert_eq!(kept_after(Duration::ZERO, true), [false; 3]);
     }
 
     #[test]

@@ -16,5 +16,6 @@ pub(crate) mod rate_limit;
 mod refused_tokens;
 pub(crate) mod request;
 pub(crate) mod shared_queries;
+pub(crate) mod sweep;
 pub(crate) mod verifier;
 pub(crate) mod versions;

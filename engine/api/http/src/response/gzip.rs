@@ -93,6 +93,11 @@ fn is_accepted(asked: &HeaderMap) -> bool {
 }
 
 impl Gzip {
+    /// As [`Lru::sweep`].
+    pub(crate) fn sweep(&self) {
+        self.recent.borrow_mut().sweep();
+    }
+
     /// Compresses an answer, unless the compressor is busy or it does not get shorter.
     pub(crate) async fn compress<R: RowStream>(&self, reply: &mut Reply<R>) {
         let deflated = match &reply.content {

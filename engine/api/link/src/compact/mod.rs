@@ -16,7 +16,7 @@ mod frames;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzz;
 mod kv_frames;
-mod repeats;
+pub(crate) mod repeats;
 pub(crate) mod server;
 
 use http::HeaderName;

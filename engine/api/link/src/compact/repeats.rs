@@ -25,6 +25,11 @@ thread_local! {
     static RECENT: RefCell<Recent> = RefCell::new(Recent::new(Budget::process()));
 }
 
+/// As [`Lru::sweep`], for the bodies that this executor has sent on compact streams.
+pub fn sweep_sent_bodies() {
+    RECENT.with_borrow_mut(|recent| recent.bodies.sweep());
+}
+
 /// The bodies that this executor has sent last, newest first, with numbers from 1 that are never used again.
 struct Recent {
     bodies: Lru<Reverse<u64>, Box<[u8]>>,
@@ -100,7 +105,9 @@ impl Received {
         };
         let kept = self.0.get_mut(usize::from(at))?;
         if !sent.is_empty() {
-            *kept = sent;
+            // A copy, because the body may be part of a larger buffer.
+            let charge = Budget::process().charge(Kind::Connections, sent.len());
+            *kept = charge.attach(Bytes::copy_from_slice(&sent));
         }
         (!kept.is_empty()).then(|| kept.clone())
     }

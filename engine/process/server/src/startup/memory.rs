@@ -30,6 +30,12 @@ const EXECUTORS_DIVISOR: u64 = 16;
 /// The least limit at which a server uses huge pages, bytes. With them a page stays resident for any one block.
 const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
+/// The most that a client agent has as its budget without `limits.memory_mb`, bytes. Nearly all of it is for the
+/// connections and requests of the moment.
+const CLIENT_BUDGET_BYTES_MAX: usize = 512 << 20;
+/// The part of that which its caches divide, bytes. They stay full, on a machine that belongs to applications.
+const CLIENT_CACHES_BYTES_MAX: usize = 64 << 20;
+
 /// The huge pages that [`EXECUTOR_BYTES`] allows for. On arm64 with pages of 16 or 64 KiB, they have 32 or 512 MiB.
 const HUGE_PAGE_BYTES_MAX: u64 = 2 << 20;
 const HUGE_PAGE_SIZE_FILE: &str = "/sys/kernel/mm/transparent_hugepage/hpage_pmd_size";
@@ -117,6 +123,11 @@ impl MemoryLimit {
         // A server's budget shrinks once its shards are known.
         if bytes > 0 {
             Budget::process().set_bytes(budget_bytes(bytes, 0, executors_bytes) as usize);
+        }
+        if config.is_client && configured.is_none() {
+            let budget = Budget::process();
+            budget.set_bytes(CLIENT_BUDGET_BYTES_MAX.min(budget.bytes().unwrap_or(usize::MAX)));
+            budget.limit_caches(CLIENT_CACHES_BYTES_MAX);
         }
         Ok(Self {
             bytes,

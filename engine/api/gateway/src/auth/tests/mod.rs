@@ -481,6 +481,22 @@ fn no_more_than_so_many_tokens_are_kept() {
 }
 
 #[test]
+fn a_token_that_nobody_uses_leaves_the_cache() {
+    let fake = Fake::default();
+    let resolver = acl_resolver(&options());
+    for number in [2, 3] {
+        fake.0.borrow_mut().here.token(number, None, 0);
+    }
+    fake.principal(&resolver, &uuid(102)).unwrap();
+    for _ in 0..=curia_budget::IDLE_MAX.as_secs() / curia_budget::SWEEP_INTERVAL.as_secs() {
+        fake.principal(&resolver, &uuid(103)).unwrap();
+        assert_eq!(resolver.cached(), 2);
+        resolver.sweep(&fake);
+    }
+    assert!(resolver.cached() == 1 && resolver.last_seen(&uuid(103)).is_some());
+}
+
+#[test]
 fn woken_queries_make_watcher_lookups_max_at_once_and_share_the_result() {
     let (fake, resolver, gate) = (Fake::default(), acl_resolver(&options()), Latch::default());
     fake.0.borrow_mut().here.token(1, None, 0);

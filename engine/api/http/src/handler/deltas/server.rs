@@ -108,6 +108,13 @@ impl SentLists {
         }
     }
 
+    /// As [`Lru::sweep`].
+    pub(crate) fn sweep(&self) {
+        let mut lists = self.lists.borrow_mut();
+        lists.former.sweep();
+        lists.latest.sweep();
+    }
+
     /// `None` if the request with these headers gets the plain list.
     pub(crate) fn offer(&self, headers: &HeaderMap, listing: &Listing) -> Option<Offer> {
         let base = u64::try_from(held_name(headers)?).ok()?;
