@@ -2,3 +2,6 @@
 
 mod connections;
 mod requests;
+mod shares;
+mod sockets;
+mod uncounted;

@@ -10,11 +10,14 @@ use curia_gateway::metrics::Meter;
 use curia_io::{Interest, Readiness};
 use curia_runtime::{
     accept::{Acceptor, accept_clients},
+    notify::Signal,
     pacing::{self, Work},
     reactor,
+    shares::{self, Holding, Limit, Owner, Rank, Use},
     stream::Stream,
     timer,
 };
+use futures_lite::FutureExt;
 use socket2::Socket;
 
 use crate::{
@@ -184,13 +187,26 @@ impl DnsService {
 
     fn start_batch(self: &Rc<Self>, socket: &Rc<DatagramSocket>, mut batch: Batch) {
         let count = batch.requests.len();
-        if Rc::strong_count(&self.requests) - 1 + count > REQUESTS_MAX {
+        // The whole batch counts for its first client.
+        let account = self.meter.account("", Some(batch.requests[0].client()));
+        let in_progress = Rc::strong_count(&self.requests) - 1 + count;
+        if in_progress > REQUESTS_MAX
+            && !shares::make_room(Limit::DnsRequests, &account, Rank::Ordinary, count)
+        {
             let responses = (self.resolver).fail(&batch.requests, "too many requests in progress");
             return socket.send(&responses, &mut batch.peers);
         }
         let counted = vec![Rc::clone(&self.requests); count];
-        // The whole batch counts for its first client.
-        let account = self.meter.account("", Some(batch.requests[0].client()));
+        // Only in a crowd, so that an ordinary lookup costs nothing more.
+        let holding = (in_progress > REQUESTS_MAX / 8).then(|| {
+            Holding::new(
+                account.clone(),
+                Use::DnsRequest,
+                Rank::Ordinary,
+                count,
+                Owner::default(),
+            )
+        });
         let (service, socket) = (Rc::clone(self), Rc::clone(socket));
         let answering = async move {
             let responses = service
@@ -199,7 +215,7 @@ impl DnsService {
                 .await;
             count_responses(&responses);
             socket.send(&responses, &mut batch.peers);
-            drop(counted);
+            drop((counted, holding));
         };
         let own = pacing::set_account(Some(account));
         // Boxed, because the executor copies a task's future several times.
@@ -208,13 +224,23 @@ impl DnsService {
     }
 
     fn accept(self: &Rc<Self>, socket: Socket) {
-        if Rc::strong_count(&self.connections) > CONNECTIONS_MAX {
+        let peer = socket.peer_addr().ok().and_then(|it| it.as_socket());
+        let account = self
+            .meter
+            .account("", peer.map(|it| it.ip().to_canonical()));
+        if Rc::strong_count(&self.connections) > CONNECTIONS_MAX
+            && !shares::make_room(Limit::DnsConnections, &account, Rank::Idle, 1)
+        {
             return;
         }
         let (service, counted) = (Rc::clone(self), Rc::clone(&self.connections));
         let serving = async move {
+            let displaced = Rc::<Signal>::default();
+            let owner = Owner::new(&displaced, 0);
+            let _holding = Holding::new(account, Use::DnsConnection, Rank::Idle, 0, owner);
             // Every error only ends the connection.
-            let _ = service.serve_tcp(socket).await;
+            let served = async { _ = service.serve_tcp(socket).await };
+            served.or(displaced.rung()).await;
             drop(counted);
         };
         pacing::spawn(Work::Dns, serving);

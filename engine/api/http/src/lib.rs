@@ -59,3 +59,4 @@ pub use handler::{
 };
 pub use response::gzip::GZIP_BYTES_MIN;
 pub use serve::HttpService;
+pub use serve_connection::Accepted;

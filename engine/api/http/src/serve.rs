@@ -134,6 +134,7 @@ impl<G: Gateway> HttpService<G> {
             native: Default::default(),
         });
         curia_runtime::spawn_local(sweep_caches(Rc::downgrade(&context))).detach();
+        curia_runtime::shares::start();
         Self(context)
     }
 
@@ -346,6 +347,7 @@ pub(crate) async fn reply_to<G: Gateway>(
         };
         keeps_alive = Box::pin(finish).await;
     }
+    keeps_alive &= !connection.share.gives_way();
     if !keeps_alive || connection.is_framing_ambiguous() || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }

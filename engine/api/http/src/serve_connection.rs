@@ -26,6 +26,7 @@ use curia_link::HyperIo;
 use curia_runtime::{
     pacing::{self, Work},
     reactor::yield_round,
+    shares::{self, Limit, Rank},
     stream::{Detached, Stream},
     timer::sleep,
 };
@@ -80,6 +81,9 @@ enum Input {
     End(Option<String>),
 }
 
+/// A connection that counts for its client, and is not served yet.
+pub struct Accepted(Rc<Connection>);
+
 impl<G: Gateway> HttpService<G> {
     /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
     /// connection is [shed](Self::shed).
@@ -87,8 +91,26 @@ impl<G: Gateway> HttpService<G> {
         &self,
         stream: Stream,
     ) -> impl Future<Output = Option<Detached>> + 'static {
-        let connection = Connection::new(stream, self.0.connections.clock());
-        serve(self.0.clone(), Rc::new(connection))
+        self.serve_accepted(self.accept(stream))
+    }
+
+    /// The first part of [`Self::serve_connection`]. In a flood, most connections are those whose tasks have not run yet.
+    pub fn accept(&self, stream: Stream) -> Accepted {
+        self.counted(Connection::new(stream, self.0.connections.clock()))
+    }
+
+    fn counted(&self, connection: Connection) -> Accepted {
+        let connection = Rc::new(connection);
+        connection.hold(self.0.meter.account("", connection.client_ip()));
+        Accepted(connection)
+    }
+
+    /// The rest of [`Self::serve_connection`].
+    pub fn serve_accepted(
+        &self,
+        accepted: Accepted,
+    ) -> impl Future<Output = Option<Detached>> + use<G> {
+        serve(self.0.clone(), accepted.0)
     }
 
     /// Serves the requests that a standby in this process relays for `client`.
@@ -99,7 +121,7 @@ impl<G: Gateway> HttpService<G> {
     ) -> impl Future<Output = Option<Detached>> + 'static {
         let mut connection = Connection::new(stream, self.0.connections.clock());
         connection.relayed_for = client.map(Box::new);
-        serve(self.0.clone(), Rc::new(connection))
+        self.serve_accepted(self.counted(connection))
     }
 
     /// Tells a client that it has too many connections, and ends this one.
@@ -113,10 +135,11 @@ impl<G: Gateway> HttpService<G> {
         }
     }
 
-    /// Closes idle connections of an address that has many more than that of this new one. Returns whether it has.
+    /// While descriptors are short: closes connections of the heaviest client for this new one. Returns whether it has.
     pub fn make_room_for(&self, socket: &Socket) -> bool {
         let address = socket.peer_addr().ok().and_then(|it| it.as_socket());
-        (self.0.connections).make_room_for(address.map(|it| it.ip().to_canonical()))
+        let ip = address.map(|it| it.ip().to_canonical());
+        shares::free_descriptors_for(&self.0.meter.account("", ip))
     }
 
     /// Tells a client that the server has too many connections, without waiting. The caller closes the socket.
@@ -130,19 +153,34 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
+/// Makes room for a new connection, or returns the response that refuses it.
+fn admit<G: Gateway>(
+    context: &Context<G>,
+    connection: &Rc<Connection>,
+) -> Result<(), &'static [u8]> {
+    let account = || context.meter.account("", connection.client_ip());
+    if context.load.connections.get() > context.limits().connections_max
+        && !shares::make_room(Limit::HttpConnections, &account(), Rank::Idle, 1)
+    {
+        return Err(FULL);
+    }
+    if !Budget::process().has_room(Kind::Connections)
+        && !connection
+            .share
+            .may_grow(&account(), connection.memory_bytes())
+    {
+        return Err(NO_MEMORY);
+    }
+    Ok(())
+}
+
 async fn serve<G: Gateway>(
     context: Rc<Context<G>>,
     connection: Rc<Connection>,
 ) -> Option<Detached> {
     let _registered = context.connections.register(&connection)?;
     let (budget, own_bytes) = (Budget::process(), connection.memory_bytes());
-    let refusal = match context.load.connections.get() > context.limits().connections_max {
-        true => Some(FULL),
-        false => (!budget.has_room(Kind::Connections)).then_some(NO_MEMORY),
-    };
-    if let Some(refusal) = refusal
-        && !context.connections.make_room_for(connection.client_ip())
-    {
+    if let Err(refusal) = admit(&context, &connection) {
         Box::pin(refuse(&context, &connection, refusal)).await;
         return None;
     }
@@ -169,15 +207,23 @@ async fn serve<G: Gateway>(
                 Input::End(error) => break 'requests error,
                 Input::Other => {}
             }
-            if !charge.has_room() {
+            if !charge.has_room()
+                && !connection.share.may_grow(
+                    &context.meter.account("", connection.client_ip()),
+                    HYPER_BYTES,
+                )
+            {
                 Box::pin(refuse(&context, &connection, NO_MEMORY)).await;
                 return None;
             }
             charge.set(own_bytes + HYPER_BYTES);
+            connection.share.set_bytes(charge.bytes());
             let ended = Box::pin(serve_with_hyper(&context, &connection)).await;
             charge.set(own_bytes);
+            connection.share.set_bytes(own_bytes);
             let upgraded = connection.upgraded.take();
             if let Some(native) = upgraded.filter(|_| matches!(ended, Some(Ok(())))) {
+                connection.share.set_rank(Rank::Session);
                 native.await;
                 return None;
             }

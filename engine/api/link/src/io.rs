@@ -18,13 +18,14 @@ use hyper::rt::Executor;
 
 use super::{
     hyper_io::{ByteStream, HyperIo},
+    reset::StreamSpawner,
     traffic::Traffic,
 };
 
 /// Requests in flight on one link. A client agent cannot reach it: it has one request per HTTP connection.
 pub const STREAMS_MAX: u32 = 2 * CONNECTIONS_MAX as u32;
 /// Bytes of one body that may be unread at the receiver, and again unsent at the sender.
-pub(super) const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// The largest window that HTTP/2 allows, so that slow readers of some bodies do not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 /// Size of a header list as HTTP/2 counts it, which adds 32 bytes per header.
@@ -57,8 +58,8 @@ pub(super) fn client() -> hyper::client::conn::http2::Builder<Spawner> {
 }
 
 /// The settings of the accepting end.
-pub(super) fn server() -> hyper::server::conn::http2::Builder<Spawner> {
-    let mut builder = hyper::server::conn::http2::Builder::new(Spawner);
+pub(super) fn server() -> hyper::server::conn::http2::Builder<StreamSpawner> {
+    let mut builder = hyper::server::conn::http2::Builder::new(StreamSpawner);
     builder
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -23,6 +23,7 @@ mod io;
 mod kv;
 mod receiver;
 mod request;
+mod reset;
 mod routes;
 mod sender;
 #[cfg(test)]
@@ -37,13 +38,14 @@ pub use compact::repeats::sweep_sent_bodies;
 pub use compact::server::{KvCall, KvHandler};
 pub use handler::{Handler, RequestBody};
 pub use hyper_io::{ByteStream, HyperIo};
-pub use io::STREAMS_MAX;
+pub use io::{STREAM_WINDOW_BYTES, STREAMS_MAX};
 pub use kv::{KvOp, KvOutcome, KvRequest, KvResult, KvWrite};
 pub use receiver::serve;
 pub use request::{
     BUFFERED_BYTES_MAX, Forwarder, LinkRequest, Links, LocalFuture, exchange, relay, relay_kv,
 };
 pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VERSION};
+pub use reset::stream_reset;
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, check_rules, open};
 pub use routes::{ROUTES_PREFIX, internal_response};
 pub use sender::{Answer, Link, LinkError};

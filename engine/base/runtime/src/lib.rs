@@ -25,6 +25,7 @@ pub mod read_capability;
 pub mod resolve;
 pub mod security;
 mod send_queue;
+pub mod shares;
 pub mod stream;
 pub mod sync;
 pub mod task;

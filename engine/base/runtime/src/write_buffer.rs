@@ -30,6 +30,7 @@ use crate::{
     raw_stream::NoWait,
     reactor::yield_round,
     send_queue::{Position, SendQueue},
+    shares::GiveWay,
     stream::{SharedSession, Stream},
     timer::sleep,
 };
@@ -371,6 +372,12 @@ impl WriteBuffer {
             self.taker.take().into_iter().for_each(Waker::wake);
             self.wake_next();
         }
+    }
+}
+
+impl GiveWay for WriteBuffer {
+    fn give_way(&self, _: u64) {
+        self.close();
     }
 }
 

@@ -176,8 +176,8 @@ pub enum Origin<L> {
 /// The requests under way in the shards of one executor; `L` is a local responder.
 #[derive(Debug)]
 pub struct Callee<L> {
-    /// With each request's weight, which is 0 for a blocking query.
-    pending: IdRing<(Origin<u64>, usize)>,
+    /// With each request's weight, which is 0 for a blocking query, and its client.
+    pending: IdRing<(Origin<u64>, usize, ClientId)>,
     /// Apart from `pending`, because a responder is five times as large as the origin of a front's call.
     responders: IdRing<L>,
     /// The blocking queries of fronts.
@@ -217,7 +217,7 @@ impl<L> Callee<L> {
         };
         let weight = if waits { 0 } else { weight(&request) };
         self.load += weight;
-        let ticket = Ticket(self.pending.insert((origin, weight), waits));
+        let ticket = Ticket(self.pending.insert((origin, weight, client), waits));
         if let Some(call) = cancellable {
             self.cancellable.insert(call, (shard, ticket));
         }
@@ -248,15 +248,21 @@ impl<L> Callee<L> {
     /// Ends a request that the core has answered, or that its local responder cancels. `None` if it has ended already.
     #[inline]
     pub fn finish(&mut self, ticket: Ticket) -> Option<Origin<L>> {
-        let (origin, weight) = self.pending.remove(ticket.0)?;
+        Some(self.finish_with_client(ticket)?.0)
+    }
+
+    /// As [`Self::finish`], and names the request's client.
+    #[inline]
+    pub fn finish_with_client(&mut self, ticket: Ticket) -> Option<(Origin<L>, ClientId)> {
+        let (origin, weight, client) = self.pending.remove(ticket.0)?;
         self.load -= weight;
         match origin {
-            Origin::Local(id) => self.responders.remove(id).map(Origin::Local),
+            Origin::Local(id) => Some((Origin::Local(self.responders.remove(id)?), client)),
             Origin::Front(front, id) => {
                 if weight == 0 {
                     self.cancellable.remove(&(front, id));
                 }
-                Some(Origin::Front(front, id))
+                Some((Origin::Front(front, id), client))
             }
         }
     }

@@ -12,7 +12,7 @@ use std::{
 use ahash::{AHashMap, RandomState};
 use curia_budget::ClientId;
 use curia_membership::survey::{ClientLoad, TOP_CLIENTS_MAX};
-use curia_runtime::pacing::{Account, AccountHolder, Totals};
+use curia_runtime::pacing::{Account, Totals};
 
 use super::{Meter, Meters};
 
@@ -29,7 +29,6 @@ type Requests = Vec<(&'static str, u64)>;
 #[derive(Debug)]
 struct Entry {
     account: Arc<Account>,
-    accessor: Box<str>,
     /// For each closed interval, oldest first: the totals at its end, and its requests.
     intervals: VecDeque<(Totals, Requests)>,
     /// The totals before the first of them.
@@ -63,7 +62,7 @@ impl Entry {
             .iter()
             .max_by_key(|(route, count)| (**count, **route));
         ClientLoad {
-            accessor_id: self.accessor.to_string(),
+            accessor_id: self.account.accessor().to_owned(),
             address: address.map_or_else(|| "unix".to_owned(), |ip| ip.to_string()),
             work_ms: self.work_ns() as f64 / 1e6,
             requests: routes.values().sum(),
@@ -149,14 +148,9 @@ impl Meter {
             table.sweep();
         }
         let id = ClientId::new(token as u32, HASHER.hash_one(address) as u32, application);
-        let holder = match accessor.is_empty() {
-            true => AccountHolder::Tokenless { address },
-            false => AccountHolder::Token,
-        };
-        let account = Account::new(id, holder);
+        let account = Account::new(id, accessor, address);
         let entry = Entry {
             account: Arc::clone(&account),
-            accessor: accessor.into(),
             intervals: VecDeque::new(),
             before: Totals::default(),
         };

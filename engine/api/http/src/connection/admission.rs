@@ -7,6 +7,9 @@
 //! Bodies and waiting requests also draw on the memory budget, which all executors share.
 //!
 //! A short body is admitted whatever the others hold, so that a few slow uploads cannot refuse all writes.
+//!
+//! At each limit the [heaviest client gives way](shares). A short request counts for its client only if it has a long
+//! body or many others are in flight, so that an ordinary one costs nothing more.
 
 use std::{
     cell::{Cell, RefCell},
@@ -20,8 +23,15 @@ use curia_budget::{Budget, Charge, Kind};
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::metrics::{Figure, HttpFigures, Meter};
 
-use curia_runtime::pacing::Watcher;
+use curia_runtime::{
+    pacing::{self, Watcher},
+    shares::{self, Holding, Limit, Owner, Rank, Use},
+};
 
+use super::{
+    share::{LASTING, SHORT},
+    socket::Connection,
+};
 use crate::error::HttpError;
 
 /// Time between two connections that are read again after a refusal. A refusal takes about a tenth of it.
@@ -31,8 +41,23 @@ const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A body is in memory this many times: as it was read, and as a command.
 const BODY_COPIES: usize = 2;
-/// The memory of a blocking query or a watch, without its connection; bytes.
-const WAITER_BYTES: usize = 3 * 1024;
+/// The least memory of a blocking query or a watch, without its connection; bytes.
+/// `engine/tests/overload/uncounted.rs` compares it and the next three with what is allocated.
+pub(crate) const WAITER_BYTES: usize = 3 * 1024;
+/// What a blocking query on records adds, bytes.
+pub(crate) const RECORD_QUERY_BYTES: usize = 6 * 1024;
+/// What one that has come by a link adds, in place of a connection; bytes.
+pub(crate) const LINK_QUERY_BYTES: usize = 4 * 1024;
+/// What any blocking query adds on a client agent, bytes.
+pub(crate) const FORWARDED_QUERY_BYTES: usize = 8 * 1024;
+/// Short requests count for their clients from this fraction of their limit.
+const CROWD_DIVISOR: usize = 8;
+/// A request with a body of this length always does, bytes.
+const LONG_BODY_BYTES_MIN: usize = 8 * 1024;
+
+fn make_room(limit: Limit, rank: Rank, wanted: usize) -> bool {
+    shares::make_room(limit, &pacing::account(), rank, wanted)
+}
 
 /// What one executor's requests draw on the memory budget.
 #[derive(Debug)]
@@ -55,6 +80,8 @@ impl Default for Charges {
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     charges: Charges,
+    /// The memory of the blocking queries and watches.
+    waiters_bytes: Cell<usize>,
     figures: Arc<HttpFigures>,
     /// Connections to pass to another executor after their next response.
     pub(crate) connections_to_shed: Cell<usize>,
@@ -82,6 +109,16 @@ pub(crate) enum Demand {
 }
 
 impl Demand {
+    /// `None` for archives, which only operators ask for, and which must not be cut short.
+    fn limit(self) -> Option<Limit> {
+        match self {
+            Self::Request(_) => Some(Limit::HttpRequests),
+            Self::BlockingQuery => Some(Limit::HttpQueries),
+            Self::Watch => Some(Limit::Watches),
+            Self::Archive => None,
+        }
+    }
+
     fn body_bytes(self) -> usize {
         match self {
             Self::Request(body_bytes) => body_bytes,
@@ -133,6 +170,11 @@ impl Load {
         let mut charge = self.charges.bodies.borrow_mut();
         if bytes > max / limits.requests_max.max(1)
             && (total > max || !charge.try_follow(BODY_COPIES * total))
+            && !make_room(
+                Limit::RequestMemory,
+                Rank::Ordinary,
+                BODY_COPIES * (bytes - charged),
+            )
         {
             return Err(self.refuse("bytes in flight"));
         }
@@ -141,15 +183,18 @@ impl Load {
         Ok(())
     }
 
-    fn waiters_bytes(&self) -> usize {
-        (self.waiters.get() + self.watchers.get()) * WAITER_BYTES
+    fn set_waiters_bytes(&self, bytes: usize) {
+        self.waiters_bytes.set(bytes);
+        self.charges.waiters.borrow_mut().follow(bytes);
     }
 
     /// Refuses one more waiting request while the memory budget has little room. The rest is for short requests.
-    pub(crate) fn check_waiter(&self, is_essential: bool) -> Result<(), HttpError> {
+    pub(crate) fn check_waiter(&self, rank: Rank, bytes: usize) -> Result<(), HttpError> {
         let (budget, kind) = (Budget::process(), Kind::Connections);
-        let kept_bytes = budget.used_bytes(kind) / if is_essential { 16 } else { 4 };
-        match budget.room_bytes(kind) > kept_bytes as isize {
+        let kept_bytes = budget.used_bytes(kind) / if rank == Rank::Lock { 16 } else { 8 };
+        match budget.room_bytes(kind) > kept_bytes as isize
+            || make_room(Limit::ConnectionMemory, rank, bytes)
+        {
             true => Ok(()),
             false => Err(self.refuse("blocking queries and watches for the memory limit")),
         }
@@ -170,6 +215,9 @@ pub(crate) struct Permit {
     load: Rc<Load>,
     demand: Demand,
     watcher: Option<Watcher>,
+    holding: Option<Holding>,
+    /// 0 unless it is a blocking query or a watch.
+    waiter_bytes: u32,
 }
 
 impl Permit {
@@ -178,6 +226,7 @@ impl Permit {
         load: &Rc<Load>,
         limits: &HttpLimits,
         demand: Demand,
+        rank: Rank,
     ) -> Result<Self, HttpError> {
         let (max, what) = match demand {
             Demand::Request(_) => (limits.requests_max, "requests in flight"),
@@ -186,23 +235,79 @@ impl Permit {
             Demand::Archive => (limits.archives_max, "snapshot saves or restores"),
         };
         let (count, body_bytes) = (load.count_of(demand), demand.body_bytes());
-        if count.get() >= max {
+        if count.get() >= max && !demand.limit().is_some_and(|it| make_room(it, rank, 1)) {
             return Err(load.refuse(what));
         }
         load.charge_body(limits, 0, body_bytes)?;
         count.set(count.get() + 1);
-        (load.charges.waiters.borrow_mut()).follow(load.waiters_bytes());
         let waits = matches!(demand, Demand::BlockingQuery | Demand::Watch);
         Ok(Self {
             load: Rc::clone(load),
             demand,
             watcher: waits.then(Watcher::begin).flatten(),
+            holding: None,
+            waiter_bytes: 0,
         })
     }
 
+    /// Draws a new blocking query or watch on the memory budget.
+    pub(crate) fn charge_waiter(mut self, bytes: usize) -> Self {
+        self.waiter_bytes = bytes as u32;
+        self.load
+            .set_waiters_bytes(self.load.waiters_bytes.get() + bytes);
+        self
+    }
+
+    /// Whether it must be [counted for its client](Self::hold).
+    #[inline]
+    pub(crate) fn needs_holding(&self, requests_max: usize) -> bool {
+        match self.demand {
+            Demand::Request(bytes) => {
+                bytes >= LONG_BODY_BYTES_MIN
+                    || self.load.requests.get() > requests_max / CROWD_DIVISOR
+            }
+            Demand::BlockingQuery | Demand::Watch => true,
+            Demand::Archive => false,
+        }
+    }
+
+    /// Counts it for the client of its task.
+    pub(crate) fn hold(&mut self, rank: Rank, owner: Owner) {
+        let (used, bytes) = match self.demand {
+            Demand::BlockingQuery => (Use::HttpQuery, self.waiter_bytes as usize),
+            Demand::Watch => (Use::Watch, self.waiter_bytes as usize),
+            demand => (Use::HttpRequest, BODY_COPIES * demand.body_bytes()),
+        };
+        match &self.holding {
+            Some(holding) => holding.set_size(bytes),
+            None => self.holding = Some(Holding::new(pacing::account(), used, rank, bytes, owner)),
+        }
+    }
+
+    /// The same for the only request of a connection.
+    pub(crate) fn hold_on(&mut self, rank: Rank, connection: &Rc<Connection>) {
+        if let Demand::Request(_) = self.demand {
+            return self.hold(rank, Owner::new(connection, SHORT));
+        }
+        // Its token may have been looked up since the request began.
+        if connection.account.borrow().is_none() {
+            connection.share.set_account(&pacing::account());
+        }
+        self.hold(rank, Owner::new(connection, LASTING));
+    }
+
+    pub(crate) fn is_watch(&self) -> bool {
+        matches!(self.demand, Demand::Watch)
+    }
+
     /// Counts a blocking query or watch for the present client of its task, whose token may have been looked up since.
-    pub(crate) fn recount_watcher(&mut self) {
-        if self.watcher.is_some() {
+    pub(crate) fn recount_watcher(&mut self, connection: &Connection) {
+        if self.watcher.as_ref().is_some_and(|it| !it.is_current()) {
+            let account = pacing::account();
+            connection.share.set_account(&account);
+            if let Some(holding) = &self.holding {
+                holding.set_account(account);
+            }
             self.watcher = Watcher::begin();
         }
     }
@@ -224,15 +329,22 @@ impl Drop for Permit {
         let (count, body_bytes) = (self.load.count_of(self.demand), &self.load.body_bytes);
         count.set(count.get() - 1);
         body_bytes.set(body_bytes.get() - self.demand.body_bytes());
-        let Charges { bodies, waiters } = &self.load.charges;
+        let bodies = &self.load.charges.bodies;
         bodies.borrow_mut().follow(BODY_COPIES * body_bytes.get());
-        waiters.borrow_mut().follow(self.load.waiters_bytes());
+        if self.waiter_bytes > 0 {
+            let left = self.load.waiters_bytes.get() - self.waiter_bytes as usize;
+            self.load.set_waiters_bytes(left);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn acquire(load: &Rc<Load>, limits: &HttpLimits, demand: Demand) -> Result<Permit, HttpError> {
+        Permit::acquire(load, limits, demand, Rank::Ordinary)
+    }
 
     #[test]
     fn requests_max_and_body_bytes_in_flight_max_are_reached_and_given_back() {
@@ -242,11 +354,11 @@ mod tests {
             body_bytes_in_flight_max: 100,
             ..HttpLimits::default()
         };
-        let first = Permit::acquire(&load, &limits, Demand::Request(60)).unwrap();
-        let bytes = Permit::acquire(&load, &limits, Demand::Request(51)).unwrap_err();
+        let first = acquire(&load, &limits, Demand::Request(60)).unwrap();
+        let bytes = acquire(&load, &limits, Demand::Request(51)).unwrap_err();
         assert!(bytes.text.contains("bytes in flight"), "{}", bytes.text);
-        let second = Permit::acquire(&load, &limits, Demand::Request(50)).unwrap();
-        let requests = Permit::acquire(&load, &limits, Demand::Request(0)).unwrap_err();
+        let second = acquire(&load, &limits, Demand::Request(50)).unwrap();
+        let requests = acquire(&load, &limits, Demand::Request(0)).unwrap_err();
         assert!(
             requests.text.contains("requests in flight"),
             "{}",
@@ -275,11 +387,11 @@ mod tests {
             archives_max: 1,
             ..HttpLimits::default()
         };
-        let first = Permit::acquire(&load, &limits, Demand::Archive).unwrap();
-        let refused = Permit::acquire(&load, &limits, Demand::Archive).unwrap_err();
+        let first = acquire(&load, &limits, Demand::Archive).unwrap();
+        let refused = acquire(&load, &limits, Demand::Archive).unwrap_err();
         assert!(refused.text.contains("snapshot saves"), "{}", refused.text);
         drop(first);
-        assert!(Permit::acquire(&load, &limits, Demand::Archive).is_ok());
+        assert!(acquire(&load, &limits, Demand::Archive).is_ok());
     }
 
     #[test]
@@ -290,15 +402,14 @@ mod tests {
             waiters_max: 2,
             ..HttpLimits::default()
         };
-        let waiters =
-            [(); 2].map(|()| Permit::acquire(&load, &limits, Demand::BlockingQuery).unwrap());
-        let refused = Permit::acquire(&load, &limits, Demand::BlockingQuery).unwrap_err();
+        let waiters = [(); 2].map(|()| acquire(&load, &limits, Demand::BlockingQuery).unwrap());
+        let refused = acquire(&load, &limits, Demand::BlockingQuery).unwrap_err();
         assert!(
             refused.text.contains("blocking queries"),
             "{}",
             refused.text
         );
-        let other = Permit::acquire(&load, &limits, Demand::Request(0)).unwrap();
+        let other = acquire(&load, &limits, Demand::Request(0)).unwrap();
         drop((waiters, other));
         assert_eq!((load.waiters.get(), load.requests.get()), (0, 0));
     }

@@ -5,6 +5,7 @@ pub(crate) mod admission;
 pub(crate) mod listen;
 pub(crate) mod redact;
 pub(crate) mod request_target;
+mod share;
 pub(crate) mod socket;
 pub(crate) mod timeouts;
 pub(crate) mod unix;

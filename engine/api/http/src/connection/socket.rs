@@ -25,7 +25,7 @@ use curia_runtime::{
 };
 use futures_lite::future::poll_fn;
 
-use super::request_target;
+use super::{request_target, share::Share};
 
 /// Most bytes of one read that is not hyper's. The buffer is on the stack.
 const READ_BYTES_MAX: usize = 8 * 1024;
@@ -78,6 +78,7 @@ pub(crate) fn address_text(address: Option<SocketAddr>) -> String {
 /// One client's socket, or one request of a link.
 pub(crate) struct Connection {
     transport: Transport,
+    pub(crate) share: Share,
     clock: Rc<Cell<Tick>>,
     phase: Cell<Phase>,
     since: Cell<Tick>,
@@ -146,6 +147,7 @@ impl Connection {
     fn on(transport: Transport, clock: Rc<Cell<Tick>>) -> Self {
         Self {
             transport,
+            share: Share::default(),
             since: Cell::new(clock.get()),
             clock,
             phase: Cell::new(Phase::Idle),
@@ -411,7 +413,7 @@ impl Connection {
         sent
     }
 
-    /// Waits until the client has closed its sending side or is gone. A link drops the future of a cancelled
+    /// Waits until the client has closed its sending side, is gone or gives way. A link drops the future of a cancelled
     /// request instead.
     pub(crate) async fn ended(&self) {
         poll_fn(|cx| self.poll_ended(cx)).await;
@@ -419,6 +421,9 @@ impl Connection {
 
     /// Polls [`Self::ended`].
     pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.share.poll_gives_way(cx).is_ready() {
+            return Poll::Ready(());
+        }
         match &self.transport {
             Transport::Socket(stream) => stream.borrow_mut().poll_ended(cx),
             Transport::Link(_) => Poll::Pending,

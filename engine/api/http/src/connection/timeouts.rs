@@ -6,8 +6,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::hash_map::Entry,
-    net::IpAddr,
     rc::Rc,
     time::Duration,
 };
@@ -15,22 +13,21 @@ use std::{
 use ahash::AHashMap;
 use curia_budget::Budget;
 use curia_config::http_limits::HttpLimits;
-use curia_runtime::write_buffer::STALL_MAX;
+use curia_runtime::{
+    pacing::Account,
+    shares::{self, Limit},
+    write_buffer::STALL_MAX,
+};
 
 use super::{
     admission::Load,
     socket::{Connection, Phase, Tick},
 };
 
-/// Idle connections that are closed in favour of another address at once. No address with fewer loses any.
-const EVICTED_AT_ONCE: usize = 16;
-
 /// The open connections of one executor.
 pub(crate) struct Connections {
     clock: Rc<Cell<Tick>>,
     open: RefCell<AHashMap<u64, Rc<Connection>>>,
-    /// Their number for each address.
-    by_address: RefCell<AHashMap<Option<IpAddr>, usize>>,
     next: Cell<u64>,
     sweeping: Cell<bool>,
     load: Rc<Load>,
@@ -64,7 +61,6 @@ impl Connections {
         Rc::new(Self {
             clock: Rc::new(Cell::new(0)),
             open: RefCell::new(AHashMap::new()),
-            by_address: RefCell::default(),
             next: Cell::new(0),
             sweeping: Cell::new(false),
             load,
@@ -95,11 +91,6 @@ impl Connections {
         let id = self.next.get();
         self.next.set(id + 1);
         self.open.borrow_mut().insert(id, connection.clone());
-        *self
-            .by_address
-            .borrow_mut()
-            .entry(connection.client_ip())
-            .or_default() += 1;
         self.load.connections.set(self.load.connections.get() + 1);
         if !self.sweeping.replace(true) {
             let connections = self.clone();
@@ -140,6 +131,11 @@ impl Connections {
             .is_some_and(|since| late(since, write))
         {
             self.count_late();
+            if write < self.deadlines.write {
+                let known = connection.account.borrow().clone().map(|(_, it)| it);
+                let by_address = || Account::new(Default::default(), "", connection.client_ip());
+                shares::log_giving_way(Limit::Responses, &known.unwrap_or_else(by_address));
+            }
             return connection.cut();
         }
         let allowed = match connection.phase() {
@@ -166,26 +162,6 @@ impl Connections {
         self.load.late.set(self.load.late.get() + 1);
     }
 
-    /// Ends some idle connections of the address that has the most, if that is more than twice as many as `newcomer`
-    /// has. Returns whether it has ended any.
-    pub(crate) fn make_room_for(&self, newcomer: Option<IpAddr>) -> bool {
-        let (counts, open) = (self.by_address.borrow(), self.open.borrow());
-        let least = 2 * counts.get(&newcomer).unwrap_or(&0) + EVICTED_AT_ONCE;
-        let heaviest = counts.iter().max_by_key(|(_, count)| **count);
-        let Some((address, _)) = heaviest.filter(|(_, count)| **count > least) else {
-            return false;
-        };
-        let idle = open.values().filter(|it| {
-            it.client_ip() == *address && it.phase() == Phase::Idle && it.late_in().is_none()
-        });
-        let mut has_ended = false;
-        for connection in idle.take(EVICTED_AT_ONCE) {
-            connection.cut_reading();
-            has_ended = true;
-        }
-        has_ended
-    }
-
     /// Ends the connections that have no request.
     pub(crate) fn cut_idle(&self) {
         for connection in self.open.borrow().values() {
@@ -198,15 +174,7 @@ impl Connections {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        let connection = self.connections.open.borrow_mut().remove(&self.id);
-        let mut counts = self.connections.by_address.borrow_mut();
-        if let Some(Entry::Occupied(mut count)) = connection.map(|it| counts.entry(it.client_ip()))
-        {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
+        self.connections.open.borrow_mut().remove(&self.id);
         self.connections
             .load
             .connections

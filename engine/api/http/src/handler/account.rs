@@ -3,7 +3,10 @@
 //! A client is a token at an address. A request counts by its address alone until its token is known to be valid.
 //! Behind a link the address is that of the client agent, which tells its applications apart by [`X_CURIA_APPLICATION`].
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
 
 use curia_gateway::Gateway;
 use curia_query::shared::digest;
@@ -13,13 +16,14 @@ use http::{HeaderName, HeaderValue, request::Parts};
 use super::context::Context;
 use crate::{auth, connection::socket::Connection, request::params::Params};
 
-/// In a request on a link: a number from 1 to 255 that stands for the address of the application, unless that is a
-/// loopback address. It only decides places within the caller's own share.
+/// In a request on a link: a number from 1 to 255 that stands for the address of the application, unless that is
+/// 127.0.0.1 or ::1. It only decides places within the caller's own share.
 pub(super) const X_CURIA_APPLICATION: HeaderName = HeaderName::from_static("x-curia-application");
 
 /// The value of [`X_CURIA_APPLICATION`] for a request from this address.
 pub(super) fn application_at(address: Option<IpAddr>) -> Option<HeaderValue> {
-    let digest = match address.filter(|it| !it.is_loopback())? {
+    let digest = match address? {
+        IpAddr::V4(Ipv4Addr::LOCALHOST) | IpAddr::V6(Ipv6Addr::LOCALHOST) => return None,
         IpAddr::V4(ip) => ip.to_bits().into(),
         IpAddr::V6(ip) => ip.to_bits(),
     };
@@ -69,8 +73,14 @@ impl<G: Gateway> Context<G> {
         let secret = (self.acl_resolver.as_ref()).map(|resolver| resolver.token_of(token));
         let principal = self.known_principal_of(secret.as_deref().unwrap_or_default());
         let accessor = principal.as_ref().map_or("", |it| it.accessor());
+        // A client agent forwards most tokens without resolving them, and its applications share one address.
+        let application = match principal.is_none() && self.upstream.get().is_some() {
+            true => token_digest as u8,
+            false => application,
+        };
         let account =
             (self.meter).account_of_application(accessor, connection.client_ip(), application);
+        connection.share.set_account(&account);
         *last = principal
             .is_some()
             .then(|| (token_digest, Arc::clone(&account)));
@@ -83,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn applications_on_a_bridge_differ_and_those_on_loopback_have_no_number() {
+    fn applications_on_a_bridge_differ_and_those_on_localhost_have_no_number() {
         let at = |address: &str| application_at(address.parse().ok());
         assert_ne!(at("172.17.0.2").unwrap(), at("172.17.0.3").unwrap());
         assert_eq!([at("127.0.0.1"), at("::1"), at("unix")], [None, None, None]);

@@ -27,7 +27,10 @@ use curia_gateway::{
     route_table::{ROUTES, TIMED_ROUTES},
 };
 use curia_link::{KvRequest, check_rules};
-use curia_runtime::pacing::{self, Work};
+use curia_runtime::{
+    pacing::{self, Work},
+    shares::{Owner, Rank},
+};
 use http::{Method, StatusCode, request::Parts};
 
 use super::{audit, context::Context, rate_limit};
@@ -35,7 +38,10 @@ use crate::{
     auth::Principal,
     connection::{
         access_log::AccessLogLine,
-        admission::{Demand, Permit},
+        admission::{
+            Demand, FORWARDED_QUERY_BYTES, LINK_QUERY_BYTES, Permit, RECORD_QUERY_BYTES,
+            WAITER_BYTES,
+        },
         socket::Connection,
     },
     error::HttpError,
@@ -80,6 +86,7 @@ pub(crate) struct Admitted<G: Gateway> {
     /// The index of its timer in [`TIMED_ROUTES`].
     timer: Option<usize>,
     is_server_error: bool,
+    is_kv: bool,
     pub(super) audited: Option<Audited>,
     line: Option<Box<AccessLogLine>>,
 }
@@ -104,6 +111,7 @@ pub(crate) fn admit<G: Gateway>(
         begun: request.begun,
         timer: (request.served).and_then(|served| TIMED_ROUTES.name(served, request.method)),
         is_server_error: false,
+        is_kv: matches!(request.route, Route::Kv(_)),
         audited: context.audit(!request.method.is_safe(), |begin| request.audit(begin)),
         line: request.access_log_line(),
     };
@@ -160,21 +168,58 @@ impl<G: Gateway> Admitted<G> {
         context.check_request(request.connection, request.method, request.path(), rated)?;
         if let Form::Command(command) = request.form {
             let limit = BodyLimit::of_value(&context.limits());
-            self.acquire_for_body(command.value.len() as u64, limit)?;
+            self.acquire(
+                Demand::Request(limit.check(command.value.len() as u64)?),
+                None,
+            )?;
         }
         Ok(())
     }
 
     /// Acquires a permit for `demand`, in place of any that the request holds, or refuses it with status 429.
-    pub(super) fn acquire(&self, demand: Demand) -> Result<(), HttpError> {
+    /// `connection` is `None` if other requests share it.
+    pub(super) fn acquire(
+        &self,
+        demand: Demand,
+        connection: Option<&Rc<Connection>>,
+    ) -> Result<(), HttpError> {
         self.permit.set(None);
-        (self.permit).set(Some(self.context.permit(self.class, demand)?));
+        let waiting =
+            connection.filter(|_| matches!(demand, Demand::BlockingQuery | Demand::Watch));
+        let set_rank = |rank| waiting.iter().for_each(|it| it.share.set_rank(rank));
+        // First, or the monitor of a lock could displace its own connection.
+        set_rank(self.class.rank());
+        let more_bytes = waiting.map_or(0, |it| self.more_bytes(demand, it));
+        let permit = self.context.permit(self.class, demand, more_bytes);
+        let mut permit = permit.inspect_err(|_| set_rank(Rank::Idle))?;
+        self.hold(&mut permit, connection);
+        self.permit.set(Some(permit));
         Ok(())
     }
 
-    /// Acquires the permit for a body of `bytes`, unless that exceeds `limit`.
-    pub(super) fn acquire_for_body(&self, bytes: u64, limit: BodyLimit) -> Result<(), HttpError> {
-        self.acquire(Demand::Request(limit.check(bytes)?))
+    /// What a request that waits takes beyond [`WAITER_BYTES`].
+    fn more_bytes(&self, demand: Demand, connection: &Connection) -> usize {
+        match demand {
+            Demand::Watch => 0,
+            _ if self.context.upstream.get().is_some() => FORWARDED_QUERY_BYTES,
+            _ => {
+                usize::from(!self.is_kv) * RECORD_QUERY_BYTES
+                    + usize::from(connection.origin().is_some()) * LINK_QUERY_BYTES
+            }
+        }
+    }
+
+    /// Counts the request for its client, where the shared limits need that. A renewal never gives way.
+    #[inline]
+    pub(super) fn hold(&self, permit: &mut Permit, connection: Option<&Rc<Connection>>) {
+        match connection {
+            Some(connection) if self.class.work == Work::Renewal => {
+                connection.share.set_rank(Rank::Session)
+            }
+            _ if !permit.needs_holding(self.context.limits().requests_max) => {}
+            Some(connection) => permit.hold_on(self.class.rank(), connection),
+            None => permit.hold(self.class.rank(), Owner::default()),
+        }
     }
 
     /// Adds to the record of an HTTP request what was not known at its start.
@@ -217,7 +262,13 @@ impl<G: Gateway> Drop for Admitted<G> {
 
 impl<G: Gateway> Context<G> {
     /// Acquires a permit for a request of any protocol, or refuses it with status 429.
-    pub(super) fn permit(&self, class: Class, demand: Demand) -> Result<Permit, HttpError> {
+    /// One that waits takes `more_bytes` beyond [`WAITER_BYTES`].
+    pub(super) fn permit(
+        &self,
+        class: Class,
+        demand: Demand,
+        more_bytes: usize,
+    ) -> Result<Permit, HttpError> {
         let mut limits = self.limits();
         if class.is_essential {
             limits.waiters_max = limits.waiters_max.saturating_add(RESERVED_REQUESTS);
@@ -227,9 +278,12 @@ impl<G: Gateway> Context<G> {
             limits.requests_max = limits.requests_max.saturating_add(RESERVED_REQUESTS);
         }
         if matches!(demand, Demand::BlockingQuery | Demand::Watch) {
-            self.load.check_waiter(class.is_essential)?;
+            let bytes = WAITER_BYTES + more_bytes;
+            self.load.check_waiter(class.rank(), bytes)?;
+            let permit = Permit::acquire(&self.load, &limits, demand, class.rank())?;
+            return Ok(permit.charge_waiter(bytes));
         }
-        Permit::acquire(&self.load, &limits, demand)
+        Permit::acquire(&self.load, &limits, demand, class.rank())
     }
 
     /// Applies `http_config` and then the rate limit to a request of any protocol.

@@ -10,7 +10,7 @@ use super::{admit::Admitted, context::Context};
 use crate::{
     auth::Principal,
     connection::{
-        admission::{Demand, Permit},
+        admission::Demand,
         socket::{Connection, Phase},
     },
     error::HttpError,
@@ -40,7 +40,7 @@ impl<G: Gateway> Request<'_, G> {
 
     /// Acquires a permit for `demand`, in place of any that the request holds.
     pub(crate) fn acquire_for(&self, demand: Demand) -> Result<(), HttpError> {
-        self.admitted.acquire(demand)
+        self.admitted.acquire(demand, Some(self.connection))
     }
 
     /// Acquires the permit of a blocking query, or else that of a request without a body unless it holds one already.
@@ -64,14 +64,16 @@ impl<G: Gateway> Request<'_, G> {
         body: &Upload,
         limit: BodyLimit,
     ) -> Result<(), HttpError> {
-        self.admitted.acquire_for_body(body.announced(), limit)
+        self.acquire_for(Demand::Request(limit.check(body.announced())?))
     }
 
     /// The caller of a request that holds its permit already.
     pub(crate) async fn caller(&self, params: &Params<'_>) -> Result<Principal, HttpError> {
         let principal = self.context.principal(self.parts, params).await?;
         let mut permit = self.admitted.permit.take();
-        permit.iter_mut().for_each(Permit::recount_watcher);
+        permit
+            .iter_mut()
+            .for_each(|it| it.recount_watcher(self.connection));
         self.admitted.permit.set(permit);
         Ok(principal)
     }
@@ -99,9 +101,11 @@ impl<G: Gateway> Request<'_, G> {
     ) -> Result<Bytes, HttpError> {
         let charge = |bytes| {
             let mut permit = self.admitted.permit.take();
-            let grown = permit
-                .as_mut()
-                .map(|it| it.grow_to(&self.context.limits(), bytes));
+            let grown = permit.as_mut().map(|it| {
+                it.grow_to(&self.context.limits(), bytes)?;
+                self.admitted.hold(it, Some(self.connection));
+                Ok(())
+            });
             self.admitted.permit.set(permit);
             grown.unwrap_or(Ok(()))
         };

@@ -225,6 +225,10 @@ async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes
 
 fn broken(connection: &Connection, why: &dyn Display) -> HttpError {
     match connection.late_in() {
+        _ if connection.share.gives_way() => HttpError {
+            close: true,
+            ..HttpError::busy("Too many requests of this client on this server, try again later")
+        },
         Some(Phase::Body) => HttpError::timeout(LATE),
         // A stop or the idle timeout has ended the input, so the client is not at fault.
         Some(Phase::Idle) => HttpError {

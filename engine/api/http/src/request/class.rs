@@ -1,6 +1,6 @@
 //! Classifies a request for pacing and admission, by its method and target alone.
 
-use curia_runtime::pacing::Work;
+use curia_runtime::{pacing::Work, shares::Rank};
 use http::Method;
 
 use super::path::{Family, Route};
@@ -9,7 +9,7 @@ use super::path::{Family, Route};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Class {
     pub(crate) work: Work,
-    /// A read of one key or a renewal. Go's client takes its refusal for the loss of a lock.
+    /// A read of one key, the monitor of a semaphore or a renewal. Go's client takes its refusal for the loss of a lock.
     pub(crate) is_essential: bool,
 }
 
@@ -20,9 +20,19 @@ impl Class {
         is_essential: false,
     };
 
+    /// When it gives way at a shared limit.
+    pub(crate) fn rank(self) -> Rank {
+        if self.is_essential {
+            Rank::Lock
+        } else {
+            Rank::Ordinary
+        }
+    }
+
     pub(crate) fn of(method: &Method, route: &Route<'_>, query: Option<&str>) -> Self {
         let is_read = method == Method::GET;
         let (mut blocks, mut lists) = (false, false);
+        let mut is_consistent = false;
         for pair in query
             .filter(|_| is_read)
             .into_iter()
@@ -31,6 +41,7 @@ impl Class {
             match pair.split_once('=').unwrap_or((pair, "")) {
                 ("index" | "hash", "" | "0") => {}
                 ("index" | "hash" | "watch", _) => blocks = true,
+                ("consistent", _) => is_consistent = true,
                 // An escaped name may be either of the two.
                 (name, _) => lists |= matches!(name, "recurse" | "keys") || name.contains('%'),
             }
@@ -48,8 +59,10 @@ impl Class {
             Route::Family(..) if is_read => Work::Read,
             _ => Work::OtherRequest,
         };
+        // The holder of a semaphore waits on its prefix, in the consistent mode.
+        let may_guard_lock = !lists || blocks && is_consistent;
         let is_essential =
-            work == Work::Renewal || is_read && !lists && matches!(route, Route::Kv(_));
+            work == Work::Renewal || is_read && may_guard_lock && matches!(route, Route::Kv(_));
         Self { work, is_essential }
     }
 }
@@ -66,6 +79,11 @@ mod tests {
             ("GET /v1/kv/a?index=0", Work::KeyRequest, true),
             ("GET /v1/kv/a?consistent=&index=7", Work::KeyWatch, true),
             ("GET /v1/kv/a?index=7&keys", Work::BlockingQuery, false),
+            (
+                "GET /v1/kv/a?consistent=&index=7&recurse=",
+                Work::BlockingQuery,
+                true,
+            ),
             ("GET /v1/kv/a?recurse=", Work::Read, false),
             ("GET /v1/kv/a?%6beys", Work::Read, false),
             ("PUT /v1/kv/a?index=7", Work::KeyRequest, false),

@@ -26,6 +26,7 @@ pub(crate) mod head;
 pub(crate) mod json;
 pub(crate) mod json_body;
 pub(crate) mod kv_result;
+mod reader;
 pub(crate) mod reply;
 pub(crate) mod row_text;
 pub(crate) mod rows;

@@ -6,11 +6,12 @@
 //! chunk, so the client sees an incomplete response and not a shorter one.
 //!
 //! A piece that no other reader shares draws on the memory budget until it is sent. While that has no room, the
-//! stream pauses, and the readers that have stalled are disconnected.
+//! streams of the heaviest clients pause, and the readers that have stalled are disconnected.
 
 use std::{
     borrow::Cow,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -18,9 +19,13 @@ use std::{
 use bytes::Bytes;
 use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
 use curia_gateway::RowStream;
-use curia_link::{Broken, LinkBody, LocalFuture};
+use curia_link::{Broken, LinkBody, LocalFuture, STREAM_WINDOW_BYTES};
 use curia_query::shared::SharedText;
-use curia_runtime::{pacing, timer::sleep};
+use curia_runtime::{
+    pacing::{self, Account},
+    shares::{self, Limit},
+    timer::sleep,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use hyper::body::{Body, Frame, SizeHint};
 use wire::ReadMode;
@@ -29,6 +34,7 @@ use super::{
     head::{Common, Media},
     json::Style,
     json_body::JsonBody,
+    reader::Reader,
     row_text::RowText,
     rows::{Incomplete, RowsBody},
     sse::EventsBody,
@@ -240,7 +246,11 @@ pub(crate) struct ReplyBody<R: RowStream> {
     /// Whether the last piece drew on the memory budget.
     is_charged: bool,
     pause: Option<LocalFuture<'static, ()>>,
-    _hold: Hold,
+    /// A link polls the body in another task than that of its request.
+    account: Arc<Account>,
+    /// Present from the first long piece on.
+    reader: Option<Box<Reader>>,
+    hold: Hold,
 }
 
 impl<R: RowStream> ReplyBody<R> {
@@ -249,7 +259,45 @@ impl<R: RowStream> ReplyBody<R> {
             content,
             is_charged: false,
             pause: None,
-            _hold: hold,
+            account: pacing::account(),
+            reader: None,
+            hold,
+        }
+    }
+
+    fn tail_bytes(&self) -> usize {
+        self.reader.as_ref().map_or(0, |it| it.tail.len())
+    }
+
+    fn must_pause(&self) -> bool {
+        self.is_charged
+            && !Budget::process().has_room(Kind::Responses)
+            && !self.is_end_stream()
+            && !shares::is_light(Limit::Responses, self.account.id())
+    }
+
+    /// Whether it is a forwarded watch that gives way. The endpoint ends any other.
+    fn gives_way(&self, cx: &Context<'_>) -> bool {
+        let (Serving(connection), (permit, _)) = &self.hold;
+        permit.as_ref().is_some_and(Permit::is_watch)
+            && connection.share.poll_gives_way(cx).is_ready()
+    }
+
+    /// Counts a piece that is about to be sent.
+    fn counted(&mut self, mut piece: Bytes, may_be_shared: bool) -> Bytes {
+        pacing::count_sent(piece.len());
+        let is_long = piece.len() >= HELD_BYTES_MIN;
+        self.is_charged = is_long && (!may_be_shared || piece.is_unique());
+        if self.is_charged {
+            piece = Budget::process().hold(Kind::Responses, piece);
+        }
+        if is_long && (!self.is_end_stream() || piece.len() > STREAM_WINDOW_BYTES as usize) {
+            self.reader
+                .get_or_insert_with(|| Reader::new(&self.account));
+        }
+        match &mut self.reader {
+            Some(reader) => reader.take(piece),
+            None => piece,
         }
     }
 
@@ -299,8 +347,15 @@ impl<R: RowStream> Body for ReplyBody<R> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Incomplete>>> {
-        let budget = Budget::process();
-        while self.is_charged && !budget.has_room(Kind::Responses) && !self.is_end_stream() {
+        if let Some(reader) = self.reader.as_mut().filter(|it| !it.tail.is_empty()) {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut reader.tail)))));
+        }
+        let is_forwarded = matches!(self.content, Content::Forwarded(_));
+        if is_forwarded && self.gives_way(cx) {
+            let why = "the watch has given way to another client's";
+            return Poll::Ready(Some(Err(Incomplete(why.into()))));
+        }
+        while self.must_pause() {
             let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(PAUSE)));
             ready!(pause.as_mut().poll(cx));
             self.pause = None;
@@ -309,28 +364,28 @@ impl<R: RowStream> Body for ReplyBody<R> {
             self.content,
             Content::Whole(_) | Content::Shared(_) | Content::Text(_)
         );
-        let frame = ready!(self.poll_content(cx));
-        let charge = |piece: Bytes| {
-            pacing::count_sent(piece.len());
-            self.is_charged =
-                piece.len() >= HELD_BYTES_MIN && (!may_be_shared || piece.is_unique());
-            match self.is_charged {
-                true => budget.hold(Kind::Responses, piece),
-                false => piece,
-            }
-        };
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(charge))))
+        let polled = self.poll_content(cx);
+        let polled = polled.map_ok(|frame| frame.map_data(|it| self.counted(it, may_be_shared)));
+        if let Some(reader) = &mut self.reader {
+            reader.set_behind(is_forwarded && polled.is_ready());
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.content {
+            _ if self.tail_bytes() > 0 => false,
             Content::Deferred(text) => text.len() == 0,
             content => matches!(content, Content::Empty),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
-        (self.content.length()).map_or_else(SizeHint::default, SizeHint::with_exact)
+        let length = self
+            .content
+            .length()
+            .map(|it| it + self.tail_bytes() as u64);
+        length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The account of a client, to which a paced task charges its time and what it sends.
 
 use std::{
+    fmt,
     net::IpAddr,
     sync::{
         Arc, Mutex, PoisonError,
@@ -12,24 +13,14 @@ use curia_budget::ClientId;
 
 use super::{PACER, current};
 
-/// Whose requests an [`Account`] stands for.
-#[derive(Clone, Copy, Debug, Default)]
-pub enum AccountHolder {
-    /// A client with a valid token.
-    #[default]
-    Token,
-    /// All requests from one address whose token is missing or not known yet.
-    Tokenless {
-        /// `None` if the connection has no IP address.
-        address: Option<IpAddr>,
-    },
-}
-
 /// What one client has caused on one executor. Only that executor writes to it.
 #[derive(Debug, Default)]
 pub struct Account {
     id: ClientId,
-    holder: AccountHolder,
+    /// Empty for the requests of an address whose token is missing or not known yet.
+    accessor: Box<str>,
+    /// `None` on a Unix socket, and for the client of another server.
+    address: Option<IpAddr>,
     work_ns: AtomicU64,
     bytes: AtomicU64,
     watchers: AtomicU64,
@@ -53,15 +44,22 @@ fn add(cell: &AtomicU64, more: u64) {
 
 impl Account {
     /// An empty account.
-    pub fn new(id: ClientId, holder: AccountHolder) -> Arc<Self> {
+    pub fn new(id: ClientId, accessor: &str, address: Option<IpAddr>) -> Arc<Self> {
         Arc::new(Self {
             id,
-            holder,
+            accessor: accessor.into(),
+            address,
             ..Self::default()
         })
     }
 
-    pub(super) fn id(&self) -> ClientId {
+    /// The accessor ID of its token; empty without a valid one.
+    pub fn accessor(&self) -> &str {
+        &self.accessor
+    }
+
+    /// Its client.
+    pub fn id(&self) -> ClientId {
         self.id
     }
 
@@ -88,6 +86,16 @@ impl Account {
     }
 }
 
+impl fmt::Display for Account {
+    /// Its fields in a line of the log.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let address = self
+            .address
+            .map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+        write!(f, "address={address} accessor={:?}", self.accessor)
+    }
+}
+
 /// Counts one blocking query or watch of the running task's client, until it is dropped.
 #[derive(Debug)]
 pub struct Watcher(Arc<Account>);
@@ -98,6 +106,11 @@ impl Watcher {
         let account = with_account(Arc::clone)?;
         account.watchers.fetch_add(1, Relaxed);
         Some(Self(account))
+    }
+
+    /// Whether the running task still has its account.
+    pub fn is_current(&self) -> bool {
+        with_account(|account| Arc::ptr_eq(account, &self.0)) == Some(true)
     }
 }
 
@@ -118,9 +131,14 @@ pub fn set_account(account: Option<Arc<Account>>) -> Option<Arc<Account>> {
 
 /// Changes the running task's account if it has no token, to that which `find` gives for its address.
 pub fn identify(find: impl FnOnce(Option<IpAddr>) -> Arc<Account>) {
-    if let Some(AccountHolder::Tokenless { address }) = with_account(|account| account.holder) {
+    if let Some((true, address)) = with_account(|it| (it.accessor.is_empty(), it.address)) {
         set_account(Some(find(address)));
     }
+}
+
+/// The account of the running task, or an empty one for the agent's own work.
+pub fn account() -> Arc<Account> {
+    with_account(Arc::clone).unwrap_or_default()
 }
 
 /// The client for which the running task works.

@@ -32,8 +32,7 @@ use std::{
 
 use account::with_account;
 pub use account::{
-    Account, AccountHolder, Totals, Watcher, client, count_request, count_sent, identify,
-    set_account,
+    Account, Totals, Watcher, account, client, count_request, count_sent, identify, set_account,
 };
 use curia_budget::Place;
 pub use long_rounds::{describe_shard_work, longest_round};

@@ -107,7 +107,7 @@ fn follow_ups_end_after_follow_up_passes_max_or_follow_ups_ns_max() {
 fn no_client_waits_for_the_queue_of_another_and_each_pays_for_its_time() {
     run(async {
         let done = woken_crowd(Work::Read, 500).await;
-        let account = Account::new(curia_budget::ClientId::new(1, 0, 0), AccountHolder::Token);
+        let account = Account::new(curia_budget::ClientId::new(1, 0, 0), "a", None);
         let own = Arc::clone(&account);
         let quiet = Paced::new(Work::KeyRequest, async move {
             set_account(Some(own));

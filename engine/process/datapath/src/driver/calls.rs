@@ -14,6 +14,7 @@ use std::{
 };
 
 use ahash::AHashMap;
+use curia_budget::ClientId;
 use curia_gateway::{
     Answer, GotKey,
     flow_control::{Arrivals, Producer, ReplyStream, Windows},
@@ -22,6 +23,7 @@ use curia_runtime::{
     notify::Signal,
     pacing::{self, Work},
     reactor::let_others_run,
+    shares::{self, Limit},
     sync::Semaphore,
     write_buffer::WriteBuffer,
 };
@@ -125,13 +127,16 @@ impl Calls {
 
 impl EventLoop {
     /// Refuses a request for `shard` while its executor has [`SHARD_REQUESTS_MAX`], unless it is
-    /// [essential](super::essential).
+    /// [essential](super::essential) or its client has few.
     pub fn admit(
         &self,
         shard: ShardId,
         is_essential: impl FnOnce() -> bool,
     ) -> Result<(), Failure> {
-        match self.channels.is_overloaded(self.executor_of(shard)) && !is_essential() {
+        match self.channels.is_overloaded(self.executor_of(shard))
+            && !is_essential()
+            && !shares::is_light(Limit::RequestMemory, pacing::client())
+        {
             true => Err(over_bounds("requests in flight")),
             false => Ok(()),
         }
@@ -146,7 +151,7 @@ impl EventLoop {
     /// As [`Self::ask`], in the turn of another client than the running task's.
     pub fn ask_for(
         &self,
-        client: curia_budget::ClientId,
+        client: ClientId,
         shard: ShardId,
         request: Request,
         responder: Responder,
@@ -331,22 +336,22 @@ impl EventLoop {
             proof,
         } in answers.drain(..)
         {
-            let origin = self.calls.callee.borrow_mut().finish(ticket);
+            let origin = self.calls.callee.borrow_mut().finish_with_client(ticket);
             match (origin, Response::new(result, proof)) {
                 (None, _) => {}
-                (Some(Origin::Local(responder)), response) => {
+                (Some((Origin::Local(responder), _)), response) => {
                     responder.answer(response, &mut dirty)
                 }
-                (Some(Origin::Front(front, id)), Response::Whole(answer)) => {
+                (Some((Origin::Front(front, id), _)), Response::Whole(answer)) => {
                     let full = self.calls.answers.borrow_mut().push(front, (id, answer));
                     if let Some(batch) = full {
                         self.channels.send(front, CoreMessage::Answers(batch));
                     }
                 }
-                (Some(Origin::Front(front, id)), Response::Cursor(answer)) => {
-                    self.stream(front, id, *answer);
+                (Some((Origin::Front(front, id), client)), Response::Cursor(answer)) => {
+                    self.stream(front, id, client, *answer);
                 }
-                (Some(Origin::Front(..)), Response::Pieces(_)) => {
+                (Some((Origin::Front(..), _)), Response::Pieces(_)) => {
                     unreachable!("a shard's own answer has no pieces")
                 }
             }
@@ -362,13 +367,14 @@ impl EventLoop {
     }
 
     /// Starts the task that sends a long answer to a front, no faster than its client reads.
-    fn stream(&self, front: u16, id: CallId, mut answer: Answer<Rows>) {
+    fn stream(&self, front: u16, id: CallId, client: ClientId, mut answer: Answer<Rows>) {
         let window = self.calls.windows.open((front, id));
         let sink = FrontSink {
             channels: Rc::clone(&self.channels),
             queue: Rc::clone(&self.calls.piece_queue),
             front,
             id,
+            client,
             window: window.expect("a call is answered once"),
         };
         let send = async move {

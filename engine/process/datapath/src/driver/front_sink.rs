@@ -2,14 +2,14 @@
 
 use std::{mem, rc::Rc, time::Duration};
 
-use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
+use curia_budget::{Budget, ClientId, HELD_BYTES_MIN, Kind};
 use curia_gateway::flow_control::Window;
 use curia_runtime::{reactor::let_others_run, sync::Semaphore, timer::sleep};
 use curia_shard::crossing::CallId;
 use wire::{Reply, ReplyBody};
 
 use crate::{
-    reply::forwarded::ReplySink,
+    reply::forwarded::{ReplySink, may_exceed_share},
     transport::cross_core::{CoreChannels, CoreMessage},
 };
 
@@ -24,6 +24,7 @@ pub(super) struct FrontSink {
     pub(super) queue: Rc<Semaphore>,
     pub(super) front: u16,
     pub(super) id: CallId,
+    pub(super) client: ClientId,
     pub(super) window: Window<(u16, CallId)>,
 }
 
@@ -35,7 +36,7 @@ impl ReplySink for FrontSink {
     async fn ready(&self, bytes: usize) -> bool {
         self.window.ready().await;
         let must_wait = || self.is_wanted() && !Budget::process().has_room(Kind::Forwarded);
-        if bytes >= HELD_BYTES_MIN && must_wait() {
+        if bytes >= HELD_BYTES_MIN && must_wait() && !may_exceed_share(self.client) {
             let _first = self.queue.acquire_permit(1).await;
             if must_wait() {
                 sleep(PAUSE).await;

@@ -6,6 +6,7 @@
 //! are admitted.
 //!
 //! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
+//! At a limit of all clients, the [heaviest gives way](shares).
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,9 +18,15 @@ use std::{
 };
 
 use curia_budget::{Budget, Charge, Kind};
+use curia_runtime::{
+    pacing::{self, Account},
+    shares::{self, Holding, Limit, Owner, Rank, Use},
+};
 
 /// The memory of a request beside its bytes: its task or call, and its place in the shard.
 const REQUEST_BYTES: usize = 768;
+/// What a blocking query adds if a task authorizes or forwards it, bytes.
+const TASK_BYTES: usize = 4096;
 
 /// The limits for all native clients of a server, and for one connection.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +60,8 @@ struct Count {
     used: Used,
     /// For all clients, or for a peer: the memory of those that this executor has admitted, and its charge.
     memory: Option<RefCell<(usize, Charge)>>,
+    /// Whether half of a limit was used when that charge last changed. Only then does a request count for its client.
+    is_crowded: Cell<bool>,
 }
 
 /// Bits of a [`Used`] that count bytes. Those above count requests, so that both change in one operation.
@@ -85,6 +94,8 @@ pub struct Permit {
     counts: Rc<Counts>,
     bytes: usize,
     waits: bool,
+    has_task: bool,
+    holding: Option<Holding>,
 }
 
 impl Count {
@@ -111,26 +122,38 @@ impl Count {
             // A peer has admitted its requests by its own budget.
             None
         } else {
-            let (memory, charge) = &mut *self.memory.as_ref()?.borrow_mut();
-            (!charge.try_follow(*memory + memory_of(bytes))).then_some(Bound::Bytes)
+            let (memory, charge) = &*self.memory.as_ref()?.borrow();
+            (memory + memory_of(bytes) > charge.bytes() && !charge.has_room())
+                .then_some(Bound::Bytes)
         }
     }
 
     fn add(&self, bytes: usize) {
         self.change((1 << BYTES_BITS) + bytes as u64);
-        if let Some(memory) = &self.memory {
-            let (memory, charge) = &mut *memory.borrow_mut();
-            *memory += memory_of(bytes);
-            charge.follow(*memory);
-        }
+        self.charge(memory_of(bytes) as isize);
     }
 
     fn remove(&self, bytes: usize) {
         self.change(((1 << BYTES_BITS) + bytes as u64).wrapping_neg());
-        if let Some(memory) = &self.memory {
-            let (memory, charge) = &mut *memory.borrow_mut();
-            *memory -= memory_of(bytes);
-            charge.follow(*memory);
+        self.charge(-(memory_of(bytes) as isize));
+    }
+
+    #[inline]
+    fn charge(&self, more_bytes: isize) {
+        let Some(memory) = &self.memory else {
+            return;
+        };
+        let (memory, charge) = &mut *memory.borrow_mut();
+        let before = charge.bytes();
+        *memory = memory.wrapping_add_signed(more_bytes);
+        charge.follow(*memory);
+        if charge.bytes() != before {
+            let (requests, bytes) = self.used();
+            let budget = charge.budget();
+            let is_short =
+                budget.room_bytes(Kind::Requests) < budget.used_bytes(Kind::Requests) as isize;
+            self.is_crowded
+                .set(is_short || requests > self.requests_max / 2 || bytes > self.bytes_max / 2);
         }
     }
 
@@ -159,10 +182,37 @@ impl Counts {
         }
     }
 
-    fn check(&self, bytes: usize, waits: bool) -> Result<(), &'static str> {
+    /// Whether the running task's client may exceed a limit of all clients. A renewal has the rank of a session.
+    #[cold]
+    fn make_room(&self, bound: &Bound, bytes: usize, waits: bool, rank: Rank) -> bool {
+        let count = self.count(waits);
+        if let Used::Own(_) = count.used {
+            return false;
+        }
+        if rank == Rank::Session && bytes <= RESERVED_REQUEST_BYTES_MAX {
+            return count.used().0 < 2 * count.requests_max;
+        }
+        let (limit, wanted) = match (waits, bound) {
+            (false, Bound::Requests) => (Limit::NativeRequests, 1),
+            (false, Bound::Bytes) => (Limit::RequestMemory, memory_of(bytes)),
+            (true, Bound::Requests) => (Limit::NativeQueries, 1),
+            (true, Bound::Bytes) => (Limit::ConnectionMemory, memory_of(bytes) + TASK_BYTES),
+        };
+        shares::make_room(limit, &pacing::account(), rank, wanted)
+    }
+
+    fn check(
+        &self,
+        bytes: usize,
+        waits: bool,
+        rank: impl FnOnce() -> Rank,
+    ) -> Result<(), &'static str> {
         let Some(bound) = self.count(waits).full(bytes) else {
             return Ok(());
         };
+        if self.make_room(&bound, bytes, waits, rank()) {
+            return Ok(());
+        }
         self.refused.set(self.refused.get() + 1);
         Err(match (waits, bound) {
             (false, Bound::Requests) => "requests",
@@ -204,6 +254,7 @@ impl Admission {
         let count = |requests_max, bytes_max, used, kind| Count {
             requests_max,
             bytes_max,
+            is_crowded: Cell::new(false),
             memory: budget.map(|budget| (0, budget.charge(kind, 0)).into()),
             used,
         };
@@ -226,12 +277,18 @@ impl Admission {
 
     /// Admits a request of `bytes`, or names the limit that it would exceed.
     pub fn enter(&self, bytes: usize) -> Result<Permit, &'static str> {
-        self.0.check(bytes, false)?;
+        self.enter_as(bytes, || Rank::Ordinary)
+    }
+
+    fn enter_as(&self, bytes: usize, rank: impl FnOnce() -> Rank) -> Result<Permit, &'static str> {
+        self.0.check(bytes, false, rank)?;
         self.0.passing.add(bytes);
         Ok(Permit {
             counts: Rc::clone(&self.0),
             bytes,
             waits: false,
+            has_task: false,
+            holding: None,
         })
     }
 
@@ -252,9 +309,19 @@ impl Admission {
 }
 
 impl Permit {
+    fn hold(&mut self, account: Arc<Account>, used: Use, rank: Rank, owner: Owner) {
+        self.holding = Some(Holding::new(
+            account,
+            used,
+            rank,
+            memory_of(self.bytes),
+            owner,
+        ));
+    }
+
     /// Counts an admitted request as a blocking query instead, or names the limit that it would exceed.
-    pub fn waits(mut self) -> Result<Self, &'static str> {
-        self.counts.check(self.bytes, true)?;
+    pub fn waits(mut self, rank: Rank) -> Result<Self, &'static str> {
+        self.counts.check(self.bytes, true, || rank)?;
         self.counts.passing.remove(self.bytes);
         self.counts.waiting.add(self.bytes);
         self.waits = true;
@@ -265,6 +332,9 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.counts.count(self.waits).remove(self.bytes);
+        if self.has_task {
+            self.counts.waiting.charge(-(TASK_BYTES as isize));
+        }
     }
 }
 
@@ -296,13 +366,24 @@ impl Share {
     }
 
     /// As [`Admission::enter`]. `clients` is absent for a peer, which has admitted its requests itself.
+    /// `rank` is called only at a limit.
     pub fn enter(
         &self,
         clients: Option<&Admission>,
         bytes: usize,
+        rank: impl FnOnce() -> Rank,
     ) -> Result<Permits, &'static str> {
-        let own = self.0.enter(bytes)?;
-        Permits::new(own, clients.map(|clients| clients.enter(bytes)))
+        let mut own = self.0.enter(bytes)?;
+        let shared = clients.map(|clients| clients.enter_as(bytes, rank));
+        if clients.is_some_and(|it| it.0.passing.is_crowded.get()) {
+            own.hold(
+                pacing::account(),
+                Use::NativeRequest,
+                Rank::Ordinary,
+                Owner::default(),
+            );
+        }
+        Permits::new(own, shared)
     }
 
     /// Whether the connection has half of the requests or bytes in flight that the limits allow.
@@ -328,8 +409,23 @@ impl Permits {
     }
 
     /// As [`Permit::waits`].
-    pub fn waits(self) -> Result<Self, &'static str> {
-        Self::new(self.own.waits()?, self.shared.map(Permit::waits))
+    pub fn waits(self, rank: Rank) -> Result<Self, &'static str> {
+        Self::new(self.own.waits(rank)?, self.shared.map(|it| it.waits(rank)))
+    }
+
+    /// Counts the task of a blocking query.
+    pub fn add_task(&mut self) {
+        if let Some(holding) = &self.own.holding {
+            holding.set_size(memory_of(self.own.bytes) + TASK_BYTES);
+        }
+        let permit = self.shared.as_mut().unwrap_or(&mut self.own);
+        permit.has_task = true;
+        permit.counts.waiting.charge(TASK_BYTES as isize);
+    }
+
+    /// Counts a blocking query for its client. `owner` ends it if it has to give way.
+    pub fn hold(&mut self, account: Arc<Account>, rank: Rank, owner: Owner) {
+        self.own.hold(account, Use::NativeQuery, rank, owner);
     }
 }
 
@@ -341,7 +437,8 @@ mod tests {
     fn forwarded_requests_take_room_from_clients_and_are_not_refused_for_it() {
         let budget = Budget::new(1 << 20);
         let peer = Share::of_peer(AdmissionLimits::default(), &budget);
-        let held = Vec::from_iter((0..4).map(|_| peer.enter(None, 1 << 20).unwrap()));
+        let held =
+            Vec::from_iter((0..4).map(|_| peer.enter(None, 1 << 20, || Rank::Ordinary).unwrap()));
         assert!(budget.used_bytes(Kind::Requests) >= 4 << 20);
         drop(held);
         assert_eq!(budget.used_bytes(Kind::Requests), 0);
@@ -358,16 +455,24 @@ mod tests {
         let mut held = Vec::new();
         for greedy in [&first, &second] {
             while !greedy.is_used_up() {
-                held.push(greedy.enter(Some(&clients), 1).unwrap());
+                held.push(greedy.enter(Some(&clients), 1, || Rank::Ordinary).unwrap());
             }
         }
         assert_eq!(held.len(), limits.requests_max);
-        assert_eq!(first.enter(Some(&clients), 1).unwrap_err(), "requests");
-        let enter = |bytes| modest.enter(Some(&clients), bytes);
+        assert_eq!(
+            first
+                .enter(Some(&clients), 1, || Rank::Ordinary)
+                .unwrap_err(),
+            "requests"
+        );
+        let enter = |bytes| modest.enter(Some(&clients), bytes, || Rank::Ordinary);
         assert!(enter(RESERVED_REQUEST_BYTES_MAX + 1).is_err());
         held.extend((0..RESERVED_REQUESTS_MAX).map(|_| enter(RESERVED_REQUEST_BYTES_MAX).unwrap()));
         assert!(enter(1).is_err());
-        held.push(peer.enter(None, limits.bytes_max / 2).unwrap());
+        held.push(
+            peer.enter(None, limits.bytes_max / 2, || Rank::Ordinary)
+                .unwrap(),
+        );
         assert!(peer.is_used_up());
         drop(held);
         assert!(clients.requests() == 0 && !first.is_used_up());
@@ -383,6 +488,8 @@ mod tests {
         let [first, second] = [(); 2].map(|()| Admission::shared(limits, &counts));
         let held = [first.enter(1).unwrap(), second.enter(1).unwrap()];
         assert_eq!(first.enter(1).unwrap_err(), "requests");
+        let renewals = [(); 3].map(|()| first.enter_as(1, || Rank::Session));
+        assert_eq!(renewals.map(|it| it.is_ok()), [true, true, false]);
         drop(held);
         assert_eq!(second.requests(), 0);
     }
@@ -413,11 +520,19 @@ mod tests {
             waiters_max: 2,
             waiter_bytes_max: 100,
         });
-        let first = admission.enter(60).unwrap().waits().unwrap();
-        let refused = admission.enter(41).unwrap().waits().unwrap_err();
+        let first = admission.enter(60).unwrap().waits(Rank::Ordinary).unwrap();
+        let refused = admission
+            .enter(41)
+            .unwrap()
+            .waits(Rank::Ordinary)
+            .unwrap_err();
         assert_eq!(refused, "bytes of blocking queries");
-        let second = admission.enter(40).unwrap().waits().unwrap();
-        let refused = admission.enter(0).unwrap().waits().unwrap_err();
+        let second = admission.enter(40).unwrap().waits(Rank::Ordinary).unwrap();
+        let refused = admission
+            .enter(0)
+            .unwrap()
+            .waits(Rank::Ordinary)
+            .unwrap_err();
         assert_eq!(refused, "blocking queries");
         assert_eq!(
             (

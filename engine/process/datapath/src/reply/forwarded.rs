@@ -6,7 +6,7 @@
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use bytes::Bytes;
-use curia_budget::{Budget, Kind};
+use curia_budget::{Budget, ClientId, Kind};
 use curia_gateway::{
     Answer, AnswerBody, RowBatch, RowStream, Written,
     flow_control::ReplyStream,
@@ -14,7 +14,10 @@ use curia_gateway::{
     key_stream::{self, KeyStream},
     txn_answer::TxnAnswer,
 };
-use curia_runtime::timer::sleep;
+use curia_runtime::{
+    shares::{self, Limit},
+    timer::sleep,
+};
 use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 
 use super::rows::{PIECE_BYTES, Rows};
@@ -362,6 +365,14 @@ pub fn without_meta(index: Index, body: ReplyBody) -> WireReply {
         filtered: false,
         body,
     }
+}
+
+/// Whether a client gets a piece although the budget has no room for forwarded results: a light one does, up to three
+/// times the share.
+pub(crate) fn may_exceed_share(client: ClientId) -> bool {
+    let budget = Budget::process();
+    -3 * budget.room_bytes(Kind::Forwarded) < 2 * budget.used_bytes(Kind::Forwarded) as isize
+        && shares::is_light(Limit::Responses, client)
 }
 
 /// The failure of a request that exceeds an admission limit.

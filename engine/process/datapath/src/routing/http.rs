@@ -21,9 +21,10 @@ pub fn spawn_connection(
     on_shed: Box<dyn FnOnce(Detached)>,
 ) {
     let service = service.clone();
+    let accepted = service.accept(stream);
     pacing::spawn(Work::KeyRequest, async move {
         // The future is created inside the task, because a captured one would be stored twice.
-        if let Some(connection) = service.serve_connection(stream).await {
+        if let Some(connection) = service.serve_accepted(accepted).await {
             on_shed(connection);
         }
     });

@@ -41,6 +41,7 @@ use wire::{
 use super::{
     connection::{HALF_CLOSED_TIMEOUT, count_and_yield, next_limited},
     dispatch::refuse,
+    displaced::{self, Displaced},
     listener::{End, next},
     upgrade::{ROUTE, charge, greet},
 };
@@ -85,6 +86,7 @@ pub(super) struct Carrier {
     /// The number and the bytes of the flights that count towards the connection's share.
     share: Cell<(usize, usize)>,
     flight_ended: Signal,
+    displaced: Rc<Displaced>,
     /// The last reply, or the first request that has awaited one since.
     silent_since: Cell<Instant>,
     /// The write that has left last.
@@ -209,6 +211,7 @@ impl Carrier {
             to_server: Rc::clone(&opened.to_server.0),
             to_client,
             flights: RefCell::default(),
+            displaced: Rc::default(),
             share: Cell::default(),
             flight_ended: Signal::default(),
             silent_since: Cell::new(Instant::now()),
@@ -232,7 +235,8 @@ impl Carrier {
             carrier.is_over.set();
             pending().await
         };
-        let result = requests.or(replies).await;
+        let displaced = carrier.displaced.for_each(|id| carrier.give_way(id));
+        let result = requests.or(replies).or(displaced).await;
         carrier.to_client.drained(1, HALF_CLOSED_TIMEOUT).await;
         carrier.to_client.close();
         result
@@ -334,7 +338,8 @@ impl Carrier {
             let why = format!("request {id} is under way; another needs an id of its own");
             return Err(Failure::new(FailureKind::Invalid, why));
         }
-        flight.admitted.acquire(&self.caller, flight.bytes)
+        let owner = || self.displaced.owner(id);
+        flight.admitted.acquire(&self.caller, flight.bytes, owner)
     }
 
     /// Sends a request that has its permit.
@@ -375,6 +380,21 @@ impl Carrier {
                 blob: Bytes::new(),
                 ..*frame
             });
+        }
+    }
+
+    /// Cancels and refuses a blocking query in favour of another client's.
+    fn give_way(&self, request: RequestId) {
+        let shard = (self.flights.borrow().get(&request))
+            .and_then(|it| it.admitted.waits().then_some(it.shard));
+        if let Some(shard) = shard {
+            let cancel = curia_runtime::dial::frame(FrameKind::Cancel, Bytes::new());
+            self.cancel(&Frame {
+                shard,
+                request,
+                ..cancel
+            });
+            displaced::refuse(&self.to_client, shard, request);
         }
     }
 

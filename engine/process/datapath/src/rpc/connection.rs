@@ -10,7 +10,13 @@ use curia_budget::{Budget, Kind};
 use curia_gateway::flow_control::Windows;
 use curia_link::LinkPeer;
 use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
-use curia_runtime::{stream::Stream, timer, write_buffer::WriteBuffer};
+use curia_runtime::{
+    pacing,
+    shares::{self, Limit, Rank},
+    stream::Stream,
+    timer,
+    write_buffer::WriteBuffer,
+};
 use curia_shard::{Event, Transfer};
 use futures_lite::{AsyncRead, AsyncReadExt, future::yield_now};
 use wire::{
@@ -80,13 +86,7 @@ impl RpcListener {
             }
             Remote::Client(token) => {
                 // One account whatever its tokens, so that its requests keep their order.
-                if let Phase::Serving(serving) = &*self.phase() {
-                    let (meter, ip) = (
-                        serving.event_loop.status_cache.meter(),
-                        address.map(|it| it.ip()),
-                    );
-                    curia_runtime::pacing::set_account(Some(meter.account("", ip)));
-                }
+                pacing::set_account(Some(self.account_at(address)));
                 dispatcher = Dispatcher::new(
                     WriteBuffer::of_client(&stream)?,
                     Sender::Client(token),
@@ -301,11 +301,21 @@ pub(super) async fn next_limited(
         }
         if received > limits::RECEIVE_BUFFER_BYTES {
             let new = || Budget::process().charge(Kind::Connections, 0);
+            let charge = charge.get_or_insert_with(new);
             // The buffer doubles.
-            if !charge.get_or_insert_with(new).try_follow(2 * received) {
+            let more = (2 * received).saturating_sub(charge.bytes());
+            if !charge.try_follow(2 * received)
+                && !shares::make_room(
+                    Limit::ConnectionMemory,
+                    &pacing::account(),
+                    Rank::Ordinary,
+                    more,
+                )
+            {
                 let why = "the memory budget has no room for the frame that it is sending";
                 return Err(End::Refused(why.to_owned()));
             }
+            charge.follow(2 * received);
         }
         let read = stream.read(decoder.space()).await?;
         if read == 0 {

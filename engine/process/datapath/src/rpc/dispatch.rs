@@ -7,7 +7,12 @@
 mod admit;
 mod route;
 
-use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    net::SocketAddr,
+    rc::Rc,
+    time::Duration,
+};
 
 use curia_budget::Budget;
 use curia_gateway::{
@@ -19,6 +24,8 @@ use curia_http::{HttpService, NativeAdmitted, NativeCaller, NativeRequest};
 use curia_link::LinkRoutes;
 use curia_runtime::{
     cancellation::Cancels,
+    pacing,
+    shares::{Holding, Owner, Rank, Use},
     timer::{self, sleep},
     write_buffer::WriteBuffer,
 };
@@ -33,6 +40,7 @@ use wire::{
     limits,
 };
 
+use super::{displaced::ShardQueries, slots, upgrade};
 use crate::{
     driver::event_loop::EventLoop,
     reply::{
@@ -69,6 +77,10 @@ pub struct Dispatcher {
     /// Present for a client that has come by an HTTP address, whose rules then apply.
     caller: Option<NativeCaller<AnyRouter>>,
     share: Share,
+    /// Counts a client's connection.
+    holding: Option<Holding>,
+    /// What ends a blocking query that gives way, for each shard that has had one.
+    queries: RefCell<Vec<Rc<ShardQueries>>>,
     /// Ends when the token of the last request has been resolved.
     lookup: Cell<Option<oneshot::Receiver<()>>>,
     /// Each unanswered read of records since the last write has a sender. Nothing is sent.
@@ -82,6 +94,14 @@ impl Dispatcher {
             Sender::Peer(_) => Share::of_peer(AdmissionLimits::default(), Budget::process()),
             Sender::Client(_) => Share::new(AdmissionLimits::default()),
         };
+        let is_client = matches!(sender, Sender::Client(_));
+        let holding = is_client.then(|| {
+            hold(
+                &write_buffer,
+                Use::NativeConnection,
+                slots::CONNECTION_BYTES,
+            )
+        });
         Self {
             write_buffer,
             waiting: Cancels::default(),
@@ -89,6 +109,8 @@ impl Dispatcher {
             address,
             caller: None,
             share,
+            holding,
+            queries: RefCell::default(),
             lookup: Cell::new(None),
             record_reads: Cell::new(None),
         }
@@ -103,6 +125,11 @@ impl Dispatcher {
         let address = caller.address();
         Self {
             caller: Some(caller),
+            holding: Some(hold(
+                &write_buffer,
+                Use::NativeStream,
+                upgrade::CONNECTION_BYTES,
+            )),
             ..Self::new(write_buffer, Sender::Client(token), address)
         }
     }
@@ -244,6 +271,17 @@ impl Dispatcher {
     fn is_client(&self) -> bool {
         matches!(self.sender, Sender::Client(_))
     }
+}
+
+/// Counts a connection for the client of the running task.
+fn hold(write_buffer: &Rc<WriteBuffer>, used: Use, bytes: usize) -> Holding {
+    Holding::new(
+        pacing::account(),
+        used,
+        Rank::Session,
+        bytes,
+        Owner::new(write_buffer, 0),
+    )
 }
 
 /// Answers a request with a failure, at the next flush.

@@ -21,8 +21,9 @@ use curia_runtime::{
     dial::DialError,
     fd_limit,
     log_throttle::{LogThrottle, left_out},
-    pacing::{self, Work},
+    pacing::{self, Account, Work},
     security::Claim,
+    shares,
     stream::Stream,
     write_buffer::WriteBuffer,
 };
@@ -264,8 +265,12 @@ impl RpcListener {
             return Ok(stream.write_all(&encoded).await?);
         }
         let (mut answer, is_peer) = self.answer(&theirs).await;
-        let link =
-            (theirs.link()).map(|link| (link, self.admit_link(&stream, &mut slot, &mut answer)));
+        let link = (theirs.link()).map(|link| {
+            (
+                link,
+                self.admit_link(&stream, address, &mut slot, &mut answer),
+            )
+        });
         caller.answer(&answer.frame(), &mut encoded);
         stream.write_all(&encoded).await?;
         if hello.protocol != limits::PROTOCOL_VERSION {
@@ -297,7 +302,7 @@ impl RpcListener {
                 slot.peer(hello.raft_id).iter().for_each(close);
                 Remote::Peer(Box::new(hello.clone()))
             }
-            (None, Role::Client) if self.admit_client(&stream, &mut slot)? => {
+            (None, Role::Client) if self.admit_client(&stream, address, &mut slot)? => {
                 Remote::Client(hello.token.clone())
             }
             (None, Role::Client) => {
@@ -344,14 +349,28 @@ impl RpcListener {
         }
     }
 
+    /// The account of the requests from an address, whatever their tokens.
+    pub(super) fn account_at(&self, address: Option<SocketAddr>) -> Arc<Account> {
+        let Phase::Serving(serving) = &*self.phase() else {
+            return Arc::default();
+        };
+        (serving.event_loop.status_cache.meter()).account("", address.map(|it| it.ip()))
+    }
+
     /// Whether a native client has got a slot.
-    fn admit_client(&self, stream: &Stream, slot: &mut Slot<Socket>) -> Result<bool, End> {
-        if !fd_limit::suffice_for_client(stream.socket()) {
+    fn admit_client(
+        &self,
+        stream: &Stream,
+        address: Option<SocketAddr>,
+        slot: &mut Slot<Socket>,
+    ) -> Result<bool, End> {
+        let account = self.account_at(address);
+        if !has_descriptors(stream, &account) {
             return Err(End::Refused(
                 "the last descriptors are kept for the log and for other servers".to_owned(),
             ));
         }
-        let admitted = slot.client();
+        let admitted = slot.client(&account);
         if admitted.as_ref().is_err_and(|full| full.first) {
             log::warn!(
                 target: "agent.server.rpc",
@@ -365,15 +384,17 @@ impl RpcListener {
     fn admit_link(
         &self,
         stream: &Stream,
+        address: Option<SocketAddr>,
         slot: &mut Slot<Socket>,
         answer: &mut Greeting,
     ) -> Result<(), End> {
+        let account = self.account_at(address);
         let admitted = match &*self.phase() {
-            _ if !fd_limit::suffice_for_client(stream.socket()) => Err(
+            _ if !has_descriptors(stream, &account) => Err(
                 "this server is out of file descriptors; raise its limit (ulimit -n)".to_owned(),
             ),
             Phase::Serving(serving) => match serving.router.accepts_clients() {
-                Ok(()) if slot.link() => Ok(()),
+                Ok(()) if slot.link(&account) => Ok(()),
                 Ok(()) => Err(format!("this server has {LINKS_MAX} links; add servers")),
                 Err(failure) => Err(failure.message),
             },
@@ -445,6 +466,10 @@ impl RpcListener {
         let why = format!("server {name} is in cluster {cluster}; this server has no cluster yet");
         (own, Err(End::Forming(why)))
     }
+}
+
+fn has_descriptors(stream: &Stream, account: &Arc<Account>) -> bool {
+    fd_limit::suffice_for_client(stream.socket()) || shares::free_descriptors_for(account)
 }
 
 /// Why a server that has no cluster, or is repairing its log, refuses requests.

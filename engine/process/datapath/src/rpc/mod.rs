@@ -4,6 +4,7 @@ mod authorize;
 mod carrier;
 mod connection;
 pub mod dispatch;
+mod displaced;
 mod link;
 pub mod listener;
 mod lost_leader;

@@ -3,7 +3,7 @@
 //! Peers, clients and unidentified connections have their own slots, so that no kind can lock out the
 //! others. A new connection is a *stranger* until it has identified itself. When the strangers' slots are
 //! full, the one that has been silent longest is closed, so a server that identifies itself at once gets
-//! in past any number of idle connections. *Clients* beyond their limit receive an error. When a *peer*
+//! in past any number of idle connections. At the limit of *clients*, the [heaviest](shares) gives way. When a *peer*
 //! has too many connections its oldest is closed: that server has abandoned it.
 
 use std::{
@@ -12,10 +12,14 @@ use std::{
 };
 
 use curia_budget::{Budget, Charge};
+use curia_runtime::{
+    pacing::Account,
+    shares::{self, Limit, Rank},
+};
 use wire::ServerId;
 
 /// The memory of a native client's connection or a link with its buffers and TLS session, bytes.
-const CONNECTION_BYTES: usize = 32 * 1024;
+pub(super) const CONNECTION_BYTES: usize = 32 * 1024;
 
 /// Connections that have not identified themselves, and probes that have proposed nothing.
 pub const STRANGERS_MAX: usize = 1024;
@@ -137,8 +141,9 @@ impl<C> Slots<C> {
     }
 }
 
-fn charge() -> Option<Charge> {
-    Budget::process().try_charge(curia_budget::Kind::Connections, CONNECTION_BYTES)
+fn charge(account: &Arc<Account>) -> Option<Charge> {
+    let has_room = shares::has_memory_for_connection(account, CONNECTION_BYTES);
+    has_room.then(|| Budget::process().charge(curia_budget::Kind::Connections, CONNECTION_BYTES))
 }
 
 impl<C> Slot<C> {
@@ -146,9 +151,11 @@ impl<C> Slot<C> {
     ///
     /// # Errors
     /// When there are too many; then it is still a stranger.
-    pub fn client(&mut self) -> Result<(), Full> {
+    pub fn client(&mut self, account: &Arc<Account>) -> Result<(), Full> {
         let mut taken = self.slots.taken();
-        self.charge = charge().filter(|_| taken.clients < CLIENTS_MAX);
+        let has_slot = taken.clients < CLIENTS_MAX
+            || shares::make_room(Limit::NativeConnections, account, Rank::Idle, 1);
+        self.charge = has_slot.then(|| charge(account)).flatten();
         if self.charge.is_none() {
             let first = taken.full.begins();
             return Err(Full { first });
@@ -160,9 +167,9 @@ impl<C> Slot<C> {
     }
 
     /// The stranger is a link. Returns `false` if there are too many; then it is still a stranger.
-    pub fn link(&mut self) -> bool {
+    pub fn link(&mut self, account: &Arc<Account>) -> bool {
         let mut taken = self.slots.taken();
-        self.charge = charge().filter(|_| taken.links < LINKS_MAX);
+        self.charge = (taken.links < LINKS_MAX).then(|| charge(account)).flatten();
         let has_room = self.charge.is_some();
         if has_room {
             taken.free(self.kind, self.arrival);
@@ -239,15 +246,15 @@ mod tests {
         let mut links: Vec<_> = (0..LINKS_MAX)
             .map(|_| {
                 let mut slot = slots.arrive(()).0;
-                assert!(slot.link());
+                assert!(slot.link(&Arc::default()));
                 slot
             })
             .collect();
         let mut another = slots.arrive(()).0;
-        assert!(!another.link());
-        assert!(slots.arrive(()).0.client().is_ok());
+        assert!(!another.link(&Arc::default()));
+        assert!(slots.arrive(()).0.client(&Arc::default()).is_ok());
         links.pop();
-        assert!(another.link());
+        assert!(another.link(&Arc::default()));
     }
 
     /// Idle connections must not take all slots, or a restarted server could neither be reached nor reach
@@ -258,7 +265,7 @@ mod tests {
         let mut held = Vec::new();
         for at in 0..CLIENTS_MAX {
             let (mut slot, evicted) = slots.arrive(at);
-            assert_eq!((slot.client(), evicted), (Ok(()), None));
+            assert_eq!((slot.client(&Arc::default()), evicted), (Ok(()), None));
             held.push(slot);
         }
         let crowd: Vec<_> = (0..STRANGERS_MAX).map(|at| slots.arrive(at)).collect();
@@ -296,7 +303,7 @@ mod tests {
         let slots = Slots::new();
         let client = || {
             let (mut slot, _) = slots.arrive(());
-            slot.client().map(|()| slot)
+            slot.client(&Arc::default()).map(|()| slot)
         };
         let mut held: Vec<_> = (0..CLIENTS_MAX).map(|_| client().unwrap()).collect();
         assert_eq!(client().unwrap_err(), Full { first: true });

@@ -16,7 +16,7 @@ use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
 use curia_runtime::{
     dial,
     pacing::{self, Work},
-    timer,
+    shares, timer,
     write_buffer::WriteBuffer,
 };
 use futures_lite::{AsyncRead, StreamExt};
@@ -33,7 +33,7 @@ use crate::{reply::forwarded::over_bounds, routing::any_router::AnyRouter};
 /// The internal route that carries one client's frames, after the server's Hello.
 pub(super) const ROUTE: &str = "native";
 /// The memory of a connection's buffers and tasks, beside that of HTTP; bytes.
-const CONNECTION_BYTES: usize = 16 * 1024;
+pub(super) const CONNECTION_BYTES: usize = 16 * 1024;
 
 type Caller = NativeCaller<AnyRouter>;
 
@@ -75,7 +75,8 @@ fn accept(
 
 /// Draws one connection on the memory budget.
 pub(super) fn charge() -> Result<Charge, Failure> {
-    let charge = Budget::process().try_charge(Kind::Connections, CONNECTION_BYTES);
+    let has_room = shares::has_memory_for_connection(&pacing::account(), CONNECTION_BYTES);
+    let charge = has_room.then(|| Budget::process().charge(Kind::Connections, CONNECTION_BYTES));
     charge.ok_or_else(|| over_bounds("connections for the memory limit"))
 }
 
@@ -166,6 +167,7 @@ impl RpcListener {
 
     /// Answers a call of [`ROUTE`].
     fn carry(self: Rc<Self>, call: LinkCall) -> Result<LinkBody, Failure> {
+        pacing::set_account(Some(self.account_at(call.peer.address)));
         let ((serving, hello), charge) = (self.serving_with_hello()?, charge()?);
         let (write_buffer, output) = WriteBuffer::carried(Kind::Responses);
         send_hello(&write_buffer, &hello);

@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
-use crate::reply::forwarded::{over_bounds, without_meta};
+use crate::reply::forwarded::{may_exceed_share, over_bounds, without_meta};
 use ahash::AHashMap;
 use bytes::Bytes;
-use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
+use curia_budget::{Budget, ClientId, HELD_BYTES_MIN, Kind};
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
 use curia_runtime::{latch::Latch, pacing, timer::sleep, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
@@ -41,6 +41,7 @@ pub struct NotSent;
 struct InFlight {
     shard: ShardId,
     kind: FrameKind,
+    client: ClientId,
     /// Where its answer goes.
     arrivals: Arrivals,
     /// Its share of the limits. It is released when the answer begins, so that a client that does not read holds none.
@@ -142,6 +143,7 @@ impl Forwarder {
         let asked = InFlight {
             shard,
             kind,
+            client: pacing::client(),
             arrivals,
             place: Some(place),
         };
@@ -198,10 +200,12 @@ impl Forwarder {
             return Reply::decode(same);
         }
         let (budget, asked) = (Budget::process(), self.asked.borrow());
-        let is_read = (asked.get(&frame.request.0)).is_some_and(|it| it.kind == FrameKind::Query);
+        let read = (asked.get(&frame.request.0)).filter(|it| it.kind == FrameKind::Query);
         // Stalled readers are disconnected at the share. The leader cannot be paused, so a second share comes first.
         let room = budget.room_bytes(Kind::Forwarded);
-        if is_read && -2 * room > budget.used_bytes(Kind::Forwarded) as isize {
+        if -2 * room > budget.used_bytes(Kind::Forwarded) as isize
+            && read.is_some_and(|it| !may_exceed_share(it.client))
+        {
             let failed = ReplyBody::Failed(over_bounds("unread results"));
             let more = Reply::decode(&frame.payload)?.more;
             return Ok(Reply {

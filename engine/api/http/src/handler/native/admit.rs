@@ -9,7 +9,10 @@ use std::net::SocketAddr;
 
 use curia_config::http_limits::TXN_BODY_BYTES_MAX;
 use curia_gateway::{Gateway, audit::Audited};
-use curia_runtime::pacing::{self, Work};
+use curia_runtime::{
+    pacing::{self, Work},
+    shares::Owner,
+};
 use http::StatusCode;
 use wire::{Failure, FailureKind, FrameKind};
 
@@ -134,18 +137,25 @@ impl NativeAdmitted<NativePermit> {
         self.class.work == Work::BlockingQuery
     }
 
-    /// Acquires the permit of a request of `bytes`, or fails with `Busy`.
+    /// Acquires the permit of a request of `bytes`, or fails with `Busy`. `owner` ends it if it has to give way.
     pub fn acquire<G: Gateway>(
         &mut self,
         caller: &NativeCaller<G>,
         bytes: usize,
+        owner: impl FnOnce() -> Owner,
     ) -> Result<(), Failure> {
         let demand = match self.waits() {
             true => Demand::BlockingQuery,
             false => Demand::Request(bytes),
         };
-        let _permit = caller.context.permit(self.class, demand).map_err(failure)?;
-        self.permit = Some(NativePermit { _permit });
+        let mut permit = caller
+            .context
+            .permit(self.class, demand, 0)
+            .map_err(failure)?;
+        if permit.needs_holding(caller.limits().requests_max) {
+            permit.hold(self.class.rank(), owner());
+        }
+        self.permit = Some(NativePermit { _permit: permit });
         Ok(())
     }
 }

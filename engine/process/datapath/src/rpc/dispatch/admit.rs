@@ -2,18 +2,32 @@
 //!
 //! A forwarded request is neither validated nor authorized, because the forwarding server has done both.
 
+use std::{rc::Rc, sync::Arc};
+
+use curia_budget::ClientId;
 use curia_fsm::{command::ClassifiedCommand, records};
 use curia_http::{NativeAdmitted, NativeContent, NativeRequest};
-use curia_runtime::cancellation::Entered;
+use curia_runtime::{
+    cancellation::Entered,
+    pacing::{self, Account},
+    shares::{Owner, Rank},
+};
 use curia_shard::Request;
 use futures_channel::oneshot;
-use wire::{Command, Failure, FailureKind, Frame, FrameKind, Query, RequestId, ShardId, WireError};
+use wire::{
+    Command, Failure, FailureKind, Frame, FrameKind, Query, QueryBody, ReadMode, RequestId,
+    ShardId, WireError,
+};
 
 use super::{Dispatcher, Serving};
 use crate::{
+    driver::essential::is_essential,
     reply::{admission::Permits, forwarded::over_bounds},
     routing::operations::operation,
-    rpc::authorize::{NativeAuthorizer, at_once},
+    rpc::{
+        authorize::{NativeAuthorizer, at_once},
+        displaced::ShardQueries,
+    },
 };
 
 /// A request that has passed these steps.
@@ -39,14 +53,14 @@ impl Dispatcher {
         if admitted.is_status() {
             return Ok(None);
         }
-        admitted.permit = Some(self.acquire(serving, frame)?);
+        admitted.permit = Some(self.acquire(serving, frame, || rank_of(received))?);
         received.validate(&serving.service)?;
         let request = match received.take_content()? {
             NativeContent::Command(command) => write(frame, &command),
             NativeContent::Query(query) => Request::Read(query),
         };
         self.check_shard(serving, frame.shard, &request)?;
-        let waiting = self.enter(&request, frame.request, admitted)?;
+        let waiting = self.enter(&request, frame, admitted)?;
         let authorizer = self.authorize(serving, received, &request)?;
         Ok(Some(Accepted {
             request,
@@ -62,7 +76,7 @@ impl Dispatcher {
         frame: &Frame,
         admitted: &mut NativeAdmitted<Permits>,
     ) -> Result<Accepted, Failure> {
-        admitted.permit = Some(self.acquire(serving, frame)?);
+        admitted.permit = Some(self.acquire(serving, frame, || Rank::Ordinary)?);
         let request = match frame.kind {
             FrameKind::Propose => {
                 let command = Command::decode(&frame.payload).map_err(invalid)?;
@@ -74,7 +88,7 @@ impl Dispatcher {
             other => return Err(invalid(WireError::Kind(other as u8))),
         };
         self.check_shard(serving, frame.shard, &request)?;
-        let waiting = self.enter(&request, frame.request, admitted)?;
+        let waiting = self.enter(&request, frame, admitted)?;
         Ok(Accepted {
             request,
             waiting,
@@ -82,9 +96,14 @@ impl Dispatcher {
         })
     }
 
-    fn acquire(&self, serving: &Serving, frame: &Frame) -> Result<Permits, Failure> {
+    fn acquire(
+        &self,
+        serving: &Serving,
+        frame: &Frame,
+        rank: impl FnOnce() -> Rank,
+    ) -> Result<Permits, Failure> {
         let clients = self.is_client().then_some(&serving.admission);
-        let permits = self.share.enter(clients, frame.payload.len());
+        let permits = self.share.enter(clients, frame.payload.len(), rank);
         permits.map_err(|what| over_bounds(&format!("{what} in flight")))
     }
 
@@ -111,19 +130,51 @@ impl Dispatcher {
     fn enter(
         &self,
         request: &Request,
-        id: RequestId,
+        frame: &Frame,
         admitted: &mut NativeAdmitted<Permits>,
     ) -> Result<Option<Entered<RequestId>>, Failure> {
-        if !matches!(request, Request::Read(query) if query.waits()) {
-            return Ok(None);
-        }
+        let rank = match request {
+            Request::Read(query) if query.waits() => rank_of_query(query),
+            _ => return Ok(None),
+        };
+        let id = frame.request;
         let Some(entered) = self.waiting.enter(id) else {
             let why = format!("request {id} still waits; another needs an id of its own");
             return Err(Failure::new(FailureKind::Invalid, why));
         };
-        let permits = admitted.permit.take().map(Permits::waits);
+        let permits = admitted.permit.take().map(|it| it.waits(rank));
         admitted.permit = permits.transpose().map_err(over_bounds)?;
+        if let (Some(permits), Some(account)) = (&mut admitted.permit, self.account_of(frame)) {
+            permits.hold(account, rank, self.owner_of(frame));
+        }
         Ok(Some(entered))
+    }
+
+    /// The client of a blocking query, for which its connection counts from now on; `None` for a peer's own query.
+    fn account_of(&self, frame: &Frame) -> Option<Arc<Account>> {
+        let Some(connection) = &self.holding else {
+            let client =
+                ClientId::from_bytes(&frame.blob).filter(|it| *it != ClientId::default())?;
+            return Some(Account::new(client, "", None));
+        };
+        if self.caller.is_some() {
+            connection.set_account(pacing::account());
+        }
+        Some(pacing::account())
+    }
+
+    fn owner_of(&self, frame: &Frame) -> Owner {
+        let mut queries = self.queries.borrow_mut();
+        let known = queries.iter().position(|it| it.shard == frame.shard);
+        let at = known.unwrap_or_else(|| {
+            queries.push(Rc::new(ShardQueries {
+                shard: frame.shard,
+                waiting: self.waiting.clone(),
+                write_buffer: Rc::downgrade(&self.write_buffer),
+            }));
+            queries.len() - 1
+        });
+        Owner::new(&queries[at], frame.request.0)
     }
 
     /// Authorizes a request at once, or returns what does so in a task.
@@ -145,6 +196,26 @@ impl Dispatcher {
         let authorizer =
             NativeAuthorizer::new(resolver, &serving.router, secret.into_owned(), lookup);
         Ok(Some(authorizer))
+    }
+}
+
+fn rank_of(received: &NativeRequest<'_>) -> Rank {
+    match received.content() {
+        Ok(NativeContent::Command(command)) if is_essential(&write(received.frame, command)) => {
+            Rank::Session
+        }
+        Ok(NativeContent::Query(query)) => rank_of_query(query),
+        _ => Rank::Ordinary,
+    }
+}
+
+fn rank_of_query(query: &Query) -> Rank {
+    match query.body {
+        QueryBody::KvGet { .. } => Rank::Lock,
+        QueryBody::KvList { .. } if query.waits() && query.mode == ReadMode::Consistent => {
+            Rank::Lock
+        }
+        _ => Rank::Ordinary,
     }
 }
 

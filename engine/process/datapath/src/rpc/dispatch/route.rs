@@ -41,7 +41,7 @@ impl Dispatcher {
         serving: &Serving,
         frame: &Frame,
         accepted: Accepted,
-        admitted: NativeAdmitted<Permits>,
+        mut admitted: NativeAdmitted<Permits>,
     ) -> Result<(), Failure> {
         let request = &accepted.request;
         let waiting = accepted.waiting;
@@ -54,6 +54,9 @@ impl Dispatcher {
             && let Err(why) = serving.event_loop.admit(shard, || is_essential(request))
         {
             return Err(admitted.refuse(why));
+        }
+        if waiting.is_some() && !matches!(route, Route::Shard) {
+            admitted.permit.iter_mut().for_each(Permits::add_task);
         }
         let sink = NativeSink {
             write_buffer: Rc::clone(&self.write_buffer),

@@ -1,0 +1,151 @@
+//! What each client holds of one limit at a point in time, and the rule that chooses what gives way.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, BinaryHeap},
+    sync::Arc,
+};
+
+use ahash::AHashMap;
+use curia_budget::ClientId;
+
+use super::{Limit, Rank, table::Table};
+use crate::pacing::Account;
+
+/// A holding that may give way. The least goes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    rank: Rank,
+    order: u64,
+    serial: u64,
+    table: usize,
+    slot: usize,
+    amount: usize,
+}
+
+struct Client {
+    account: Arc<Account>,
+    amount: usize,
+    candidates: BinaryHeap<Reverse<Candidate>>,
+}
+
+impl Client {
+    fn new(account: &Arc<Account>) -> Self {
+        Self {
+            account: Arc::clone(account),
+            amount: 0,
+            candidates: BinaryHeap::new(),
+        }
+    }
+}
+
+/// It includes the decisions that were made with it.
+pub(super) struct Tally {
+    tables: Vec<Arc<Table>>,
+    clients: AHashMap<ClientId, Client>,
+    by_amount: BTreeSet<(usize, ClientId)>,
+    /// What is displaced and has not ended yet. The limit is exceeded by this much.
+    displaced: usize,
+}
+
+impl Tally {
+    pub(super) fn of(limit: Limit, tables: Vec<Arc<Table>>) -> Self {
+        let mut clients = AHashMap::new();
+        let mut displaced = 0;
+        let uses = limit.row().1;
+        for (table, rows) in tables.iter().map(|it| it.lock()).enumerate() {
+            for (slot, row) in rows.iter().filter(|(_, row)| uses.contains(&row.used)) {
+                let amount = if limit.counts_size() {
+                    row.size as usize
+                } else {
+                    1
+                };
+                if row.is_displaced {
+                    displaced += amount;
+                    continue;
+                }
+                let client =
+                    (clients.entry(row.account.id())).or_insert_with(|| Client::new(&row.account));
+                client.amount += amount;
+                client.candidates.push(Reverse(Candidate {
+                    rank: row.rank,
+                    // A new connection is about to be used. All else that is new is more likely part of the crowd.
+                    order: if row.rank == Rank::Idle {
+                        row.serial
+                    } else {
+                        !row.serial
+                    },
+                    serial: row.serial,
+                    table,
+                    slot,
+                    amount,
+                }));
+            }
+        }
+        Self {
+            tables,
+            by_amount: clients.iter().map(|(id, it)| (it.amount, *id)).collect(),
+            clients,
+            displaced,
+        }
+    }
+
+    pub(super) fn amount_of(&self, client: ClientId) -> usize {
+        self.clients.get(&client).map_or(0, |it| it.amount)
+    }
+
+    /// The client that holds the most, and how much.
+    pub(super) fn heaviest(&self) -> Option<(&Arc<Account>, usize)> {
+        let (amount, id) = self.by_amount.last()?;
+        Some((&self.clients[id].account, *amount))
+    }
+
+    /// Displaces `wanted` in favour of `newcomer`, if the rule allows it.
+    pub(super) fn make_room(&mut self, newcomer: &Arc<Account>, rank: Rank, wanted: usize) -> bool {
+        let Some((loser, rank_max)) = self.loser(newcomer.id(), rank, wanted) else {
+            return false;
+        };
+        let client = self.clients.get_mut(&loser).expect("it holds something");
+        let mut freed = 0;
+        while freed < wanted
+            && let Some(&Reverse(next)) = client.candidates.peek()
+            && next.rank <= rank_max
+        {
+            client.candidates.pop();
+            if (self.tables[next.table].lock()).displace(next.slot, next.serial, loser, next.rank) {
+                freed += next.amount;
+            }
+        }
+        if freed > 0 {
+            let account = Arc::clone(&client.account);
+            self.displaced += freed;
+            self.update(&account, |amount| amount - freed);
+            self.update(newcomer, |amount| amount + wanted);
+        }
+        freed > 0
+    }
+
+    /// The client that gives way, and the highest rank that it may lose.
+    fn loser(&self, newcomer: ClientId, rank: Rank, wanted: usize) -> Option<(ClientId, Rank)> {
+        let &(most, heaviest) = self.by_amount.last()?;
+        let own = self.amount_of(newcomer);
+        let next = self.clients[&heaviest].candidates.peek();
+        let loss = wanted.max(next.map_or(most, |it| it.0.amount));
+        // The loser keeps at least what the newcomer then has, so two clients never displace each other in turn.
+        if most >= loss + own + wanted + self.displaced {
+            return Some((heaviest, Rank::Session));
+        }
+        (rank >= Rank::Lock && own > self.displaced).then_some((newcomer, Rank::Ordinary))
+    }
+
+    fn update(&mut self, account: &Arc<Account>, change: impl FnOnce(usize) -> usize) {
+        let id = account.id();
+        let client = self
+            .clients
+            .entry(id)
+            .or_insert_with(|| Client::new(account));
+        self.by_amount.remove(&(client.amount, id));
+        client.amount = change(client.amount);
+        self.by_amount.insert((client.amount, id));
+    }
+}
