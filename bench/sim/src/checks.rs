@@ -3,7 +3,7 @@
 //! | subject | invariant |
 //! |---|---|
 //! | watches | no query stays blocked on a change that has happened |
-//! | queries parked on a follower | it has applied what any server had applied `BEHIND_NS_MAX` ago |
+//! | queries parked on a follower | while it lacks an entry, it applies one in each `BEHIND_NS_MAX` for which it runs |
 //! | replies to blocking queries | there was a change, or the wait time was over |
 //! | indexes | the index of a listing never decreases while a server runs |
 //! | `default` and `consistent` reads | the server has applied every index known when the read began |
@@ -16,11 +16,11 @@
 //! The second to fourth checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
-use curia_shard::{Answered, BEHIND_NS_MAX, Effects, Proof, Reply, Ticket, Transfer};
+use curia_shard::{Answered, Effects, Proof, Reply, Ticket, Transfer};
 use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
-    plan::{Fault, MS, Plan},
+    plan::{BEHIND_NS_MAX, Fault, MS, Plan, TICK_NS},
     recorder::{self, Broken},
     replica_state::Seats,
     world::World,
@@ -40,8 +40,8 @@ pub struct Checks {
     indexes: Seats<Option<(u32, [u64; PREFIXES.len()])>>,
     /// When the state of a server was last replaced by a snapshot, which wakes everybody there.
     replaced: AHashMap<usize, u64>,
-    /// For a follower with parked queries: an entry that it lacks, and since when on its clock.
-    lacking: AHashMap<(usize, ShardId), (Index, u64)>,
+    /// The followers with parked queries that lack an entry.
+    lacking: AHashMap<(usize, ShardId), Lacking>,
     /// Whether time goes on evenly enough for deadlines to mean something.
     even: bool,
     /// Whether a lease keeps what it promises, so that reads of mode `default` are exact.
@@ -67,6 +67,16 @@ struct Exact {
     position: usize,
     /// Whether its mode is `consistent`: a lease, which rests on clocks, is not enough.
     consistent: bool,
+}
+
+/// For how long a follower has stayed at an applied index.
+#[derive(Clone, Copy, Debug)]
+struct Lacking {
+    applied: Index,
+    /// A pause counts as one.
+    ticks: u64,
+    /// When the last tick was counted, on the follower's clock.
+    ticked_ns: u64,
 }
 
 impl Checks {
@@ -207,20 +217,28 @@ impl World {
             if member.replica().is_leader() || !member.blocking_queries().is_leader_needed() {
                 continue;
             }
-            let (applied, committed) =
-                (member.fsm().applied().0, self.recorder.shard(shard).last());
-            let newest = (applied < committed).then_some((committed, clock_ns));
-            let Some((entry, since_ns)) = known.filter(|it| applied < it.0).or(newest) else {
+            let applied = member.replica().applied_index();
+            if applied >= self.recorder.shard(shard).last() {
                 continue;
-            };
-            let behind_ns = clock_ns.saturating_sub(since_ns);
+            }
+            let mut lacking = known.filter(|it| it.applied == applied).unwrap_or(Lacking {
+                applied,
+                ticks: 0,
+                ticked_ns: clock_ns,
+            });
+            if clock_ns >= lacking.ticked_ns + TICK_NS {
+                lacking.ticks += 1;
+                lacking.ticked_ns = clock_ns;
+            }
+            let entry = applied.0 + 1;
+            let behind_ns = lacking.ticks * TICK_NS;
             if self.checks.lease_holds && behind_ns > BEHIND_NS_MAX && !effects.again {
                 return Err(format!(
                     "shard {shard}: follower {at} keeps queries parked, and has missed a wake-up by entry {entry} for {} ms",
                     behind_ns / MS
                 ));
             }
-            self.checks.lacking.insert((at, shard), (entry, since_ns));
+            self.checks.lacking.insert((at, shard), lacking);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use curia_consensus::Replica;
 use curia_io::mem::Fault as DiskFault;
-use curia_shard::{BEHIND_NS_MAX, Core, Event};
+use curia_shard::{Core, Event};
 
 use super::{
     plan::{Fault, MS, Plan},
@@ -238,7 +238,7 @@ impl World {
         });
         if !parking.is_empty() && self.nemesis.draw.chance(500) {
             at = *self.nemesis.draw.pick(&parking);
-            for_ns += BEHIND_NS_MAX;
+            for_ns += crate::plan::BEHIND_NS_MAX * 3 / 2;
             self.narrate(|| format!("it strikes server {at} instead, for {} ms", for_ns / MS));
         }
         self.servers[at].stalled_until_ns = self.now_ns + for_ns;

@@ -289,6 +289,8 @@ pub const PLACES_MAX: usize = 16;
 pub const SHARDS_MAX: usize = 7;
 /// Length of a raft tick, ns.
 pub const TICK_NS: u64 = 10 * MS;
+/// How long a follower that makes no progress keeps blocking queries, ns.
+pub const BEHIND_NS_MAX: u64 = curia_shard::behind_ns_max(TICK_NS);
 /// Least ticks before an election.
 pub const ELECTION_TICKS: usize = 10;
 /// Drift that the lease allows for, parts per million either way.

@@ -38,7 +38,7 @@ const PREFIXES: [&str; 4] = ["", "p0/", "p1/", "p2/k2"];
 /// Longest usual wait for a change, ms.
 pub const WAIT_MS_MAX: u64 = 200;
 /// A wait that outlasts the time for which a follower may be behind, ms.
-const LONG_WAIT_MS: u64 = 3 * curia_shard::BEHIND_NS_MAX / MS;
+const LONG_WAIT_MS: u64 = 3 * crate::plan::BEHIND_NS_MAX / MS;
 /// Of a thousand waits, those that are so long.
 const LONG_WAITS: u32 = 300;
 

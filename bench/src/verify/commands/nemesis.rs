@@ -267,7 +267,7 @@ pub fn run(options: &Options) -> Result<()> {
 /// Succeeds if the run has ended with a violation from the checker of this fault.
 fn expect_detection(planted: Planted, broken: Option<Error>) -> Result<()> {
     let expected = match planted {
-        Planted::RevokedTokenExtended => tokens::VIOLATION,
+        Planted::RevokedTokenExtended | Planted::AgeFromHeartbeat => tokens::VIOLATION,
         Planted::LockDelaySkipped => locks::VIOLATION,
         Planted::StaleServiceKept => catalog::VIOLATION,
     };

@@ -19,15 +19,18 @@ pub enum Planted {
     StaleServiceKept,
     /// A client agent stays with a server that has fallen silent.
     SilentServerKept,
+    /// A follower takes any message of its leader as proof that its state is current.
+    AgeFromHeartbeat,
 }
 
 impl Planted {
     /// All of them.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::RevokedTokenExtended,
         Self::LockDelaySkipped,
         Self::StaleServiceKept,
         Self::SilentServerKept,
+        Self::AgeFromHeartbeat,
     ];
 
     /// The one with this name.

@@ -1,4 +1,4 @@
-//! A server's last contact with a leader, which tells how stale its state may be.
+//! A server's last contact with a leader.
 
 use wire::{Index, ServerId};
 

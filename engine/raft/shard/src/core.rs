@@ -235,7 +235,7 @@ impl Core {
             }
             let steps_down_for_disk =
                 hangs && member.steps_down_for_disk(now_ns, pending_ns, effects);
-            member.tick(ticks, steps_down_for_disk || yields && !stuck);
+            member.tick(now_ns, ticks, steps_down_for_disk || yields && !stuck);
             let needed = pinned.contains(shard) || member.needs_snapshot_for_space(now_ns);
             member.maintain_snapshots(now_ns, needed, durable, effects);
             if is_full {

@@ -13,6 +13,7 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod acl_changes;
+mod age;
 pub mod blocking;
 mod core;
 pub mod crossing;
@@ -38,6 +39,7 @@ mod tests;
 mod work;
 mod write_times;
 
+pub use age::{AGE_UNKNOWN_NS, OLD_AFTER_NS, StateAge, behind_ns_max};
 pub use curia_budget::ClientId;
 pub use event::{
     Answered, CompactionBounds, Effects, Event, Notice, Proof, ReadAnswer, ReadBody, Reply,
@@ -48,9 +50,7 @@ pub use memory::server::{Enforcement, ServerMemory};
 pub use open::{
     FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
 };
-pub use reads::{
-    BEHIND_NS_MAX, FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status,
-};
+pub use reads::{FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status};
 pub use repair_source::{same_entries, wire_entry};
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;

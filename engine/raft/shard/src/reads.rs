@@ -2,7 +2,7 @@
 //!
 //! | mode | answered |
 //! |---|---|
-//! | stale | at once, from what this server has |
+//! | stale | at once, from what this server has, with its [age](crate::age) |
 //! | default | under a valid lease, once the commit index of its arrival is applied, which is usually at once; without a lease like `consistent` |
 //! | consistent | once a quorum has echoed a stamp not older than the read, and the commit index of its arrival is applied |
 //!
@@ -43,7 +43,7 @@ use curia_query::{CatalogCache, ShardQuery, TooLong, spanning};
 use curia_state::Store;
 #[cfg(test)]
 pub(crate) use follower::GROUP_WAIT_NS_MAX;
-pub use follower::{BEHIND_NS_MAX, FollowerReadStats, FollowerReads, follower_may_answer};
+pub use follower::{FollowerReadStats, FollowerReads, follower_may_answer};
 use index::IndexRequests;
 pub use index::{FLAG_READ_INDEX, ReadIndex, ReadIndexId};
 use min_index::EarlyReads;
@@ -58,6 +58,7 @@ use wire::{
 };
 
 use crate::{
+    age::StateAge,
     blocking::{BlockingQueries, Waiter},
     event::{Effects, Proof, ReadAnswer, ReadBody, Ticket},
     history::{Changes, History},
@@ -150,6 +151,7 @@ pub struct ReadContext<'a> {
     /// checkpoint is durable.
     applied: Index,
     feature_level: u32,
+    age: &'a StateAge,
     history: &'a History,
     catalog_cache: &'a CatalogCache,
 }
@@ -160,6 +162,7 @@ impl<'a> ReadContext<'a> {
         now_ns: u64,
         replica: &'a Replica,
         fsm: &'a Fsm,
+        age: &'a StateAge,
         history: &'a History,
         catalog_cache: &'a CatalogCache,
     ) -> Self {
@@ -169,6 +172,7 @@ impl<'a> ReadContext<'a> {
             store: fsm.store(),
             applied: Index(fsm.applied().0.0 + fsm.store().index_offset()),
             feature_level: fsm.feature_level(),
+            age,
             history,
             catalog_cache,
         }
@@ -247,6 +251,8 @@ pub struct Reads {
     gone: BTreeSet<Ticket>,
     /// Stamp of the heartbeat round under way.
     round_ns: Option<u64>,
+    /// Stamp of the last heartbeat, of a round or of a tick.
+    heartbeat_ns: u64,
     /// A read has used the lease since the last [`Self::before_drain`].
     has_used_lease: bool,
 }
@@ -409,6 +415,11 @@ impl Reads {
         self.index_requests.take(now_ns, from, id, mode);
     }
 
+    /// Records that this leader sends a heartbeat.
+    pub fn note_heartbeat(&mut self, now_ns: u64) {
+        self.heartbeat_ns = now_ns;
+    }
+
     /// Marks these reads as cancelled.
     pub fn cancel(&mut self, tickets: &[Ticket]) {
         if self.len() > 0 {
@@ -449,8 +460,12 @@ impl Reads {
             return;
         }
         let ends_soon = |until_ns| replica.lease_ends_soon(now_ns, until_ns);
-        let mut is_needed =
+        let is_over = |round| confirmation.is_echoed(round) || now_ns > round + ROUND_RETRY_NS;
+        let needs_lease =
             !self.index_requests.is_empty() || confirmation.lease_until_ns.is_some_and(ends_soon);
+        // A follower's request arrives with its response to a heartbeat, often before that of a quorum.
+        let mut is_needed =
+            needs_lease && is_over(self.heartbeat_ns) || self.index_requests.has_consistent();
         for waiting in &mut self.waiting {
             let newest = waiting.iter_mut().rev();
             for new in newest.take_while(|it| it.read_index.is_none()) {
@@ -459,7 +474,6 @@ impl Reads {
             is_needed |= (waiting.back())
                 .is_some_and(|last| !confirmation.covers(last.asked.query.mode, last.arrived_ns));
         }
-        let is_over = |round| confirmation.is_echoed(round) || now_ns > round + ROUND_RETRY_NS;
         if is_needed && self.round_ns.is_none_or(is_over) {
             self.round_ns = Some(now_ns);
             replica.confirm_leadership();
@@ -788,10 +802,9 @@ fn answer(
         read_context.applied >= read_context.client_index(replica.applied_index()),
         "the state that answers a read holds every entry that counts as applied"
     );
-    let last_contact_ms = if replica.is_leader() || mode != ReadMode::Stale {
-        0
-    } else {
-        now_ns.saturating_sub(replica.last_contact_ns()) / 1_000_000
+    let last_contact_ms = match mode {
+        ReadMode::Stale => read_context.age.reported_ms(now_ns, replica.is_leader()),
+        ReadMode::Default | ReadMode::Consistent => 0,
     };
     ReadAnswer {
         index: Index(index.0.max(1)),

@@ -37,9 +37,10 @@ use wire::{
 
 use crate::{
     acl_changes::{AclChanges, ChangedTokens},
+    age::StateAge,
     blocking::BlockingQueries,
     digests::Digests,
-    event::{CompactionBounds, Effects, Notice, Proof, Request, Ticket},
+    event::{CompactionBounds, Effects, Notice, Proof, Request, Ticket, Transfer},
     history::History,
     leader_tasks::{LeaderTasks, REAPED_AT_ONCE_MAX},
     proposals::Proposals,
@@ -59,6 +60,7 @@ pub struct Shard {
     shard: ShardId,
     replica: Replica,
     fsm: Fsm,
+    age: StateAge,
     proposals: Proposals,
     reads: Reads,
     follower_reads: FollowerReads,
@@ -110,6 +112,7 @@ impl Shard {
         replica.apply_unwritten(Some(may_apply_unwritten));
         Self {
             shard,
+            age: StateAge::new(replica.tick_ns()),
             replica,
             catalog_cache: CatalogCache::default(),
             acl_changes: AclChanges::default(),
@@ -158,6 +161,11 @@ impl Shard {
         &self.fsm
     }
 
+    /// The age of the state.
+    pub fn state_age(&self) -> &StateAge {
+        &self.age
+    }
+
     /// Number of pending requests, excluding parked blocking queries.
     pub fn waiting(&self) -> usize {
         let reads = self.reads.len() + self.follower_reads.len();
@@ -195,10 +203,12 @@ impl Shard {
     }
 
     /// Feeds ticks; before the turn's messages (see [`Replica::tick`]).
-    pub fn tick(&mut self, ticks: u64, disk_stalled: bool) {
+    pub fn tick(&mut self, now_ns: u64, ticks: u64, disk_stalled: bool) {
         for _ in 0..ticks {
             self.replica.tick(disk_stalled);
         }
+        let receives_snapshot = self.snapshots.is_receiving_any() && !disk_stalled;
+        self.age.tick(now_ns, &self.replica, receives_snapshot);
         self.membership.count_ticks(ticks);
     }
 
@@ -245,6 +255,7 @@ impl Shard {
                     now_ns,
                     &self.replica,
                     &self.fsm,
+                    &self.age,
                     &self.history,
                     &self.catalog_cache,
                 );
@@ -305,7 +316,8 @@ impl Shard {
         match message {
             ReadIndex::Request(id, mode) => self.reads.take_index_request(now_ns, from, id, mode),
             ReadIndex::Answer(id, index) => {
-                (self.follower_reads).take_answer(from, id, index, &mut self.replica, effects);
+                let age = &mut self.age;
+                (self.follower_reads).take_answer(from, id, index, &mut self.replica, age, effects);
             }
         }
     }
@@ -545,26 +557,54 @@ impl Shard {
 
     /// Answers the reads that are ready, and the woken and timed-out queries.
     fn answer_reads(&mut self, now_ns: u64, effects: &mut Effects) {
+        let needs_sample = (self.age).update(now_ns, &self.replica, self.fsm.feature_level());
+        if needs_sample || !self.follower_reads.is_idle() {
+            self.answer_as_follower(now_ns, needs_sample, effects);
+        }
         let read_context = ReadContext::new(
             now_ns,
             &self.replica,
             &self.fsm,
+            &self.age,
             &self.history,
             &self.catalog_cache,
         );
-        let (reads, parked) = (&mut self.reads, &mut self.blocking_queries);
+        let reads = &mut self.reads;
+        let parked = &mut self.blocking_queries;
         let has_parked = parked.is_leader_needed() && !self.replica.is_leader();
-        if has_parked || !self.follower_reads.is_idle() {
-            let mut answer = |asked, effects: &mut Effects| {
-                (reads.ready).take(asked, Proof::ReadIndex, read_context, parked, effects);
-            };
-            let follower_reads = &mut self.follower_reads;
-            follower_reads.after_apply(self.shard, has_parked, read_context, effects, &mut answer);
-            if has_parked && !follower_reads.is_current(now_ns) && !reads.is_releasing() {
-                reads.release(parked);
-            }
+        if has_parked && !self.age.keeps_queries() && !reads.is_releasing() {
+            reads.release(parked);
         }
         reads.after_apply(read_context, parked, effects);
+    }
+
+    /// Answers the reads whose read index is applied, and asks for the next indexes.
+    fn answer_as_follower(&mut self, now_ns: u64, needs_sample: bool, effects: &mut Effects) {
+        let replica = &self.replica;
+        let follower_reads = &mut self.follower_reads;
+        let Some(leader) = replica.leader().filter(|_| !replica.is_leader()) else {
+            return follower_reads.refuse_all(replica, effects);
+        };
+        let read_context = ReadContext::new(
+            now_ns,
+            replica,
+            &self.fsm,
+            &self.age,
+            &self.history,
+            &self.catalog_cache,
+        );
+        let parked = &mut self.blocking_queries;
+        let mut answer = |asked, effects: &mut Effects| {
+            (self.reads.ready).take(asked, Proof::ReadIndex, read_context, parked, effects);
+        };
+        if let Some(asked_ns) = follower_reads.after_apply(read_context, effects, &mut answer) {
+            self.age.note_current(now_ns, asked_ns);
+        }
+        follower_reads.ask(now_ns, leader, needs_sample, |id, mode| {
+            self.age.note_request(now_ns, id.number, replica.term());
+            let request = Transfer::ReadIndex(ReadIndex::Request(id, mode));
+            effects.transfers.push((leader, self.shard, request));
+        });
     }
 
     fn perform(&mut self, now_ns: u64, output: &mut Output, log: &mut Log, effects: &mut Effects) {
@@ -594,7 +634,10 @@ impl Shard {
             let message = &mut outgoing.envelope.message;
             match message.get_msg_type() {
                 MessageType::MsgSnapshot => self.snapshots.offered(now_ns, outgoing.to),
-                MessageType::MsgHeartbeat => self.digests.ask(&self.fsm, message),
+                MessageType::MsgHeartbeat => {
+                    self.reads.note_heartbeat(now_ns);
+                    self.digests.ask(&self.fsm, message);
+                }
                 MessageType::MsgHeartbeatResponse => Digests::answer(&self.fsm, message),
                 _ => {}
             }

@@ -202,7 +202,7 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
-        Mutant::ParkedWhileBehind | Mutant::CurrentWithoutApplying => {
+        Mutant::ParkedWhileBehind | Mutant::CurrentWithoutApplying | Mutant::AgeFromHeartbeat => {
             let is_checked = plan.lease_holds && !plan.has(Fault::ClockJump);
             plan.servers > 2 && plan.reads && is_checked && any(&[Fault::StalledDisk])
         }

@@ -140,6 +140,7 @@ mutants! {
     PrefixWakesNobody: "no lost wake-up", "A change of a key wakes nobody who waits for its prefix.";
     WokenForNothing: "no lost wake-up", "A blocking query returns although nothing has changed.";
     ParkedWhileBehind: "no lost wake-up", "A follower keeps queries parked, however long it is cut off or behind.";
+    AgeFromHeartbeat: "no lost wake-up", "A follower takes any message of its leader as proof that its state is current.";
     CurrentWithoutApplying: "no lost wake-up", "A follower takes the leader's read index as proof that it is current, without applying it.";
     HistoryUnbounded: "bounds are kept", "The history that watches read forgets nothing.";
     // The state machine.

@@ -269,10 +269,15 @@ impl Replica {
         self.broadcast_commit();
         self.gathered.hurry();
         self.election.note_disk(disk_stalled, self.is_sole_voter());
-        if self.election.is_disk_stalled() {
-            if self.is_leader() {
-                let term = self.node.raft.term;
-                self.node.raft.become_follower(term, raft::INVALID_ID);
+        let is_disk_stalled = self.election.is_disk_stalled();
+        let raft = &mut self.node.raft;
+        if is_disk_stalled && raft.state == StateRole::Leader {
+            raft.become_follower(raft.term, raft::INVALID_ID);
+        } else if is_disk_stalled {
+            // It does not campaign, and would report a dead leader for ever.
+            raft.election_elapsed += 1;
+            if raft.election_elapsed >= 2 * self.config.election_ticks {
+                raft.leader_id = raft::INVALID_ID;
             }
         } else if !self.is_leader() && !self.can_campaign() {
             // The time still counts: it ends raft-rs's refusal to vote while it knows a leader.

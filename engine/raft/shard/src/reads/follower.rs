@@ -7,9 +7,8 @@
 //! all reads of that mode are refused at once, until a group has completed in time.
 //!
 //! A blocking query makes its first read in the same way, and then parks on this server's state. Whatever it returns
-//! later was the committed state at some moment of the request. To return promptly it needs a follower that is
-//! *current*: one that has applied the index of a group that it closed recently. So while queries are parked, empty
-//! groups follow at intervals. A heartbeat's commit index would not do, since it is capped at what the follower has.
+//! later was the committed state at some moment of the request. It stays for as long as the
+//! [age](crate::age) of the state allows. The same requests measure that age.
 //!
 //! Invariants: a group's request leaves after its last read has arrived. The leader's answer is only a number to
 //! wait for: this server's commit index advances by Raft's messages alone.
@@ -19,23 +18,17 @@ use std::collections::{BTreeSet, VecDeque};
 use curia_consensus::Replica;
 use curia_fault::mutant;
 use curia_fsm::Feature;
-use wire::{Index, Query, QueryBody, ReadMode, ServerId, ShardId};
+use wire::{Index, Query, QueryBody, ReadMode, ServerId};
 
-use super::{
-    Asked, ReadContext,
-    index::{ReadIndex, ReadIndexId},
-    not_leader,
+use super::{Asked, ReadContext, index::ReadIndexId, not_leader};
+use crate::{
+    age::{StateAge, behind_ns_max},
+    event::{Effects, Ticket},
 };
-use crate::event::{Effects, Ticket, Transfer};
 
 /// Longest time from a group's request until its index is applied, ns. It allows for a log write, and for a few time
 /// slices of a busy machine.
 pub const GROUP_WAIT_NS_MAX: u64 = 20_000_000;
-/// How long a completed group shows that the follower is current, from its request, ns. It is also the longest wait
-/// of a blocking query for its group.
-pub const BEHIND_NS_MAX: u64 = 300_000_000;
-/// Longest interval between two groups while queries are parked, ns.
-const CONFIRM_INTERVAL_NS: u64 = 100_000_000;
 
 /// `RecordQuery::Archive`, encoded.
 const ARCHIVE: &[u8] = b"\xa7Archive";
@@ -74,17 +67,9 @@ struct Group {
     /// The leader's answer.
     index: Option<Index>,
     asked_ns: u64,
+    deadline_ns: u64,
     /// It has taken more than [`GROUP_WAIT_NS_MAX`], and holds only blocking queries.
     is_late: bool,
-}
-
-impl Group {
-    fn deadline_ns(&self) -> u64 {
-        match self.is_late {
-            true => self.asked_ns + BEHIND_NS_MAX,
-            false => self.asked_ns + GROUP_WAIT_NS_MAX,
-        }
-    }
 }
 
 /// The reads of one mode.
@@ -125,14 +110,9 @@ impl Queue {
     }
 
     /// Gives up the reads that have waited too long, or for a former leader. Returns as [`Self::refuse`] does.
-    fn expire(
-        &mut self,
-        has_parked: bool,
-        read_context: ReadContext<'_>,
-        effects: &mut Effects,
-    ) -> u64 {
+    fn expire(&mut self, read_context: ReadContext<'_>, effects: &mut Effects) -> u64 {
         let (now_ns, replica) = (read_context.now_ns, read_context.replica);
-        let is_due = |group: &Group| group.deadline_ns() <= now_ns;
+        let is_due = |group: &Group| group.deadline_ns <= now_ns;
         let unanswered = self.closed.back().filter(|it| it.index.is_none());
         let is_orphaned = unanswered.is_some_and(|it| Some(it.leader) != replica.leader());
         if is_orphaned
@@ -150,7 +130,8 @@ impl Queue {
         let count = self.refuse_urgent(replica, effects);
         self.closed.retain_mut(|group| {
             group.is_late = true;
-            has_parked || !group.reads.is_empty()
+            group.deadline_ns = group.asked_ns + behind_ns_max(replica.tick_ns());
+            !group.reads.is_empty()
         });
         count
     }
@@ -169,12 +150,6 @@ pub struct FollowerReads {
     spare: Vec<Asked>,
     /// Blocking queries that were cancelled since the last turn.
     gone: BTreeSet<Ticket>,
-    /// When the last group was closed, ns.
-    asked_ns: u64,
-    /// The end of the time for which a group has shown this follower to be current, ns.
-    current_until_ns: u64,
-    /// Whether queries were parked in the last turn.
-    has_parked: bool,
     stats: FollowerReadStats,
 }
 
@@ -186,9 +161,6 @@ impl FollowerReads {
             queues: Default::default(),
             spare: Vec::new(),
             gone: BTreeSet::new(),
-            asked_ns: 0,
-            current_until_ns: 0,
-            has_parked: false,
             stats: FollowerReadStats::default(),
         }
     }
@@ -204,6 +176,7 @@ impl FollowerReads {
         let queue = &mut self.queues[asked.query.mode as usize];
         let is_urgent = !asked.query.waits();
         if queue.is_suspended && is_urgent
+            || !is_urgent && !read_context.age.takes_queries()
             || !Feature::FollowerReads.is_on(read_context.feature_level)
         {
             queue.wants_probe = queue.is_suspended;
@@ -216,20 +189,30 @@ impl FollowerReads {
         }
     }
 
-    /// Takes the leader's answer, unless its group has been given up.
+    /// Takes the leader's answer.
     pub fn take_answer(
         &mut self,
         from: ServerId,
         id: ReadIndexId,
         index: Option<Index>,
         replica: &mut Replica,
+        age: &mut StateAge,
         effects: &mut Effects,
     ) {
-        // A repeated answer must not replace the first.
-        let is_asked = |group: &&mut Group| {
-            (group.leader, group.number, group.index) == (from, id.number, None)
-        };
-        for queue in (self.queues.iter_mut()).filter(|_| id.process == self.last.process) {
+        if id.process != self.last.process || id.number > self.last.number {
+            return;
+        }
+        if let Some(index) = index {
+            age.note_answer(id.number, index);
+        }
+        for (queue, mode) in self.queues.iter_mut().zip(MODES) {
+            let is_asked = |group: &&mut Group| {
+                // A later request for the age may have replaced that of a `default` group at the leader.
+                let is_covered = group.number == id.number
+                    || mode == ReadMode::Default && group.number < id.number;
+                // A repeated answer must not replace the first.
+                is_covered && group.leader == from && group.index.is_none()
+            };
             let Some(group) = queue.closed.back_mut().filter(is_asked) else {
                 continue;
             };
@@ -237,9 +220,6 @@ impl FollowerReads {
                 Some(_) if mutant!(ReadIndexIgnored) => group.index = Some(Index(0)),
                 Some(index) => {
                     group.index = Some(index);
-                    if mutant!(CurrentWithoutApplying) {
-                        self.current_until_ns = group.asked_ns + BEHIND_NS_MAX;
-                    }
                     if mutant!(ReadIndexAsCommit) {
                         replica.plant_commit(index);
                     }
@@ -256,57 +236,59 @@ impl FollowerReads {
         }
     }
 
-    /// Whether queries may stay parked on this server, which does not lead.
-    pub fn is_current(&self, now_ns: u64) -> bool {
-        now_ns < self.current_until_ns || mutant!(ParkedWhileBehind)
-    }
-
-    /// Whether [`Self::after_apply`] has nothing to do, unless queries are parked.
+    /// Whether no read waits, and no group is to be closed.
     pub fn is_idle(&self) -> bool {
         let is_idle = |it: &Queue| it.open.is_empty() && it.closed.is_empty() && !it.wants_probe;
-        !self.has_parked && self.gone.is_empty() && self.queues.iter().all(is_idle)
+        self.gone.is_empty() && self.queues.iter().all(is_idle)
     }
 
-    /// Once a turn, after the apply step: passes the reads whose index is applied to `answer`, refuses those that are
-    /// late, and closes the next groups. `has_parked`: queries that need a leader are parked here.
+    /// After the apply step: passes the reads whose index is applied to `answer`, and refuses those that are late.
+    /// Returns when the newest of the applied indexes was requested, ns.
     pub fn after_apply(
         &mut self,
-        shard: ShardId,
-        has_parked: bool,
         read_context: ReadContext<'_>,
         effects: &mut Effects,
         answer: &mut impl FnMut(Asked, &mut Effects),
-    ) {
-        let (now_ns, replica) = (read_context.now_ns, read_context.replica);
+    ) -> Option<u64> {
         self.forget_gone();
-        self.has_parked = has_parked && !replica.is_leader() && now_ns < self.current_until_ns;
-        let Some(leader) = replica.leader().filter(|_| !replica.is_leader()) else {
-            return self.refuse_all(replica, effects);
-        };
+        let mut asked_ns = None;
         for mode in MODES {
-            self.answer_groups(mode, read_context, effects, answer);
-            let queue = &mut self.queues[mode as usize];
-            self.stats.forwarded += queue.expire(self.has_parked, read_context, effects);
+            asked_ns = asked_ns.max(self.answer_groups(mode, read_context, effects, answer));
+            self.stats.forwarded += self.queues[mode as usize].expire(read_context, effects);
+        }
+        asked_ns
+    }
+
+    /// Closes the next groups, and passes their requests to `send`. With `needs_sample` there is at least one request.
+    pub fn ask(
+        &mut self,
+        now_ns: u64,
+        leader: ServerId,
+        mut needs_sample: bool,
+        mut send: impl FnMut(ReadIndexId, ReadMode),
+    ) {
+        for (queue, mode) in self.queues.iter_mut().zip(MODES) {
             let wants_probe = std::mem::take(&mut queue.wants_probe) && queue.is_suspended;
             let probes = wants_probe && queue.closed.is_empty();
-            let confirms = self.has_parked
-                && mode == ReadMode::Default
-                && now_ns >= self.asked_ns + CONFIRM_INTERVAL_NS;
             let is_answered = queue.closed.back().is_none_or(|it| it.index.is_some());
-            if probes || is_answered && (confirms || !queue.open.is_empty()) {
+            if probes || is_answered && !queue.open.is_empty() {
                 self.last.number += 1;
-                self.asked_ns = now_ns;
                 queue.closed.push_back(Group {
                     reads: std::mem::replace(&mut queue.open, std::mem::take(&mut self.spare)),
                     leader,
                     number: self.last.number,
                     index: None,
                     asked_ns: now_ns,
+                    deadline_ns: now_ns + GROUP_WAIT_NS_MAX,
                     is_late: false,
                 });
-                let request = Transfer::ReadIndex(ReadIndex::Request(self.last, mode));
-                effects.transfers.push((leader, shard, request));
+                send(self.last, mode);
+                needs_sample = false;
             }
+        }
+        if needs_sample {
+            self.last.number += 1;
+            send(self.last, ReadMode::Default);
         }
     }
 
@@ -327,13 +309,14 @@ impl FollowerReads {
         read_context: ReadContext<'_>,
         effects: &mut Effects,
         answer: &mut impl FnMut(Asked, &mut Effects),
-    ) {
+    ) -> Option<u64> {
+        let mut asked_ns = None;
         let (replica, queue) = (read_context.replica, &mut self.queues[mode as usize]);
         let applied = replica.applied_index();
         let is_applied = |group: &mut Group| group.index.is_some_and(|index| index <= applied);
         while let Some(mut group) = queue.closed.pop_front_if(is_applied) {
             queue.is_suspended &= group.is_late;
-            self.current_until_ns = self.current_until_ns.max(group.asked_ns + BEHIND_NS_MAX);
+            asked_ns = Some(group.asked_ns);
             for asked in group.reads.drain(..) {
                 let counts = u64::from(!asked.query.waits());
                 // The leader waits for an index that is not committed yet.
@@ -347,6 +330,7 @@ impl FollowerReads {
             }
             self.spare = group.reads;
         }
+        asked_ns
     }
 
     /// Refuses all pending reads with `NotLeader`.
@@ -358,11 +342,10 @@ impl FollowerReads {
         }
     }
 
-    /// When the next reads are given up, ns. Ticks are frequent enough for the groups that only confirm.
+    /// When the next reads are given up, ns.
     pub fn deadline_ns(&self) -> Option<u64> {
         let groups = self.queues.iter().flat_map(|queue| &queue.closed);
-        let parked = self.has_parked.then_some(self.current_until_ns);
-        groups.map(Group::deadline_ns).chain(parked).min()
+        groups.map(|group| group.deadline_ns).min()
     }
 
     /// Number of pending reads.

@@ -93,7 +93,11 @@ impl IndexRequests {
         self.0.is_empty()
     }
 
-    /// Takes a request. It replaces the sender's earlier one in that mode, which the sender has given up.
+    pub(super) fn has_consistent(&self) -> bool {
+        self.0.iter().any(|it| it.mode == ReadMode::Consistent)
+    }
+
+    /// Takes a request. It replaces the sender's earlier one in that mode, which the sender no longer needs.
     pub(super) fn take(&mut self, now_ns: u64, from: ServerId, id: ReadIndexId, mode: ReadMode) {
         self.0.retain(|it| (it.from, it.mode) != (from, mode));
         self.0.push(Pending {

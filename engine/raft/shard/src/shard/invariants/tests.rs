@@ -106,7 +106,7 @@ fn a_follower_with_a_proposal_is_reported() {
     let (term, mut commands) = (shard.replica.term(), vec![Bytes::new()]);
     let index = shard.replica.propose(&mut commands).unwrap().start;
     // A leader with a stalled disk steps down.
-    shard.tick(1, true);
+    shard.tick(0, 1, true);
     turn(&mut core, now_ns);
     let shard = core.member_mut(SHARD).unwrap();
     shard.proposals.proposed(index, term, None);

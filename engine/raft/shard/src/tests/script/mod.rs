@@ -107,6 +107,7 @@ macro_rules! files {
 }
 
 files!(
+    age,
     cut_links,
     durability,
     failover,

@@ -148,6 +148,12 @@ impl Cluster {
                 .lease_until_ns(self.world.now)
                 .map_or("none", |_| "valid")
                 .to_owned(),
+            ["age"] => {
+                let age = self.world.member(at).state_age();
+                let seconds = age.age_ns(self.world.now) / 1_000_000_000;
+                let suffix = if age.is_stalled() { ", stalled" } else { "" };
+                format!("{seconds}s{suffix}")
+            }
             ["uncommitted"] => (replica.last_index().0 - replica.commit().0).to_string(),
             ["unwritten"] => (replica
                 .applied_index()
