@@ -250,7 +250,7 @@ fn through_a_follower_all_modes_wait_there() {
 }
 
 #[test]
-fn waiters_that_a_pause_has_moved_to_the_leader_return_to_their_follower() {
+fn waiters_stay_with_a_follower_that_was_paused() {
     let mut group = Group::formed(3, &[STEADY]);
     let (leader, follower) = (group.wait_for_leader(), group.followers()[0]);
     group[follower].put_true("/v1/kv/f", "1");
@@ -259,11 +259,10 @@ fn waiters_that_a_pause_has_moved_to_the_leader_return_to_their_follower() {
     wait_for_waiters(&group[follower], 1);
     group[follower].pause();
     // Longer than a follower may be behind.
-    thread::sleep(Duration::from_millis(500));
+    thread::sleep(Duration::from_millis(2500));
     group[follower].resume();
-    wait_for_waiters(&group[leader], 1);
-    wait_for_waiters(&group[follower], 1);
-    wait_for_waiters(&group[leader], 0);
+    thread::sleep(Duration::from_millis(500));
+    assert_eq!([leader, follower].map(|at| waiters(&group[at])), [0.0, 1.0]);
     group[leader].put_true("/v1/kv/f", "2");
     assert_eq!(waiter.answer().text(), "2");
 }

@@ -6,6 +6,7 @@ mod follower_reads;
 mod histories;
 mod kills;
 mod membership;
+mod old_state;
 mod partition;
 mod pause;
 mod rejoin;

@@ -14,6 +14,7 @@ use wire::{
     FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role, Wait,
 };
 
+use super::old_state::synced_watch;
 use crate::cluster::{
     check,
     frames::{Raw, frame},
@@ -179,6 +180,7 @@ fn all_queries_fail(shards: u16) {
     // With several shards, the follower may lead that of the key.
     let bodies = [QueryBody::KvGet { key: "lock".into() }, watch_after(index)];
     let native = (shards == 1).then(|| bodies.map(|it| block_natively(follower, index, 0, it)));
+    let watch = (shards == 1).then(|| synced_watch(follower, "/v1/kv/lock?watch"));
 
     thread::sleep(HOLD);
     cluster.stall(follower.ip);
@@ -194,6 +196,16 @@ fn all_queries_fail(shards: u16) {
     }
     for query in native.into_iter().flatten() {
         assert_eq!(query.join().unwrap(), FailureKind::NoLeader);
+    }
+    if let Some(mut watch) = watch {
+        while watch.try_event().is_ok() && cut.elapsed() < 4 * HOLD {}
+        wait_for("a read that fails before the hold time", || {
+            let begun = Instant::now();
+            assert_eq!(follower.get_any("/v1/kv/lock?consistent").status, 500);
+            check(begun.elapsed() < HOLD * 2 / 3, || {
+                format!("{:?}", begun.elapsed())
+            })
+        });
     }
     assert!(cut.elapsed() < 4 * HOLD, "{:?}", cut.elapsed());
 }

@@ -54,7 +54,9 @@ impl<G: Cluster> ServerCatalog<G> {
         let resolver = self.acl_resolver.as_deref();
         let principal = match resolver {
             // Boxed, so that it does not enlarge the future of a lookup without ACLs.
-            Some(resolver) => Box::pin(resolver.bearer_of(&self.gateway, read.token)).await?,
+            Some(resolver) => {
+                Box::pin(resolver.bearer_for(&self.gateway, read.token, || !read.stale)).await?
+            }
             None => Principal::ANYONE,
         };
         let (about, filter) = match read.subject {

@@ -326,8 +326,13 @@ pub trait ClusterView {
     /// [`acl_index`](Self::acl_index) is a valid one.
     fn token_stamp(&self, secret: &str) -> u64;
 
-    /// Whether this server was cut off from the system shard's leader and has not caught up yet.
+    /// Whether this server's state of the system shard is too old to show that a token is still valid.
     fn is_behind(&self) -> bool;
+
+    /// Whether this server reaches a shard's leader, but has stopped applying its entries.
+    fn is_stalled(&self) -> bool {
+        false
+    }
 }
 
 /// This agent's own process: its registrations, configuration, lifecycle and metrics.

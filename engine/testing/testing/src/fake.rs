@@ -81,8 +81,6 @@ pub struct State {
     pub held: usize,
     pub known_leader: bool,
     pub last_contact_ms: u64,
-    /// The server was cut off and has not caught up yet.
-    pub is_behind: bool,
     pub feature_level: u32,
     pub batch_rows: usize,
     /// Batches that were read of row streams.
@@ -150,7 +148,6 @@ impl Default for State {
             held: 0,
             known_leader: true,
             last_contact_ms: 0,
-            is_behind: false,
             feature_level: 3,
             batch_rows: 100,
             batches_read: 0,
@@ -708,7 +705,7 @@ impl ClusterView for Fake {
     }
 
     fn is_behind(&self) -> bool {
-        self.0.lock().unwrap().is_behind
+        false
     }
 }
 

@@ -88,7 +88,10 @@ impl<G: Cluster> SyncAuthorizer<G> {
             return Ok(true);
         };
         let secret = secret(&acl_resolver.own_tokens(), bearer);
-        match acl_resolver.bearer_of(&self.gateway, &secret).await {
+        match acl_resolver
+            .bearer_for(&self.gateway, &secret, || true)
+            .await
+        {
             Ok(principal) => Ok(may(&principal)),
             // The token no longer exists.
             Err(failure) if failure.kind == FailureKind::Forbidden => Ok(false),

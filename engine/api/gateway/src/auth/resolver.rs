@@ -7,6 +7,9 @@
 //! is cached until any ACL change ([`crate::ClusterView::acl_index`]). A client agent's server says which tokens a change has
 //! concerned ([`AclResolver::note_changes`]).
 //!
+//! A server whose state [is old](crate::ClusterView::is_behind) may have missed a deletion, so it has the leader confirm
+//! the token of each request that needs a leader anyway ([`AclResolver::bearer_for`]).
+//!
 //! While a token cannot be looked up, `acl.down_policy` may extend its cache entry, but only one with the latest
 //! result that any executor has seen ([`TokenLookups`]).
 //!
@@ -20,7 +23,7 @@ use std::{
     cell::{Cell, RefCell},
     rc::Rc,
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use ahash::{AHashMap, RandomState};
@@ -60,6 +63,10 @@ pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
 pub(super) const WATCHER_LOOKUPS_MAX: u64 = 64;
 /// Bytes of rules that are compiled before other tasks run. A single layer is not divided.
 const COMPILED_BYTES_AT_ONCE: usize = 32 * 1024;
+/// How long the leader's confirmation of a token is used, from the request for it.
+pub(super) const CONFIRMED_FOR: Duration = Duration::from_secs(2);
+/// Longest wait for that confirmation by a request that needs no leader.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A token with its compiled permissions.
 struct Bearer {
@@ -74,6 +81,8 @@ struct Bearer {
     stamp: Cell<Option<u64>>,
     made: Instant,
     last_use: eviction::LastUse,
+    /// When the leader was asked, if this is its confirmation.
+    confirmed: Option<Instant>,
     /// `None` for permissions that come from the configuration.
     version: Option<Version>,
 }
@@ -239,6 +248,13 @@ pub fn unix_time_ns() -> u64 {
     unix_time().as_nanos() as u64
 }
 
+/// Where a lookup begins.
+enum Lookup<'a> {
+    /// In this server's state, with the permit for that.
+    Here(Option<Permit<'a>>),
+    AtLeader,
+}
+
 /// The result of a token's lookup.
 enum Found {
     /// This server's state has it.
@@ -313,17 +329,60 @@ impl AclResolver {
         self.options.enable_key_list_policy
     }
 
-    /// The current principal of a token. A long-running request calls this at each use.
-    pub async fn bearer_of<G: Cluster>(
+    /// [`Self::bearer_for`] a request that needs no leader.
+    pub fn bearer_of<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
+    ) -> impl Future<Output = Result<Principal, Failure>> {
+        self.bearer_for(gateway, secret, || false)
+    }
+
+    /// The current principal of a token. A long-running request calls this at each use. `needs_leader` says whether the
+    /// request writes to the cluster, or is a read that is not `stale`.
+    pub async fn bearer_for<G: Cluster>(
+        &self,
+        gateway: &G,
+        secret: &str,
+        needs_leader: impl FnOnce() -> bool,
     ) -> Result<Principal, Failure> {
-        if let Some(known) = self.known(gateway, secret) {
+        if let Some(known) = self.known_current(gateway, secret) {
             return known;
         }
         // Boxed, so that a lookup does not enlarge every request's future.
-        Box::pin(pacing::aside(Work::Acl, self.uncached(gateway, secret))).await
+        Box::pin(self.unconfirmed(gateway, secret, needs_leader())).await
+    }
+
+    /// Resolves a token as this agent knows it, and asks the leader if that knowledge is old.
+    async fn unconfirmed<G: Cluster>(
+        &self,
+        gateway: &G,
+        secret: &str,
+        needs_leader: bool,
+    ) -> Result<Principal, Failure> {
+        // The state may become current during the lookup.
+        let was_behind = gateway.is_behind();
+        let principal = match self.known(gateway, secret) {
+            Some(known) => known?,
+            None => pacing::aside(Work::Acl, self.uncached(gateway, secret)).await?,
+        };
+        let confirm = || {
+            Box::pin(pacing::aside(
+                Work::Acl,
+                self.resolve(gateway, secret, Lookup::AtLeader),
+            ))
+        };
+        if was_behind && needs_leader {
+            // `acl.down_policy` does not apply: the request may reach another shard's leader, or this one a moment later.
+            return confirm().await?;
+        }
+        if was_behind
+            && gateway.is_stalled()
+            && let Some(Ok(confirmed)) = timer::timeout(CONFIRMATION_TIMEOUT, confirm()).await
+        {
+            return confirmed;
+        }
+        Ok(principal)
     }
 
     async fn uncached<G: Cluster>(&self, gateway: &G, secret: &str) -> Result<Principal, Failure> {
@@ -334,7 +393,7 @@ impl AclResolver {
         }
         let meter = gateway.meter();
         let _timer = meter.begin(crate::metrics::Timed::AclResolveToken);
-        let resolved = Box::pin(self.resolve(gateway, secret, permit)).await;
+        let resolved = Box::pin(self.resolve(gateway, secret, Lookup::Here(permit))).await;
         resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
     }
 
@@ -356,11 +415,12 @@ impl AclResolver {
         &self,
         gateway: &G,
         secret: &str,
-        permit: Option<Permit<'_>>,
+        lookup: Lookup<'_>,
     ) -> Result<Result<Principal, Failure>, Failure> {
         let (index, started) = (gateway.acl_index(), self.lookups.start());
         let stamp = gateway.token_stamp(secret);
-        let (resolved, stamp) = match self.look_up(gateway, secret, permit).await {
+        let confirmed = matches!(lookup, Lookup::AtLeader).then(Instant::now);
+        let (resolved, stamp) = match self.look_up(gateway, secret, lookup).await {
             Found::Here(resolved) => (resolved, Some(stamp)),
             Found::Elsewhere(Some(resolved)) => (resolved, None),
             // Until a leader has created the anonymous token, it has only the default policy.
@@ -404,6 +464,7 @@ impl AclResolver {
                 stamp: Cell::new(stamp),
                 made: Instant::now(),
                 last_use: Default::default(),
+                confirmed,
                 version: Some(version),
             });
             self.keep(secret, &bearer);
@@ -439,7 +500,10 @@ impl AclResolver {
     /// rules. Looks a cached token up again, and drops it if that fails.
     pub async fn note_refused<G: Cluster>(&self, gateway: &G, secret: &str) {
         if self.cached_for(secret).is_some_and(|it| it.is_latest())
-            && self.resolve(gateway, secret, None).await.is_err()
+            && self
+                .resolve(gateway, secret, Lookup::Here(None))
+                .await
+                .is_err()
         {
             let slot = self.hasher.hash_one(secret);
             self.cache.borrow_mut().remove(&slot);
@@ -451,7 +515,7 @@ impl AclResolver {
     pub async fn note_unknown<G: Cluster>(&self, gateway: &G, secret: &str) {
         if !self.is_unknown(secret) {
             self.lookups.not_found(secret);
-            let _ = self.resolve(gateway, secret, None).await;
+            let _ = self.resolve(gateway, secret, Lookup::Here(None)).await;
         }
     }
 
@@ -474,7 +538,22 @@ impl AclResolver {
         }
     }
 
-    /// The principal of a token, if that needs no lookup.
+    /// The principal of a token, if that needs neither a lookup nor the leader's confirmation.
+    pub fn known_current<G: Cluster>(
+        &self,
+        gateway: &G,
+        secret: &str,
+    ) -> Option<Result<Principal, Failure>> {
+        let is_behind = gateway.is_behind();
+        self.known(gateway, secret).filter(|known| match known {
+            Ok(Principal(Some(bearer))) if is_behind && bearer.version.is_some() => bearer
+                .confirmed
+                .is_some_and(|at| at.elapsed() < CONFIRMED_FOR),
+            _ => true,
+        })
+    }
+
+    /// The principal of a token, if that needs no lookup. It may come from an old state.
     pub fn known<G: Cluster>(
         &self,
         gateway: &G,
@@ -527,12 +606,7 @@ impl AclResolver {
         }
     }
 
-    async fn look_up<G: Cluster>(
-        &self,
-        gateway: &G,
-        secret: &str,
-        permit: Option<Permit<'_>>,
-    ) -> Found {
+    async fn look_up<G: Cluster>(&self, gateway: &G, secret: &str, lookup: Lookup<'_>) -> Found {
         let query = RecordQuery::from(AclQuery::Resolve {
             secret: secret.to_owned(),
             datacenter: self.datacenter.clone(),
@@ -554,12 +628,19 @@ impl AclResolver {
         let is_initial = !is_client
             && !secret.is_empty()
             && same(secret, ready::initial_management(&self.options));
-        let here = ask(gateway, ReadMode::Stale, &query).await;
+        let (mode, permit) = match lookup {
+            Lookup::Here(permit) => (ReadMode::Stale, permit),
+            Lookup::AtLeader => (ReadMode::Default, None),
+        };
+        let first = ask(gateway, mode, &query).await;
         drop(permit);
-        let found = match here {
+        let found = match first {
             Err(why) => return Found::Unknown(why),
             // Otherwise its creation may have arrived after this server has learned of its deletion.
-            Ok(Some(resolved)) if !was_refused => Found::Here(resolved),
+            Ok(Some(resolved)) if !was_refused => match mode {
+                ReadMode::Stale => Found::Here(resolved),
+                _ => Found::Elsewhere(Some(resolved)),
+            },
             Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
             Ok(_) => match ask_leader(gateway, secret, is_initial, &query).await {
                 Ok(Some(_))
@@ -644,6 +725,7 @@ impl AclResolver {
             stamp: Cell::new(None),
             made: Instant::now(),
             last_use: Default::default(),
+            confirmed: None,
             version: None,
         })))
     }
@@ -682,6 +764,7 @@ impl AclResolver {
                 stamp: Cell::new(None),
                 made: Instant::now(),
                 last_use: Default::default(),
+                confirmed: None,
                 version: None,
             })))),
             _ if self.lookups.is_not_found(secret) => Err(not_found()),
@@ -692,21 +775,35 @@ impl AclResolver {
 
 /// The permissions of a long-running request, resolved again at each use. Without a token they are those of the
 /// agent's default token at that time.
-pub struct Rights<G>(Option<(Rc<AclResolver>, G, Option<String>)>);
+pub struct Rights<G>(Option<(Rc<AclResolver>, G, Option<String>, bool)>);
 
 impl<G: Cluster> Rights<G> {
-    /// The permissions of a request with this token.
-    pub fn new(acl_resolver: Option<&Rc<AclResolver>>, gateway: &G, brought: Option<&str>) -> Self {
-        Self(acl_resolver.map(|it| (Rc::clone(it), gateway.clone(), brought.map(str::to_owned))))
+    /// The permissions of a request with this token. `needs_leader` is as in [`AclResolver::bearer_for`].
+    pub fn new(
+        acl_resolver: Option<&Rc<AclResolver>>,
+        gateway: &G,
+        brought: Option<&str>,
+        needs_leader: bool,
+    ) -> Self {
+        Self(acl_resolver.map(|it| {
+            (
+                Rc::clone(it),
+                gateway.clone(),
+                brought.map(str::to_owned),
+                needs_leader,
+            )
+        }))
     }
 
     /// The current principal.
     pub async fn now(&self) -> Result<Principal, Failure> {
-        let Some((acl_resolver, gateway, brought)) = &self.0 else {
+        let Some((acl_resolver, gateway, brought, needs_leader)) = &self.0 else {
             return Ok(Principal::ANYONE);
         };
         let secret = acl_resolver.token_of(brought.as_deref());
-        acl_resolver.bearer_of(gateway, &secret).await
+        acl_resolver
+            .bearer_for(gateway, &secret, || *needs_leader)
+            .await
     }
 }
 

@@ -329,12 +329,18 @@ impl<G: Gateway> Context<G> {
     }
 
     /// Resolves a request's token, or the default token if it has none. With ACLs disabled, everything is allowed.
-    pub(crate) async fn principal_of(&self, token: Option<&str>) -> Result<Principal, HttpError> {
+    pub(crate) async fn principal_of(
+        &self,
+        token: Option<&str>,
+        needs_leader: impl FnOnce() -> bool,
+    ) -> Result<Principal, HttpError> {
         let Some(resolver) = &self.acl_resolver else {
             return Ok(Principal::ANYONE);
         };
         let secret = resolver.token_of(token);
-        let principal = resolver.bearer_of(&self.gateway, &secret).await?;
+        let principal = resolver
+            .bearer_for(&self.gateway, &secret, needs_leader)
+            .await?;
         let application = pacing::client().application();
         pacing::identify(|address| {
             (self.meter).account_of_application(principal.accessor(), address, application)
@@ -345,7 +351,7 @@ impl<G: Gateway> Context<G> {
     /// The result of [`Self::principal_of`] for a valid token that needs no lookup.
     pub(crate) fn known_principal_of(&self, token: &str) -> Option<Principal> {
         match &self.acl_resolver {
-            Some(resolver) => resolver.known(&self.gateway, token)?.ok(),
+            Some(resolver) => resolver.known_current(&self.gateway, token)?.ok(),
             None => Some(Principal::ANYONE),
         }
     }

@@ -93,9 +93,7 @@ async fn here<G: Gateway>(
     let asked = asked.stale();
     let (meta, text) = call.ask_list(asked, question).await?;
     let age_ms = meta.last_contact_ms;
-    let is_young = age_ms <= age_ms_max && !call.context.gateway.is_behind();
-    let fits = is_young || age_ms_max == u64::MAX;
-    Ok(fits.then_some((meta, text, asked, Cache::Hit { age_ms })))
+    Ok((age_ms <= age_ms_max).then_some((meta, text, asked, Cache::Hit { age_ms })))
 }
 
 /// The age limits in `Cache-Control`.

@@ -10,7 +10,7 @@ use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::Tele
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, audit::Auditor, metrics::Meter};
 use curia_link::wan::Wan;
 use http::{Method, StatusCode, request::Parts};
-use wire::QueryBody;
+use wire::{QueryBody, ReadMode};
 
 use super::{deltas::SentLists, forward::Destination, native::NativeService};
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     error::HttpError,
     request::{
         params::{Freshness, Params},
-        path::Endpoint,
+        path::{self, Endpoint, Family, Route},
         reads,
     },
     response::{gzip::Gzip, json::Style, send::Sender, streams::Stopping},
@@ -56,6 +56,27 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) native: OnceCell<NativeService<G>>,
 }
 
+/// Whether a request writes to the cluster, or reads in a mode that fails without a leader.
+fn needs_leader(parts: &Parts, params: &Params<'_>) -> bool {
+    let is_stale = params
+        .freshness()
+        .is_ok_and(|it| it.mode == ReadMode::Stale);
+    match path::parse_target(&parts.method, &parts.uri) {
+        route if route.is_local() => false,
+        Route::Family(Family::Event, _) => false,
+        _ if parts.method != Method::GET => true,
+        // These show what this server knows, and are needed most in an outage.
+        Route::Fixed(Endpoint::ClusterEvents | Endpoint::RaftActivity)
+        | Route::Family(Family::Agent | Family::Servers | Family::Clients | Family::Top, _) => {
+            false
+        }
+        Route::Family(Family::Catalog | Family::Health | Family::Query, _) if params.cached => {
+            false
+        }
+        _ => !is_stale,
+    }
+}
+
 impl<G: Gateway> Context<G> {
     /// Resolves the token of an HTTP request.
     pub(crate) fn principal<'a>(
@@ -64,7 +85,9 @@ impl<G: Gateway> Context<G> {
         params: &'a Params<'_>,
     ) -> impl Future<Output = Result<Principal, HttpError>> {
         let presented = |_| auth::presented_token(&parts.headers, params.get("token"));
-        self.principal_of(self.acl_resolver.as_ref().and_then(presented))
+        self.principal_of(self.acl_resolver.as_ref().and_then(presented), || {
+            needs_leader(parts, params)
+        })
     }
 
     /// Tells a client agent's resolver what the response to a forwarded request shows about a token.
@@ -94,7 +117,12 @@ impl<G: Gateway> Context<G> {
     /// The caller's permissions, for a response that must check them again while it streams.
     pub(crate) fn rights(&self, parts: &Parts, params: &Params<'_>) -> Rights<G> {
         let presented_token = auth::presented_token(&parts.headers, params.get("token"));
-        Rights::new(self.acl_resolver.as_ref(), &self.gateway, presented_token)
+        Rights::new(
+            self.acl_resolver.as_ref(),
+            &self.gateway,
+            presented_token,
+            needs_leader(parts, params),
+        )
     }
 
     /// Authorizes a request to an endpoint with a fixed path.

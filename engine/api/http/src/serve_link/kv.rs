@@ -169,7 +169,14 @@ impl<G: Gateway> KvLink<G> {
         };
         let (result, finished) = match admission {
             Ok(admitted) => {
-                let caller = context.principal_of(Some(token_on_link(request.token)));
+                let is_stale = matches!(
+                    request.op,
+                    KvOp::Get {
+                        mode: ReadMode::Stale,
+                        ..
+                    }
+                );
+                let caller = context.principal_of(Some(token_on_link(request.token)), || !is_stale);
                 let result = match (caller.await, &route) {
                     (Ok(principal), Route::Kv(key)) => {
                         single_key::run(context, &principal, &request, key).await

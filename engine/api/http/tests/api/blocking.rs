@@ -246,7 +246,7 @@ fn a_cached_read_is_answered_from_what_this_server_has() {
 }
 
 /// With `max-age`, a server that has lost its leader does not wait on its own state before it asks the
-/// leader. A server that has just regained contact does not report an old state as fresh.
+/// leader.
 #[test]
 fn a_cached_read_waits_where_it_is_answered() {
     let server = Server::with(HttpLimits::default(), |state| state.last_contact_ms = 9_000);
@@ -271,9 +271,6 @@ fn a_cached_read_waits_where_it_is_answered() {
     );
     assert_eq!(ask("max-age=8"), miss);
     assert_eq!(ask("max-age=9"), hit(&[ReadMode::Stale; 2], &[0, 10]));
-    assert_eq!(ask(""), hit(&[ReadMode::Stale], &[10]));
-    server.state().is_behind = true;
-    assert_eq!(ask("max-age=9"), miss);
     assert_eq!(ask(""), hit(&[ReadMode::Stale], &[10]));
 }
 

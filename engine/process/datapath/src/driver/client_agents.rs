@@ -466,7 +466,8 @@ impl ClientAgents {
         let mut news = ClusterNews {
             servers: self.members().into_iter().map(|it| it.address).collect(),
             leader: status_cache.status(SYSTEM).leader,
-            reaches_leader: self.presence.borrow().reaches_leader(),
+            reaches_leader: self.presence.borrow().reaches_leader()
+                && !status_cache.ages().is_stalled(),
             is_stopping: self.is_stopping.get() || self.event_loop.refusal(SYSTEM).is_some(),
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),

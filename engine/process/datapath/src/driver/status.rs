@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
 };
 
@@ -27,7 +27,7 @@ use curia_membership::clients::ClientNodes;
 use curia_shard::{Core, Shard, acl_changes::ChangedTokens, status};
 use wire::{ClusterStatus, Member, ShardId};
 
-use super::raft_metrics::RaftMetrics;
+use super::{ages::Ages, raft_metrics::RaftMetrics};
 
 /// Shared by all executors of a process.
 #[derive(Clone, Debug, Default)]
@@ -35,8 +35,7 @@ pub struct StatusCache {
     shared: Arc<Mutex<Shared>>,
     /// `None` with ACLs off.
     acls: Option<Arc<Acls>>,
-    /// [`Replica::is_behind`](curia_consensus::Replica::is_behind) of the system shard.
-    is_behind: Arc<AtomicBool>,
+    ages: Arc<Ages>,
     /// The system shard's feature level; 0 before its first turn.
     feature_level: Arc<AtomicU32>,
     events: Arc<ClusterEvents>,
@@ -104,7 +103,7 @@ impl StatusCache {
         Self {
             shared: Arc::clone(&self.shared),
             acls: self.acls.clone(),
-            is_behind: Arc::clone(&self.is_behind),
+            ages: Arc::clone(&self.ages),
             feature_level: Arc::clone(&self.feature_level),
             events: Arc::clone(&self.events),
             meter: self.meter.meters().of(executor),
@@ -178,9 +177,9 @@ impl StatusCache {
         (self.acls.as_ref()).map_or(0, |acls| acls.stamps.of(secret))
     }
 
-    /// Whether this server has yet to catch up with the system shard's leader.
-    pub fn is_behind(&self) -> bool {
-        self.is_behind.load(Ordering::Acquire)
+    /// The ages of the shards' states.
+    pub fn ages(&self) -> &Ages {
+        &self.ages
     }
 
     /// The system shard's feature level, as far as this server has applied its log.
@@ -232,11 +231,8 @@ impl StatusCache {
                 newest,
                 &self.meter,
             );
+            self.ages.publish(*shard, member.state_age());
             if shard.0 == 0 {
-                let is_behind = member.replica().is_behind();
-                if self.is_behind() != is_behind {
-                    self.is_behind.store(is_behind, Ordering::Release);
-                }
                 let level = member.fsm().feature_level();
                 if self.feature_level() != level {
                     self.feature_level.store(level, Ordering::Release);
@@ -397,6 +393,11 @@ impl StatusCache {
         let mut all = BTreeMap::new();
         for (name, value) in shared.metrics.values().flatten() {
             *all.entry((*name).to_owned()).or_default() += value;
+        }
+        if let Some(age_ns) = shared.status.keys().map(|it| self.ages.age_ns(*it)).max() {
+            let stalled = f64::from(u8::from(self.ages.is_stalled()));
+            all.insert("curia.raft.state_age_ms".to_owned(), age_ns as f64 / 1e6);
+            all.insert("curia.raft.state_stalled".to_owned(), stalled);
         }
         all
     }

@@ -1,4 +1,4 @@
-//! Leaves a blocking query with the leader for as long as the leader shows that it has it.
+//! Leaves a forwarded query with the leader for as long as the leader shows that it has it.
 //!
 //! A parked query is as silent as one that never arrived. So while an executor has forwarded queries of a shard, it
 //! sends probes on their connection. Frames arrive in order: a leader that answers a later probe has the query.
@@ -13,7 +13,7 @@ use std::{
 
 use curia_gateway::Answer;
 use curia_io::random::random_u64;
-use curia_runtime::timer::{sleep, timeout_at};
+use curia_runtime::timer::{sleep, timeout, timeout_at};
 use curia_shard::follower_may_answer;
 use wire::{FrameKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
@@ -38,6 +38,42 @@ type LastProbe = Cell<Option<Instant>>;
 pub(super) type Probes = RefCell<BTreeMap<ShardId, Weak<LastProbe>>>;
 
 impl Router {
+    /// Forwards a read that does not block. It may outlast `deadline`, unless the leader has stopped answering the
+    /// requests that measure the state's age.
+    pub(super) async fn forward_read(
+        &self,
+        shard: ShardId,
+        query: &Query,
+        deadline: &Cell<Instant>,
+    ) -> Attempt<Answer<Rows>> {
+        let mut answer = pin!(async {
+            match self
+                .forward(FrameKind::Query, shard, query.encode(), false)
+                .await
+            {
+                Some(pieces) => rows_read(pieces, false).await,
+                None => Attempt::Again,
+            }
+        });
+        loop {
+            self.end_hold_if_unreachable(shard, deadline);
+            if let Some(attempt) = timeout(SILENCE_MIN, answer.as_mut()).await {
+                return attempt;
+            }
+            if Instant::now() >= deadline.get() && self.ages().unanswered(shard) >= SILENCE_MIN {
+                return Attempt::Again;
+            }
+        }
+    }
+
+    /// Makes this attempt the last if the leader has been heard but not reached for a whole hold time. No election is
+    /// to be waited for, and the holder of a lock stops only after several failures.
+    fn end_hold_if_unreachable(&self, shard: ShardId, deadline: &Cell<Instant>) {
+        if self.ages().unanswered(shard) >= self.0.hold.max(SILENCE_MIN) {
+            deadline.set(Instant::now());
+        }
+    }
+
     /// Forwards a blocking query until `deadline`, which each answered probe moves ahead by the hold time.
     pub(super) async fn forward_blocking(
         &self,
@@ -45,6 +81,7 @@ impl Router {
         query: &Query,
         deadline: &Cell<Instant>,
     ) -> Attempt<Answer<Rows>> {
+        self.end_hold_if_unreachable(shard, deadline);
         let begun = Instant::now();
         let returns_at = (query.waits() && follower_may_answer(query)).then(|| {
             let ms = FORWARDED_WAIT_MS_MIN + random_u64() % FORWARDED_WAIT_MS_MIN;

@@ -31,7 +31,7 @@ use curia_runtime::{
     pacing::{self, Work},
     timer,
 };
-use curia_shard::{Event, Request, follower_may_answer};
+use curia_shard::{Event, OLD_AFTER_NS, Request, follower_may_answer};
 use wire::{
     ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, QueryBody, ReadMode,
     ReplyBody, ShardId, Wait, shard_of,
@@ -47,13 +47,12 @@ use super::{
 };
 use crate::{
     driver::{
-        calls::Responder, client_agents::ClientAgents, essential::is_essential_read,
+        ages::Ages, calls::Responder, client_agents::ClientAgents, essential::is_essential_read,
         event_loop::EventLoop,
     },
     reply::{
         forwarded::{
-            Attempt, ReplySink, WriteResult, relay_answer, rows_read, unexpected_reply,
-            without_meta, written,
+            Attempt, ReplySink, WriteResult, relay_answer, unexpected_reply, without_meta, written,
         },
         response::{Response, Whole},
         rows::Rows,
@@ -64,6 +63,8 @@ use crate::{
 /// First and longest pause between two attempts. A change of leader ends it early.
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Least time in which a query that was parked here may find a leader, as after a long pause of this server.
+const RELEASED_HOLD_MIN: Duration = Duration::from_secs(2);
 
 /// A server's [`Cluster`](curia_gateway::Cluster) and [`ServerRequests`], on one executor.
 #[derive(Clone)]
@@ -166,6 +167,10 @@ impl Router {
     pub fn set_shards(&self, shards: u16) {
         self.0.shards.set(shards);
         self.process().info.borrow_mut().shards = self.shards();
+    }
+
+    pub(super) fn ages(&self) -> &Ages {
+        self.0.event_loop.status_cache.ages()
     }
 
     fn placement(&self) -> Placement {
@@ -322,7 +327,10 @@ impl Router {
             let (waits, query) = remaining();
             let response = self.0.event_loop.call(shard, Request::Read(query)).await;
             if matches!(response, Response::Whole(Whole::Released(_))) {
-                deadline.set(Instant::now() + self.0.hold);
+                // The hold time began when the state was last current.
+                let age = Duration::from_nanos(self.ages().age_ns(shard));
+                let left = self.0.hold.saturating_sub(age).max(RELEASED_HOLD_MIN);
+                deadline.set(Instant::now() + left.min(self.0.hold));
             }
             if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
                 return settled;
@@ -335,11 +343,7 @@ impl Router {
                 // Boxed, so that it does not enlarge the future of a read that does not block.
                 return Box::pin(self.forward_blocking(shard, &query, deadline)).await;
             }
-            let sent = self.forward(FrameKind::Query, shard, query.encode(), false);
-            match sent.await {
-                Some(pieces) => rows_read(pieces, false).await,
-                None => Attempt::Again,
-            }
+            self.forward_read(shard, query, deadline).await
         })
         .await
     }
@@ -591,6 +595,10 @@ impl ClusterView for Router {
     }
 
     fn is_behind(&self) -> bool {
-        self.0.event_loop.status_cache.is_behind()
+        self.ages().age_ns(ShardId(0)) >= OLD_AFTER_NS
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.ages().is_stalled()
     }
 }

@@ -31,8 +31,8 @@ use curia_shard::Request;
 use futures_channel::oneshot;
 use futures_lite::FutureExt;
 use wire::{
-    Command, Failure, FailureKind, Index, Query, QueryBody, Reply as WireReply, ReplyBody, ShardId,
-    TxnError, TxnResult, Wait,
+    Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Reply as WireReply,
+    ReplyBody, ShardId, TxnError, TxnResult, Wait,
 };
 
 use crate::{
@@ -50,7 +50,7 @@ pub fn at_once(
     secret: &str,
     request: &Request,
 ) -> Option<Result<(), Failure>> {
-    let known = || acl_resolver.known(router, secret);
+    let known = || acl_resolver.known_current(router, secret);
     match request {
         Request::Operator(_) => unreachable!("only servers send operations"),
         Request::Write(command) => match command.class() {
@@ -111,11 +111,12 @@ impl NativeAuthorizer {
         sink.reply(reply).await;
     }
 
-    /// The caller, with its current permissions.
-    async fn principal(&self) -> Result<Principal, Failure> {
+    /// The caller, with its current permissions, for a read in `mode`. A write counts as `default`.
+    async fn principal(&self, mode: ReadMode) -> Result<Principal, Failure> {
         let _lookup = self.lookup.take();
+        let needs_leader = || mode != ReadMode::Stale;
         self.acl_resolver
-            .bearer_of(&self.router, &self.secret)
+            .bearer_for(&self.router, &self.secret, needs_leader)
             .await
     }
 
@@ -125,7 +126,7 @@ impl NativeAuthorizer {
         command: ClassifiedCommand,
         sink: &impl ReplySink,
     ) -> Result<Option<WireReply>, Failure> {
-        let principal = self.principal().await?;
+        let principal = self.principal(ReadMode::Default).await?;
         match command.content().map_err(invalid)? {
             LogCommand::Kv(kv) => auth::must_change(&principal, kv.verb, kv.key)?,
             LogCommand::KvTxn(ops) => {
@@ -168,7 +169,7 @@ impl NativeAuthorizer {
         query: Query,
         sink: &impl ReplySink,
     ) -> Result<Option<WireReply>, Failure> {
-        let mut principal = self.principal().await?;
+        let mut principal = self.principal(query.mode).await?;
         if let Some(failed) = self.wrong_operations(&principal, &query.body).await? {
             return Ok(Some(failed));
         }
@@ -190,7 +191,7 @@ impl NativeAuthorizer {
         let mut answer = match &query.body {
             QueryBody::KvWatch { prefix, .. } if query.waits() => {
                 let changed = async {
-                    auth::scope_changed(&first, prefix, || self.principal()).await;
+                    auth::scope_changed(&first, prefix, || self.principal(query.mode)).await;
                     ask(Wait::default(), asked.body.clone()).await
                 };
                 Box::pin(waited.or(changed)).await?
@@ -199,7 +200,7 @@ impl NativeAuthorizer {
         };
         if query.waits() {
             // Permissions may have changed during the wait.
-            principal = self.principal().await?;
+            principal = self.principal(query.mode).await?;
             let now = authorize(&principal)?;
             if now.body != asked.body {
                 answer = ask(Wait::default(), now.body.clone()).await?;

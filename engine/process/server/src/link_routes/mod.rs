@@ -224,7 +224,7 @@ async fn authorize<'t>(
 ) -> Result<&'t String, Failure> {
     let mut refusal = None;
     for token in tokens {
-        let allowed = match routes.principal(token).await {
+        let allowed = match routes.principal_for(token, true).await {
             Ok(principal) => check_command(&routes.router, &principal, op).await,
             Err(failure) => Err(failure),
         };
@@ -241,8 +241,12 @@ async fn authorize<'t>(
 impl InternalRoutes {
     /// The permissions of a link's caller.
     async fn principal(&self, token: &str) -> Result<Principal, Failure> {
+        self.principal_for(token, false).await
+    }
+
+    async fn principal_for(&self, token: &str, needs_leader: bool) -> Result<Principal, Failure> {
         match &self.acl_resolver {
-            Some(acl_resolver) => acl_resolver.bearer_of(&self.router, token).await,
+            Some(it) => it.bearer_for(&self.router, token, || needs_leader).await,
             None => Ok(Principal::ANYONE),
         }
     }

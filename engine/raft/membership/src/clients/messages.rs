@@ -53,7 +53,8 @@ pub struct ClusterNews {
     pub servers: Vec<String>,
     /// The leader's address; empty if none is known.
     pub leader: String,
-    /// Whether the leader hears of the client's heartbeats. If not, the client looks for another server.
+    /// Whether the leader hears of the client's heartbeats, and this server is not stalled. If not, the client
+    /// looks for another server.
     pub reaches_leader: bool,
     /// Whether this server is stopping or was removed, so that the client must move.
     pub is_stopping: bool,

@@ -123,6 +123,8 @@ struct Inside {
     gate: Option<Latch>,
     /// Only stale reads are answered.
     has_no_leader: bool,
+    is_behind: bool,
+    is_stalled: bool,
     /// `None` for the primary datacenter.
     state: Option<AccessState>,
     info: ServerInfo,
@@ -252,7 +254,11 @@ impl ClusterView for Fake {
     }
 
     fn is_behind(&self) -> bool {
-        false
+        self.0.borrow().is_behind
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.0.borrow().is_stalled
     }
 }
 

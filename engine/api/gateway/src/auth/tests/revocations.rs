@@ -246,3 +246,50 @@ fn tokens_share_their_compiled_rules_but_not_their_revocation() {
     let narrowed = principal(104).unwrap();
     assert!(!narrowed.is(&second) && !reads_a(&narrowed));
 }
+
+/// A server with an old state that has both tokens, and a function that resolves one of them.
+fn old_server() -> (Fake, impl Fn(u8, bool) -> Result<bool, FailureKind>) {
+    let fake = Fake(Rc::new(RefCell::new(Inside {
+        here: issued(),
+        there: Some(revoked()),
+        is_behind: true,
+        ..Inside::default()
+    })));
+    let resolver = AclResolver::new(&options(), "dc1", "n1").unwrap();
+    (fake.clone(), move |token, needs_leader| {
+        let secret = uuid(token + 100);
+        let resolving = resolver.bearer_for(&fake, &secret, || needs_leader);
+        let principal = curia_runtime::executor::block_on(resolving);
+        principal.map(|it| reads_a(&it)).map_err(|why| why.kind)
+    })
+}
+
+#[test]
+fn an_old_state_authorizes_only_the_requests_that_need_no_leader() {
+    let (fake, reads) = old_server();
+    fake.0.borrow_mut().has_no_leader = true;
+    assert_eq!([reads(2, true), reads(2, false)], [UNKNOWN, Ok(true)]);
+    fake.0.borrow_mut().has_no_leader = false;
+    assert_eq!([reads(2, true), reads(2, false)], [REFUSED; 2]);
+}
+
+#[test]
+fn a_confirmation_is_used_until_confirmed_for_has_passed() {
+    let (fake, reads) = old_server();
+    assert_eq!([reads(3, true), reads(3, true)], [Ok(true); 2]);
+    assert_eq!(fake.asked(), (1, 1));
+    fake.0.borrow_mut().there = Some(narrowed());
+    std::thread::sleep(crate::auth::resolver::CONFIRMED_FOR);
+    assert_eq!(reads(3, true), Ok(false));
+}
+
+#[test]
+fn a_stalled_server_asks_for_every_request_but_only_until_the_confirmation_timeout() {
+    let (fake, reads) = old_server();
+    assert_eq!(reads(2, false), Ok(true));
+    fake.0.borrow_mut().is_stalled = true;
+    fake.0.borrow_mut().gate = Some(Latch::default());
+    assert_eq!(reads(2, false), Ok(true));
+    fake.0.borrow_mut().gate = None;
+    assert_eq!(reads(2, false), REFUSED);
+}

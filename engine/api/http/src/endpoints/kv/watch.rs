@@ -13,9 +13,16 @@
 //!
 //! The changes are those of committed entries, which every server applies in the same order, so they come
 //! from this server in every read mode. A watch survives a leader change, and a client can resume it on any
-//! other server. Invariant: `next` is after everything that was sent and before everything that was not.
+//! other server. While this server's state is old, a watch that is not `stale` makes `default` reads, which reach the
+//! leader or fail.
+//!
+//! Invariant: `next` is after everything that was sent and before everything that was not.
 
-use std::{rc::Rc, time::Instant};
+use std::{
+    cell::Cell,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
@@ -24,7 +31,7 @@ use curia_gateway::{
     Answer, AnswerBody, ClusterRequests, Gateway, RowBatch, RowStream,
     auth::{WatchScope, scope_changed},
 };
-use curia_runtime::reactor::let_others_run;
+use curia_runtime::{reactor::let_others_run, timer::timeout};
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::{FutureExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -49,6 +56,14 @@ use crate::{
 };
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// The age of this server's state from which it no longer shows that nothing has changed, ms. It is below the age from
+/// which tokens need the leader, so that the two waits for a leader do not add up.
+const QUIET_AGE_MS_MAX: u64 = 2000;
+/// The age by which a watch has turned to the leader, ms, unless the hold time is shorter.
+const AGE_MS_MAX: u64 = 5000;
+/// Least time that the leader then has to answer, ms.
+const LEADER_WAIT_MS_MIN: u64 = 1500;
 
 /// Where a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +140,9 @@ pub(crate) async fn watch<G: Gateway>(
         origin: scope.origin(now.origin),
         next: now.next,
         patience_ms: context.limits().watch_progress.as_millis() as u32,
+        is_stale: freshness.mode == ReadMode::Stale,
+        hold_ms: context.info.hold.as_millis() as u64,
+        age_ms: Cell::new(0),
         batch: None,
         rows: None,
         first: Vec::new(),
@@ -132,7 +150,6 @@ pub(crate) async fn watch<G: Gateway>(
     };
     // This also holds if `max_stale` sent the read to the leader.
     feed.catch_up().await?;
-    let confirmed = freshness.mode != ReadMode::Stale;
     let behind = match begin {
         Begin::Rows => None,
         Begin::Index(index) => Some(Cursor::behind(index)),
@@ -144,7 +161,7 @@ pub(crate) async fn watch<G: Gateway>(
     };
     match behind {
         _ if feed.over => {}
-        Some(cursor) if confirmed && cursor.index > now.next.index => feed.reset(AHEAD),
+        Some(cursor) if !feed.is_stale && cursor.index > now.next.index => feed.reset(AHEAD),
         Some(cursor) => {
             feed.next = cursor;
             meta.index = feed.resume().await?.0;
@@ -191,6 +208,11 @@ struct Feed<G: Gateway> {
     next: Cursor,
     /// Idle time after which a progress event is sent, ms.
     patience_ms: u32,
+    is_stale: bool,
+    /// `rpc_hold_timeout`.
+    hold_ms: u64,
+    /// The age of this server's state at the last query.
+    age_ms: Cell<u64>,
     /// Initial rows that are not sent yet: the current batch, and the remaining stream.
     batch: Option<(Batch<G>, usize)>,
     rows: Option<G::Rows>,
@@ -201,11 +223,11 @@ struct Feed<G: Gateway> {
 }
 
 impl<G: Gateway> Feed<G> {
-    /// Waits until this server has applied the start index.
+    /// Waits until this server has applied the start index, for as long as a read waits for its `min_index`.
     async fn catch_up(&mut self) -> Result<(), HttpError> {
         let query = Query {
             min_index: self.next.index,
-            ..self.question(WatchFrom::Now, limits::WAIT_MS_MAX)
+            ..self.question(WatchFrom::Now, 1)
         };
         let connection = Rc::clone(&self.connection);
         let gone = async {
@@ -232,7 +254,7 @@ impl<G: Gateway> Feed<G> {
 
     /// Resumes after `next`. Returns this server's index.
     async fn resume(&mut self) -> Result<Index, HttpError> {
-        let answer = self.ask(0).await?;
+        let answer = self.ask(ReadMode::Stale, 0).await?;
         let mut first = Vec::new();
         let index = answer.changes.next.index;
         self.write_changes(&mut first, &answer, true);
@@ -253,9 +275,48 @@ impl<G: Gateway> Feed<G> {
         }
     }
 
+    /// The next changes, from the leader if this server's state is too old. It may return none before `wait_ms` is over.
+    async fn follow(&self, wait_ms: u32) -> Result<Update, Failure> {
+        let age_ms_max = self.hold_ms.clamp(QUIET_AGE_MS_MAX, AGE_MS_MAX);
+        let was_old = self.age_ms.get() >= QUIET_AGE_MS_MAX;
+        let wait_here_ms = match self.is_stale {
+            true => wait_ms,
+            false if was_old => 0,
+            false => wait_ms.min((age_ms_max - self.age_ms.get()) as u32),
+        };
+        let here = self.ask(ReadMode::Stale, wait_here_ms).await?;
+        let age_ms = here.last_contact_ms;
+        self.age_ms.set(age_ms);
+        let has_changes = !here.changes.changes.is_empty();
+        if self.is_stale || age_ms < QUIET_AGE_MS_MAX || has_changes && age_ms < age_ms_max {
+            return Ok(here);
+        }
+        // Boxed, because it is rare and would enlarge every watch.
+        Box::pin(self.follow_leader(wait_ms - wait_here_ms)).await
+    }
+
+    /// The next changes by `default` reads. The first has only what the state's age leaves of the hold time.
+    async fn follow_leader(&self, wait_ms: u32) -> Result<Update, Failure> {
+        let left_ms = self.hold_ms.saturating_sub(self.age_ms.get());
+        let left = Duration::from_millis(left_ms.max(LEADER_WAIT_MS_MIN));
+        let Some(update) = timeout(left, self.ask(ReadMode::Default, 0))
+            .await
+            .transpose()?
+        else {
+            return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
+        };
+        match update.changes.changes.is_empty() {
+            true => self.ask(ReadMode::Default, wait_ms).await,
+            false => Ok(update),
+        }
+    }
+
     /// The changes after `next`; blocks for at most `wait_ms`.
-    async fn ask(&self, wait_ms: u32) -> Result<Update, Failure> {
-        let question = self.question(WatchFrom::Cursor(self.next), wait_ms);
+    async fn ask(&self, mode: ReadMode, wait_ms: u32) -> Result<Update, Failure> {
+        let question = Query {
+            mode,
+            ..self.question(WatchFrom::Cursor(self.next), wait_ms)
+        };
         let answer = self.gateway.read(question).await?;
         let (known_leader, last_contact_ms) = (answer.known_leader, answer.last_contact_ms);
         Ok(Update {
@@ -294,7 +355,7 @@ impl<G: Gateway> Feed<G> {
     }
 
     /// Resolves the token again. If it is refused, or may read other keys than before, writes a reset and ends the watch.
-    async fn is_still_allowed(&mut self, out: &mut Vec<u8>) -> bool {
+    async fn is_still_allowed(&mut self, out: &mut Vec<u8>) -> Result<bool, Failure> {
         let principal = self.rights.now().await;
         let principal = principal.and_then(|principal| match &self.acl_resolver {
             None => Ok(principal),
@@ -307,14 +368,16 @@ impl<G: Gateway> Feed<G> {
                 if now.is(&self.principal) || WatchScope::of(&now, &self.prefix) == self.scope =>
             {
                 self.principal = now;
-                return true;
+                return Ok(true);
             }
             Ok(_) => OTHER_SCOPE.into(),
+            // The client can resume on another server.
+            Err(failure) if failure.kind == FailureKind::NoLeader => return Err(failure),
             Err(refusal) => refusal.message,
         };
         sse::reset(out, &reason);
         self.over = true;
-        false
+        Ok(false)
     }
 
     fn place(&self) -> Place {
@@ -360,7 +423,7 @@ impl<G: Gateway> Feed<G> {
             return Ok(None);
         }
         let_others_run().await;
-        if !self.is_still_allowed(&mut out).await {
+        if !self.is_still_allowed(&mut out).await? {
             return Ok(Some(out));
         }
         if self.rows.is_some() {
@@ -373,7 +436,7 @@ impl<G: Gateway> Feed<G> {
         while out.is_empty() {
             let passed_ms = begun.elapsed().as_millis() as u32;
             let left_ms = self.patience_ms.saturating_sub(passed_ms);
-            let asked = async { self.ask(left_ms.max(1)).await.map(Some) };
+            let asked = async { self.follow(left_ms.max(1)).await.map(Some) };
             let changed = async {
                 scope_changed(&self.principal, &self.prefix, || self.rights.now()).await;
                 Ok(None)
@@ -384,7 +447,7 @@ impl<G: Gateway> Feed<G> {
                 Err(failure) if failure.kind == FailureKind::ShuttingDown => return Ok(None),
                 Err(failure) => return Err(failure),
             };
-            if self.is_still_allowed(&mut out).await
+            if self.is_still_allowed(&mut out).await?
                 && let Some(update) = update
             {
                 let idle = begun.elapsed().as_millis() >= u128::from(self.patience_ms);

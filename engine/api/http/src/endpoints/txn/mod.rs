@@ -131,8 +131,20 @@ pub(crate) async fn answer<G: Gateway>(request: &Request<'_, G>, body: &mut Uplo
     let limit = BodyLimit::of_txn(&context.limits());
     let body = request.read_body(body, limit).await?;
     let body = json_text::valid_utf8(body, limit.bytes_max).map_err(|it| limit.explain(it))?;
-    let principal = context.principal(parts, &params).await?;
+    let token = auth::presented_token(&parts.headers, params.get("token"));
+    let needs_leader = || !is_stale_read(context, &params, &body);
+    let principal = context.principal_of(token, needs_leader).await?;
     put(request, &principal, &params, &body).await
+}
+
+/// Whether a transaction needs no leader. `?stale` has no effect on one that writes.
+fn is_stale_read<G: Gateway>(context: &Context<G>, params: &Params<'_>, body: &[u8]) -> bool {
+    let level = context.gateway.feature_level();
+    let reads = |item: &Item<'_>| matches!(op_of(context, item, level), Ok(Ok(op)) if op.reads());
+    params
+        .freshness()
+        .is_ok_and(|it| it.mode == ReadMode::Stale)
+        && parse(body, context.limits().txn_ops_max).is_ok_and(|items| items.iter().all(reads))
 }
 
 async fn put<G: Gateway>(
@@ -283,23 +295,7 @@ async fn mixed<G: Gateway>(
     let mut reads_only = true;
     let level = context.gateway.feature_level();
     for (at, item) in items.iter().enumerate() {
-        let parsed = match item {
-            Item {
-                node: Some(node), ..
-            } => txn_catalog::node(node, &context.info.datacenter, level)?,
-            Item {
-                service: Some(service),
-                ..
-            } => txn_catalog::service(service, level)?,
-            Item {
-                check: Some(check), ..
-            } => txn_catalog::check(check)?,
-            Item { kv, .. } => {
-                let item = kv.as_ref().expect("one of the kinds is given");
-                let value = decode_value(item, context.limits().value_bytes_max)?;
-                check(item).map(|verb| txn_catalog::key(verb, item, value))
-            }
-        };
+        let parsed = op_of(context, item, level)?;
         reads_only &= match &parsed {
             Ok(op) => op.reads(),
             Err(_) => item.kv.as_ref().is_some_and(KvItem::reads),
@@ -319,6 +315,31 @@ async fn mixed<G: Gateway>(
         true => txn_catalog::put(context, principal, params.freshness()?, ops, style).await,
         false => refused(context, params, &errors, reads_only, style).await,
     }
+}
+
+/// The operation of an item of any kind, or why it is invalid.
+fn op_of<G: Gateway>(
+    context: &Context<G>,
+    item: &Item<'_>,
+    level: u32,
+) -> Result<txn_catalog::Parsed, HttpError> {
+    Ok(match item {
+        Item {
+            node: Some(node), ..
+        } => txn_catalog::node(node, &context.info.datacenter, level)?,
+        Item {
+            service: Some(service),
+            ..
+        } => txn_catalog::service(service, level)?,
+        Item {
+            check: Some(check), ..
+        } => txn_catalog::check(check)?,
+        Item { kv, .. } => {
+            let item = kv.as_ref().expect("one of the kinds is given");
+            let value = decode_value(item, context.limits().value_bytes_max)?;
+            check(item).map(|verb| txn_catalog::key(verb, item, value))
+        }
+    })
 }
 
 /// Go's text for a JSON error, where clients may match on it.

@@ -1,0 +1,87 @@
+//! The [age](StateAge) of each shard's state, for the other executors and tasks.
+//!
+//! It holds the time at which a state was current, so the age also rises while the shard's executor stands still.
+//! All fronts read it for each request with a token, so it is written only a few times a second.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use curia_runtime::clock::boottime_ns;
+use curia_shard::{AGE_UNKNOWN_NS, StateAge};
+use wire::{ShardId, limits::SHARDS_MAX};
+
+/// The most by which an age here exceeds the shard's own, ns.
+const RESOLUTION_NS: u64 = 50_000_000;
+
+const _: () = assert!(SHARDS_MAX <= u64::BITS as usize);
+
+#[derive(Debug, Default)]
+struct ShardAge {
+    /// 0 for never.
+    current_ns: AtomicU64,
+    unanswered_ns: AtomicU64,
+}
+
+/// The ages of all shards of this server.
+#[derive(Debug)]
+pub struct Ages {
+    shards: [ShardAge; SHARDS_MAX],
+    /// One bit for each shard.
+    stalled: AtomicU64,
+}
+
+impl Default for Ages {
+    fn default() -> Self {
+        Self {
+            shards: std::array::from_fn(|_| ShardAge::default()),
+            stalled: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Ages {
+    /// Copies a shard's age after a turn, once the ACL changes of that turn are published.
+    #[inline]
+    pub(super) fn publish(&self, shard: ShardId, age: &StateAge) {
+        let held = &self.shards[usize::from(shard.0)];
+        for (held, ns) in [
+            (&held.current_ns, age.current_ns().unwrap_or(0)),
+            (&held.unanswered_ns, age.unanswered_ns()),
+        ] {
+            if held.load(Ordering::Relaxed).abs_diff(ns) >= RESOLUTION_NS {
+                held.store(ns, Ordering::Release);
+            }
+        }
+        let bit = 1 << shard.0;
+        if age.is_stalled() != (self.stalled.load(Ordering::Relaxed) & bit != 0) {
+            self.stalled.fetch_xor(bit, Ordering::Relaxed);
+            if age.is_stalled() {
+                log::warn!(target: "agent.server", "shard {shard}: this server does not apply what the leader has committed, so it is not ready and its client agents move; check its disk");
+            }
+        }
+    }
+
+    /// The age of a shard's state, ns.
+    #[inline]
+    pub fn age_ns(&self, shard: ShardId) -> u64 {
+        let held = self.shards.get(usize::from(shard.0));
+        match held.map_or(0, |it| it.current_ns.load(Ordering::Acquire)) {
+            0 => AGE_UNKNOWN_NS,
+            current_ns => boottime_ns().saturating_sub(current_ns),
+        }
+    }
+
+    /// [`StateAge::unanswered_ns`] of a shard.
+    pub fn unanswered(&self, shard: ShardId) -> Duration {
+        let held = self.shards.get(usize::from(shard.0));
+        Duration::from_nanos(held.map_or(0, |it| it.unanswered_ns.load(Ordering::Relaxed)))
+    }
+
+    /// Whether any shard [is stalled](StateAge::is_stalled).
+    #[inline]
+    pub fn is_stalled(&self) -> bool {
+        self.stalled.load(Ordering::Relaxed) != 0
+    }
+}
