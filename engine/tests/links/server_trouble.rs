@@ -204,3 +204,19 @@ fn a_surplus_agent_moves_and_its_streams_stay_until_their_server_falls_silent() 
     agents[moved].put_true("/v1/kv/k", "");
     assert_eq!(native_read(raw), Some(FailureKind::NotMember));
 }
+
+#[test]
+fn no_request_fails_when_the_server_leaves() {
+    let group = Group::formed(3, &[STEADY]);
+    group.wait_until_healthy();
+    let agent = client(&group, 3, "a", group.followers()[0], &[]);
+    agent.put_until_true("/v1/kv/k", "v");
+    let leaving = &group[server_of(&group, &agent)];
+    std::thread::scope(|scope| {
+        let left = scope.spawn(|| leaving.put_until_ok("/v1/agent/leave", ""));
+        while !left.is_finished() {
+            agent.get_ok("/v1/kv/k?stale");
+        }
+    });
+    agent.get_ok("/v1/kv/k");
+}

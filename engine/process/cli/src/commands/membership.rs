@@ -39,6 +39,7 @@ pub(crate) struct JoinFlags {
 ///
 /// A leader first transfers leadership. The request is refused if the cluster would lose its quorum.
 /// To stop a server that is to remain a member, send it SIGTERM instead.
+/// A server with retry_join joins again at its next start, unless rejoin_after_leave is false.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct LeaveFlags {

@@ -461,14 +461,17 @@ impl ClientAgents {
         self.event_loop.peers.flush();
     }
 
-    fn send_changes(&self) {
+    /// Sends the clients the news of the cluster, if those have changed.
+    pub fn send_changes(&self) {
         let status_cache = &self.event_loop.status_cache;
         let mut news = ClusterNews {
             servers: self.members().into_iter().map(|it| it.address).collect(),
             leader: status_cache.status(SYSTEM).leader,
             reaches_leader: self.presence.borrow().reaches_leader()
                 && !status_cache.ages().is_stalled(),
-            is_stopping: self.is_stopping.get() || self.event_loop.refusal(SYSTEM).is_some(),
+            is_stopping: self.is_stopping.get()
+                || self.event_loop.directory().is_leaving()
+                || self.event_loop.refusal(SYSTEM).is_some(),
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),
             token_changes: None,

@@ -72,9 +72,14 @@ impl SharedDirectory {
         self.0.is_leaving.store(is_leaving, Ordering::Release);
     }
 
+    /// Whether this server has asked for its own removal, or is about to.
+    pub fn is_leaving(&self) -> bool {
+        self.0.is_leaving.load(Ordering::Acquire)
+    }
+
     /// The error for clients once this server is removed.
     pub fn removal(&self) -> &'static str {
-        match self.0.is_leaving.load(Ordering::Acquire) {
+        match self.is_leaving() {
             true => LEFT,
             false => REMOVED,
         }

@@ -263,6 +263,11 @@ impl Executor {
         let deadline = Instant::now() + LEAVE_TIMEOUT;
         let remove = Operation::Remove(Selector::RaftId(own.0));
         directory.set_leaving(true);
+        // The client agents move first, because a removed server fails their requests.
+        self.core_channels.run_on(0, |first: Rc<Self>| {
+            first.router.client_agents().send_changes()
+        });
+        sleep(DRAIN).await;
         while let Err(failure) = self.router.operate(remove.clone()).await {
             if directory.is_removed() {
                 break;
