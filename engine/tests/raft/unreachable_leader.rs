@@ -236,3 +236,25 @@ fn a_forwarded_query_waits_for_as_long_as_the_leader_answers() {
     cluster.stall(follower.ip);
     assert_eq!(waiting.join().unwrap(), FailureKind::NoLeader);
 }
+
+#[test]
+fn a_consistent_read_is_not_held_after_consistent_holds_max() {
+    let hold = format!("-set=performance.rpc_hold_timeout={HOLD:?}");
+    let mut group = Group::formed(2, &[&hold]);
+    let leader = group.wait_for_leader();
+    group[1 - leader].put_until_true("/v1/kv/lock", "held");
+    wait_for("a current state", || {
+        let age_ms = group[1 - leader].metric("curia.raft.state_age_ms");
+        check(age_ms < 1000.0, || age_ms.to_string())
+    });
+    group[leader].kill();
+    let is_held = |path| {
+        let begun = Instant::now();
+        assert_eq!(group[1 - leader].get_any(path).status, 500);
+        begun.elapsed() > HOLD * 2 / 3
+    };
+    assert!(is_held("/v1/kv/lock?consistent"));
+    thread::sleep(HOLD * 4 / 3);
+    assert!(!is_held("/v1/kv/lock?consistent"));
+    assert!(is_held("/v1/kv/lock"));
+}

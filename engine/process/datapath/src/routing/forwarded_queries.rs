@@ -14,7 +14,7 @@ use std::{
 use curia_gateway::Answer;
 use curia_io::random::random_u64;
 use curia_runtime::timer::{sleep, timeout, timeout_at};
-use curia_shard::follower_may_answer;
+use curia_shard::{AGE_UNKNOWN_NS, follower_may_answer};
 use wire::{FrameKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
 use super::router::Router;
@@ -30,6 +30,9 @@ const FORWARDED_WAIT_MS_MIN: u64 = 5000;
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
 /// How long the leader may be silent, however little of the hold time is left.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// The age of the state, in hold times, from which a `consistent` read no longer waits for a leader. The monitor of
+/// Consul's lock gives up only after four failed reads, which must take less than a node's failure and the lock-delay.
+const CONSISTENT_HOLDS_MAX: u32 = 2;
 
 /// When the last probe that has been answered was sent.
 type LastProbe = Cell<Option<Instant>>;
@@ -46,6 +49,13 @@ impl Router {
         query: &Query,
         deadline: &Cell<Instant>,
     ) -> Attempt<Answer<Rows>> {
+        let age_ns = self.ages().age_ns(shard);
+        if query.mode == ReadMode::Consistent
+            && age_ns != AGE_UNKNOWN_NS
+            && Duration::from_nanos(age_ns) >= CONSISTENT_HOLDS_MAX * self.0.hold
+        {
+            deadline.set(Instant::now());
+        }
         let mut answer = pin!(async {
             match self
                 .forward(FrameKind::Query, shard, query.encode(), false)
