@@ -101,6 +101,12 @@ fn a_server_whose_disk_hangs_does_not_pass_its_state_for_current() {
     expect_change(&mut watch);
     until(503, "not ready", || hung.get_any(PROBE));
     healthy.get_ok(PROBE);
+    assert_eq!(acl::get(hung, "/v1/snapshot", ROOT).status, 503);
+    let registered = hung.put_any("/v1/agent/service/register", r#"{"Name": "web"}"#);
+    assert!(
+        registered.text().contains("the disk has not answered"),
+        "{registered}"
+    );
     until(200, "newer", || agent.get_any("/v1/kv/k?raw&stale"));
     drop(watch);
     let wait_for_forwarded = |count: f64| {

@@ -44,6 +44,8 @@ use crate::{
     tls::Trust,
 };
 
+/// Longest wait for the files of a registration. Their write goes on.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(7);
 /// Longest wait of a registration for its sync to the catalog.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -267,7 +269,12 @@ impl Agent {
             self.status_files.ring();
             return reply;
         }
-        let kept = self.flush().await;
+        let kept = timer::timeout(FLUSH_WAIT_MAX, self.flush()).await;
+        let kept = kept.unwrap_or_else(|| {
+            Err(format!(
+                "the disk has not answered within {FLUSH_WAIT_MAX:?}"
+            ))
+        });
         if self.local.borrow().version() != version {
             self.catalog_knows().await;
         }

@@ -59,6 +59,10 @@ const MEMORY_PER_BYTE: u64 = 6;
 const KEY_OVERHEAD_BYTES: u64 = 64;
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+    if call.context.gateway.is_stalled() {
+        let why = "An archive needs this server's disk, which may hang: the server applies no entries; ask another server";
+        return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, why));
+    }
     match call.parts.method {
         Method::PUT => restore(call, Purpose::Restore).await,
         _ => save(call).await,
