@@ -80,7 +80,10 @@ fn judge(
         match Break::between(&own, &meta) {
             Some(Break::LowerIndex) => return Ok(Verdict::Keep(Break::LowerIndex, Some(next))),
             None if is_current || reader.verified(next)?.is_some() => return Ok(Verdict::Delete),
-            None | Some(Break::OtherServers) => {}
+            None => {
+                log::warn!(target: LOG, "{}: {} is damaged, so it does not replace {}", reader.storage, next.name(), id.name())
+            }
+            Some(Break::OtherServers) => {}
         }
     }
     Ok(Verdict::Keep(Break::OtherServers, None))
