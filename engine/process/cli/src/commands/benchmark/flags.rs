@@ -68,7 +68,7 @@ pub(crate) struct BenchmarkFlags {
     /// Length of each key; more if its prefix and number need that
     #[arg(long, value_name = "N", default_value_t = 64)]
     pub(super) key_bytes: u32,
-    /// Length of each value
+    /// Length of each value, from 16 bytes to 512 KiB
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u32).range(VALUE_BYTES_MIN as i64..=limits::VALUE_BYTES_MAX as i64))]
     pub(super) value_bytes: u32,
     /// Folder in which the random prefix is made; its other keys are not touched. All keys are then in one shard
