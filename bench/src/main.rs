@@ -39,7 +39,7 @@ enum Mode {
     Memory(bench::measure::commands::memory::Options),
     /// Measure: elections, pauses and memory while a large snapshot archive is restored.
     Restore(bench::measure::commands::restore::Options),
-    /// Measure: how long writes are unavailable after the leader is killed.
+    /// Measure: how long writes are unavailable after the leader is killed or falls silent.
     Failover(bench::measure::commands::failover::Options),
     /// Measure: the latency of writes while the disk of the leader or of a follower stalls.
     Stalls(bench::measure::commands::stalls::Options),

@@ -1,10 +1,13 @@
-//! `curia-bench failover`: measures how long writes are unavailable after the leader is killed.
+//! `curia-bench failover`: measures how long writes are unavailable after the leader is killed or falls silent.
 //!
 //! With load on all servers, on the followers or on a client agent of the leader, the leader gets `kill -9`. The time runs from just before the kill to the
 //! first acknowledgement of a write that was sent after it; the reply to an earlier write might already
 //! have been in transit. Requests lost with the leader occupy their slots until they time out, so after
 //! the kill a new slot is added every few milliseconds. Then the server is restarted, the cluster
 //! recovers, and the next leader is killed. At the end every acknowledged write is read back.
+//!
+//! With `--silent`, the leader is stopped and the packets of its address are dropped, so no connection is closed or
+//! refused. The filter alone would not do, because etcd and ZooKeeper dial from another address.
 
 use std::{
     net::Ipv4Addr,
@@ -33,6 +36,7 @@ use crate::{
         load::{Consistency, Flow, Http, Mux, Op, Prober, Rung, Until, Watch, new_histogram},
         subject::{Protocol, Subject},
     },
+    verify::nemesis::{faults::Need, network::Place},
 };
 
 /// Load before each kill.
@@ -71,6 +75,9 @@ pub struct Options {
     /// Where the writes are sent.
     #[arg(long, value_enum, default_value = "all")]
     through: Through,
+    /// The leader's machine falls silent, and its process is killed only after the failover. Needs root and nft.
+    #[arg(long)]
+    silent: bool,
     /// Cluster size, at least 3.
     #[arg(long, default_value_t = 3)]
     servers: usize,
@@ -89,6 +96,7 @@ pub struct Options {
 struct Row {
     subject: String,
     through: Through,
+    silent: bool,
     servers: usize,
     kills: u32,
     in_flight: usize,
@@ -99,9 +107,41 @@ struct Row {
     found: u64,
 }
 
-/// Kills the leader in the middle of a rung and waits for the first acknowledgement after it.
+/// The leader that fails.
+struct Victim<'a> {
+    pid: i32,
+    ip: Ipv4Addr,
+    /// The network in which it falls silent; `None` if it is killed at once.
+    network: Option<&'a mut Place>,
+}
+
+impl Victim<'_> {
+    fn fail(&mut self) -> Result<()> {
+        let Some(network) = &mut self.network else {
+            return self.kill();
+        };
+        signal(self.pid, libc::SIGSTOP);
+        network.drop_packets(&["saddr", "daddr"].map(|side| format!("ip {side} {}", self.ip)))
+    }
+
+    /// Ends the process, and with it the requests that still wait for it.
+    fn kill(&mut self) -> Result<()> {
+        self.network.take().map_or(Ok(()), Place::heal)?;
+        signal(self.pid, libc::SIGKILL);
+        Ok(())
+    }
+}
+
+/// Signals a server while its cluster is borrowed. Its guard stays the one that reaps it.
+fn signal(pid: i32, signal: i32) {
+    // SAFETY: a plain system call on a child that has not been reaped.
+    unsafe { libc::kill(pid, signal) };
+}
+
+/// Makes the leader fail in the middle of a rung and waits for the first acknowledgement after it.
 struct Assassin<'a> {
-    kill: &'a mut dyn FnMut(),
+    victim: Victim<'a>,
+    error: Option<Error>,
     /// The first tick, when the generator is connected.
     started: Option<Instant>,
     killed_at: Option<Instant>,
@@ -119,10 +159,14 @@ impl Watch for Assassin<'_> {
             None if started.elapsed() < BEFORE_KILL => return Flow::Continue,
             None => {
                 let now = Instant::now();
-                (self.kill)();
+                self.error = self.victim.fail().err();
                 self.killed_at = Some(now);
             }
-            Some(at) if self.gap.is_some() || at.elapsed() > FAILOVER_MAX => return Flow::Stop,
+            Some(_) if self.error.is_some() => return Flow::Stop,
+            Some(at) if self.gap.is_some() || at.elapsed() > FAILOVER_MAX => {
+                self.error = self.victim.kill().err();
+                return Flow::Stop;
+            }
             Some(_) => {}
         }
         self.prober.tick()
@@ -156,6 +200,12 @@ pub fn run(options: &Options) -> Result<()> {
         }
         _ => options.protocol,
     };
+    let mut network = options.silent.then(Place::enter);
+    if network.as_ref().is_some_and(|it| !it.meets(Need::Filter)) {
+        return Err(Error::Environment(
+            "--silent drops packets in a network namespace: run it as root, with ip and nft installed".into(),
+        ));
+    }
     let site = options.common.site()?;
     let mut report = options.common.report("failover", &site);
     let mut progress = Progress::new();
@@ -179,7 +229,7 @@ pub fn run(options: &Options) -> Result<()> {
     let mut unknown_outcomes = 0;
     for n in 1..=options.kills {
         progress.say(format!("kill {n} of {}", options.kills));
-        let (gap, unknown) = one_kill(&mut subject, agent.as_mut(), options)?;
+        let (gap, unknown) = one_kill(&mut subject, agent.as_mut(), network.as_mut(), options)?;
         gaps.saturating_record(gap.as_nanos() as u64);
         gaps_ms.push(gap.as_secs_f64() * 1e3);
         unknown_outcomes += unknown;
@@ -195,6 +245,7 @@ pub fn run(options: &Options) -> Result<()> {
     let row = Row {
         subject: subject.label(),
         through: options.through,
+        silent: options.silent,
         servers: options.servers,
         kills: options.kills,
         in_flight: options.in_flight,
@@ -204,7 +255,14 @@ pub fn run(options: &Options) -> Result<()> {
         found,
     };
     let mut table = Table::new(
-        "Leader killed under load: time to the first acknowledged write sent after the kill",
+        match options.silent {
+            true => {
+                "Leader silent under load: time to the first acknowledged write sent after it fell silent"
+            }
+            false => {
+                "Leader killed under load: time to the first acknowledged write sent after the kill"
+            }
+        },
         &[
             "product",
             "through",
@@ -257,6 +315,7 @@ fn start_agent(subject: &mut Subject, [a, b, c]: [u8; 3], home: &Scratch) -> Res
 fn one_kill(
     subject: &mut Subject,
     agent: Option<&mut ClientAgent>,
+    network: Option<&mut Place>,
     options: &Options,
 ) -> Result<(Duration, u64)> {
     let leader = subject.aim_at_leader()?;
@@ -267,12 +326,10 @@ fn one_kill(
     targets.retain(|at| *at != leader || options.through != Through::Followers);
     subject.aim(&targets);
     let pid = subject.cluster().pid(leader).expect("the leader runs");
+    let ip = subject.cluster().nodes()[leader].ip;
     let mut assassin = Assassin {
-        // The guard learns of it below: it stays the one that reaps.
-        // SAFETY: a plain system call on a child that has not been reaped.
-        kill: &mut || unsafe {
-            libc::kill(pid, libc::SIGKILL);
-        },
+        victim: Victim { pid, ip, network },
+        error: None,
         started: None,
         killed_at: None,
         gap: None,
@@ -285,11 +342,12 @@ fn one_kill(
         until: Until::Time(BEFORE_KILL + FAILOVER_MAX),
     };
     let outcome = subject.drive(&rung, &mut assassin)?;
+    assassin.error.map_or(Ok(()), Err)?;
     let gap = assassin.gap;
     subject.cluster().kill(leader);
     let Some(gap) = gap else {
         let what = format!(
-            "no write acknowledged within {FAILOVER_MAX:?} of the leader's death: {:?}",
+            "no write acknowledged within {FAILOVER_MAX:?} of the leader's failure: {:?}",
             outcome.errors
         );
         return Err(subject.cluster().failure(&what));

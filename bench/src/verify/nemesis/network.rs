@@ -141,6 +141,18 @@ impl Place {
         Ok(())
     }
 
+    /// Drops all packets that have one of these matches of nftables. Unlike with a cut, their sender gets no error.
+    pub fn drop_packets(&mut self, matches: &[String]) -> Result<()> {
+        assert!(self.network, "only this run's namespace is filtered");
+        let mut rules = FILTER.to_owned();
+        for packets in matches {
+            rules += &format!("; add rule ip nemesis loss {packets} counter name lost drop");
+        }
+        tool("nft", &[&rules]).context(|| format!("drop the packets {matches:?}"))?;
+        self.lossy = true;
+        Ok(())
+    }
+
     /// Resets the connections between two addresses at both ends, and returns the number of their sockets.
     pub fn reset(&self, one: Ipv4Addr, other: Ipv4Addr) -> Result<u64> {
         assert!(
@@ -179,7 +191,7 @@ impl Place {
         }
     }
 
-    /// How many packets the kernel has dropped for [`lose`](Self::lose) since all was last healed.
+    /// How many packets the kernel has dropped by the filter since all was last healed.
     pub fn lost(&self) -> Result<u64> {
         if !self.lossy {
             return Ok(0);
