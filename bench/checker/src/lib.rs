@@ -12,12 +12,14 @@
 //! | [`wgl`] | the complete checker: searches for an order that explains every response |
 //! | [`indexed`] | the linear-time checker: uses the log indexes that responses carry |
 //! | [`locks`] | sessions and locks, with TTLs and lock-delays |
+//! | [`liveness`] | the bounds on staleness and outages while one server has half failed |
 //!
 //! Invariant: a checker reads only the history, never the store.
 
 pub mod file;
 pub mod history;
 pub mod indexed;
+pub mod liveness;
 pub mod locks;
 pub mod shards;
 pub mod wgl;

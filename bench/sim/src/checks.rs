@@ -3,7 +3,7 @@
 //! | subject | invariant |
 //! |---|---|
 //! | watches | no query stays blocked on a change that has happened |
-//! | queries parked on a follower | while it lacks an entry, it applies one in each `BEHIND_NS_MAX` for which it runs |
+//! | queries parked on a follower | while it lacks an entry, it applies one in each `behind_ns_max` for which it runs |
 //! | replies to blocking queries | there was a change, or the wait time was over |
 //! | indexes | the index of a listing never decreases while a server runs |
 //! | `default` and `consistent` reads | the server has applied every index known when the read began |
@@ -16,11 +16,11 @@
 //! The second to fourth checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
-use curia_shard::{Answered, Effects, Proof, Reply, Ticket, Transfer};
+use curia_shard::{Answered, Effects, Proof, Reply, Ticket, Transfer, behind_ns_max};
 use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
-    plan::{BEHIND_NS_MAX, Fault, MS, Plan, TICK_NS},
+    plan::{Fault, MS, Plan},
     recorder::{self, Broken},
     replica_state::Seats,
     world::World,
@@ -226,13 +226,16 @@ impl World {
                 ticks: 0,
                 ticked_ns: clock_ns,
             });
-            if clock_ns >= lacking.ticked_ns + TICK_NS {
+            if clock_ns >= lacking.ticked_ns + self.plan.tick_ns {
                 lacking.ticks += 1;
                 lacking.ticked_ns = clock_ns;
             }
             let entry = applied.0 + 1;
-            let behind_ns = lacking.ticks * TICK_NS;
-            if self.checks.lease_holds && behind_ns > BEHIND_NS_MAX && !effects.again {
+            let behind_ns = lacking.ticks * self.plan.tick_ns;
+            if self.checks.lease_holds
+                && behind_ns > behind_ns_max(self.plan.tick_ns)
+                && !effects.again
+            {
                 return Err(format!(
                     "shard {shard}: follower {at} keeps queries parked, and has missed a wake-up by entry {entry} for {} ms",
                     behind_ns / MS

@@ -353,6 +353,13 @@ impl World {
         let places = (asking.aim..self.servers.len()).chain(0..asking.aim);
         let mut offered = places.filter(|at| self.servers[*at].is_offered());
         let (to, shard) = (offered.next().unwrap_or(asking.aim), ShardId(asking.shard));
+        // Only the liveness mode asks what a cut link does to the requests of one server to another.
+        if let Body::Outbox(caller, _) = asking.body
+            && self.plan.liveness
+            && !self.reaches(caller.at, to)
+        {
+            return;
+        }
         let boot = self.servers[to].boot;
         let mut due_ns = self.now_ns;
         if let Request::Read(query) = &request {

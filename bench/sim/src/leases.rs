@@ -26,7 +26,7 @@ use wire::{RaftEnvelope, ServerId, ShardId, Term};
 
 use super::{
     peer_checks::{Chains, Places},
-    plan::{ELECTION_TICKS, PLACES_MAX, Plan, TICK_NS},
+    plan::{ELECTION_TICKS, PLACES_MAX, Plan},
     recorder::Broken,
     replica_state::Seats,
     server::{Server, place_of},
@@ -39,6 +39,7 @@ type Answers = [u64; PLACES_MAX];
 pub struct Leases {
     /// See [`Plan::lease_holds`].
     hold: bool,
+    tick_ns: u64,
     /// By leader, shard and term.
     answers: AHashMap<(usize, ShardId, u64), Answers>,
     /// By leader, shard and term: until when each follower's promises back a lease, on the leader's clock.
@@ -64,8 +65,8 @@ struct Promise {
 
 /// The requests that a [`Promise`] remembers. The answer to an earlier one is not checked.
 const ASKED_MAX: usize = 16;
-/// The promise to a leader that names none, and the longest that may be named, ns: the last tick may have come at once.
-const PROMISE_NS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NS;
+/// The promise to a leader that names none, and the longest that may be named: the last tick may have come at once.
+const PROMISE_TICKS_MAX: u64 = ELECTION_TICKS as u64 - 1;
 /// A leader looks once in an election timeout whether a quorum has answered since it looked last; it may be
 /// late by a tick or two.
 const UNHEARD_TICKS_MAX: u64 = 2 * ELECTION_TICKS as u64 + 2;
@@ -80,6 +81,7 @@ impl Leases {
     pub fn new(plan: &Plan) -> Self {
         Self {
             hold: plan.lease_holds,
+            tick_ns: plan.tick_ns,
             answers: AHashMap::default(),
             backed: AHashMap::default(),
             promises: Seats::default(),
@@ -108,7 +110,7 @@ impl Leases {
                 let promise = &mut self.promises[(at, shard)];
                 let mut asked = promise.asked.iter().filter(|_| promise.boot == server.boot);
                 let found = asked.find(|it| it.0 == (message.term, envelope.echo));
-                let promise_ns = found.map_or(PROMISE_NS_MAX, |it| it.2);
+                let promise_ns = found.map_or(PROMISE_TICKS_MAX * self.tick_ns, |it| it.2);
                 if let Some((_, until_ns, _)) = found {
                     promise.given = promise.given.max((*until_ns, message.term));
                 }
@@ -117,9 +119,11 @@ impl Leases {
                 *until_ns = (envelope.echo + backed_ns(promise_ns)).max(*until_ns);
                 Ok(())
             }
-            _ if named_promise_ns(message) > Some(PROMISE_NS_MAX) => Err(format!(
-                "shard {shard}: leader {at} names a promise that a restarted server does not keep"
-            )),
+            _ if named_promise_ns(message) > Some(PROMISE_TICKS_MAX * self.tick_ns) => {
+                Err(format!(
+                    "shard {shard}: leader {at} names a promise that a restarted server does not keep"
+                ))
+            }
             MessageType::MsgTimeoutNow => {
                 let member = server.core.as_ref().and_then(|core| core.member(shard));
                 let replica = member.expect("it sends").replica();
@@ -143,7 +147,10 @@ impl Leases {
                 }
                 let clock_ns = server.clock_ns(now_ns);
                 let up_ns = clock_ns - server.opened_ns;
-                if server.boot > 1 && up_ns < ELECTION_TICKS as u64 * TICK_NS && candidate != at {
+                if server.boot > 1
+                    && up_ns < ELECTION_TICKS as u64 * self.tick_ns
+                    && candidate != at
+                {
                     return Err(format!(
                         "shard {shard}: server {at} votes {} us after its start",
                         up_ns / 1000
@@ -187,7 +194,8 @@ impl Leases {
             if matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat)
                 && promise.asked.back().is_none_or(|last| last.0 < stamp)
             {
-                let promise_ns = named_promise_ns(message).unwrap_or(PROMISE_NS_MAX);
+                let promise_ns =
+                    named_promise_ns(message).unwrap_or(PROMISE_TICKS_MAX * self.tick_ns);
                 if promise.asked.len() == ASKED_MAX {
                     promise.asked.pop_front();
                 }

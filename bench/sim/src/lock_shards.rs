@@ -36,7 +36,8 @@ const PATIENCE_NS: u64 = 700 * MS;
 /// Names a call of a sender.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller {
-    at: usize,
+    /// The sender's server.
+    pub at: usize,
     /// The server's start and term.
     tenure: (u32, Term),
     about: ShardId,

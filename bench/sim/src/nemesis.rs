@@ -91,12 +91,13 @@ impl Nemesis {
 }
 
 /// All links between two groups, one way.
-fn links(from: &[usize], to: &[usize]) -> Vec<(usize, usize)> {
+pub(super) fn links(from: &[usize], to: &[usize]) -> Vec<(usize, usize)> {
     let links = from.iter().flat_map(|a| to.iter().map(|b| (*a, *b)));
     links.filter(|(a, b)| a != b).collect()
 }
 
-fn both_ways(a: &[usize], b: &[usize]) -> Vec<(usize, usize)> {
+/// The same in both directions.
+pub(super) fn both_ways(a: &[usize], b: &[usize]) -> Vec<(usize, usize)> {
     [links(a, b), links(b, a)].concat()
 }
 

@@ -291,7 +291,8 @@ impl World {
         }
     }
 
-    fn transfer(&mut self) {
+    /// Asks the leader of any shard to hand over.
+    pub(super) fn transfer(&mut self) {
         let shard = *self.operator.draw.pick(&shards(&self.plan));
         if let Some(leader) = self.a_leader(shard) {
             let draw = &mut self.operator.draw;

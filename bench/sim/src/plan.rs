@@ -4,6 +4,7 @@
 //! how often each occurs. A run with every fault enabled hides bugs that a run with two of them shows.
 
 use curia_fault::{buggify::Point, mutant::Mutant};
+use curia_state::records::{AutopilotConfig, catalog::SILENCE_NS_MAX};
 use wire::ShardId;
 
 use super::random::Draw;
@@ -149,6 +150,8 @@ pub struct Wish {
     pub without: Vec<Fault>,
     /// A fault that is planted in the engine.
     pub mutant: Option<Mutant>,
+    /// Whether it runs in the liveness mode, in which one server's fault stays in place.
+    pub liveness: bool,
     /// Whether to say on the error output what goes on.
     pub tell: bool,
 }
@@ -162,7 +165,16 @@ impl Wish {
             servers: None,
             without: Vec::new(),
             mutant: None,
+            liveness: false,
             tell: false,
+        }
+    }
+
+    /// A seed of the liveness mode.
+    pub fn of_liveness(seed: u64) -> Self {
+        Self {
+            liveness: true,
+            ..Self::of(seed, 0)
         }
     }
 
@@ -216,6 +228,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// The same, a bit for each: asked for in every turn.
     pub(super) set: u64,
+    /// Length of a raft tick, ns.
+    pub tick_ns: u64,
     /// Mean time between two events of the nemesis, ns.
     pub strike_ns: u64,
     /// Mean time between two actions of the operator, ns.
@@ -248,6 +262,8 @@ pub struct Plan {
     pub limits: Limits,
     /// Where the engine makes rare choices.
     pub rare: Vec<Point>,
+    /// See [`Wish::liveness`].
+    pub liveness: bool,
     /// See [`Wish::tell`].
     pub tell: bool,
 }
@@ -287,9 +303,9 @@ pub const SERVERS_MAX: usize = 7;
 pub const PLACES_MAX: usize = 16;
 /// Most shards of a world: three of the clients, three of the lockers, and the restorers'.
 pub const SHARDS_MAX: usize = 7;
-/// Length of a raft tick, ns.
-pub const TICK_NS: u64 = 10 * MS;
-/// How long a follower that makes no progress keeps blocking queries, ns.
+/// Length of a raft tick outside the liveness mode, ns.
+const TICK_NS: u64 = 10 * MS;
+/// How long a follower that makes no progress keeps blocking queries with that tick, ns.
 pub const BEHIND_NS_MAX: u64 = curia_shard::behind_ns_max(TICK_NS);
 /// Least ticks before an election.
 pub const ELECTION_TICKS: usize = 10;
@@ -299,6 +315,9 @@ const DRIFT_PPM_MAX: i64 = 90_000;
 impl Plan {
     /// Draws a world.
     pub fn draw(wish: &Wish) -> Self {
+        if wish.liveness {
+            return Self::draw_liveness(wish);
+        }
         let mut draw = Draw::new(wish.seed, 1);
         let servers = *draw.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 7]);
         let is_six = servers == 7 && Draw::new(wish.seed, 47).chance(400);
@@ -351,6 +370,7 @@ impl Plan {
             reads,
             clients: clients as u32,
             think_ns_max,
+            tick_ns: TICK_NS,
             strike_ns: draw.spread(20 * MS, 320 * MS),
             operate_ns: pace.spread(20 * MS, 160 * MS),
             stabilization_ns: pace.spread(MS, 128 * MS),
@@ -370,7 +390,36 @@ impl Plan {
             rare: draw_points(wish.seed, has(Fault::RareChoices)),
             set: faults.iter().fold(0, |set, fault| set | bit(*fault)),
             faults,
+            liveness: false,
             tell: wish.tell,
+        }
+    }
+
+    /// Draws a world of the liveness mode. Its bounds are in seconds, so it has the product's timing.
+    fn draw_liveness(wish: &Wish) -> Self {
+        use Fault::*;
+        // These would go on beside the lasting fault.
+        let permanent = [Drift, SmallLimits, RareChoices];
+        let wish = Wish {
+            liveness: false,
+            without: [&wish.without[..], &permanent].concat(),
+            ..wish.clone()
+        };
+        let plan = Self::draw_scenario(&wish, ScenarioKind::Outbox);
+        let mut draw = Draw::new(wish.seed, 137);
+        Self {
+            liveness: true,
+            other_lock_shards: *draw.pick(&[0, 3]),
+            think_ns_max: draw.spread(500 * MS, 2000 * MS),
+            tick_ns: curia_consensus::LEASE_TICK_NS_MAX,
+            stabilization_ns: AutopilotConfig::default().server_stabilization_time,
+            failed_after_ns: SILENCE_NS_MAX,
+            limits: Limits {
+                // With the small one, a follower that lags needs its leader's disk.
+                cache_bytes_max: *draw.pick(&[256, 256, 1 << 20]),
+                ..plan.limits
+            },
+            ..plan
         }
     }
 

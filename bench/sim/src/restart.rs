@@ -10,7 +10,7 @@ use wire::{Index, ShardId};
 
 use super::{
     connections::SEARCH_NS,
-    plan::{MS, TICK_NS},
+    plan::MS,
     recorder::Broken,
     server::{Stage, shards},
     world::{Happening, World},
@@ -186,7 +186,7 @@ impl World {
         let boot = self.servers[at].boot;
         self.servers[at].open(&self.plan, self.now_ns, startup.into_log(), members);
         self.observe_states(at, &shards(&self.plan))?;
-        let tick_ns = self.now_ns + self.time_draw.below(TICK_NS);
+        let tick_ns = self.now_ns + self.time_draw.below(self.plan.tick_ns);
         self.queue.at(tick_ns, Happening::Tick(at, boot));
         self.post(at, Event::Wake);
         Ok(())

@@ -24,7 +24,7 @@ use super::{
     connections::Connections,
     fault_atlas::Pasts,
     fronts::Fronts,
-    plan::{ELECTION_TICKS, MS, Plan, SERVERS_MAX, TICK_NS},
+    plan::{ELECTION_TICKS, MS, Plan, SERVERS_MAX},
     random::{Digest, Draw},
     repair::Starting,
 };
@@ -385,7 +385,7 @@ impl Server {
         ShardSettings {
             id: self.id,
             cluster_id: CLUSTER,
-            tick_ns: TICK_NS,
+            tick_ns: plan.tick_ns,
             heartbeat_ticks: 2,
             election_ticks: ELECTION_TICKS,
             seed,
@@ -429,7 +429,7 @@ impl Server {
             system.keep_servers("dc1");
         }
         let config = CoreConfig {
-            tick_ns: TICK_NS,
+            tick_ns: plan.tick_ns,
             election_ticks: ELECTION_TICKS as u64,
         };
         let mut core = Core::new(config, log, members, clock_ns);

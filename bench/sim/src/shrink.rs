@@ -74,6 +74,9 @@ pub fn command(wish: &Wish) -> String {
     if let Some(mutant) = wish.mutant {
         command.push_str(&format!(" --mutant {}", mutant.name()));
     }
+    if wish.liveness {
+        command.push_str(" --liveness");
+    }
     if wish.tell {
         command.push_str(" --tell");
     }

@@ -1,8 +1,9 @@
 //! Tests of the simulator itself.
 
-use curia_fault::{buggify, buggify::Point};
+use curia_checker::liveness::Measure;
+use curia_fault::{buggify, buggify::Point, mutant::Mutant};
 
-use super::*;
+use super::{liveness::Lasting, *};
 
 /// Everything hangs on it: a failure that cannot be had again cannot be understood.
 #[test]
@@ -99,4 +100,47 @@ fn the_datacenter_scenario_fails_agents_and_replicates_revocations() {
         counts.agents_failed > 3 && counts.revocations > 3,
         "{counts:?}"
     );
+}
+
+/// Seeds of the liveness mode with this fault, three servers and one shard.
+fn liveness_wishes(fault: Lasting) -> impl Iterator<Item = Wish> {
+    let seeds = (1..).filter(move |seed| Lasting::of(*seed) == fault);
+    seeds.map(Wish::of_liveness).filter(|wish| {
+        let plan = Plan::draw(wish);
+        plan.servers == 3 && plan.all_shards() == 1
+    })
+}
+
+#[test]
+fn the_liveness_mode_is_deterministic() {
+    let wish = liveness_wishes(Lasting::Silent)
+        .next()
+        .expect("there are such seeds");
+    let [first, second] = [0, 1].map(|_| run(&wish).unwrap());
+    assert_eq!(first.digest, second.digest);
+    assert!(first.counts.judged > 100, "{:?}", first.counts);
+}
+
+#[test]
+fn the_liveness_mode_finds_frozen_state_and_a_leader_that_blocks_the_others() {
+    for (mutant, fault, measure) in [
+        (Mutant::AgeFromHeartbeat, Lasting::HungDisk, Measure::Age),
+        (
+            Mutant::HungLeaderStays,
+            Lasting::HungDiskAndLag,
+            Measure::Down,
+        ),
+    ] {
+        let shows = |wish: &Wish| {
+            let mutant = Some(mutant);
+            run(&Wish {
+                mutant,
+                ..wish.clone()
+            })
+            .is_err_and(|why| why.contains(measure.text()))
+        };
+        let wish = liveness_wishes(fault).take(20).find(shows);
+        let wish = wish.unwrap_or_else(|| panic!("no seed shows {mutant:?}"));
+        run(&wish).unwrap_or_else(|why| panic!("{}: {why}", shrink::command(&wish)));
+    }
 }

@@ -55,17 +55,23 @@ pub struct Outcome {
 pub fn run(wish: &Wish) -> Result<Outcome, Broken> {
     let plan = Plan::draw(wish);
     mutant::choose(wish.mutant);
-    let scenario = plan.scenario().map(|kind| run_scenario(wish, kind));
-    let result = scenario.transpose().and_then(|scenario| {
-        let mut outcome = in_world(plan, World::run)?;
-        if let Some(scenario) = scenario {
-            outcome.digest.mix(scenario.digest.0);
-            outcome.counts.add(&scenario.counts);
-        }
-        Ok(outcome)
-    });
+    let result = match plan.liveness {
+        true => in_world(plan, World::run_liveness),
+        false => run_with_scenario(wish, plan),
+    };
     mutant::choose(None);
     result
+}
+
+fn run_with_scenario(wish: &Wish, plan: Plan) -> Result<Outcome, Broken> {
+    let scenario = plan.scenario().map(|kind| run_scenario(wish, kind));
+    let scenario = scenario.transpose()?;
+    let mut outcome = in_world(plan, World::run)?;
+    if let Some(scenario) = scenario {
+        outcome.digest.mix(scenario.digest.0);
+        outcome.counts.add(&scenario.counts);
+    }
+    Ok(outcome)
 }
 
 /// Runs a scenario of a seed.
@@ -110,7 +116,13 @@ impl World {
     }
 
     /// The phases after the faults.
-    fn finish(&mut self) -> Result<Outcome, Broken> {
+    pub(super) fn finish(&mut self) -> Result<Outcome, Broken> {
+        self.settle()?;
+        self.verdict()
+    }
+
+    /// Lets time pass until the cluster is well.
+    pub(super) fn settle(&mut self) -> Result<(), Broken> {
         let until_ns = self.now_ns + CALM_NS_MAX;
         let mut look_ns = 0;
         let mut asked = false;
@@ -127,12 +139,11 @@ impl World {
                 asked = true;
                 self.ask_all_shards();
             } else if self.is_well() {
-                break;
+                return Ok(());
             } else if self.now_ns > until_ns {
                 return Err(self.unwell());
             }
         }
-        self.verdict()
     }
 
     /// Faults stop.

@@ -22,13 +22,14 @@ use super::{
     frames::Frames,
     fronts::Crossing,
     leases::Leases,
+    liveness::probes,
     lockers::Lockers,
     nemesis::Nemesis,
     network::Network,
     operator::Operator,
     outbox_scenario::{Act, Scenario},
     peer_checks::Chains,
-    plan::{Fault, MS, PLACES_MAX, Plan, SHARDS_MAX, TICK_NS},
+    plan::{Fault, MS, PLACES_MAX, Plan, SHARDS_MAX},
     queue::Queue,
     raft_checks::{Promises, check_stored},
     random::{Digest, Draw},
@@ -186,6 +187,8 @@ pub struct World {
     pub(super) counts: Counts,
     /// Requests that wait for their answers.
     pub(super) waiting: AHashMap<Ticket, Unanswered>,
+    /// Answers that the probes of the liveness mode have yet to take.
+    pub(super) probe_answers: AHashMap<Ticket, Answered>,
     frames: Frames,
     /// When the last message of each link arrives.
     arrivals: Vec<u64>,
@@ -234,6 +237,7 @@ impl World {
             digest: Digest(plan.seed),
             counts: Counts::default(),
             waiting: AHashMap::new(),
+            probe_answers: AHashMap::new(),
             frames: Frames::new(plan.seed),
             arrivals: vec![0; PLACES_MAX * PLACES_MAX],
             said: BTreeMap::new(),
@@ -337,7 +341,7 @@ impl World {
             Happening::Tick(at, boot) if self.is_up(at, boot) => {
                 // A timer of its own clock, a little late.
                 let ppm = self.plan.drift_ppm[at];
-                let period = (TICK_NS as i64 * 1_000_000 / (1_000_000 + ppm)) as u64;
+                let period = (self.plan.tick_ns as i64 * 1_000_000 / (1_000_000 + ppm)) as u64;
                 let late = self.time_draw.below(MS / 4);
                 let next = self.now_ns + period + late;
                 self.queue.at(next, Happening::Tick(at, boot));
@@ -390,6 +394,9 @@ impl World {
             }
             Happening::Cross(at, boot, front, what) if self.is_up(at, boot) => {
                 self.cross(at, front, what)
+            }
+            Happening::Answered(answered) if answered.ticket >= probes::FIRST_TICKET => {
+                self.probe_answers.insert(answered.ticket, *answered);
             }
             Happening::Answered(answered) if self.operator.awaits(answered.ticket) => {
                 self.operated(answered.ticket, Some(answered.result))?;

@@ -23,6 +23,8 @@ const HEAD: &str = "# For each mutant, a run of curia-bench that detects it. `cu
 pub enum Trial {
     /// A seed of the simulator.
     Simulate { seed: u64, operations: u64 },
+    /// A seed of its liveness mode.
+    Liveness { seed: u64 },
     /// A seed of the crash images.
     Images { seed: u64 },
 }
@@ -31,7 +33,7 @@ impl Trial {
     /// Its seed.
     pub fn seed(self) -> u64 {
         match self {
-            Self::Simulate { seed, .. } | Self::Images { seed } => seed,
+            Self::Simulate { seed, .. } | Self::Liveness { seed } | Self::Images { seed } => seed,
         }
     }
 
@@ -41,6 +43,10 @@ impl Trial {
             Self::Simulate { seed, operations } => shrink::command(&Wish {
                 mutant,
                 ..Wish::of(seed, operations)
+            }),
+            Self::Liveness { seed } => shrink::command(&Wish {
+                mutant,
+                ..Wish::of_liveness(seed)
             }),
             Self::Images { seed } => images::command(seed, mutant),
         }
@@ -72,13 +78,16 @@ impl KnownSeeds {
                 ["images", "--seed", seed] => Some(Trial::Images {
                     seed: integer(seed)?,
                 }),
+                ["simulate", "--seed", seed, "--liveness"] => Some(Trial::Liveness {
+                    seed: integer(seed)?,
+                }),
                 ["simulate", "--seed", seed, "--operations", operations] => Some(Trial::Simulate {
                     seed: integer(seed)?,
                     operations: integer(operations)?,
                 }),
                 _ => {
                     return Err(wrong(
-                        &"expected `open`, `images --seed N` or `simulate --seed N --operations N` after the name",
+                        &"expected `open`, `images --seed N`, `simulate --seed N --liveness` or `simulate --seed N --operations N` after the name",
                     ));
                 }
             };
@@ -115,6 +124,9 @@ impl fmt::Display for KnownSeeds {
         self.0.iter().try_for_each(|(name, trial)| match trial {
             None => writeln!(f, "{name:28} open"),
             Some(Trial::Images { seed }) => writeln!(f, "{name:28} images --seed {seed}"),
+            Some(Trial::Liveness { seed }) => {
+                writeln!(f, "{name:28} simulate --seed {seed} --liveness")
+            }
             Some(Trial::Simulate { seed, operations }) => {
                 writeln!(
                     f,
@@ -138,6 +150,7 @@ mod tests {
             Trial::Simulate { seed, operations },
         );
         known.set(Mutant::AckBeforeFlush, Trial::Images { seed });
+        known.set(Mutant::ParkedWhileBehind, Trial::Liveness { seed });
         assert!(known.is_open(Mutant::LateAnswerTaken) && !known.is_open(Mutant::TxnNotUndone));
         assert_eq!(KnownSeeds::parse(&known.to_string()), Ok(known));
         for line in [

@@ -166,6 +166,11 @@ fn hunt(
             break;
         }
         hunt.seeds += 1;
+        // These break a bound only while a fault lasts for seconds.
+        if matches!(mutant, Mutant::AgeFromHeartbeat | Mutant::HungLeaderStays) {
+            hunt.attempt(worker, Trial::Liveness { seed })?;
+            continue;
+        }
         if !can_show(mutant, &Plan::draw(&Wish::of(seed, options.operations))) {
             continue;
         }
@@ -202,7 +207,7 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
-        Mutant::ParkedWhileBehind | Mutant::CurrentWithoutApplying | Mutant::AgeFromHeartbeat => {
+        Mutant::ParkedWhileBehind | Mutant::CurrentWithoutApplying => {
             let is_checked = plan.lease_holds && !plan.has(Fault::ClockJump);
             plan.servers > 2 && plan.reads && is_checked && any(&[Fault::StalledDisk])
         }

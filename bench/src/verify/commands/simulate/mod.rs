@@ -46,7 +46,10 @@ pub struct Options {
     /// Search for the smallest run of the seed that still fails.
     #[arg(long, requires = "seed")]
     shrink: bool,
-    /// Client operations per seed.
+    /// Leave one server's fault in place, and require that clients are served in time while it lasts.
+    #[arg(long)]
+    liveness: bool,
+    /// Client operations per seed, without --liveness.
     #[arg(long, default_value_t = 1000)]
     operations: u64,
     /// Servers at the start, from 1 to 7 [default: chosen by the seed].
@@ -99,6 +102,7 @@ impl Options {
             servers: self.servers.map(usize::from),
             without: self.without.clone(),
             mutant: self.mutant,
+            liveness: self.liveness,
             tell: self.tell,
         }
     }
@@ -108,6 +112,11 @@ impl Options {
 pub fn run(options: &Options) -> Result<()> {
     if options.worker {
         return worker::serve();
+    }
+    if options.liveness && options.servers.is_some_and(|it| it < 3) {
+        return Err(Error::Usage(
+            "--liveness needs at least 3 --servers: a smaller cluster tolerates no failure".into(),
+        ));
     }
     if !options.sum.is_empty() {
         return record::sum(&options.sum)?.tell(options);

@@ -194,6 +194,7 @@ mod tests {
     fn a_replay_command_says_all_that_a_seed_is_run_with() {
         let wish = Wish {
             servers: Some(4),
+            liveness: true,
             without: vec![Fault::Crash, Fault::OneWay],
             mutant: Some(curia_fault::mutant::Mutant::CasIgnoresIndex),
             ..Wish::of(17, 250)
