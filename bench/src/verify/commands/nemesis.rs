@@ -5,6 +5,8 @@
 //! printed seed reproduces the random choices, but not process scheduling. The run ends with an error
 //! at the first violation and keeps all related data. A report is written in either case.
 
+mod liveness;
+
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -24,7 +26,7 @@ use crate::{
         report::{Report, table::Table},
     },
     verify::{
-        checker::History,
+        checker::{History, liveness::Measure},
         nemesis::{
             client::{Clients, Stage},
             crowd,
@@ -33,6 +35,7 @@ use crate::{
             fill, final_checks,
             final_checks::Counts,
             http::{Http, NODE},
+            liveness::Scene,
             membership,
             network::Place,
             production::{Checked, Production, catalog, locks, tokens},
@@ -69,7 +72,7 @@ pub struct Options {
     /// Total number of server kills, by `kill -9` or power cut.
     #[arg(long, default_value_t = 50)]
     kills: u64,
-    /// Minimum duration, in seconds.
+    /// Minimum duration, in seconds. With --liveness, that of each fault.
     #[arg(long, default_value_t = 0)]
     seconds: u64,
     /// Seed of the random choices, to repeat those of another run [default: from the clock].
@@ -81,14 +84,14 @@ pub struct Options {
     /// Number of concurrent clients.
     #[arg(long, default_value_t = 8)]
     clients: usize,
-    /// Executors of each server [default: one for each shard].
+    /// Executors of each server [default: one for each shard; with --liveness, the server's own].
     #[arg(long, value_parser = value_parser!(u16).range(1..=64))]
     executors: Option<u16>,
     /// Shards of the cluster. Keys and locks are spread over all of them.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=64))]
     shards: u16,
     /// Adds TLS, ACLs, client agents, a second datacenter and restores, and checks tokens, locks and the catalog.
-    #[arg(long)]
+    #[arg(long, group = "set_up")]
     production: bool,
     /// Adds lock holders and watchers of curia-client, and checks their fencing tokens and their changes.
     /// With --production they go through client agents, and their policy changes.
@@ -107,9 +110,20 @@ pub struct Options {
     /// until all are upgraded, and the feature level must then rise.
     #[arg(long, requires = "previous")]
     upgrade: bool,
-    /// Plants this fault in every agent, and succeeds only if its checker fails: RevokedTokenExtended,
-    /// LockDelaySkipped or StaleServiceKept. Needs a curia with the feature `simulation`.
-    #[arg(long, value_name = "FAULT", requires = "production", value_parser = planted)]
+    /// Leaves one server's fault in place, and requires that applications are served in time while it lasts. The
+    /// agents have default flags, TLS and ACLs. Prints the worst value of each bound.
+    #[arg(long, group = "set_up", conflicts_with_all = ["kills", "faults", "clients", "rust_client", "memory_mb", "previous"])]
+    liveness: bool,
+    /// Only these scenes of --liveness [default: all that the host allows].
+    #[arg(long, value_enum, value_delimiter = ',', requires = "liveness")]
+    scenes: Vec<Scene>,
+    /// With --liveness, the milliseconds between two requests of one kind, and so the resolution of the figures.
+    #[arg(long, default_value_t = 100, requires = "liveness", value_parser = value_parser!(u64).range(20..=1000))]
+    pace_ms: u64,
+    /// Plants this fault in every agent, and succeeds only if its checker fails. With --production:
+    /// RevokedTokenExtended, LockDelaySkipped or StaleServiceKept. With --liveness: AgeFromHeartbeat, HungLeaderStays
+    /// or SilentServerKept. Needs a curia with the feature `simulation`.
+    #[arg(long, value_name = "FAULT", requires = "set_up", value_parser = planted)]
     plant: Option<Planted>,
 }
 
@@ -170,6 +184,9 @@ pub fn run(options: &Options) -> Result<()> {
         now.map_or(1, |now| now.as_micros() as u64 % 1_000_000_000)
     });
     println!("seed {seed}");
+    if options.liveness {
+        return liveness::run(options, &binary, &site, seed);
+    }
     let mut report = options.common.report("reliability/nemesis", &site);
     report.about("Servers, clients and checkers share these cores.");
     let executors = options.executors.unwrap_or(options.shards);
@@ -267,13 +284,16 @@ pub fn run(options: &Options) -> Result<()> {
 /// Succeeds if the run has ended with a violation from the checker of this fault.
 fn expect_detection(planted: Planted, broken: Option<Error>) -> Result<()> {
     let expected = match planted {
-        Planted::RevokedTokenExtended | Planted::AgeFromHeartbeat => tokens::VIOLATION,
+        Planted::RevokedTokenExtended => tokens::VIOLATION,
         Planted::LockDelaySkipped => locks::VIOLATION,
         Planted::StaleServiceKept => catalog::VIOLATION,
+        Planted::AgeFromHeartbeat => Measure::Age.text(),
+        Planted::HungLeaderStays => Measure::Down.text(),
+        Planted::SilentServerKept => Measure::Agent.text(),
     };
     let error = broken.ok_or_else(|| {
         Error::Server(format!(
-            "{planted:?} was not detected: pass more --kills, and a curia with the feature `simulation`"
+            "{planted:?} was not detected: pass more --kills or --scenes, and a curia with the feature `simulation`"
         ))
     })?;
     let text = error.to_string();

@@ -1,8 +1,8 @@
-//! Small disks for servers, which can be filled, throttled and powered off.
+//! Small disks for servers, which can be filled, throttled, hung and powered off.
 //!
 //! A disk is an ext4 file system on a loop device, backed by an ordinary file or by a
 //! [`Recorder`]. It is filled with a ballast file, throttled by a cgroup's I/O controller
-//! (which works with direct I/O), and powered off by its recorder. A server without such a disk uses the
+//! (which works with direct I/O), and hung or powered off by its recorder. A server without such a disk uses the
 //! host's.
 //!
 //! Invariant: at the end the file system is unmounted and its loop device is freed, even if an earlier
@@ -160,6 +160,18 @@ impl Disk {
     /// Sets the stalls of a recording disk. Returns the number of those since the last call.
     pub fn set_stall(&self, stall: Option<Stall>) -> u64 {
         (self.recorder.as_ref()).map_or(0, |recorder| recorder.set_stall(stall))
+    }
+
+    /// A recording disk completes no request for this time from now. Zero ends an earlier hang.
+    pub fn hang_for(&self, time: Duration) {
+        if let Some(recorder) = &self.recorder {
+            recorder.hang_for(time);
+        }
+    }
+
+    /// Whether a request waits for the end of a hang.
+    pub fn is_hanging(&self) -> bool {
+        self.recorder.as_ref().is_some_and(Recorder::is_hanging)
     }
 
     /// Its power will go with its next flush.

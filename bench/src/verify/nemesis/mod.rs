@@ -22,6 +22,7 @@
 //! | [`schedule`] | one cycle of faults |
 //! | [`final_checks`] | convergence, final reads, history checks, and saving the data of a failure |
 //! | [`production`] | TLS, ACLs, client agents, a second datacenter, restores, and their checkers |
+//! | [`liveness`] | a mode in which one server's fault stays in place, and applications must be served in time |
 //! | [`rust_client`] | lock holders and watchers of `curia-client`, and their checkers |
 //!
 //! Invariants: faults never destroy all good copies of an entry (wipes, bit rot and power cuts follow the
@@ -38,6 +39,7 @@ pub mod fill;
 pub mod final_checks;
 pub mod http;
 pub mod link;
+pub mod liveness;
 pub mod membership;
 pub mod native;
 pub mod network;

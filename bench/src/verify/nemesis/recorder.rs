@@ -14,7 +14,7 @@ use std::{
     ffi::OsStr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use fuser::{
@@ -31,6 +31,8 @@ const SECTOR_BYTES: usize = 512;
 /// When more than this is waiting for a flush, the oldest writes reach the platter by themselves,
 /// as they may at any time.
 const WAITING_BYTES_MAX: usize = 32 << 20;
+/// Between two looks at whether a hang has ended.
+const HANG_POLL: Duration = Duration::from_millis(10);
 const FILE: u64 = 2;
 const NAME: &str = "disk";
 const TTL: Duration = Duration::from_secs(1);
@@ -67,6 +69,8 @@ pub struct Platter {
     flushes: u64,
     stall: Option<Stall>,
     stalls: u64,
+    hangs_until: Option<Instant>,
+    is_hanging: bool,
     armed: bool,
     off: bool,
 }
@@ -82,6 +86,8 @@ impl Platter {
             flushes: 0,
             stall: None,
             stalls: 0,
+            hangs_until: None,
+            is_hanging: false,
             armed: false,
             off: false,
         }
@@ -241,6 +247,17 @@ impl Recorder {
         std::mem::take(&mut platter.stalls)
     }
 
+    /// Completes no request for this time from now. A hang has an end because a process that waits for its disk
+    /// cannot be killed.
+    pub fn hang_for(&self, time: Duration) {
+        locked(&self.platter).hangs_until = Some(Instant::now() + time);
+    }
+
+    /// Whether a request waits for the end of a hang.
+    pub fn is_hanging(&self) -> bool {
+        locked(&self.platter).is_hanging
+    }
+
     /// Flushes so far.
     pub fn flushes(&self) -> u64 {
         locked(&self.platter).flushes
@@ -279,8 +296,17 @@ impl Served {
         }
     }
 
+    /// The platter, once it does not hang.
     fn platter(&self) -> MutexGuard<'_, Platter> {
-        locked(&self.platter)
+        loop {
+            let mut platter = locked(&self.platter);
+            platter.is_hanging = platter.hangs_until.is_some_and(|it| Instant::now() < it);
+            if !platter.is_hanging {
+                return platter;
+            }
+            drop(platter);
+            std::thread::sleep(HANG_POLL);
+        }
     }
 }
 

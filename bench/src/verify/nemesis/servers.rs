@@ -63,6 +63,8 @@ pub struct Server {
 /// differ from [`Node::position`], which names the server.
 #[derive(Debug)]
 pub struct Servers {
+    /// The flags that replace default limits; at first [`SMALL_LIMITS`].
+    pub limits: &'static [&'static str],
     /// Further flags of each server; set before the first start.
     pub flags: Vec<String>,
     /// Additions to the environment of each server.
@@ -126,6 +128,7 @@ impl Servers {
             });
         }
         let mut servers = Self {
+            limits: &SMALL_LIMITS,
             flags: Vec::new(),
             binary: binary.to_owned(),
             nodes: Vec::new(),
@@ -280,7 +283,7 @@ impl Servers {
         let seeds = self.nodes[..self.size].iter().map(|node| node.ip);
         agent.place(flags::server(self.size, seeds));
         // A state that fills the memory takes longer to write than the interval between these snapshots.
-        let limits = SMALL_LIMITS.into_iter().filter(|_| memory.is_none());
+        let limits = self.limits.iter().copied().filter(|_| memory.is_none());
         agent.flags.extend(limits.map(String::from));
         agent.flags.extend_from_slice(&self.flags);
         agent.program = vec![binary.into(), "agent".into()];

@@ -17,20 +17,23 @@ pub enum Planted {
     LockDelaySkipped,
     /// A full sync leaves services in the catalog that the agent does not have.
     StaleServiceKept,
-    /// A client agent stays with a server that has fallen silent.
-    SilentServerKept,
     /// A follower takes any message of its leader as proof that its state is current.
     AgeFromHeartbeat,
+    /// A leader whose disk hangs never gives way.
+    HungLeaderStays,
+    /// A client agent stays with a server that has fallen silent.
+    SilentServerKept,
 }
 
 impl Planted {
     /// All of them.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::RevokedTokenExtended,
         Self::LockDelaySkipped,
         Self::StaleServiceKept,
-        Self::SilentServerKept,
         Self::AgeFromHeartbeat,
+        Self::HungLeaderStays,
+        Self::SilentServerKept,
     ];
 
     /// The one with this name.

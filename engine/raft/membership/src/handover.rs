@@ -78,7 +78,7 @@ impl DiskWatch {
 /// After [`SLOW_RATIO_MIN`] election timeouts the disk counts as hung, and only what a voter has reported in that time
 /// counts against it. A stalled one may be waiting for entries that this leader cannot read.
 pub fn faster_successor(view: &View, roster: &Roster, pending_us: u64) -> Option<ServerId> {
-    if curia_fault::mutant!(HungLeaderStays) {
+    if curia_fault::mutant!(HungLeaderStays) || curia_fault::planted!(HungLeaderStays) {
         return None;
     }
     let hung_ns = SLOW_RATIO_MIN * roster.election_ns();

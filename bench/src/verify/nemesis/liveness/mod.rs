@@ -1,0 +1,303 @@
+//! The liveness mode of nemesis: one server's fault stays in place, and applications must be served in time.
+//!
+//! Each scene has a new cluster, with applications at every agent. Once all their probes work, the fault begins, a
+//! token is deleted, and the session of each lock's holder is destroyed. What the applications see until the fault ends
+//! must keep the bounds of [`curia_checker::liveness`], and afterwards every agent must serve again.
+//!
+//! | module | job |
+//! |---|---|
+//! | `scene` | the faults |
+//! | `cluster` | the agents and their configuration |
+//! | `application` | requests to one agent, and their record |
+//! | `probes` | reads, DNS lookups, blocking queries, watches, tokens, writes and sessions |
+//! | `lock_recipe` | Consul's lock recipe |
+
+mod application;
+mod cluster;
+mod lock_recipe;
+mod probes;
+mod scene;
+
+use std::{
+    fs,
+    ops::Range,
+    path::Path,
+    thread::{Scope, scope, sleep},
+    time::{Duration, Instant},
+};
+
+use application::{Application, Shared};
+use cluster::Cluster;
+use curia_checker::liveness::{Figures, Measure};
+use curia_fault::process::Planted;
+use curia_harness::{PATIENCE, poll};
+pub use scene::Scene;
+
+use super::{crowd, disk, network::Place};
+use crate::{Context, Error, Result};
+
+/// The time in which every lock has a new holder, unless a bound is exceeded.
+const HANDOVER_MAX: Duration =
+    lock_recipe::LOCK_DELAY.saturating_add(Duration::from_nanos(2 * Measure::Down.bound_ns()));
+/// The slowest pace of the writes by which a silent leader's client agent and the followers are compared.
+const COMPARED_PACE_MAX: Duration = Duration::from_millis(100);
+/// How often a scene is set up, if a leader or a client agent moves before its fault.
+const SET_UPS_MAX: usize = 3;
+const ELECTED: &str = ": cluster leadership acquired";
+const ATTACHED: &str = "attached to server";
+
+/// One scene on one cluster.
+pub struct Run<'a> {
+    /// The fault.
+    pub scene: Scene,
+    /// How long it lasts at least. It also lasts until the locks have new holders.
+    pub duration: Duration,
+    /// The time between two requests of one kind, and so the resolution of the figures.
+    pub pace: Duration,
+    /// The executable.
+    pub binary: &'a Path,
+    /// The address block.
+    pub network: [u8; 3],
+    /// The number of servers.
+    pub size: usize,
+    /// The number of shards.
+    pub shards: u16,
+    /// Executors of each server, if not the default.
+    pub executors: Option<u16>,
+    /// Chooses the servers that have the fault, and so their I/O backend.
+    pub seed: u64,
+    /// The fault that is planted in every agent.
+    pub plant: Option<Planted>,
+}
+
+/// What was seen while a fault lasted.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// When that was, ns.
+    pub period: Range<u64>,
+    /// The worst value of each measure.
+    pub figures: Figures,
+    /// The longest outage of writes through any client agent, ns.
+    pub clients_down_ns: u64,
+    /// Leaders that any shard has elected.
+    pub elections: usize,
+    /// Times that a client agent has attached to a server.
+    pub moves: usize,
+    /// The requests that got a server error or no answer.
+    pub failures: Vec<String>,
+}
+
+impl Run<'_> {
+    /// Runs the scene, with its files under `home`.
+    pub fn play(&self, place: &mut Place, home: &Path) -> Result<Outcome> {
+        for attempt in 1..=SET_UPS_MAX {
+            if let Some(outcome) = self.try_play(place, &home.join(attempt.to_string()))? {
+                return Ok(outcome);
+            }
+            println!(
+                "{}: the leader or its client agent moved before the fault",
+                self.scene.name()
+            );
+        }
+        Err(Error::Environment(format!(
+            "the cluster did not stay as it was set up in {SET_UPS_MAX} attempts: use a quieter machine, or a higher --pace-ms"
+        )))
+    }
+
+    /// `None` if the fault would have hit another server than the scene names. A leader gives way if its disk is slow.
+    fn try_play(&self, place: &mut Place, home: &Path) -> Result<Option<Outcome>> {
+        let mut cluster = Cluster::start(self, place, home)?;
+        let shared = Shared::new(self.shards, self.pace);
+        let applications = Vec::from_iter(cluster.agents().map(|it| Application::new(it, &shared)));
+        let victims = self.scene.victims(cluster.leader, cluster.follower);
+        let mut healthy = Vec::from_iter((0..self.size).filter(|at| !victims.contains(at)));
+        // The first one takes the scene's own writes, so it must not be the follower that is killed.
+        healthy.sort_by_key(|at| *at == cluster.follower);
+        let client = self.size + cluster.leader;
+        let write_pace = |at| match self.scene == Scene::SilentLeader
+            && (at == client || healthy.contains(&at))
+        {
+            true => self.pace.min(COMPARED_PACE_MAX),
+            false => self.pace,
+        };
+        let outcome = scope(|scope| {
+            let outcome =
+                start_applications(scope, &applications, &healthy, write_pace).and_then(|()| {
+                    self.hold_fault(scope, &mut cluster, place, &applications[healthy[0]])
+                });
+            shared.end();
+            for at in 0..self.size {
+                if let Some(disk) = &cluster.servers.at(at).disk {
+                    disk.hang_for(Duration::ZERO);
+                }
+            }
+            let recovered = place.heal().and_then(|()| match outcome {
+                Ok(Some(_)) => cluster.wait_for_sessions(),
+                _ => Ok(()),
+            });
+            cluster.kill();
+            recovered.and(outcome)
+        })?;
+        let Some(mut outcome) = outcome else {
+            return Ok(None);
+        };
+
+        let record = shared.record();
+        let period = &outcome.period;
+        let failures = record
+            .failures
+            .iter()
+            .filter(|(at_ns, _)| period.contains(at_ns));
+        outcome.failures = failures.map(|(_, what)| what.clone()).collect();
+        let lines = record.failures.iter().map(|(at_ns, what)| {
+            format!(
+                "{:.2} s after the fault began: {what}\n",
+                (*at_ns as f64 - period.start as f64) / 1e9
+            )
+        });
+        let file = home.join("failed-requests.log");
+        fs::write(&file, String::from_iter(lines))
+            .context(|| format!("write {}", file.display()))?;
+        let down_ns = |at: usize| {
+            record
+                .writes
+                .down_ns(&applications[at].name, period)
+                .unwrap_or(0)
+        };
+        outcome.clients_down_ns = (self.size..applications.len())
+            .map(down_ns)
+            .max()
+            .unwrap_or(0);
+        if self.scene != Scene::Crowd {
+            outcome.figures = record.observations.figures(period);
+            lock_recipe::measure(&record.holds, period.end, &mut outcome.figures);
+        }
+        if self.scene == Scene::SilentLeader {
+            let follower_ns = healthy.into_iter().map(down_ns).min().unwrap_or(0);
+            let beyond_ns = down_ns(client).saturating_sub(follower_ns);
+            outcome
+                .figures
+                .add(Measure::Agent, beyond_ns, &applications[client].name);
+        }
+        Ok(Some(outcome))
+    }
+
+    /// Begins the fault, and returns when it has lasted long enough. `operator` is at a healthy server.
+    fn hold_fault<'s>(
+        &self,
+        scope: &'s Scope<'s, '_>,
+        cluster: &mut Cluster,
+        place: &mut Place,
+        operator: &'s Application,
+    ) -> Result<Option<Outcome>> {
+        let shared = operator.shared;
+        let locks = shared.record().holds.len();
+        if self.scene == Scene::HungLeaderLag {
+            cluster.make_follower_lag(&format!("{}large", shared.prefixes[0]))?;
+        }
+        let [elections, moves] = [ELECTED, ATTACHED].map(|text| cluster.count_in_logs(text));
+        assert!(elections > 0 && moves > 0, "the first ones are in the logs");
+        let attachments = cluster.clients[cluster.leader]
+            .log_text()
+            .matches(ATTACHED)
+            .count();
+        if attachments > 1 || cluster.servers.leader() != Some(cluster.leader) {
+            return Ok(None);
+        }
+        self.inject(cluster, place)?;
+        let began_ns = shared.now_ns();
+        let until = Instant::now() + self.duration;
+        if self.scene == Scene::Crowd {
+            crowd::visit(&mut cluster.servers, true)?;
+            while Instant::now() < until {
+                crowd::visit(&mut cluster.servers, true)?;
+            }
+        } else {
+            scope.spawn(move || operator.delete_token(scope));
+            for at in 0..locks {
+                scope.spawn(move || operator.destroy_session(scope, at));
+            }
+            // A lock that gets no new holder shows in the figures.
+            let _ = poll(HANDOVER_MAX, || {
+                (shared.record().holds.len() == 2 * locks)
+                    .then_some(())
+                    .ok_or(())
+            });
+            sleep(until.saturating_duration_since(Instant::now()));
+        }
+        let has_effect = match self.scene {
+            Scene::Crowd => true,
+            scene if scene.hangs() => self.disk(cluster)?.is_hanging(),
+            _ => place.lost()? > 0,
+        };
+        if !has_effect {
+            return Err(Error::Environment(
+                "the fault has held up no write and dropped no packet".into(),
+            ));
+        }
+        Ok(Some(Outcome {
+            period: began_ns..shared.now_ns(),
+            elections: cluster.count_in_logs(ELECTED) - elections,
+            moves: cluster.count_in_logs(ATTACHED) - moves,
+            ..Outcome::default()
+        }))
+    }
+
+    fn inject(&self, cluster: &mut Cluster, place: &mut Place) -> Result<()> {
+        if self.scene.hangs() {
+            self.disk(cluster)?
+                .hang_for(self.duration.max(HANDOVER_MAX) + PATIENCE);
+        }
+        if self.scene == Scene::HungLeaderLag {
+            // Until it has started, two servers have a fault.
+            cluster.servers.start_ends(cluster.follower, PATIENCE)?;
+        }
+        let [leader, follower] =
+            [cluster.leader, cluster.follower].map(|at| cluster.servers.ip(at));
+        place.drop_packets(&self.scene.dropped(leader, follower))
+    }
+
+    /// The disk that hangs.
+    fn disk<'c>(&self, cluster: &'c mut Cluster) -> Result<&'c mut disk::Disk> {
+        let victim = self.scene.victims(cluster.leader, cluster.follower)[0];
+        disk::needed(&mut cluster.servers.at(victim).disk)
+    }
+}
+
+/// Starts the probes and a lock's holder at each agent, and a rival for each lock at a healthy server.
+fn start_applications<'s>(
+    scope: &'s Scope<'s, '_>,
+    applications: &'s [Application],
+    healthy: &[usize],
+    write_pace: impl Fn(usize) -> Duration,
+) -> Result<()> {
+    let operator = &applications[healthy[0]];
+    let shared = operator.shared;
+    operator.start_counting(scope);
+    for ((at, application), prefix) in applications
+        .iter()
+        .enumerate()
+        .zip(shared.prefixes.iter().cycle())
+    {
+        application.start_probes(scope, healthy.contains(&at), write_pace(at));
+        scope.spawn(move || application.hold(scope, &format!("{prefix}lock/{at}")));
+    }
+    let never = |what| {
+        Error::Server(format!(
+            "no success within {PATIENCE:?} without a fault: {what}"
+        ))
+    };
+    let holds = poll(PATIENCE, || {
+        let holds = shared.record().holds.clone();
+        (holds.len() == applications.len())
+            .then_some(holds)
+            .ok_or_else(|| "locks".to_owned())
+    });
+    for hold in holds.map_err(never)? {
+        scope.spawn(move || operator.hold(scope, &hold.key));
+    }
+    poll(PATIENCE, || {
+        applications.iter().try_for_each(Application::check_probes)
+    })
+    .map_err(never)
+}

@@ -1,0 +1,92 @@
+//! The scenes of the liveness mode: which fault stays in place, and at which server.
+
+use std::net::Ipv4Addr;
+
+use clap::ValueEnum;
+use curia_harness::SERVER_PORT;
+
+use crate::verify::nemesis::faults::Need;
+
+/// One lasting fault. The leader is that of shard 0. The follower leads any other shards, unless the leader's disk
+/// hangs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scene {
+    /// The leader's disk hangs.
+    HungLeader,
+    /// The same, while a follower returns that needs entries from that disk.
+    HungLeaderLag,
+    /// A follower's disk hangs.
+    HungFollower,
+    /// All packets between the leader and the other agents are dropped.
+    SilentLeader,
+    /// The same for a follower.
+    SilentFollower,
+    /// All packets between the leader and a follower are dropped.
+    Cut,
+    /// Only those to the leader.
+    CutToLeader,
+    /// Only those to the follower.
+    CutToFollower,
+    /// A firewall drops the connections that a follower opens to the leader. Those of the leader work.
+    FirewallToLeader,
+    /// The reverse.
+    FirewallToFollower,
+    /// No fault, but crowds of a thousand clients. There must be no election, moved client agent or failed request.
+    Crowd,
+}
+
+impl Scene {
+    /// Its name on the command line and in reports.
+    pub fn name(self) -> String {
+        let value = self.to_possible_value().expect("no scene is hidden");
+        value.get_name().to_owned()
+    }
+
+    /// Whether a disk hangs.
+    pub(super) fn hangs(self) -> bool {
+        matches!(
+            self,
+            Self::HungLeader | Self::HungLeaderLag | Self::HungFollower
+        )
+    }
+
+    /// What it needs from the host.
+    pub fn needs(self) -> impl Iterator<Item = Need> {
+        [Need::Filter]
+            .into_iter()
+            .chain(self.hangs().then_some(Need::Recorder))
+    }
+
+    /// Those of the two servers that may fail requests.
+    pub(super) fn victims<T>(self, leader: T, follower: T) -> Vec<T> {
+        match self {
+            Self::HungLeader | Self::HungLeaderLag | Self::SilentLeader => vec![leader],
+            Self::HungFollower | Self::SilentFollower => vec![follower],
+            Self::Crowd => Vec::new(),
+            _ => vec![leader, follower],
+        }
+    }
+
+    /// The packets that are dropped, as matches of nftables. Applications always reach their own agent.
+    pub(super) fn dropped(self, leader: Ipv4Addr, follower: Ipv4Addr) -> Vec<String> {
+        let way = |from, to| format!("ip saddr {from} ip daddr {to}");
+        let firewall = |from, to| format!("{} tcp dport {SERVER_PORT}", way(from, to));
+        let silence = |ip| {
+            let sides = ["saddr", "daddr"].into_iter();
+            let ports = |side| {
+                ["sport", "dport"].map(|port| format!("ip {side} {ip} tcp {port} {SERVER_PORT}"))
+            };
+            sides.flat_map(ports).collect()
+        };
+        match self {
+            Self::HungLeader | Self::HungLeaderLag | Self::HungFollower | Self::Crowd => Vec::new(),
+            Self::SilentLeader => silence(leader),
+            Self::SilentFollower => silence(follower),
+            Self::Cut => vec![way(follower, leader), way(leader, follower)],
+            Self::CutToLeader => vec![way(follower, leader)],
+            Self::CutToFollower => vec![way(leader, follower)],
+            Self::FirewallToLeader => vec![firewall(follower, leader)],
+            Self::FirewallToFollower => vec![firewall(leader, follower)],
+        }
+    }
+}
