@@ -9,7 +9,7 @@ use std::{
 };
 
 use curia_runtime::clock::boottime_ns;
-use curia_shard::{AGE_UNKNOWN_NS, StateAge};
+use curia_shard::{AGE_UNKNOWN_NS, OLD_AFTER_NS, StateAge};
 use wire::{ShardId, limits::SHARDS_MAX};
 
 /// The most by which an age here exceeds the shard's own, ns.
@@ -77,6 +77,11 @@ impl Ages {
     pub fn unanswered(&self, shard: ShardId) -> Duration {
         let held = self.shards.get(usize::from(shard.0));
         Duration::from_nanos(held.map_or(0, |it| it.unanswered_ns.load(Ordering::Relaxed)))
+    }
+
+    /// Whether this server hears the leader of some shard, but has had no answer from it for [`OLD_AFTER_NS`].
+    pub fn is_unanswered(&self) -> bool {
+        (self.shards.iter()).any(|it| it.unanswered_ns.load(Ordering::Relaxed) >= OLD_AFTER_NS)
     }
 
     /// Whether any shard [is stalled](StateAge::is_stalled).

@@ -468,6 +468,7 @@ impl ClientAgents {
             servers: self.members().into_iter().map(|it| it.address).collect(),
             leader: status_cache.status(SYSTEM).leader,
             reaches_leader: self.presence.borrow().reaches_leader()
+                && !status_cache.ages().is_unanswered()
                 && !status_cache.ages().is_stalled(),
             is_stopping: self.is_stopping.get()
                 || self.event_loop.directory().is_leaving()
