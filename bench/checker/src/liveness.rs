@@ -23,18 +23,21 @@ pub enum Measure {
     Down,
     /// How much longer that took through a client agent of a silent leader.
     Agent,
+    /// Until a new write succeeded through any client agent.
+    Clients,
     /// How long two clients both took a lock for theirs.
     Holders,
 }
 
 impl Measure {
     /// All of them.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Age,
         Self::Token,
         Self::Wait,
         Self::Down,
         Self::Agent,
+        Self::Clients,
         Self::Holders,
     ];
 
@@ -44,6 +47,7 @@ impl Measure {
             Self::Age | Self::Agent => SECOND_NS,
             Self::Token | Self::Down => 5 * SECOND_NS,
             Self::Wait => HOLD_NS + 2 * SECOND_NS,
+            Self::Clients => 10 * SECOND_NS,
             Self::Holders => 0,
         }
     }
@@ -56,6 +60,7 @@ impl Measure {
             Self::Wait => "a blocking query or watch neither shows a change nor fails",
             Self::Down => "writes, sessions or locks are down at a healthy server",
             Self::Agent => "a client agent of a silent leader is down for longer than a follower",
+            Self::Clients => "writes are down at a client agent",
             Self::Holders => "a lock by Consul's recipe has two holders",
         }
     }

@@ -77,7 +77,6 @@ impl Row {
         json!({
             "scene": self.label,
             "figures": Value::from_iter(figures),
-            "clients_down_ns": it.clients_down_ns,
             "elections": it.elections,
             "moves": it.moves,
             "failures": it.failures.len(),
@@ -179,12 +178,7 @@ fn scene_table(rows: &[Row]) -> Table {
     let measures = Measure::ALL.map(|it| format!("{it:?} s").to_lowercase());
     let mut columns = vec!["scene", "lasted s"];
     columns.extend(measures.iter().map(String::as_str));
-    columns.extend([
-        "any client agent down s",
-        "elections",
-        "moved agents",
-        "failed requests",
-    ]);
+    columns.extend(["elections", "moved agents", "failed requests"]);
     let mut table = Table::new("While one server's fault lasted: each scene", &columns);
     for Row { label, outcome, .. } in rows {
         let figure = |measure| {
@@ -199,7 +193,6 @@ fn scene_table(rows: &[Row]) -> Table {
             seconds(outcome.period.end - outcome.period.start),
         ];
         cells.extend(Measure::ALL.map(figure));
-        cells.push(seconds(outcome.clients_down_ns));
         cells.extend(
             [outcome.elections, outcome.moves, outcome.failures.len()].map(|it| it.to_string()),
         );

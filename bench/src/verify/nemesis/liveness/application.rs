@@ -15,10 +15,10 @@ use curia_harness::{Agent, HTTP_PORT};
 use serde_json::Value;
 
 use super::lock_recipe::Hold;
-use crate::harness::http::{self, Response};
+use crate::harness::http::{self, Connection, Response};
 
 /// Longer than any scene: a request ends only with its answer, or when its agent is killed.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(3600);
+const ANSWER_MAX: Duration = Duration::from_secs(3600);
 /// The pause after a failure.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 
@@ -26,7 +26,7 @@ pub(super) const RETRY: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(super) struct Record {
     pub(super) observations: Observations<String>,
-    /// The writes at every agent, healthy or not, by the agent's name.
+    /// The writes at every agent, healthy or not.
     pub(super) writes: Observations<String>,
     pub(super) holds: Vec<Hold>,
     /// Requests that got a server error or no answer, with the time of their end.
@@ -106,6 +106,8 @@ pub(super) struct Application<'a> {
     pub(super) name: String,
     pub(super) ip: IpAddr,
     pub(super) shared: &'a Shared,
+    /// Connections without a request.
+    idle: Mutex<Vec<Connection>>,
 }
 
 impl<'a> Application<'a> {
@@ -114,6 +116,7 @@ impl<'a> Application<'a> {
             name: agent.name.clone(),
             ip: agent.ip,
             shared,
+            idle: Mutex::default(),
         }
     }
 
@@ -121,10 +124,23 @@ impl<'a> Application<'a> {
         SocketAddr::new(self.ip, HTTP_PORT)
     }
 
+    fn exchange(&self, request: &[u8]) -> crate::Result<Response> {
+        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = idle().pop();
+        let mut connection =
+            open.map_or_else(|| Connection::open(self.address(), ANSWER_MAX), Ok)?;
+        // If the agent was restarted, the others are closed too.
+        let response = connection
+            .exchange(request)
+            .inspect_err(|_| idle().clear())?;
+        idle().extend((!response.close).then_some(connection));
+        Ok(response)
+    }
+
     /// Any response.
     pub(super) fn send(&self, method: &str, path: &str, body: &str) -> Option<Response> {
         let request = http::request(method, path, self.address(), body.as_bytes());
-        let response = http::fetch(self.address(), &request, ANSWER_MAX);
+        let response = self.exchange(&request);
         let why = match &response {
             Ok(it) if it.status < 500 => return response.ok(),
             Ok(it) => format!("{} {}", it.status, String::from_utf8_lossy(&it.body)),
@@ -185,7 +201,7 @@ impl<'a> Application<'a> {
                     sender.send(self.shared.now_ns()).ok();
                 }
             });
-            if let Ok(at_ns) = receiver.recv_timeout(5 * RETRY) {
+            if let Ok(at_ns) = receiver.recv_timeout(3 * self.shared.pace) {
                 return Some(at_ns);
             }
         }

@@ -15,8 +15,6 @@ pub(super) const LOCK_DELAY: Duration = Duration::from_secs(15);
 const TTL: Duration = Duration::from_secs(15);
 /// The flags that mark a key as a lock.
 const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
-/// Between two attempts during a lock-delay. The recipe's 5 s would hide a short overlap.
-const ACQUIRE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The time in which an application takes a lock for its own.
 #[derive(Clone, Debug)]
@@ -83,7 +81,8 @@ impl Application<'_> {
                     return Some(session);
                 }
                 index = 0;
-                self.shared.rest(ACQUIRE_PAUSE).then_some(())?;
+                // The recipe's 5 s would hide a short overlap.
+                self.shared.rest(2 * self.shared.pace).then_some(())?;
             }
         }
     }

@@ -77,8 +77,6 @@ pub struct Outcome {
     pub period: Range<u64>,
     /// The worst value of each measure.
     pub figures: Figures,
-    /// The longest outage of writes through any client agent, ns.
-    pub clients_down_ns: u64,
     /// Leaders that any shard has elected.
     pub elections: usize,
     /// Times that a client agent has attached to a server.
@@ -158,21 +156,20 @@ impl Run<'_> {
         let file = home.join("failed-requests.log");
         fs::write(&file, String::from_iter(lines))
             .context(|| format!("write {}", file.display()))?;
-        let down_ns = |at: usize| {
-            record
-                .writes
-                .down_ns(&applications[at].name, period)
-                .unwrap_or(0)
-        };
-        outcome.clients_down_ns = (self.size..applications.len())
-            .map(down_ns)
-            .max()
-            .unwrap_or(0);
+        let down_ns = |writer: &String| record.writes.down_ns(writer, period).unwrap_or(0);
         if self.scene != Scene::Crowd {
             outcome.figures = record.observations.figures(period);
             lock_recipe::measure(&record.holds, period.end, &mut outcome.figures);
+            for application in &applications[self.size..] {
+                for writer in (0..self.shards).map(|shard| application.writer(shard.into())) {
+                    outcome
+                        .figures
+                        .add(Measure::Clients, down_ns(&writer), &writer);
+                }
+            }
         }
         if self.scene == Scene::SilentLeader {
+            let down_ns = |at: usize| down_ns(&applications[at].writer(0));
             let follower_ns = healthy.into_iter().map(down_ns).min().unwrap_or(0);
             let beyond_ns = down_ns(client).saturating_sub(follower_ns);
             outcome

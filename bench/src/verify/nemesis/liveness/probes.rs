@@ -18,7 +18,7 @@ use hickory_proto::{
 };
 use serde_json::{Value, json};
 
-use super::application::{Application, RETRY};
+use super::application::Application;
 
 /// The `max_stale` of reads and of DNS.
 pub(super) const MAX_STALE: Duration = Duration::from_secs(2);
@@ -92,7 +92,12 @@ impl Application<'_> {
         });
         shared.repeat(scope, shared.pace, move |_| self.look_up());
         shared.repeat(scope, shared.pace, move |number| self.use_token(number));
-        shared.repeat(scope, write_pace, move |_| self.write(is_healthy));
+        shared.repeat(scope, write_pace, move |_| self.write(0, is_healthy));
+        if shards > 1 {
+            shared.repeat(scope, shared.pace, move |number| {
+                self.write(1 + number % (shards - 1), is_healthy)
+            });
+        }
         if is_healthy {
             shared.repeat(scope, 2 * shared.pace, move |number| {
                 let called_ns = shared.now_ns();
@@ -213,17 +218,22 @@ impl Application<'_> {
         }
     }
 
-    fn write(&self, is_healthy: bool) {
+    /// Its writes to a shard, as a client in the record.
+    pub(super) fn writer(&self, shard: usize) -> String {
+        format!("shard {shard} at {}", self.name)
+    }
+
+    fn write(&self, shard: usize, is_healthy: bool) {
         let called_ns = self.shared.now_ns();
-        let path = format!("{}written", self.shared.prefixes[0]);
+        let path = format!("{}written", self.shared.prefixes[shard]);
         let seen = Seen::Served(self.ask("PUT", &path, &called_ns.to_string()).is_some());
         let period = called_ns..self.shared.now_ns();
         self.shared
             .record()
             .writes
-            .add(self.name.clone(), period, seen);
+            .add(self.writer(shard), period, seen);
         if is_healthy {
-            self.observe("writes", called_ns, seen);
+            self.observe(&format!("writes to shard {shard}"), called_ns, seen);
         }
     }
 
@@ -251,7 +261,7 @@ impl Application<'_> {
         receive: impl Fn(&Self, &str, &mut dyn FnMut(&Value)) -> Option<()>,
     ) {
         let mut version = Version { subject, number: 0 };
-        while self.shared.rest(RETRY) {
+        while self.shared.rest(self.shared.pace) {
             let called_ns = self.shared.now_ns();
             receive(self, &self.counter(subject), &mut |row| {
                 if let Some(number) = row["Flags"].as_u64().filter(|it| *it > version.number) {
