@@ -167,6 +167,7 @@ impl StateAge {
             return false;
         }
         if mutant!(AgeFromHeartbeat) || planted!(AgeFromHeartbeat) {
+            self.samples.clear();
             self.add_sample(now_ns, Index(0));
             return false;
         }
