@@ -9,7 +9,8 @@ use std::{
     cell::{Cell, RefCell},
     io::{self, IoSlice},
     os::fd::AsRawFd,
-    rc::Rc,
+    panic::RefUnwindSafe,
+    sync::{Arc, OnceLock},
     task::{Context, Poll, Waker},
 };
 
@@ -26,17 +27,18 @@ pub const BATCH_MESSAGES_MAX: u32 = 64;
 #[derive(Default)]
 pub(crate) struct Sends {
     /// By id. Cleared whenever all have completed, which the kernel does within their submission.
-    messages: RefCell<Vec<Option<Rc<Message>>>>,
+    messages: RefCell<Vec<Option<Message>>>,
     incomplete: Cell<usize>,
     /// Messages since the ring was last polled.
     in_pass: Cell<u32>,
 }
 
+/// It has no `Rc`, because [`Ring`] is released as `Send` and `UnwindSafe`.
 struct Message {
-    socket: Rc<dyn AsRawFd>,
+    socket: Arc<dyn AsRawFd + Send + Sync + RefUnwindSafe>,
     bytes: Vec<u8>,
-    result: Cell<Option<i32>>,
-    waker: Cell<Option<Waker>>,
+    result: Arc<OnceLock<i32>>,
+    waker: Option<Waker>,
 }
 
 impl Sends {
@@ -54,19 +56,23 @@ impl Sends {
         if self.incomplete.get() == 0 {
             messages.clear();
         }
-        message.result.set(Some(result));
-        message.waker.take()
+        message.result.get_or_init(|| result);
+        message.waker
     }
 }
 
 /// A queued message. It is sent even if this value is dropped.
-pub struct QueuedSend(Rc<Message>);
+pub struct QueuedSend {
+    /// Valid until there is a result.
+    id: usize,
+    result: Arc<OnceLock<i32>>,
+}
 
 impl QueuedSend {
     /// Queues a copy of `parts`. `None` means that the caller sends them itself.
     pub fn new(
         ring: &Ring,
-        socket: &Rc<impl AsRawFd + 'static>,
+        socket: &Arc<impl AsRawFd + Send + Sync + RefUnwindSafe + 'static>,
         parts: &[IoSlice<'_>],
     ) -> Option<Self> {
         let length = parts.iter().map(|part| part.len()).sum();
@@ -80,32 +86,36 @@ impl QueuedSend {
         }
         let mut bytes = Vec::with_capacity(length);
         parts.iter().for_each(|part| bytes.extend_from_slice(part));
-        let message = Rc::new(Message {
+        let result = Arc::default();
+        let message = Message {
             socket: socket.clone(),
             bytes,
-            result: Cell::new(None),
-            waker: Cell::new(None),
-        });
+            result: Arc::clone(&result),
+            waker: None,
+        };
         let mut messages = sends.messages.borrow_mut();
+        let id = messages.len();
         let fd = types::Fd(message.socket.as_raw_fd());
         let entry = opcode::Send::new(fd, message.bytes.as_ptr(), length as u32)
             .flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
             .build()
-            .user_data(Owner::Send.tag(messages.len()));
+            .user_data(Owner::Send.tag(id));
         // SAFETY: `messages` keeps the bytes and the descriptor until the completion.
         unsafe { ring.queue(&entry) }.ok()?;
-        messages.push(Some(Rc::clone(&message)));
+        messages.push(Some(message));
         sends.incomplete.update(|it| it + 1);
         if earlier.is_multiple_of(BATCH_MESSAGES_MAX) {
             ring.submit();
         }
-        Some(Self(message))
+        Some(Self { id, result })
     }
 
-    /// The number of bytes that the kernel has taken.
-    pub fn poll(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let Some(result) = self.0.result.get() else {
-            self.0.waker.set(Some(cx.waker().clone()));
+    /// The number of bytes that the kernel has taken. `ring` is the one that has queued the message.
+    pub fn poll(&self, ring: &Ring, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let Some(&result) = self.result.get() else {
+            let mut messages = ring.sends.messages.borrow_mut();
+            let message = messages[self.id].as_mut().expect("it has not completed");
+            message.waker = Some(cx.waker().clone());
             return Poll::Pending;
         };
         Poll::Ready(usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result)))
@@ -126,7 +136,7 @@ mod tests {
         };
         let (near, mut far) = UnixStream::pair().unwrap();
         far.set_nonblocking(true).unwrap();
-        let near = Rc::new(near);
+        let near = Arc::new(near);
         let queue = |bytes: &[u8]| QueuedSend::new(&ring, &near, &[IoSlice::new(bytes)]);
         let mut received = || far.read(&mut [0; 2 * QUEUED_BYTES_MAX]).ok();
         for _ in 0..2 {

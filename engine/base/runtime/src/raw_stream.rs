@@ -10,6 +10,7 @@ use std::{
     mem::MaybeUninit,
     os::fd::{AsRawFd, RawFd},
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -31,7 +32,7 @@ pub(crate) struct RawStream {
     pub(crate) may_queue: bool,
     /// The pending write, if it is.
     pub(crate) queued: Option<QueuedSend>,
-    socket: Rc<Socket>,
+    socket: Arc<Socket>,
 }
 
 impl RawStream {
@@ -49,7 +50,7 @@ impl RawStream {
             drained: false,
             may_queue: false,
             queued: None,
-            socket: Rc::new(socket),
+            socket: Arc::new(socket),
         })
     }
 
@@ -126,7 +127,7 @@ impl RawStream {
             self.queued = QueuedSend::new(&self.ring, &self.socket, bufs);
         }
         if let Some(queued) = &self.queued {
-            let sent = ready!(queued.poll(cx));
+            let sent = ready!(queued.poll(&self.ring, cx));
             self.queued = None;
             // After an error nothing was sent. The call below waits or fails.
             if sent.is_ok() {
