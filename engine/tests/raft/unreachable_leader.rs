@@ -10,13 +10,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use serde_json::json;
 use wire::{
     FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role, Wait,
 };
 
 use super::old_state::synced_watch;
 use crate::cluster::{
-    check,
+    acl, check,
     frames::{Raw, frame},
     group::{Group, STEADY},
     server::Server,
@@ -240,7 +241,7 @@ fn a_forwarded_query_waits_for_as_long_as_the_leader_answers() {
 #[test]
 fn a_consistent_read_is_not_held_after_consistent_holds_max() {
     let hold = format!("-set=performance.rpc_hold_timeout={HOLD:?}");
-    let mut group = Group::formed(2, &[&hold]);
+    let mut group = acl::guarded_with(2, json!({"default_policy": "allow"}), &[&hold]);
     let leader = group.wait_for_leader();
     group[1 - leader].put_until_true("/v1/kv/lock", "held");
     wait_for("a current state", || {
@@ -256,5 +257,4 @@ fn a_consistent_read_is_not_held_after_consistent_holds_max() {
     assert!(is_held("/v1/kv/lock?consistent"));
     thread::sleep(HOLD * 4 / 3);
     assert!(!is_held("/v1/kv/lock?consistent"));
-    assert!(is_held("/v1/kv/lock"));
 }

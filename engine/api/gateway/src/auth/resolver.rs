@@ -630,7 +630,8 @@ impl AclResolver {
             && same(secret, ready::initial_management(&self.options));
         let (mode, permit) = match lookup {
             Lookup::Here(permit) => (ReadMode::Stale, permit),
-            Lookup::AtLeader => (ReadMode::Default, None),
+            // In a long outage only this mode fails without waiting, which the monitor of a lock relies on.
+            Lookup::AtLeader => (ReadMode::Consistent, None),
         };
         let first = ask(gateway, mode, &query).await;
         drop(permit);
