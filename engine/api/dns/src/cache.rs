@@ -32,9 +32,9 @@ use crate::{
 /// Between two calls of [`Cache::sweep`].
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Time after which an unused entry expires.
-pub(crate) const UNUSED_MAX: Duration = Duration::from_secs(15 * 60);
+pub(crate) const UNUSED_MAX: Duration = curia_budget::IDLE_MAX;
 /// The same with `use_cache`, where an entry has to last until an outage.
-pub(crate) const FALLBACK_UNUSED_MAX: Duration = Duration::from_secs(72 * 3600);
+pub(crate) const FALLBACK_UNUSED_MAX: Duration = curia_budget::OUTAGE_IDLE_MAX;
 /// One text takes at most the cache's room divided by this.
 const TEXT_DIVISOR: usize = 4;
 /// How the key of a subject begins. No label has this length.

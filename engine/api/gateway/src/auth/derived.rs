@@ -10,13 +10,11 @@ use std::{
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use curia_budget::{Budget, Kind, Lru};
+use curia_budget::{Budget, IDLE_MAX, Kind, Lru};
 use curia_runtime::{latch::Latch, timer::sleep};
 
 use super::Principal;
 
-/// A value that was not used for this long is dropped. The longest blocking query is shorter.
-const IDLE_MAX: Duration = Duration::from_secs(15 * 60);
 /// The time between two sweeps. It is short, because a value holds rows that the shard may have evicted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
