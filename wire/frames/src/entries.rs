@@ -17,7 +17,7 @@
 use bytes::Bytes;
 use raft::eraftpb::EntryType;
 
-use crate::{Index, Term, WireError, codec, generated::wire::EntryHeader, limits};
+use crate::{Index, Term, WireError, codec, crc::crc32c, generated::wire::EntryHeader, limits};
 
 /// The header of an entry whose bytes begin at `offset` of the blob.
 ///
@@ -26,7 +26,7 @@ use crate::{Index, Term, WireError, codec, generated::wire::EntryHeader, limits}
 /// If the entry does not fit a frame.
 pub(crate) fn header(index: u64, term: u64, kind: u32, data: &[u8], offset: usize) -> EntryHeader {
     assert!(offset + data.len() <= limits::FRAME_BYTES_MAX);
-    let crc = crc32c::crc32c(data);
+    let crc = crc32c(data);
     EntryHeader::new(index, term, offset as u32, data.len() as u32, kind, crc)
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn data(
         return Err(codec::malformed(what, why));
     }
     let data = blob.slice(start..stop);
-    if crc32c::crc32c(&data) != header.crc() {
+    if crc32c(&data) != header.crc() {
         return Err(WireError::Checksum("entry"));
     }
     Ok(data)

@@ -15,7 +15,11 @@ use std::iter;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::{RequestId, ShardId, WireError, limits};
+use crate::{
+    RequestId, ShardId, WireError,
+    crc::{crc32c, crc32c_append},
+    limits,
+};
 
 /// First four bytes of every frame.
 pub(crate) const MAGIC: [u8; 4] = *b"CURF";
@@ -183,7 +187,7 @@ impl FrameHead {
         }
         // After the copy: the checksum of one long slice is faster than that of many short ones.
         let (written, content) = out[start..].split_at_mut(HEADER_BYTES);
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..CRC_AT]), content);
+        let crc = crc32c_append(crc32c(&header[..CRC_AT]), content);
         written[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     }
 }
@@ -248,8 +252,8 @@ impl FrameHeader {
     /// Verifies the checksum of a complete frame and splits it into payload and blob.
     pub(crate) fn open(&self, mut whole: Bytes) -> Result<Frame, WireError> {
         debug_assert_eq!(whole.len(), self.total);
-        let crc = crc32c::crc32c(&whole[..CRC_AT]);
-        if crc32c::crc32c_append(crc, &whole[HEADER_BYTES..]) != self.crc {
+        let crc = crc32c(&whole[..CRC_AT]);
+        if crc32c_append(crc, &whole[HEADER_BYTES..]) != self.crc {
             return Err(WireError::Checksum("frame"));
         }
         whole.advance(HEADER_BYTES);

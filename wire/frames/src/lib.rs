@@ -5,6 +5,8 @@
 
 mod codec;
 mod command;
+#[doc(hidden)]
+pub mod crc;
 mod credit;
 mod decoder;
 #[cfg(feature = "peers")]

@@ -25,6 +25,7 @@
 //! torn write leaves only intact sectors, old and new, so damage is never mistaken for a torn write.
 
 use curia_fault::mutant;
+use wire::crc::{after_zeros, crc32c_append};
 
 /// The unit in which a disk tears writes, bytes.
 pub const SECTOR_BYTES: usize = 512;
@@ -88,26 +89,20 @@ pub const INCARNATION_MAX: u32 = u32::MAX >> 1;
 fn check_of(sector: &[u8; SECTOR_BYTES], seed: u32) -> u32 {
     let (payload, stamp) = sector[..CHECK_AT].split_at(SECTOR_PAYLOAD_BYTES);
     if payload != [0; SECTOR_PAYLOAD_BYTES] {
-        return crc32c::crc32c_append(seed, &sector[..CHECK_AT]);
+        return crc32c_append(seed, &sector[..CHECK_AT]);
     }
     // The register of CRC32C holds the complement of the seed and of the result.
     let bytes = (!seed).to_le_bytes().into_iter().zip(&AFTER_ZEROS);
     let register = bytes.fold(0, |sum, (byte, table)| sum ^ table[usize::from(byte)]);
-    crc32c::crc32c_append(!register, stamp)
+    crc32c_append(!register, stamp)
 }
 
 /// What a payload of zeros leaves of each value of each byte of the CRC's register.
 static AFTER_ZEROS: [[u32; 256]; 4] = {
-    /// Castagnoli's, reflected (RFC 3720 §12.1).
-    const POLYNOMIAL: u32 = 0x82F6_3B78;
     let mut tables = [[0; 256]; 4];
     let mut bit = 0;
     while bit < 32 {
-        let (mut register, mut shifts) = (1u32 << bit, 0);
-        while shifts < 8 * SECTOR_PAYLOAD_BYTES {
-            register = (register >> 1) ^ (POLYNOMIAL * (register & 1));
-            shifts += 1;
-        }
+        let register = after_zeros(1 << bit, 8 * SECTOR_PAYLOAD_BYTES);
         // The values whose highest bit this is: those below it are there already.
         let (table, highest, mut lower) = (&mut tables[bit / 8], 1 << (bit % 8), 0);
         while lower < highest {
