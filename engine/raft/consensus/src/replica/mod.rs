@@ -33,9 +33,9 @@ use crate::{
     election::Election, lease::Lease, pending_writes::PendingWrites, promise::named_promise_ns,
 };
 
-/// Payload of the committed entries that one drain hands out, bytes; a longer entry comes alone. Applying them
-/// takes about as long as a write to a fast disk.
-pub const RUN_BYTES_MAX: usize = 32 * 1024;
+/// Payload of the committed entries that one drain hands out, bytes; a longer entry comes alone. Their answers
+/// leave together. Shorter runs would cut a batch's answers into pieces, which return as small batches.
+pub const RUN_BYTES_MAX: usize = 256 * 1024;
 
 /// Timing and limits of a replica. Ticks are fed by the caller.
 #[derive(Clone, Debug)]
