@@ -21,6 +21,9 @@ use crate::{
     write_times::WriteTimes,
 };
 
+/// Gets whose rows are prefetched together.
+const PREFETCHED_GETS_MAX: usize = 16;
+
 /// Timing of an executor's shards.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
@@ -133,7 +136,11 @@ impl Core {
         let now_ns = self.now_ns;
         self.room = LogRoom::of(&self.log);
         self.tick(now_ns, effects);
-        for event in events.drain(..) {
+        let mut events = events.drain(..);
+        while let Some(event) = events.next() {
+            if events.len().is_multiple_of(PREFETCHED_GETS_MAX) {
+                self.prefetch_gets(events.as_slice());
+            }
             let now_ns = match &event {
                 Event::Request {
                     request: Request::Read(query),
@@ -177,6 +184,33 @@ impl Core {
         self.log.take_ops(now_ns, &mut effects.log);
         #[cfg(debug_assertions)]
         self.check_invariants(effects);
+    }
+
+    /// Prefetches the rows of the gets at the start of `events`, so that their cache misses overlap.
+    fn prefetch_gets(&self, events: &[Event]) {
+        let mut gets = events
+            .iter()
+            .take(PREFETCHED_GETS_MAX)
+            .map_while(|event| match event {
+                Event::Request {
+                    shard,
+                    request:
+                        Request::Read(wire::Query {
+                            body: wire::QueryBody::KvGet { key },
+                            ..
+                        }),
+                    ..
+                } => Some((*shard, &key[..])),
+                _ => None,
+            })
+            .peekable();
+        if let Some(&(shard, _)) = gets.peek()
+            && let Some(member) = self.members.get(&shard)
+        {
+            let mut keys = Vec::with_capacity(PREFETCHED_GETS_MAX);
+            keys.extend(gets.filter(|it| it.0 == shard).map(|it| it.1));
+            member.fsm().store().tables().kvs.prefetch_rows(&keys);
+        }
     }
 
     /// Checks each shard, unless a fatal error has ended a turn midway. A mutant turns the checks off, so that its
