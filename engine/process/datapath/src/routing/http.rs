@@ -3,7 +3,7 @@
 //! The handlers are generic over the gateway, so each crate that starts such a task compiles them. These functions are
 //! not generic, so only this crate does.
 
-use std::net::SocketAddr;
+use std::{future::poll_fn, net::SocketAddr, pin::pin, ptr};
 
 use curia_http::HttpService;
 use curia_link::LocalFuture;
@@ -11,6 +11,7 @@ use curia_runtime::{
     pacing::{self, Work},
     stream::{Detached, Stream},
 };
+use curia_state::prefetch::prefetch;
 
 use super::any_router::AnyRouter;
 
@@ -24,7 +25,13 @@ pub fn spawn_connection(
     let accepted = service.accept(stream);
     pacing::spawn(Work::KeyRequest, async move {
         // The future is created inside the task, because a captured one would be stored twice.
-        if let Some(connection) = service.serve_accepted(accepted).await {
+        let mut serving = pin!(service.serve_accepted(accepted));
+        let served = poll_fn(|cx| {
+            // With many connections the future has left the cache, and each of its nested states would miss in turn.
+            prefetch(ptr::from_ref(&*serving).cast(), size_of_val(&*serving));
+            serving.as_mut().poll(cx)
+        });
+        if let Some(connection) = served.await {
             on_shed(connection);
         }
     });
