@@ -7,7 +7,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    io::{self, IoSlice},
     os::fd::AsRawFd,
     panic::RefUnwindSafe,
     sync::{Arc, OnceLock},
@@ -18,7 +17,7 @@ use io_uring::{opcode, types};
 
 use crate::ring::{Owner, Ring};
 
-/// Longest message that is queued, bytes. Copying a longer one costs more than its own system call.
+/// Longest message that is queued, bytes. A longer one gains little from sharing its system call.
 pub const QUEUED_BYTES_MAX: usize = 4096;
 /// Most messages of one submission.
 pub const BATCH_MESSAGES_MAX: u32 = 64;
@@ -35,9 +34,9 @@ pub(crate) struct Sends {
 
 /// It has no `Rc`, because [`Ring`] is released as `Send` and `UnwindSafe`.
 struct Message {
-    socket: Arc<dyn AsRawFd + Send + Sync + RefUnwindSafe>,
+    _socket: Arc<dyn AsRawFd + Send + Sync + RefUnwindSafe>,
     bytes: Vec<u8>,
-    result: Arc<OnceLock<i32>>,
+    unsent: Arc<OnceLock<Vec<u8>>>,
     waker: Option<Waker>,
 }
 
@@ -56,27 +55,28 @@ impl Sends {
         if self.incomplete.get() == 0 {
             messages.clear();
         }
-        message.result.get_or_init(|| result);
+        // After an error nothing was sent. The sender's own call then waits or fails.
+        let unsent = &message.bytes[usize::try_from(result).unwrap_or(0)..];
+        message.unsent.get_or_init(|| unsent.to_vec());
         message.waker
     }
 }
 
 /// A queued message. It is sent even if this value is dropped.
 pub struct QueuedSend {
-    /// Valid until there is a result.
+    /// Valid until the completion.
     id: usize,
-    result: Arc<OnceLock<i32>>,
+    unsent: Arc<OnceLock<Vec<u8>>>,
 }
 
 impl QueuedSend {
-    /// Queues a copy of `parts`. `None` means that the caller sends them itself.
+    /// Queues `bytes`, and leaves them empty. `None` means that the caller sends them itself.
     pub fn new(
         ring: &Ring,
         socket: &Arc<impl AsRawFd + Send + Sync + RefUnwindSafe + 'static>,
-        parts: &[IoSlice<'_>],
+        bytes: &mut Vec<u8>,
     ) -> Option<Self> {
-        let length = parts.iter().map(|part| part.len()).sum();
-        if ring.epoll().is_some() || length > QUEUED_BYTES_MAX {
+        if ring.epoll().is_some() || bytes.len() > QUEUED_BYTES_MAX {
             return None;
         }
         let sends = &ring.sends;
@@ -84,41 +84,38 @@ impl QueuedSend {
         if earlier == 0 {
             return None;
         }
-        let mut bytes = Vec::with_capacity(length);
-        parts.iter().for_each(|part| bytes.extend_from_slice(part));
-        let result = Arc::default();
-        let message = Message {
-            socket: socket.clone(),
-            bytes,
-            result: Arc::clone(&result),
-            waker: None,
-        };
         let mut messages = sends.messages.borrow_mut();
         let id = messages.len();
-        let fd = types::Fd(message.socket.as_raw_fd());
-        let entry = opcode::Send::new(fd, message.bytes.as_ptr(), length as u32)
+        let fd = types::Fd(socket.as_raw_fd());
+        let entry = opcode::Send::new(fd, bytes.as_ptr(), bytes.len() as u32)
             .flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
             .build()
             .user_data(Owner::Send.tag(id));
         // SAFETY: `messages` keeps the bytes and the descriptor until the completion.
         unsafe { ring.queue(&entry) }.ok()?;
-        messages.push(Some(message));
+        let unsent = Arc::default();
+        messages.push(Some(Message {
+            _socket: socket.clone(),
+            bytes: std::mem::take(bytes),
+            unsent: Arc::clone(&unsent),
+            waker: None,
+        }));
         sends.incomplete.update(|it| it + 1);
         if earlier.is_multiple_of(BATCH_MESSAGES_MAX) {
             ring.submit();
         }
-        Some(Self { id, result })
+        Some(Self { id, unsent })
     }
 
-    /// The number of bytes that the kernel has taken. `ring` is the one that has queued the message.
-    pub fn poll(&self, ring: &Ring, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let Some(&result) = self.result.get() else {
-            let mut messages = ring.sends.messages.borrow_mut();
-            let message = messages[self.id].as_mut().expect("it has not completed");
-            message.waker = Some(cx.waker().clone());
-            return Poll::Pending;
-        };
-        Poll::Ready(usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result)))
+    /// The bytes that the kernel has not taken. `ring` is the one that has queued the message.
+    pub fn poll(&self, ring: &Ring, cx: &mut Context<'_>) -> Poll<&[u8]> {
+        if let Some(unsent) = self.unsent.get() {
+            return Poll::Ready(unsent);
+        }
+        let mut messages = ring.sends.messages.borrow_mut();
+        let message = messages[self.id].as_mut().expect("it has not completed");
+        message.waker = Some(cx.waker().clone());
+        Poll::Pending
     }
 }
 
@@ -137,7 +134,7 @@ mod tests {
         let (near, mut far) = UnixStream::pair().unwrap();
         far.set_nonblocking(true).unwrap();
         let near = Arc::new(near);
-        let queue = |bytes: &[u8]| QueuedSend::new(&ring, &near, &[IoSlice::new(bytes)]);
+        let queue = |bytes: &[u8]| QueuedSend::new(&ring, &near, &mut bytes.to_vec());
         let mut received = || far.read(&mut [0; 2 * QUEUED_BYTES_MAX]).ok();
         for _ in 0..2 {
             ring.poll().unwrap();

@@ -20,6 +20,19 @@ use socket2::{Protocol, Socket};
 
 use crate::reactor;
 
+/// A short message that is being sent. It must be polled to its end before the next write.
+pub struct Outgoing {
+    queued: Option<QueuedSend>,
+    unsent: Vec<u8>,
+}
+
+impl Outgoing {
+    /// Whether it waits for its batch, and not for the reader.
+    pub fn is_batched(&self) -> bool {
+        self.queued.is_some()
+    }
+}
+
 /// A connected socket of this executor.
 pub(crate) struct RawStream {
     // Before the socket: a watch is cancelled before its descriptor is closed.
@@ -28,10 +41,6 @@ pub(crate) struct RawStream {
     ring: Rc<Ring>,
     /// The last read was short, so the next one waits first.
     drained: bool,
-    /// Whether the next write may be queued in the ring.
-    pub(crate) may_queue: bool,
-    /// The pending write, if it is.
-    pub(crate) queued: Option<QueuedSend>,
     socket: Arc<Socket>,
 }
 
@@ -48,8 +57,6 @@ impl RawStream {
             writable: Readiness::new(Rc::clone(&ring), Interest::Write),
             ring,
             drained: false,
-            may_queue: false,
-            queued: None,
             socket: Arc::new(socket),
         })
     }
@@ -123,18 +130,6 @@ impl RawStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if std::mem::take(&mut self.may_queue) && self.queued.is_none() {
-            self.queued = QueuedSend::new(&self.ring, &self.socket, bufs);
-        }
-        if let Some(queued) = &self.queued {
-            let sent = ready!(queued.poll(&self.ring, cx));
-            self.queued = None;
-            // After an error nothing was sent. The call below waits or fails.
-            if sent.is_ok() {
-                self.ring.mark_busy();
-                return Poll::Ready(sent);
-            }
-        }
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         loop {
             let sent = match bufs {
@@ -153,6 +148,30 @@ impl RawStream {
                 }
             }
         }
+    }
+
+    /// See [`Stream::begin_send`](crate::stream::Stream::begin_send).
+    pub(crate) fn begin_send(&self, mut unsent: Vec<u8>) -> Outgoing {
+        let queued = QueuedSend::new(&self.ring, &self.socket, &mut unsent);
+        Outgoing { queued, unsent }
+    }
+
+    /// See [`Stream::poll_send`](crate::stream::Stream::poll_send).
+    pub(crate) fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: &mut Outgoing,
+    ) -> Poll<io::Result<()>> {
+        if let Some(queued) = &message.queued {
+            message.unsent = ready!(queued.poll(&self.ring, cx)).to_vec();
+            message.queued = None;
+            self.ring.mark_busy();
+        }
+        while !message.unsent.is_empty() {
+            let sent = ready!(self.poll_write(cx, &[IoSlice::new(&message.unsent)]))?;
+            message.unsent.drain(..sent);
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Ready when the kernel may take more.
@@ -198,6 +217,7 @@ impl io::Write for NoWait<'_> {
 mod tests {
     use std::{
         future::poll_fn,
+        io::Read,
         net::{TcpListener, TcpStream},
         os::unix::net::UnixDatagram,
         time::Duration,
@@ -241,17 +261,15 @@ mod tests {
             let mut received = vec![0; content.len()];
             let reader = std::thread::spawn(move || {
                 std::thread::sleep(Duration::from_millis(200));
-                io::Read::read_exact(&mut far, &mut received).map(|()| received)
+                far.read_exact(&mut received).map(|()| received)
             });
             let mut stream = RawStream::new(near).unwrap();
             let mut write = async |bytes: &[u8]| {
-                stream.may_queue = true;
-                poll_fn(|cx| stream.poll_write(cx, &[IoSlice::new(bytes)])).await
+                let mut message = stream.begin_send(bytes.to_vec());
+                poll_fn(|cx| stream.poll_send(cx, &mut message)).await
             };
-            for mut message in content.chunks(3001) {
-                while !message.is_empty() {
-                    message = &message[write(message).await.unwrap()..];
-                }
+            for message in content.chunks(3001) {
+                write(message).await.unwrap();
             }
             assert!(reader.join().unwrap().unwrap() == content);
             while write(b"x").await.is_ok() {}

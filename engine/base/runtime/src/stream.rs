@@ -19,6 +19,7 @@ use curia_tls::{Session, nonblocking::pending, pem::Certificate};
 use futures_lite::{AsyncRead, AsyncWrite, future::poll_fn};
 use socket2::Socket;
 
+pub use crate::raw_stream::Outgoing;
 use crate::raw_stream::{NoWait, Polled, RawStream};
 
 /// Bytes that the kernel may hold without sending them, on a connection that [limits](Stream::limit_unsent) them.
@@ -167,15 +168,31 @@ impl Stream {
         }
     }
 
-    /// Lets the next write share a system call with those of other streams. While it is pending, it must be repeated
-    /// with the same bytes.
-    pub fn batch_next_write(&mut self) {
-        self.raw.may_queue = true;
+    /// Begins to send a short message, which may share a system call with those of other streams.
+    ///
+    /// # Errors
+    /// When the TLS session has failed.
+    pub fn begin_send(&mut self, mut bytes: Vec<u8>) -> io::Result<Outgoing> {
+        if let Some(session) = &self.tls {
+            let mut session = session.borrow_mut();
+            while !bytes.is_empty() {
+                match session.encrypt(&[IoSlice::new(&bytes)])? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    taken => drop(bytes.drain(..taken)),
+                }
+            }
+            session.flush(&mut bytes)?;
+        }
+        Ok(self.raw.begin_send(bytes))
     }
 
-    /// Whether a pending write waits for its batch, and not for the reader.
-    pub fn is_write_batched(&self) -> bool {
-        self.raw.queued.is_some()
+    /// Ready when the kernel has all of `message`.
+    pub fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: &mut Outgoing,
+    ) -> Poll<io::Result<()>> {
+        self.raw.poll_send(cx, message)
     }
 
     /// Writes what the kernel takes at once, in one call.

@@ -405,12 +405,13 @@ impl Connection {
 
     fn poll_write(&self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let sent = self.stream().borrow_mut().poll_write(cx, bufs);
-        if sent.is_ready() || self.stream().borrow().is_write_batched() {
-            self.write_blocked_since.set(None);
-        } else if self.write_blocked_since.get().is_none() {
-            self.write_blocked_since.set(Some(self.clock.get()));
-        }
+        self.note_write(sent.is_pending());
         sent
+    }
+
+    fn note_write(&self, is_blocked: bool) {
+        (self.write_blocked_since)
+            .update(|since| is_blocked.then(|| since.unwrap_or(self.clock.get())));
     }
 
     /// Waits until the client has closed its sending side, is gone or gives way. A link drops the future of a cancelled
@@ -430,9 +431,15 @@ impl Connection {
         }
     }
 
-    /// Lets the next [`Self::send`] share its system call with other connections.
-    pub(crate) fn batch_next_send(&self) {
-        self.stream().borrow_mut().batch_next_write();
+    /// Sends a short response, in a system call that it may share with other connections.
+    pub(crate) async fn send_short(&self, response: Vec<u8>) -> io::Result<()> {
+        let mut message = self.stream().borrow_mut().begin_send(response)?;
+        poll_fn(|cx| {
+            let sent = self.stream().borrow_mut().poll_send(cx, &mut message);
+            self.note_write(sent.is_pending() && !message.is_batched());
+            sent
+        })
+        .await
     }
 
     /// Sends all of `parts`, in one system call if the kernel has room.

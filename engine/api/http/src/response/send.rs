@@ -69,11 +69,11 @@ impl Sender {
         }
         pacing::count_sent(out.len().saturating_sub(head_bytes) + long.len());
         async move {
-            if let Some(stream) = stream {
-                return stream.await;
+            match stream {
+                Some(stream) => stream.await,
+                None if long.is_empty() => connection.send_short(out).await,
+                None => connection.send([&out, &long]).await,
             }
-            connection.batch_next_send();
-            connection.send([&out, &long]).await
         }
     }
 }
