@@ -61,8 +61,12 @@ fn meminfo_kib(meminfo: &str, name: &str) -> Option<u64> {
     })
 }
 
-/// Short commit of the working tree we run in, or `unknown` outside of one.
+/// Short commit of the working tree we run in, or `unknown` outside of one. `CURIA_BENCH_COMMIT` overrides it,
+/// because the documentation may change while `scripts/campaign` runs.
 pub fn commit() -> String {
+    if let Ok(commit) = std::env::var("CURIA_BENCH_COMMIT") {
+        return commit;
+    }
     let git = |args: &[&str]| {
         let out = Command::new("git").args(args).output().ok()?;
         out.status
