@@ -352,23 +352,19 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
     let at = |port| cluster.nodes().iter().map(|node| node.at(port)).collect();
     let http = cluster.http_addresses();
     Ok(match (cluster.product(), protocol) {
-        (Product::Curia(_), Protocol::Native) => {
-            Box::new(Mux::new(Frames, at(curia::SERVER_PORT))?)
-        }
+        (Product::Curia(_), Protocol::Native) => generator(Frames, at(curia::SERVER_PORT))?,
         (Product::Curia(_) | Product::Consul(_), Protocol::Http) => {
-            Box::new(Mux::new(Http(curia::KvDialect), http)?)
+            generator(Http(curia::KvDialect), http)?
         }
         (Product::Consul(_), Protocol::Native) => {
             return Err(Error::Usage(
                 "Consul can be measured only over HTTP: pass --peer-protocol http".into(),
             ));
         }
-        (Product::Etcd(_), Protocol::Native) => {
-            Box::new(Mux::new(EtcdGrpc, at(etcd::CLIENT_PORT))?)
-        }
-        (Product::Etcd(_), Protocol::Http) => Box::new(Mux::new(Http(etcd::GatewayDialect), http)?),
-        (Product::Nats(_), Protocol::Native) => Box::new(Mux::new(Nats, http)?),
-        (Product::ZooKeeper(_), Protocol::Native) => Box::new(Mux::new(ZooKeeper, http)?),
+        (Product::Etcd(_), Protocol::Native) => generator(EtcdGrpc, at(etcd::CLIENT_PORT))?,
+        (Product::Etcd(_), Protocol::Http) => generator(Http(etcd::GatewayDialect), http)?,
+        (Product::Nats(_), Protocol::Native) => generator(Nats, http)?,
+        (Product::ZooKeeper(_), Protocol::Native) => generator(ZooKeeper, http)?,
         (product @ (Product::Nats(_) | Product::ZooKeeper(_)), Protocol::Http) => {
             return Err(Error::Usage(format!(
                 "{} has no HTTP API for keys: pass --peer-protocol native",
@@ -376,6 +372,14 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
             )));
         }
     })
+}
+
+/// An open loop counts latency from when a request was due, so the generator must wake on time.
+fn generator(
+    protocol: impl Sessions + 'static,
+    addresses: Vec<SocketAddr>,
+) -> Result<Box<dyn Load>> {
+    Ok(Box::new(Mux::new(protocol, addresses)?.with_exact_timer()))
 }
 
 /// Reads the values of some keys together; `None` for a key that does not exist.
