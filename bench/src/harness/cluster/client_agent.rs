@@ -10,7 +10,7 @@ use crate::{Context, Error, Result};
 const ATTACH_TRIES_MAX: usize = 60;
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 
-/// A `curia agent` process without `-server`.
+/// A `curia agent` or `consul agent` process without `-server`.
 pub(crate) struct ClientAgent {
     pub(crate) name: String,
     pub(crate) node: Node,

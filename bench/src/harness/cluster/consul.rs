@@ -1,4 +1,4 @@
-//! The flags of Consul servers.
+//! The flags of Consul's agents.
 //!
 //! Probes and load use the same HTTP requests as for curia, whose API is compatible.
 
@@ -7,7 +7,7 @@
 const SETTINGS: &str = "performance { raft_multiplier = 1 } \
     limits { http_max_conns_per_client = 16384 } disable_update_check = true";
 
-/// What a server gets besides the flags that curia's get.
+/// What an agent gets besides the flags that curia's get.
 pub fn flags() -> [String; 3] {
     [
         "-retry-interval=1s",

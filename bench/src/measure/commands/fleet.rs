@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     Result,
     harness::{
-        cluster::{Cluster, Product, client_agent::ClientAgent, curia::Flags},
+        cluster::{Cluster, Product, client_agent::ClientAgent, consul, curia::Flags},
         command::{Common, CuriaBinary, Peer, PeerBinary, Progress},
         guard::Scratch,
         http::Api,
@@ -37,7 +37,7 @@ pub struct Options {
     /// Do not measure Consul.
     #[arg(long, conflicts_with = "peer_binary")]
     no_peer: bool,
-    /// Servers of each cluster. Requests are spread over all of them.
+    /// Servers of each cluster. Writes and renewals are spread over all of them.
     #[arg(long, default_value_t = 3)]
     servers: usize,
     /// Nodes, each with 17 instances, a session, and a watcher with its own token.
@@ -46,7 +46,8 @@ pub struct Options {
     /// Nodes of the smaller fleet on which curia and Consul are compared.
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u32).range(100..=100_000))]
     peer_nodes: u32,
-    /// Client agents, through which half of curia's watchers go.
+    /// Client agents of each cluster, through which all DNS lookups and half of the watchers go. With 0, all go
+    /// to the servers.
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(0..=100))]
     agents: u32,
     /// Seconds of load before the mass failure, and again after it.
@@ -58,10 +59,12 @@ const NOTES: [&str; 3] = [
     "ACLs are on. Each node has 17 instances, a session, and a watcher with its own token; a service has 85 \
      instances and 5 watchers. For each node, a key is written and a name looked up every 20 s, the session is \
      renewed every 15 s, and a check changes every 100 s. Then a tenth of the nodes fail.",
-    "Latency counts from when a request was due. Requests go directly to all servers, in the default read \
-     mode, except that half of curia's watchers go through client agents. The clusters run one after the other.",
-    "The phase `cold` has the first lookup of each service at each server, at the fleet's rate. The watchers are \
-     blocked meanwhile, and nothing else is sent. The clock starts when all threads are connected.",
+    "Latency counts from when a request was due. All DNS lookups and half of the watchers go through the \
+     product's own client agents, if there are any, and other requests directly to all servers. Read modes are the \
+     defaults. Memory and cores are those of the servers alone. The clusters run one after the other.",
+    "The phase `cold` has the first lookup of each service at each agent that gets lookups, at the fleet's rate. \
+     The watchers are blocked meanwhile, and nothing else is sent. The clock starts when all threads \
+     are connected.",
 ];
 
 /// Runs it.
@@ -77,8 +80,9 @@ pub fn run(options: &Options) -> Result<()> {
     let site = options.common.site()?;
     let (mut report, place) = (options.common.report("fleet", &site), site.place());
     report.about(
-        "Servers and load generator share these cores. Latencies in milliseconds; open loop.",
+        "Servers, client agents and load generator share these cores. Latencies in milliseconds; open loop.",
     );
+    report.setting("client agents", options.agents.to_string());
     for (product, nodes) in runs {
         let title = format!("{}, {nodes} nodes", product.version());
         let tag = format!("{}-{nodes}", product.name());
@@ -110,19 +114,21 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
-/// Starts client agents of curia, and waits until each has a server. A cluster of Consul gets none.
+/// Starts client agents of the cluster's product, and waits until each has a server.
 fn start_agents(cluster: &mut Cluster, count: u32, home: &Scratch) -> Result<Vec<ClientAgent>> {
     cluster.wait_ready()?;
-    let (Product::Curia(binary), servers) = (cluster.product(), cluster.nodes()) else {
-        return Ok(Vec::new());
-    };
-    let flags = [format!(
+    let product = cluster.product();
+    let servers = cluster.nodes();
+    let mut flags = vec![format!(
         "-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ agent = \"{ROOT}\" }} }}"
     )];
+    if matches!(product, Product::Consul(_)) {
+        flags.extend(consul::flags());
+    }
     let start = |number: u32| {
         let ip = Ipv4Addr::from_bits(servers[0].ip.to_bits() + servers.len() as u32 + number);
         let agent = ClientAgent::start(
-            binary,
+            product.binary(),
             &format!("client-{number}"),
             ip,
             &servers[0],

@@ -46,7 +46,7 @@ const SENDERS: [(&str, Sender); 5] = [
 
 /// The figures of one run.
 pub struct Measured {
-    /// The first DNS lookup of each service at each server, before both phases.
+    /// The first DNS lookup of each service at each agent that gets lookups, before both phases.
     pub first_lookups: Outcome,
     /// Each kind of request, before and from the mass failure.
     pub requests: Vec<(&'static str, [Outcome; 2])>,
@@ -66,8 +66,8 @@ pub fn acl_flag() -> String {
     format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" {tokens} }}"#)
 }
 
-/// Creates the fleet in a cluster with [`acl_flag`], and runs both phases, each for `phase`. Half of the watchers
-/// go through the client agents at `agents`, if there are any.
+/// Creates the fleet in a cluster with [`acl_flag`], and runs both phases, each for `phase`. All DNS lookups
+/// and half of the watchers go through the client agents at `agents`, if there are any.
 pub fn measure(
     cluster: &mut Cluster,
     agents: &[SocketAddr],
@@ -99,7 +99,11 @@ pub fn measure(
     let parked = shares.map(|(address, share)| Watchers::park(*address, share));
     let parked = parked.collect::<Result<Vec<_>>>()?;
     progress.say(format!("{name}: the first lookups"));
-    let first_lookups = outcome_of(traffic::first_lookups(population, &servers)?);
+    let resolvers = match agents {
+        [] => servers.clone(),
+        agents => agents.to_vec(),
+    };
+    let first_lookups = outcome_of(traffic::first_lookups(population, &resolvers)?);
     // Last, because nothing renews them before the start.
     progress.say(format!("{name}: create sessions"));
     let sessions = population.sessions(leader)?;
@@ -108,6 +112,7 @@ pub fn measure(
     let traffic = &Traffic {
         population,
         servers,
+        resolvers,
         sessions,
         phase,
         changes: Default::default(),

@@ -36,6 +36,8 @@ const TXN_OPS_MAX: usize = 64;
 pub(super) struct Traffic {
     pub population: Population,
     pub servers: Vec<SocketAddr>,
+    /// The agents that get the DNS lookups.
+    pub resolvers: Vec<SocketAddr>,
     /// By node.
     pub sessions: Vec<String>,
     /// The time before the mass failure, and again after it.
@@ -85,10 +87,13 @@ impl Traffic {
 
     /// Each node looks a service up every 20 s.
     pub fn lookups(&self, participant: Participant) -> Result<Vec<Sample>> {
-        self.every(LOOKUP_PERIOD_S)
-            .run(participant, Ok, |server, number, _| {
-                dns::look_up(server.ip(), (number % self.population.services()) as u16)
-            })
+        let load = OpenLoop {
+            servers: &self.resolvers,
+            ..self.every(LOOKUP_PERIOD_S)
+        };
+        load.run(participant, Ok, |resolver, number, _| {
+            dns::look_up(resolver.ip(), (number % self.population.services()) as u16)
+        })
     }
 
     /// Fails a tenth of the nodes, as fast as one connection can.
@@ -136,21 +141,24 @@ impl Traffic {
     }
 }
 
-/// Looks each service up once at each server, at the rate of [`Traffic::lookups`].
-pub(super) fn first_lookups(population: Population, servers: &[SocketAddr]) -> Result<Vec<Sample>> {
+/// Looks each service up once at each resolver, at the rate of [`Traffic::lookups`].
+pub(super) fn first_lookups(
+    population: Population,
+    resolvers: &[SocketAddr],
+) -> Result<Vec<Sample>> {
     let period = Duration::from_secs(LOOKUP_PERIOD_S as u64) / NODES_PER_SERVICE as u32;
     let load = OpenLoop {
-        servers,
+        servers: resolvers,
         count: population.services(),
         period,
-        time: period * servers.len() as u32,
+        time: period * resolvers.len() as u32,
     };
     let (barrier, own) = barrier();
     let participant = own.clone();
     thread::scope(|scope| {
         scope.spawn(|| barrier.start(own));
-        load.run(participant, Ok, |server, number, _| {
-            dns::look_up(server.ip(), (number / servers.len()) as u16)
+        load.run(participant, Ok, |resolver, number, _| {
+            dns::look_up(resolver.ip(), (number / resolvers.len()) as u16)
         })
     })
 }
