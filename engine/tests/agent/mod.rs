@@ -1,5 +1,6 @@
 //! Tests of an agent's start, settings, checks and logs.
 
+mod check_log;
 mod checks;
 mod child_processes;
 mod journal;

@@ -33,6 +33,8 @@ pub const MISSING_NODE: &str = "Missing node registration";
 pub const NO_PATH_TO_DATACENTER: &str = "No path to datacenter";
 /// How the JSON result of a failed transaction begins.
 pub const FAILED_TXN: &[u8] = br#"{"Results":null"#;
+/// What precedes the response's body in the output of an HTTP check.
+pub const BEFORE_HTTP_BODY: &str = " Output: ";
 /// How the output of an expired TTL check begins.
 pub const TTL_EXPIRED: &str = "TTL expired";
 /// The output of a passing `serfHealth` check.

@@ -127,7 +127,10 @@ pub(crate) async fn http(
     let output = tail(answer.into_body(), output_bytes_max, left).await;
     (
         found,
-        format!("HTTP {method} {url}: {status} Output: {output}"),
+        format!(
+            "HTTP {method} {url}: {status}{}{output}",
+            wire::texts::BEFORE_HTTP_BODY
+        ),
     )
 }
 

@@ -7,6 +7,7 @@
 //! ```text
 //! service         the agent: handles requests, persists registrations, schedules checks
 //!   disk          registration files in the data directory
+//!   check_log     log lines about changes of status
 //!   check_runner  one run of an HTTP or TCP check
 //!   grpc_check    one run of a gRPC check
 //!   script_check  one run of a script check
@@ -28,6 +29,7 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod anti_entropy;
+mod check_log;
 mod check_request;
 mod check_runner;
 mod client_io;

@@ -34,6 +34,7 @@ use curia_runtime::{
 
 pub use crate::slots::RUNS_IN_FLIGHT_MAX;
 use crate::{
+    check_log::{self, CheckLog},
     check_runner,
     check_runner::{CheckResult, Reach},
     disk, grpc_check,
@@ -73,6 +74,7 @@ pub struct Agent {
     /// One writes files at a time.
     writing: Semaphore,
     runs: Slots,
+    check_log: CheckLog,
     /// Generations of the checks that have a task.
     running: RefCell<BTreeMap<String, u64>>,
     timers: Signal,
@@ -135,6 +137,7 @@ impl Agent {
         disk::read(&data, &mut local, 1.., now_ms(), unix_ms());
         // That is no news; everything is compared with the catalog first.
         local.take_unsynced();
+        drop(local.take_status_changes());
         let files = WorkerThread::new("curia-agent");
         let agent = Rc::new(Self {
             local: RefCell::new(local),
@@ -150,6 +153,7 @@ impl Agent {
             files,
             writing: Semaphore::new(1),
             runs: Slots::new(),
+            check_log: CheckLog::default(),
             running: RefCell::default(),
             timers: Signal::default(),
             status_files: Signal::default(),
@@ -353,6 +357,9 @@ impl Agent {
 
     /// Wakes the tasks that depend on the registrations.
     fn after_change(self: &Rc<Self>) {
+        for check in self.local.borrow_mut().take_status_changes() {
+            self.check_log.changed(check);
+        }
         let version = self.local.borrow().version();
         self.timers.ring();
         if self.seen_version.replace(version) != version {
@@ -433,9 +440,6 @@ impl Agent {
             if expired.is_empty() {
                 continue;
             }
-            for id in expired {
-                log::warn!(target: "agent", "Check missed TTL, is now critical: check={id}");
-            }
             self.after_change();
             self.status_files.ring();
         }
@@ -446,8 +450,9 @@ impl Agent {
         loop {
             sleep(REAP_INTERVAL).await;
             let overdue = self.local.borrow().overdue(now_ms());
-            for id in overdue {
-                log::info!(target: "agent", "deregistered service due to a check that was critical for too long: service={id}");
+            for check in overdue {
+                log::warn!(target: "agent", "{}", check_log::deregistration(&check));
+                let id = check.definition.service_id;
                 let reply = self.serve(AgentRequest::DeregisterService { id }).await;
                 if let AgentReply::NotKept(why) = reply {
                     log::error!(target: "agent", "cannot write a registration: {why}");

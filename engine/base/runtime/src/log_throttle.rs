@@ -38,6 +38,39 @@ impl LogThrottle {
     }
 }
 
+/// Most lines that a [`BurstThrottle`] admits within [`BURST_PERIOD`].
+pub const BURST_LINES_MAX: u64 = 20;
+/// See [`BURST_LINES_MAX`].
+pub const BURST_PERIOD: Duration = Duration::from_secs(10);
+
+/// Limits the lines about events that each concern another object, so that a few at once are all logged.
+#[derive(Debug, Default)]
+pub struct BurstThrottle {
+    period_began: Cell<Option<Instant>>,
+    events: Cell<u64>,
+}
+
+impl BurstThrottle {
+    /// Records an event at `now`. If it is to be logged, returns the suffix of its line.
+    pub fn admit(&self, now: Instant) -> Option<String> {
+        let is_over = |began| now.saturating_duration_since(began) >= BURST_PERIOD;
+        if self.period_began.get().is_none_or(is_over) {
+            self.period_began.set(Some(now));
+            return Some(left_out(
+                self.events.replace(1).saturating_sub(BURST_LINES_MAX),
+            ));
+        }
+        self.events.update(|events| events + 1);
+        match self.events.get() {
+            ..BURST_LINES_MAX => Some(String::new()),
+            BURST_LINES_MAX => Some(format!(
+                " (more like it are not logged for up to {BURST_PERIOD:?})"
+            )),
+            _ => None,
+        }
+    }
+}
+
 /// The suffix of a line before which `suppressed` others were left out.
 pub fn left_out(suppressed: u64) -> String {
     match suppressed {
@@ -63,6 +96,19 @@ mod tests {
         assert_eq!(throttle.admit(at(1999)), None);
         assert_eq!(throttle.admit(at(5000)), Some(1));
         assert_eq!(throttle.admit(at(7000)), Some(0));
+    }
+
+    #[test]
+    fn a_burst_has_burst_lines_max_and_the_next_counts_the_others() {
+        let throttle = BurstThrottle::default();
+        let now = Instant::now();
+        let lines = Vec::from_iter((0..100).filter_map(|_| throttle.admit(now)));
+        assert_eq!(lines.len() as u64, BURST_LINES_MAX);
+        assert_eq!(
+            lines.concat(),
+            " (more like it are not logged for up to 10s)"
+        );
+        assert_eq!(throttle.admit(now + BURST_PERIOD), Some(left_out(80)));
     }
 
     #[test]

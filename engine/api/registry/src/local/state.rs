@@ -87,6 +87,8 @@ pub struct Local {
     pub(super) version: u64,
     /// The registrations that may need a sync.
     unsynced: BTreeSet<Item>,
+    /// See [`Local::take_status_changes`].
+    status_changes: BTreeSet<String>,
     /// See [`Local::keep_orphans`].
     pub(super) orphans_stay: bool,
     outputs: OutputOptions,
@@ -415,6 +417,10 @@ impl Local {
             return;
         }
         self.dirty.insert(Place::Status(id.to_owned()));
+        // A check starts as critical, so its first failure changes only its output.
+        if check.status != status || (status == Status::Critical && check.output.is_empty()) {
+            self.status_changes.insert(id.to_owned());
+        }
         if check.status == status {
             check.output = output;
             check.output_changed_ms.get_or_insert(now_ms);
@@ -428,6 +434,12 @@ impl Local {
         check.critical_since_ms = (status == Status::Critical).then_some(now_ms);
         self.moved(Item::Check(id.to_owned()));
         self.refresh_aliases();
+    }
+
+    /// The checks that have changed their status, or failed for the first time, since the last call.
+    pub fn take_status_changes(&mut self) -> impl Iterator<Item = &Check> {
+        let ids = std::mem::take(&mut self.status_changes);
+        ids.into_iter().filter_map(|id| self.checks.get(&id))
     }
 
     /// The catalog has this check's output now.
@@ -496,7 +508,10 @@ impl Local {
 
     fn maintain(&mut self, now_ms: u64, check: CheckDefinition, on: bool) -> Done {
         match (on, self.checks.contains_key(&check.id)) {
-            (true, false) => self.register_check(now_ms, check, Origin::Client),
+            (true, false) => {
+                self.status_changes.insert(check.id.clone());
+                self.register_check(now_ms, check, Origin::Client)
+            }
             (false, true) => self.deregister_check(&check.id),
             _ => Ok(()),
         }
@@ -591,6 +606,9 @@ impl Local {
             .collect();
         for (id, status, output) in news {
             if let Some(check) = self.checks.get_mut(&id) {
+                if check.status != status {
+                    self.status_changes.insert(id.clone());
+                }
                 check.status = status;
                 check.output = output;
                 self.moved(Item::Check(id));

@@ -1,10 +1,10 @@
 //! Expires TTL checks and finds the services that have been critical for too long.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wire::texts;
 
-use super::{CheckKind, Local, Status};
+use super::{Check, CheckKind, Local, Status};
 
 /// Deadlines in their order.
 #[derive(Debug, Default)]
@@ -56,9 +56,9 @@ impl Local {
         expired
     }
 
-    /// Services that a check of theirs has been critical for longer than it allows.
-    pub fn overdue(&self, now_ms: u64) -> Vec<String> {
-        let overdue: BTreeSet<&String> = self
+    /// For each service that has one, a check that has been critical for longer than it allows.
+    pub fn overdue(&self, now_ms: u64) -> Vec<Check> {
+        let overdue: BTreeMap<&String, &Check> = self
             .checks
             .values()
             .filter(|check| {
@@ -70,8 +70,8 @@ impl Local {
                     && definition.kind != CheckKind::Maintenance
                     && now_ms.saturating_sub(since_ms) > after_ms
             })
-            .map(|check| &check.definition.service_id)
+            .map(|check| (&check.definition.service_id, check))
             .collect();
-        overdue.into_iter().cloned().collect()
+        overdue.into_values().cloned().collect()
     }
 }

@@ -518,7 +518,11 @@ fn a_service_goes_when_its_check_is_critical_for_too_long() {
         .unwrap();
     assert_eq!(local.expire(11_000), ["service:web"]);
     assert!(local.overdue(131_000).is_empty());
-    assert_eq!(local.overdue(131_001), ["web"]);
+    let overdue = local
+        .overdue(131_001)
+        .into_iter()
+        .map(|it| it.definition.id);
+    assert_eq!(Vec::from_iter(overdue), ["service:web"]);
     local
         .update_ttl(131_001, "service:web", Status::Warning, "")
         .unwrap();
