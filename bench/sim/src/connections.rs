@@ -67,6 +67,7 @@ impl Connections {
 impl World {
     /// Passes the peer sets among a server's notices to its directory.
     pub(super) fn take_notices(&mut self, at: usize, effects: &mut Effects) {
+        effects.ends.clear();
         for notice in effects.notices.drain(..) {
             if let Notice::PeerSet(shard, peers) = &notice {
                 let directory = &mut self.servers[at].connections.directory;

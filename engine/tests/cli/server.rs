@@ -160,10 +160,13 @@ fn sessions_are_made_shown_renewed_and_ended() {
         .says(&format!("Session destroyed: {id}\n"));
     dev.run(&["kv", "get", "l"])
         .fails("Error! No key exists at: l");
+    let listed = dev.run(&["session", "ended", id]).out;
+    let (time, _) = listed.lines().nth(1).unwrap().split_once(' ').unwrap();
+    let end = format!("Session {id} ended at {time}: it was destroyed");
     dev.run(&["session", "info", id])
-        .fails(&format!("Error! No session exists with id: {id}"));
+        .fails(&format!("Error! No session exists with id: {id}\n{end}"));
     dev.run(&["session", "renew", id]).fails(&format!(
-        "Error renewing session: Unexpected response code: 404 (Session id '{id}' not found)"
+        "Error renewing session: Unexpected response code: 404 (Session id '{id}' not found)\n{end}"
     ));
     dev.run(&["session", "create", "-ttl=1s"]).fails(
         "Error creating session: Unexpected response code: 500 (Invalid Session TTL '1000000000', must be between [10s=24h0m0s])",

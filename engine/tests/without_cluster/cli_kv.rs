@@ -230,7 +230,7 @@ fn locks() {
     );
     fails(
         &curia(&server, &["kv", "put", "-release", &held, "l", "x"]),
-        "Error! Did not release lock",
+        "Error! Did not release lock\nThe key has no holder",
     );
 }
 

@@ -229,6 +229,7 @@ impl Cluster {
                 .push(Event::File(server.snapshot_disk.execute_file(op)));
         }
         effects.notices.clear();
+        effects.ends.clear();
         for op in effects.log.drain(..) {
             let done = exclude(|| perform(&server.disk, op));
             server.events.push(Event::Log(done));

@@ -149,6 +149,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/query/{id}", KEY),
     at("/v1/session/create", PUT),
     at("/v1/session/destroy/{id}", PUT),
+    at("/v1/session/ended", GET),
     at("/v1/session/info/{id}", GET),
     at("/v1/session/list", GET),
     at("/v1/session/node/{node}", GET),

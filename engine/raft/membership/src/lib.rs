@@ -5,7 +5,7 @@
 //! [`operations`] for an operator, [`handover`] and [`reach`] when the leader should give way. The [`Directory`] decides
 //! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
 //! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
-//! [`events`] is the list of what has happened to the cluster.
+//! [`events`] is the list of what has happened to the cluster, and [`ended_sessions`] that of the sessions that have ended.
 //!
 //! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
 //!
@@ -15,6 +15,7 @@ pub mod autopilot;
 mod change;
 pub mod clients;
 mod directory;
+pub mod ended_sessions;
 pub mod events;
 pub mod handover;
 pub mod leave;

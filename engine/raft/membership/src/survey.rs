@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// What a report is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Topic {
     /// The server's [`Resources`].
     Resources,
     /// Its [`ClientVersions`].
     Clients,
+    /// Its matching [records of ended sessions](crate::ended_sessions::Recorded). A server before 0.6 does not answer.
+    EndedSessions(crate::ended_sessions::Lookup),
     /// Its [`EventLog`](crate::events::EventLog).
     Events,
     /// Its own measurements for `/v1/operator/raft/activity`.

@@ -306,6 +306,8 @@ pub struct Effects {
     pub answers: Vec<Answered>,
     /// Notices.
     pub notices: Vec<Notice>,
+    /// The sessions that have ended in the shards that this server leads.
+    pub ends: Vec<curia_state::ends::Ends>,
     /// The server cannot continue: report this message and stop.
     pub fatal: Option<String>,
     /// More work is ready: run another turn once the executor has polled for events.

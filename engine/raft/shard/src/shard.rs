@@ -4,6 +4,7 @@ mod admission;
 mod apply;
 mod cluster_events;
 mod compaction;
+mod ends;
 #[cfg(debug_assertions)]
 mod invariants;
 mod membership;
@@ -87,6 +88,8 @@ pub struct Shard {
     reconciler: Reconciler,
     membership: Membership,
     observer: cluster_events::Observer,
+    /// The last index of the log at the first apply. An earlier process may have applied the entries up to it.
+    replayed: Option<Index>,
     admission: Admission,
     commit_wait: CommitWait,
     /// Reads of old entries under way for lagging followers, by log token.
@@ -137,6 +140,7 @@ impl Shard {
             reap_index: Index(0),
             reconciler: Reconciler::default(),
             membership,
+            replayed: None,
             observer: Default::default(),
             admission: Admission::default(),
             commit_wait: CommitWait::default(),

@@ -54,7 +54,7 @@ mod txn;
 pub use command::LogCommand;
 use curia_fault::mutant;
 pub use curia_state::Feature;
-use curia_state::{Store, TableViews, Tables, Txn, schema::Change};
+use curia_state::{Store, TableViews, Tables, Txn, ends::Ends, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
@@ -328,6 +328,13 @@ impl Fsm {
         &self.store
     }
 
+    /// The notes about ended sessions.
+    #[doc(hidden)]
+    #[inline]
+    pub fn ends(&mut self) -> &mut Ends {
+        self.store.ends()
+    }
+
     /// The state at the applied index, for a snapshot. O(1).
     pub fn view(&self) -> FsmView {
         FsmView {
@@ -400,6 +407,7 @@ fn apply(
     {
         return Ok(Refusal::BelowLevel(feature).into());
     }
+    txn.ends().begin(log_index);
     let flush = &mut |txn: &mut Txn<'_>| observers.flush(txn);
     Ok(match command {
         LogCommand::Kv(kv) => kv::apply(txn, index, &kv, scratch),

@@ -13,6 +13,8 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+#[doc(hidden)]
+pub mod ends;
 mod feature;
 pub mod index;
 mod kv;
@@ -64,6 +66,7 @@ pub struct Store {
     offset: Offset,
     /// Undo log of the transaction under way; empty between transactions.
     changes: Vec<Change>,
+    ends: ends::Ends,
     /// Tables of replaced states, to be freed incrementally.
     leftovers: Vec<Box<dyn Release>>,
 }
@@ -87,6 +90,7 @@ impl Store {
             tables,
             feature_level: 1,
             changes: Vec::new(),
+            ends: ends::Ends::default(),
             leftovers: Vec::new(),
         }
     }

@@ -13,6 +13,7 @@ use wire::Index;
 
 use crate::{
     Store,
+    ends::Mark,
     index::IndexError,
     records::{Record, RecordError, RecordRow},
     row::{IndexRow, KvRow},
@@ -38,6 +39,7 @@ pub struct Savepoint {
     changes: usize,
     touched: Touched,
     named: usize,
+    ends: Mark,
 }
 
 /// Why a record was not put into its table.
@@ -225,6 +227,7 @@ impl<'s> Txn<'s> {
             changes: self.store.changes.len(),
             touched: self.touched.clone(),
             named: self.named.len(),
+            ends: self.store.ends.mark(),
         }
     }
 
@@ -234,6 +237,7 @@ impl<'s> Txn<'s> {
         assert_eq!(self.forgotten, savepoint.forgotten, "the undo log is whole");
         debug_assert!(self.named.len() >= savepoint.named);
         self.undo(savepoint.changes);
+        self.store.ends.rollback_to(savepoint.ends);
         self.touched = savepoint.touched;
         self.named.truncate(savepoint.named);
         let kept = self.groups.partition_point(|it| it.2 < savepoint.named);
@@ -247,7 +251,9 @@ impl<'s> Txn<'s> {
         let before = self.savepoint();
         let copy = self.store.tables.kvs.without_indexes();
         let kvs = std::mem::replace(&mut self.store.tables.kvs, copy);
+        let notes_ends = std::mem::take(&mut self.store.ends.is_on);
         let result = run(self);
+        self.store.ends.is_on = notes_ends;
         self.rollback_to(before);
         self.store.tables.kvs = kvs;
         result

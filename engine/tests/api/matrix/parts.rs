@@ -88,6 +88,10 @@ impl World {
             self.root(before, "");
         }
         self.root(&table::login::BEFORE, "");
+        let session = self.root(&table::cluster::SESSION, "").json();
+        for before in &table::cluster::END_WITH_KEY {
+            self.root(before, session["ID"].as_str().unwrap());
+        }
     }
 
     /// Sends a request with the management token; it must succeed.

@@ -196,6 +196,8 @@ fn health(rest: &str) -> Permission<'_> {
 fn session(rest: &str) -> Permission<'_> {
     match rest.split_once('/').unwrap_or((rest, "")) {
         ("create" | "destroy" | "renew", _) => Permission::Command,
+        // Its handler filters the sessions and their keys.
+        ("ended", _) => Permission::Anyone,
         ("info" | "list" | "node", _) => Permission::Filter(AclFilter::Sessions),
         _ => unlisted(),
     }

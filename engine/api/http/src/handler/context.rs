@@ -64,6 +64,7 @@ fn needs_leader(parts: &Parts, params: &Params<'_>) -> bool {
     match path::parse_target(&parts.method, &parts.uri) {
         route if route.is_local() => false,
         Route::Family(Family::Event, _) => false,
+        Route::Family(Family::Session, rest) if rest == "ended" => false,
         _ if parts.method != Method::GET => true,
         // These show what this server knows, and are needed most in an outage.
         Route::Fixed(Endpoint::ClusterEvents | Endpoint::RaftActivity)

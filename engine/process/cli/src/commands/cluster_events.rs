@@ -18,8 +18,9 @@ use crate::{
 ///   curia operator events
 ///   curia operator events -format=json
 ///
-/// These are elections, joins and departures, failed nodes, restores, raises of the feature level and
-/// refused writes. Each server keeps the events that it has recorded. No leader is needed.
+/// These are elections, joins and departures, failed nodes, restores, raises of the feature level,
+/// refused writes and recursive deletes. Each server keeps the events that it has recorded.
+/// No leader is needed.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct EventsFlags {
@@ -72,11 +73,15 @@ pub(crate) fn run(flags: &EventsFlags) -> Result<(), CliError> {
     }
 }
 
-fn table(events: &[Event]) -> String {
-    let in_seconds = |time: &str| match time.split_once('.') {
+/// A time in UTC without its fraction of a second.
+pub(super) fn in_seconds(time: &str) -> String {
+    match time.split_once('.') {
         Some((seconds, _)) => format!("{seconds}Z"),
         None => time.to_owned(),
-    };
+    }
+}
+
+fn table(events: &[Event]) -> String {
     let mut rows = vec![
         ["Time", "Kind", "Server", "Message"]
             .map(String::from)

@@ -8,6 +8,7 @@ pub(crate) mod catalog;
 pub(crate) mod cluster_events;
 pub(crate) mod config_entries;
 mod document_file;
+pub(crate) mod ended_sessions;
 pub(crate) mod event;
 pub(crate) mod generate;
 pub(crate) mod import_agent;

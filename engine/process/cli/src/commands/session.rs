@@ -4,6 +4,7 @@ use clap::{ArgAction, Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::ended_sessions::{self, EndedFlags, explain_end};
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
     error::{CliError, Context},
@@ -35,6 +36,7 @@ pub(crate) enum SessionCommand {
     ///   curia session renew ID
     #[command(verbatim_doc_comment)]
     Renew(SessionOne),
+    Ended(EndedFlags),
 }
 
 /// Lists sessions.
@@ -127,6 +129,7 @@ pub(crate) fn run(command: &SessionCommand) -> Result<(), CliError> {
     match command {
         SessionCommand::List(flags) => list(flags),
         SessionCommand::Info(flags) => info(flags),
+        SessionCommand::Ended(flags) => ended_sessions::run(flags),
         SessionCommand::Create(flags) => create(flags),
         SessionCommand::Destroy(flags) => {
             let id = only(&flags.args, "ID")?;
@@ -139,9 +142,13 @@ pub(crate) fn run(command: &SessionCommand) -> Result<(), CliError> {
         }
         SessionCommand::Renew(flags) => {
             let id = only(&flags.args, "ID")?;
-            let rows: Vec<Row> = Client::new(&flags.client)?
+            let client = Client::new(&flags.client)?;
+            let rows: Vec<Row> = client
                 .put(&path_of("/v1/session/renew", id), &[], b"")
-                .and_then(|reply| reply.json())
+                .and_then(|reply| match reply.status {
+                    404 => Err(with_end(reply.refusal().0, &client, id)),
+                    _ => reply.json(),
+                })
                 .context("Error renewing session")?;
             match rows.first() {
                 Some(row) if !row.ttl.is_empty() => {
@@ -184,7 +191,8 @@ fn list(flags: &SessionList) -> Result<(), CliError> {
 fn info(flags: &SessionOne) -> Result<(), CliError> {
     let id = only(&flags.args, "ID")?;
     let reading = "Error reading session";
-    let reply = Client::new(&flags.client)?
+    let client = Client::new(&flags.client)?;
+    let reply = client
         .get(&path_of("/v1/session/info", id), &[])
         .context(reading)?;
     let body = reply.success().context(reading)?;
@@ -192,12 +200,21 @@ fn info(flags: &SessionOne) -> Result<(), CliError> {
         .context(reading)?
         .unwrap_or_default();
     let Some(row) = rows.first() else {
-        return Err(CliError(format!("Error! No session exists with id: {id}")));
+        let missing = format!("Error! No session exists with id: {id}");
+        return Err(with_end(missing, &client, id));
     };
     if flags.format.json()? {
         return say(indented(&String::from_utf8_lossy(&body), "    "));
     }
     say(shown(row))
+}
+
+/// The error about a missing session, with the cause of its end if that is recorded.
+fn with_end(missing: String, client: &Client, id: &str) -> CliError {
+    CliError(match explain_end(client, id) {
+        Some(end) => format!("{missing}\n{end}"),
+        None => missing,
+    })
 }
 
 fn shown(row: &Row) -> String {

@@ -373,8 +373,11 @@ impl EventLoop {
         }
     }
 
-    /// Logs the notices of a turn, and passes its peer sets to the directory.
+    /// Logs the notices of a turn, records its ended sessions, and passes its peer sets to the directory.
     pub fn take_notices(&self, effects: &mut Effects) {
+        for ends in effects.ends.drain(..) {
+            self.status_cache.ended_sessions().record(ends);
+        }
         for notice in effects.notices.drain(..) {
             match notice {
                 Notice::Leader { shard, leads: true } => {

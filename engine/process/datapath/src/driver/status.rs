@@ -21,6 +21,7 @@ use curia_gateway::{
     Contacts,
     auth::TokenStamps,
     cluster_events::ClusterEvents,
+    ended_sessions::EndedSessions,
     metrics::{Meter, Meters},
 };
 use curia_membership::clients::ClientNodes;
@@ -39,6 +40,7 @@ pub struct StatusCache {
     /// The system shard's feature level; 0 before its first turn.
     feature_level: Arc<AtomicU32>,
     events: Arc<ClusterEvents>,
+    ended_sessions: Arc<EndedSessions>,
     meter: Meter,
     executor: u16,
     updated_ns: Cell<u64>,
@@ -106,6 +108,7 @@ impl StatusCache {
             ages: Arc::clone(&self.ages),
             feature_level: Arc::clone(&self.feature_level),
             events: Arc::clone(&self.events),
+            ended_sessions: Arc::clone(&self.ended_sessions),
             meter: self.meter.meters().of(executor),
             executor,
             updated_ns: Cell::new(0),
@@ -154,6 +157,11 @@ impl StatusCache {
     /// The cluster events that this server has recorded.
     pub fn events(&self) -> &Arc<ClusterEvents> {
         &self.events
+    }
+
+    /// The ends of sessions that this server has recorded.
+    pub fn ended_sessions(&self) -> &EndedSessions {
+        &self.ended_sessions
     }
 
     /// Counts a batch of `calls` from a front.

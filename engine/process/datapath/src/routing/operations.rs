@@ -69,8 +69,8 @@ impl Router {
         operation: &Operation,
     ) -> Result<Bytes, Failure> {
         match operation {
-            Operation::Report(topic) => return Ok(self.report(*topic)),
-            Operation::Survey(topic) => return Ok(Box::pin(self.survey(*topic)).await),
+            Operation::Report(topic) => return Ok(self.report(topic.clone())),
+            Operation::Survey(topic) => return Ok(Box::pin(self.survey(topic.clone())).await),
             _ => {}
         }
         let clients = self.client_agents().catalog();

@@ -1,6 +1,9 @@
 //! Makes this server's reports, and collects those of the others.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use curia_gateway::{ClusterView, cluster_events::ClusterEvents};
@@ -23,7 +26,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Router {
     /// The cluster events that this server has recorded.
-    pub fn events(&self) -> &ClusterEvents {
+    pub fn events(&self) -> &Arc<ClusterEvents> {
         self.0.event_loop.status_cache.events()
     }
 
@@ -35,6 +38,10 @@ impl Router {
             Topic::Clients => json(&self.client_agents().versions()),
             Topic::Top => json(&meters.heaviest_clients()),
             Topic::Events => self.events().log().encode(),
+            Topic::EndedSessions(lookup) => {
+                let ended = self.0.event_loop.status_cache.ended_sessions();
+                json(&ended.find(&lookup))
+            }
             Topic::Activity { after_s } => json(&meters.activity(&self.info().node_name, after_s)),
         })
     }
@@ -64,7 +71,7 @@ impl Router {
         let (event_loop, info) = (&self.0.event_loop, self.info());
         let deadline = Instant::now() + SURVEY_TIMEOUT;
         event_loop.follow_directory();
-        let (peers, request) = (&event_loop.peers, Operation::Report(topic).encode());
+        let (peers, request) = (&event_loop.peers, Operation::Report(topic.clone()).encode());
         let mut asked = Vec::new();
         for server in event_loop.status_cache.status(ShardId(0)).members {
             let (id, request) = (server.raft_id, request.clone());

@@ -68,7 +68,9 @@ impl Shard {
             None => committed.len(),
         };
         if allowed > 0 && effects.work.grants(WorkKind::Apply) {
+            self.begin_noting_ends(&committed[..allowed]);
             let applied = self.apply(now_ns, &committed[..allowed], effects);
+            self.report_ends(effects);
             committed.drain(..applied);
             // Held writes may have waited for these entries.
             effects.again |= !self.admission.held.is_empty() && self.admission.memory.is_limited();

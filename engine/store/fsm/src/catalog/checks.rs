@@ -6,7 +6,13 @@
 use std::collections::BTreeMap;
 
 use curia_state::{
-    RecordRow, Tables, Txn, index::Key, records::Check, schema::Checks, tree::Keyed, work,
+    RecordRow, Tables, Txn,
+    ends::Cause,
+    index::Key,
+    records::{Check, catalog::SERF_HEALTH},
+    schema::Checks,
+    tree::Keyed,
+    work,
 };
 use wire::{Index, texts};
 
@@ -95,7 +101,11 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Resul
     }
     let held = get(txn.tables(), &check.node, &check.check_id).cloned();
     if check.status == "critical" {
-        sessions::invalidate_for_check(txn, index, &check.node, &check.check_id);
+        let cause = match check.check_id == SERF_HEALTH {
+            true => Cause::NodeFailed,
+            false => Cause::CheckCritical,
+        };
+        sessions::invalidate_for_check(txn, index, &check.node, &check.check_id, cause);
     }
     if let Some(held) = &held
         && is_same(held, &check)
@@ -161,7 +171,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
     txn.remove::<Checks>(check.key());
     txn.touch::<Checks>(index);
     touch_services(txn, index, &check);
-    sessions::invalidate_for_check(txn, index, node, id);
+    sessions::invalidate_for_check(txn, index, node, id, Cause::CheckRemoved);
 }
 
 /// Looks up the check that an operation names, or returns Consul's error message.

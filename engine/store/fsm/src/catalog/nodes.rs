@@ -115,6 +115,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, name: &str) {
     let Some(node) = get(txn.tables(), name).cloned() else {
         return;
     };
+    let noted = txn.ends().noted.len();
     for service in rows::services_on(txn.tables(), name, usize::MAX) {
         services::delete(txn, index, name, &service.id);
     }
@@ -136,6 +137,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, name: &str) {
     txn.forget_named(rows::node_row(name));
     txn.touch_named(rows::NODE_LAST_EXTINCTION, index);
     sessions::invalidate_for_node(txn, index, &node.node);
+    sessions::ends::attribute_to_node(txn, noted);
 }
 
 fn delete_coordinates(txn: &mut Txn<'_>, index: Index, node: &str) {

@@ -16,6 +16,7 @@
 
 use curia_state::{
     RecordRow, Tables, Txn,
+    ends::Cause,
     records::{LockDelay, NOT_BEGUN, Session},
     schema::{LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions},
     tree::Keyed,
@@ -161,7 +162,8 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick, flush: Flush<'_>
         .min(NOT_BEGUN - 1);
     let over = expired(txn.tables(), now_ms, rules::released_per_tick_max(txn));
     let unreleased = txn.changes().len();
-    invalidate(txn, index, over.iter().map(|session| &session.id));
+    let ids = over.iter().map(|session| &session.id);
+    invalidate(txn, index, ids, Cause::Ttl.into());
     locks::release_ended(txn, index, unreleased, flush);
     let over = first(EXPIRED_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;

@@ -12,6 +12,7 @@
 
 pub(crate) mod clock;
 pub mod delays;
+pub(crate) mod ends;
 pub(crate) mod health;
 pub(crate) mod locks;
 pub mod shards;
@@ -26,6 +27,7 @@ pub use clock::{
 };
 use curia_state::{
     Tables, Txn,
+    ends::Cause,
     index::{Arg, IndexError, Key},
     records::{NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
     schema::{
@@ -36,6 +38,7 @@ use curia_state::{
     work,
 };
 pub use delays::is_delayed;
+use ends::Why;
 use health::FailedChecks;
 pub(crate) use locks::keys_of;
 use serde::{Deserialize, Serialize};
@@ -78,7 +81,7 @@ pub(crate) fn apply(
     match request.op {
         SessionVerb::Create => create(txn, index, request.session.clone()).map(|()| true),
         SessionVerb::Destroy => {
-            invalidate(txn, index, [id]);
+            invalidate(txn, index, [id], Cause::Destroyed.into());
             Ok(true)
         }
         SessionVerb::Renew => Ok(renew(txn, id)),
@@ -194,10 +197,10 @@ pub(crate) fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
     Ok(())
 }
 
-/// [Invalidates](invalidate) sessions and releases their keys, in a command that may still be rolled back.
+/// [Invalidates](invalidate) sessions and releases their keys, in a restore that may still be rolled back.
 pub(crate) fn end<'a>(txn: &mut Txn<'_>, index: Index, ids: impl IntoIterator<Item = &'a String>) {
     let first = txn.changes().len();
-    invalidate(txn, index, ids);
+    invalidate(txn, index, ids, Cause::Restore.into());
     locks::release_ended(txn, index, first, &mut |_| ());
 }
 
@@ -207,21 +210,24 @@ pub(crate) fn invalidate<'a>(
     txn: &mut Txn<'_>,
     index: Index,
     ids: impl IntoIterator<Item = &'a String>,
+    why: Why<'_>,
 ) {
     let mut failed = FailedChecks::default();
-    let mut end_one = |txn: &mut Txn<'_>, id: &str| {
+    let mut end_one = |txn: &mut Txn<'_>, id: &str, why: Why<'_>| {
         let Some(session) = get(txn.tables(), id).cloned() else {
             return Vec::new();
         };
+        ends::note(txn, index, &session, why);
         remove(txn, index, &session);
         failed.add(txn, session)
     };
     for id in ids {
         // A queue instead of recursion: clients decide how long a chain of sessions and checks is.
-        let mut checks = VecDeque::from(end_one(txn, id));
+        let mut checks = VecDeque::from(end_one(txn, id, why));
         while let Some(check) = checks.pop_front() {
             for bound in bound_to(txn.tables(), &check.node, &check.check_id) {
-                checks.extend(end_one(txn, &bound.session));
+                let why = Why(Cause::CheckCritical, &check.check_id);
+                checks.extend(end_one(txn, &bound.session, why));
             }
         }
     }
@@ -269,10 +275,21 @@ pub(crate) fn search(found: Result<(), IndexError>) {
 }
 
 /// Invalidates the sessions that are bound to a check that was removed or became critical.
-pub(crate) fn invalidate_for_check(txn: &mut Txn<'_>, index: Index, node: &str, check: &str) {
+pub(crate) fn invalidate_for_check(
+    txn: &mut Txn<'_>,
+    index: Index,
+    node: &str,
+    check: &str,
+    cause: Cause,
+) {
     let bound = bound_to(txn.tables(), node, check);
     if !bound.is_empty() {
-        invalidate(txn, index, bound.iter().map(|it| &it.session));
+        invalidate(
+            txn,
+            index,
+            bound.iter().map(|it| &it.session),
+            Why(cause, check),
+        );
     }
 }
 
@@ -292,7 +309,8 @@ pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
         search(txn.tables().sessions.find(&SESSIONS_NODE, query, each));
     });
     sessions.retain(|session| !rules::outlives_node(txn, session));
-    invalidate(txn, index, sessions.iter().map(|session| &session.id));
+    let ids = sessions.iter().map(|session| &session.id);
+    invalidate(txn, index, ids, Cause::NodeRemoved.into());
 }
 
 /// All rows that a search finds.

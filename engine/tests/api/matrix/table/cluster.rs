@@ -2,7 +2,12 @@
 
 use super::super::row::{Ask, Row, put, row};
 
-const SESSION: Ask = put("/v1/session/create", "{\"Node\": \"n1\", \"Checks\": []}");
+pub const SESSION: Ask = put("/v1/session/create", "{\"Node\": \"n1\", \"Checks\": []}");
+/// What leaves a record of the end of a [`SESSION`].
+pub const END_WITH_KEY: [Ask; 2] = [
+    put("/v1/kv/lost?acquire=$ID", ""),
+    put("/v1/session/destroy/$ID", ""),
+];
 const ELSEWHERE: Ask = put("/v1/session/create", "{\"Node\": \"n2\", \"Checks\": []}");
 const KEY: Ask = put("/v1/kv/elsewhere", "$N");
 const RULE: &str = "session \"n1\" { policy = \"$A\" }";
@@ -49,6 +54,21 @@ fn sessions() -> Vec<Row> {
                 "/v1/session/renew/a0000000-0000-4000-8000-000000000000",
                 404,
                 "Session id 'a0000000-0000-4000-8000-000000000000' not found",
+            ),
+        row("GET", "/v1/session/ended", "/v1/session/ended")
+            .gives(200, "\"Cause\":\"destroyed\"")
+            .hides(RULE, 200, "{\"Sessions\":[],")
+            .refuses("/v1/session/ended?key=", 400, "Invalid key of 0 bytes")
+            .refuses(
+                "/v1/session/ended?session=a0000000-0000-4000-8000-0000000000000",
+                400,
+                "Invalid session of 37 bytes",
+            ),
+        row("GET", "/v1/session/ended", "/v1/session/ended?key=lost")
+            .gives(200, "\"Keys\":[\"lost\"]")
+            .reads(
+                "key \"lost\" { policy = \"$A\" }\nsession \"n1\" { policy = \"read\" }",
+                "'key:read' on \"lost\"",
             ),
         row("GET", "/v1/session/info/{id}", "/v1/session/info/$ID")
             .after(SESSION)

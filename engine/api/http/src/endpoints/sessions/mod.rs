@@ -4,6 +4,7 @@
 //! whether TTL and lock-delay are in range. What depends on the state (whether the node exists and its checks
 //! pass) is decided when the command is applied.
 
+mod ended;
 mod node_health;
 
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
     let allowed = match name {
         "create" | "destroy" | "renew" => Method::PUT,
-        "info" | "list" | "node" => Method::GET,
+        "ended" | "info" | "list" | "node" => Method::GET,
         _ => return call.unknown(),
     };
     if let Some(reply) = call.refuse_other_methods(&[allowed]) {
@@ -62,6 +63,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
             let style = call.context.style(call.params.pretty);
             Ok(Reply::written(true, written.index.0, style))
         }
+        "ended" => Box::pin(ended::answer(call)).await,
         "renew" => renew(call, argument.to_owned()).await,
         "info" => {
             let id = argument.to_owned();

@@ -5,6 +5,7 @@ use clap::Args;
 use super::{fail, from_base64, key_of, number, read_data, report_outcome};
 use crate::{
     client::{Client, check_key, flags::ClientFlags, kv_path, pair},
+    commands::ended_sessions::explain_refusal,
     error::{CliError, Context},
     format::encoding::decode,
 };
@@ -115,9 +116,14 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
             "Failed writing data".into(),
         )
     };
-    let written = Client::new(&flags.client)?
+    let client = Client::new(&flags.client)?;
+    let written = client
         .put(&kv_path(&key), &query, &data)
         .and_then(|reply| reply.took_effect())
         .context("Error! Failed writing data")?;
+    if !written && (flags.acquire || flags.release) {
+        let why = explain_refusal(&client, &key, flags.acquire);
+        return fail(format!("{did_not}\n{why}"));
+    }
     report_outcome(written, &did, did_not)
 }

@@ -32,6 +32,7 @@ use self::{
     session::{Session, Terms},
     store::{Failure, ReadOptions, Store},
 };
+use super::ended_sessions::{explain_delay, explain_end, explain_loss, holder_of};
 use crate::{
     client::{Client, check_key, flags::ClientFlags},
     error::{CliError, Context},
@@ -68,7 +69,7 @@ const TOKEN_VARIABLE: &str = "CURIA_LOCK_FENCING_TOKEN";
 /// `curia lock` are forwarded to the command. A terminating signal (SIGINT, SIGTERM, SIGHUP,
 /// SIGQUIT) is followed by SIGTERM and SIGKILL, 5 seconds apart, and then the lock is released. The
 /// command runs in its own process group and signals go to the whole group, unless -pass-stdin
-/// keeps it attached to the terminal.
+/// keeps it attached to the terminal. The cause of a lost lock is printed once the command has ended.
 ///
 /// Exit code: 0 if the lock was held until the command exited, whatever the command's own exit
 /// code; 1 if the lock was not acquired or was lost; 2 if the command failed and -child-exit-code
@@ -371,10 +372,14 @@ impl Holder<'_> {
         .context("Lock acquisition failed")?;
         let lock = Lock::new(wanted, client, session.id.clone());
         self.verbose(format!("Setting up lock at path: {}/.lock", wanted.prefix));
-        let held = self.acquire(wanted, &lock);
+        let held = self.acquire(wanted, &lock, client, &session.id);
         let end = self.hold(&held.inspect_err(|_| drop(session.destroy()))?);
         let mut released = self.release(&lock);
         let lost = matches!(end, End::Lost(_));
+        // Only now that the child has stopped, because the servers may be slow to answer.
+        if lost {
+            eprintln!("{}", explain_loss(client, &session.id));
+        }
         // A server that does not hear of the one will not hear of the other; the TTL does it then.
         if released.is_ok() || !lost {
             let destroyed = session
@@ -402,7 +407,13 @@ impl Holder<'_> {
     }
 
     /// Waits for the lock; from then on its key is watched.
-    fn acquire(&self, wanted: &Wanted, lock: &Lock) -> Result<Held, CliError> {
+    fn acquire(
+        &self,
+        wanted: &Wanted,
+        lock: &Lock,
+        client: &Client,
+        session: &str,
+    ) -> Result<Held, CliError> {
         self.verbose("Attempting lock acquisition");
         let (lock, events) = (lock.clone(), self.events.clone());
         let (patience, retries) = (wanted.patience, wanted.monitor_retries);
@@ -420,9 +431,17 @@ impl Holder<'_> {
             match self.next() {
                 Event::News(News::Acquired(Ok(Some(held)))) => return Ok(held),
                 Event::News(News::Acquired(Err(CliError(why))) | News::Lost(why)) => {
+                    if let Some(end) = explain_end(client, session) {
+                        eprintln!("{end}");
+                    }
                     return failed(why);
                 }
-                Event::News(News::Acquired(Ok(None))) => {}
+                Event::News(News::Acquired(Ok(None))) => {
+                    let key = format!("{}/.lock", wanted.prefix);
+                    if wanted.limit == 1 && matches!(holder_of(client, &key), Ok(None)) {
+                        eprintln!("{}", explain_delay(client, &key));
+                    }
+                }
                 Event::Signal(signal) if child::ends(signal) => {}
                 Event::Signal(_) | Event::ChildEnded => continue,
             }

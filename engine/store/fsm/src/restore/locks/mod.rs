@@ -20,6 +20,7 @@ use std::rc::Rc;
 
 use curia_state::{
     KvRow, RecordRow, Store, Tables, Txn,
+    ends::Cause,
     records::Session,
     schema::{KVS_SESSION, Kvs},
     tree::View,
@@ -99,6 +100,7 @@ impl Locks {
                 (restored.as_ref()).is_some_and(|row| self.is_last_holder(txn, lock, row));
             if let Some(holder) = lock.holder.as_ref().filter(|_| !keeps_holder) {
                 delayer.delay_for(txn, &holder.id, holder.lock_delay, lock.key.bytes());
+                note_loss(txn, index, holder, lock.key.bytes());
             }
             let Some(row) = restored else { continue };
             let wanted = KvRowRef {
@@ -124,6 +126,15 @@ impl Locks {
             None => rules::lost_delayed_key(txn, self, lock, restored),
         }
     }
+}
+
+/// Notes that a holder loses a key. In shard 0, a session that has ended is noted already.
+fn note_loss(txn: &mut Txn<'_>, index: Index, holder: &Holder, key: &[u8]) {
+    let session = |tables: &Tables| match sessions::get(tables, &holder.id) {
+        Some(session) => Some(Session::clone(session)),
+        None => inbox::follows(tables).then(|| holder.clone().into_session()),
+    };
+    sessions::ends::note_key(txn, index, Cause::RestoreReleased, key, &holder.id, session);
 }
 
 /// Whether the holder that the archive names is the session for which the key has its lock-delay.

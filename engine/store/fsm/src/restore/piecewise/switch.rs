@@ -5,6 +5,7 @@
 use curia_fault::mutant;
 use curia_state::{
     RecordRow, Tables, Txn,
+    ends::Cause,
     records::{Node, Session},
     schema::{
         AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
@@ -119,6 +120,7 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
     let Staged { store, progress } = ours;
     let earlier = txn.tables().sessions.view();
     let awaits_servers = rules::awaits_former_servers(txn, &progress.id);
+    sessions::ends::note_dropped(txn, to, store.tables());
     rules::switch_state(txn, store, from, to);
 
     let tables = txn.tables();
@@ -129,7 +131,8 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
     };
     let endless = rows(&tables.sessions.view(), is_endless);
     let first = txn.changes().len();
-    sessions::invalidate(txn, to, endless.iter().map(|session| &session.id));
+    let ids = endless.iter().map(|session| &session.id);
+    sessions::invalidate(txn, to, ids, Cause::Restore.into());
     sessions::locks::release_ended(txn, to, first, &mut |txn| txn.flush_switch());
     sessions::shards::after_switch(txn, to, &progress.id);
     if progress.keeps_indexes {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use curia_fault::mutant;
 use curia_state::{
     KvRow, Tables, Txn,
+    ends::Cause,
     schema::{KVS_SESSION, Kvs},
 };
 use wire::{Index, KvRowRef};
@@ -17,7 +18,7 @@ use crate::{
     observers::Flush,
     sessions::{
         delays::Delayer,
-        found,
+        ends, found,
         locks::{release, release_all},
         search,
     },
@@ -138,6 +139,8 @@ fn settle_locks(txn: &mut Txn<'_>, index: Index, flush: Flush<'_>) {
     for row in held_keys(txn.tables()) {
         let holder = holder_of(txn.tables(), &row).into_session();
         if known(txn.tables(), &holder.id).is_none() {
+            let session = |_: &Tables| Some(holder.clone());
+            ends::note_key(txn, index, Cause::Unknown, row.key(), &holder.id, session);
             release(txn, index, &holder, &row, &mut scratch);
             delayer.delay(txn, &holder, row.key());
         } else if row.session() != holder.id.as_bytes() {
@@ -162,7 +165,9 @@ fn learn(txn: &mut Txn<'_>, index: Index, holder: &Holder) {
 
 fn end(txn: &mut Txn<'_>, index: Index, holder: Holder, flush: Flush<'_>) {
     txn.remove_system(KnownSession(&holder.id));
-    release_all(txn, index, &holder.into_session(), flush);
+    let session = holder.into_session();
+    ends::note(txn, index, &session, Cause::Unknown.into());
+    release_all(txn, index, &session, flush);
 }
 
 pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {

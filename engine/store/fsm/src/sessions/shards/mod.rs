@@ -47,7 +47,7 @@ impl Holder {
         }
     }
 
-    fn into_session(self) -> Session {
+    pub(crate) fn into_session(self) -> Session {
         Session {
             id: self.id,
             behavior: if self.deletes { "delete" } else { "release" }.to_owned(),

@@ -14,6 +14,7 @@ use crate::{Fsm, Outcome, records::RecordOp};
 
 mod level_2;
 mod level_7;
+mod noted_ends;
 mod outliving;
 
 const NODES: [&str; 2] = ["alpha", "Beta"];
@@ -568,7 +569,13 @@ fn take(fsm: &mut Fsm, step: &SessionAction) -> Option<bool> {
         SessionAction::Kv { verb, key, at } => kv(fsm, verb, KEYS[key], SESSIONS[at]),
         SessionAction::CheckGone { node, check } => {
             let mut txn = fsm.store.begin();
-            invalidate_for_check(&mut txn, Index(1_000_000), NODES[node], CHECKS[check]);
+            invalidate_for_check(
+                &mut txn,
+                Index(1_000_000),
+                NODES[node],
+                CHECKS[check],
+                Cause::CheckCritical,
+            );
             locks::release_ended(&mut txn, Index(1_000_000), 0, &mut |_| ());
             txn.commit();
             YES
