@@ -1,6 +1,7 @@
 //! Tests of keys, sessions, transactions and watches.
 
 mod blocking;
+mod deleted_prefixes;
 mod ended_sessions;
 pub mod listings;
 mod sessions;

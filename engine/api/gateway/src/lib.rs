@@ -11,6 +11,7 @@
 pub mod audit;
 pub mod auth;
 pub mod cluster_events;
+pub mod deletions;
 pub mod ended_sessions;
 pub mod flow_control;
 pub mod json_elements;

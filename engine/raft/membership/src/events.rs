@@ -18,6 +18,10 @@ pub const BURST_EVENTS_MAX: usize = 20;
 pub const BURST_NS: u64 = 600 * 1_000_000_000;
 /// Longest name of a client agent that an event holds, bytes. Others are only counted.
 pub const CLIENT_NAME_BYTES_MAX: usize = wire::limits::NAME_BYTES_MAX;
+/// Most recursive deletes that a server keeps of one token at one address. Further ones displace only these.
+pub const DELETES_PER_AUTHOR_MAX: usize = 32;
+/// Most of a deleted prefix that an event holds, bytes.
+pub const PREFIX_BYTES_MAX: usize = 512;
 
 const FORMAT_VERSION: u32 = 1;
 
@@ -37,6 +41,8 @@ pub enum EventKind {
     NodeRecovered,
     /// A snapshot archive was restored.
     Restore,
+    /// A client has deleted the keys under a prefix.
+    DeleteTree,
     /// The feature level has risen.
     FeatureLevel,
     /// Writes were refused for lack of disk space or memory.
@@ -57,6 +63,37 @@ pub struct Occurrence {
     pub message: String,
     /// How often it has happened.
     pub count: u64,
+    /// Of a recursive delete. It is apart from the message, so that ACLs can filter it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<DeletedPrefix>,
+}
+
+/// The prefix and the author of a recursive delete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DeletedPrefix {
+    /// Up to [`PREFIX_BYTES_MAX`] of the prefix.
+    pub prefix: String,
+    /// Whether the prefix was longer.
+    pub prefix_truncated: bool,
+    /// The token; empty with ACLs off.
+    #[serde(rename = "AccessorID")]
+    pub accessor_id: String,
+    /// The client's IP address, or that of its client agent; empty on a Unix socket.
+    pub address: String,
+}
+
+impl DeletedPrefix {
+    /// One without a token.
+    pub fn new(prefix: &[u8], address: Option<String>) -> Self {
+        let prefix = String::from_utf8_lossy(prefix);
+        Self {
+            prefix: prefix[..prefix.floor_char_boundary(PREFIX_BYTES_MAX)].to_owned(),
+            prefix_truncated: prefix.len() > PREFIX_BYTES_MAX,
+            accessor_id: String::new(),
+            address: address.unwrap_or_default(),
+        }
+    }
 }
 
 impl Occurrence {
@@ -68,6 +105,7 @@ impl Occurrence {
             is_client: false,
             message,
             count: 1,
+            deleted: None,
         }
     }
 
@@ -91,6 +129,41 @@ impl Occurrence {
     /// The removal of a client agent by an operator.
     pub fn force_left(name: &str) -> Self {
         Self::of_client(EventKind::Leave, name, "was removed by force-leave")
+    }
+
+    /// A recursive delete, whose outcome may be unknown.
+    pub fn of_deletion(deleted: DeletedPrefix, is_certain: bool) -> Self {
+        let what = match is_certain {
+            true => "was deleted",
+            false => "may have been deleted",
+        };
+        Self {
+            deleted: Some(deleted),
+            ..Self::of_cluster(EventKind::DeleteTree, what.to_owned())
+        }
+    }
+
+    /// The message, completed by the prefix and the author of a recursive delete.
+    pub fn text(&self) -> String {
+        let Some(deleted) = &self.deleted else {
+            return self.message.clone();
+        };
+        let rest = if deleted.prefix_truncated { "..." } else { "" };
+        let mut text = format!("Prefix {:?}{rest} {}", deleted.prefix, self.message);
+        for (words, value) in [
+            (" by token ", &deleted.accessor_id),
+            (" from ", &deleted.address),
+        ] {
+            if !value.is_empty() {
+                text.extend([words, value]);
+            }
+        }
+        text
+    }
+
+    fn author(&self) -> Option<(&str, &str)> {
+        let deleted = self.deleted.as_ref()?;
+        Some((&deleted.accessor_id, &deleted.address))
     }
 
     fn is_like(&self, other: &Self) -> bool {
@@ -163,6 +236,8 @@ impl EventLog {
             let earlier = self.events.remove(at);
             first_ns = earlier.first_ns.min(now_ns);
             what.count = what.count.saturating_add(earlier.what.count);
+        } else if let Some(oldest) = self.displaced_of_author(&what) {
+            self.events.remove(oldest);
         } else if let Some(oldest) = alike.next()
             && 1 + alike.count() >= EVENTS_PER_KIND_MAX
         {
@@ -175,11 +250,19 @@ impl EventLog {
         });
     }
 
+    /// The position of the oldest event with the author of `what`, if that author may have no further one.
+    fn displaced_of_author(&self, what: &Occurrence) -> Option<usize> {
+        let author = Some(what.author()?);
+        let mut own = (0..self.events.len()).filter(|at| self.events[*at].what.author() == author);
+        own.nth_back(DELETES_PER_AUTHOR_MAX - 1)
+    }
+
     /// The position of the event that `what` repeats.
     fn repeated(&self, now_ns: u64, what: &Occurrence) -> Option<usize> {
         self.events.iter().rposition(|it| {
             it.what.is_like(what)
                 && it.what.message == what.message
+                && it.what.deleted == what.deleted
                 && now_ns.abs_diff(it.last_ns) <= REPEAT_NS_MAX
         })
     }
@@ -298,6 +381,30 @@ mod tests {
         let nodes: Vec<_> = log.events.iter().map(|it| &*it.what.node).collect();
         assert_eq!(nodes.len(), 1 + EVENTS_PER_KIND_MAX);
         assert_eq!(nodes[..2], ["s1", "n1"]);
+    }
+
+    #[test]
+    fn an_author_of_many_deletes_displaces_only_its_own() {
+        let deletion = |prefix: &str, host: u8| {
+            let address = Some(format!("10.0.0.{host}"));
+            Occurrence::of_deletion(DeletedPrefix::new(prefix.as_bytes(), address), true)
+        };
+        let mut log = EventLog::default();
+        log.record(0, election("a"));
+        let longest = "x".repeat(PREFIX_BYTES_MAX);
+        log.record(0, deletion(&format!("{longest}y"), 1));
+        for job in 0..1000 {
+            log.record(job, deletion(&format!("jobs/{job}/"), 2));
+        }
+        assert_eq!(log.events.len(), 2 + DELETES_PER_AUTHOR_MAX);
+        let expected = format!("Prefix {longest:?}... was deleted from 10.0.0.1");
+        assert_eq!(log.events[1].what.text(), expected);
+        for host in 0..=255 {
+            log.record(1000, deletion("a/", host));
+        }
+        assert_eq!(log.events.len(), 1 + EVENTS_PER_KIND_MAX);
+        assert_eq!(log.events[0].what.text(), "a");
+        assert_eq!(EventLog::decode(&log.encode()), Ok(log));
     }
 
     #[test]

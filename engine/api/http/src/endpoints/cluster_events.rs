@@ -3,7 +3,7 @@
 use curia_acl::{Access, Resource};
 use curia_gateway::Gateway;
 use curia_membership::{
-    events::{EventKind, merged},
+    events::{DeletedPrefix, EventKind, merged},
     survey::Topic,
 };
 use curia_syntax::times::rfc3339;
@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::{agent::info::document, survey::survey};
 use crate::{
+    auth::Principal,
     handler::request::{Outcome, Request},
     request::params::Params,
     response::reply::{Content, Reply},
@@ -33,6 +34,8 @@ struct ShownEvent {
     server: String,
     node: String,
     message: String,
+    #[serde(flatten)]
+    deleted: Option<DeletedPrefix>,
 }
 
 pub(crate) async fn answer<G: Gateway>(
@@ -41,17 +44,24 @@ pub(crate) async fn answer<G: Gateway>(
 ) -> Outcome<G> {
     let context = request.context;
     let reports = survey(&context.gateway, Topic::Events).await?;
-    let events = merged(reports.answered);
+    let mut events = merged(reports.answered);
     let principal = context.principal(request.parts, params).await?;
     let all = events.len();
+    events.retain_mut(|(_, it)| {
+        it.what
+            .deleted
+            .as_mut()
+            .is_none_or(|it| apply_acls(&principal, it))
+    });
     let events = events.into_iter().map(|(server, event)| ShownEvent {
         time: rfc3339(event.last_ns),
         first_time: rfc3339(event.first_ns),
         count: event.what.count,
         kind: event.what.kind,
         server,
+        message: event.what.text(),
         node: event.what.node,
-        message: event.what.message,
+        deleted: event.what.deleted,
     });
     let is_visible = |it: &ShownEvent| {
         it.node.is_empty() || principal.may(Resource::Node, it.node.as_bytes(), Access::Read)
@@ -63,4 +73,15 @@ pub(crate) async fn answer<G: Gateway>(
     let is_filtered = shown.events.len() < all && principal.reports_filtering();
     let body = document(&shown, context.style(params.pretty));
     Ok(Reply::json(Content::Whole(body)).filtered(is_filtered))
+}
+
+/// Removes the token of a recursive delete unless the caller may read it. False if the caller may not read the prefix.
+fn apply_acls(principal: &Principal, deleted: &mut DeletedPrefix) -> bool {
+    if !principal.may(Resource::Acl, b"", Access::Read) {
+        deleted.accessor_id.clear();
+    }
+    match deleted.prefix_truncated {
+        true => principal.may_read_prefix(deleted.prefix.as_bytes()),
+        false => principal.may(Resource::Key, deleted.prefix.as_bytes(), Access::Read),
+    }
 }

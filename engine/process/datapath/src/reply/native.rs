@@ -12,7 +12,8 @@ use std::{
 };
 
 use curia_gateway::{
-    Answer, AnswerBody, audit::Audited, flow_control::Window, open_views::OpenView,
+    Answer, AnswerBody, audit::Audited, deletions::Deletions, flow_control::Window,
+    open_views::OpenView,
 };
 use curia_runtime::{
     cancellation::Entered,
@@ -103,10 +104,13 @@ pub struct NativeSink {
     pub before_writes: Cell<Option<UnboundedSender<()>>>,
     /// Its entry in the audit log, until the answer begins.
     pub audited: Cell<Option<Audited>>,
+    /// Its recursive deletes, until the answer begins.
+    pub deletions: Cell<Deletions>,
 }
 
 impl NativeSink {
     fn push(&self, reply: &WireReply) {
+        self.deletions.take().finish(|| was_applied(reply));
         if let Some(audited) = self.audited.take() {
             complete_audit(audited, reply);
         }
@@ -256,6 +260,16 @@ pub fn complete_audit(audited: Audited, reply: &WireReply) {
         ReplyBody::Document(json) if curia_query::txn::is_failure(json) => 409,
         _ => 200,
     });
+}
+
+/// Whether the write with this reply has taken effect.
+fn was_applied(reply: &WireReply) -> Result<bool, &Failure> {
+    match &reply.body {
+        ReplyBody::Failed(failure) => Err(failure),
+        ReplyBody::Txn(result) => Ok(result.errors.is_empty()),
+        ReplyBody::Document(json) => Ok(!curia_query::txn::is_failure(json)),
+        body => Ok(matches!(body, ReplyBody::Written { ok: true, .. })),
+    }
 }
 
 fn rows_bytes(rows: &[KvRow]) -> usize {

@@ -38,6 +38,7 @@ use wire::{
 use crate::{
     reply::{
         forwarded::{ReplySink, WriteResult, relay_answer, while_wanted, without_meta},
+        native::NativeSink,
         rows::Rows,
     },
     routing::router::Router,
@@ -97,7 +98,7 @@ impl NativeAuthorizer {
     }
 
     /// Answers a request to its end.
-    pub async fn answer(&self, shard: ShardId, request: Request, sink: &impl ReplySink) {
+    pub async fn answer(&self, shard: ShardId, request: Request, sink: &NativeSink) {
         let answered = match request {
             Request::Operator(_) => unreachable!("only servers send operations"),
             Request::Write(command) => self.write(shard, command, sink).await,
@@ -124,7 +125,7 @@ impl NativeAuthorizer {
         &self,
         shard: ShardId,
         command: ClassifiedCommand,
-        sink: &impl ReplySink,
+        sink: &NativeSink,
     ) -> Result<Option<WireReply>, Failure> {
         let principal = self.principal(ReadMode::Default).await?;
         match command.content().map_err(invalid)? {
@@ -148,6 +149,9 @@ impl NativeAuthorizer {
                 ));
             }
         }
+        let mut deletions = sink.deletions.take();
+        deletions.begin(self.router.events(), principal.accessor());
+        sink.deletions.set(deletions);
         let mut written = self.router.write_for_client(shard, command).await?;
         let hidden = match &mut written {
             WriteResult::Txn(_, result) => auth::filter_rows(&principal, result),

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_fsm::Refusal;
 use curia_gateway::{
-    Answer, AnswerBody, Gateway, RowBatch, RowStream, ServerRequests, Written, metrics::Timed,
+    Answer, AnswerBody, Gateway, RowBatch, RowStream, ServerRequests, Written,
+    deletions::Deletions, metrics::Timed,
 };
 use curia_link::KvWrite;
 use curia_syntax::go_compat::{parse_uint, quote};
@@ -101,7 +102,10 @@ pub(crate) async fn answer<G: Gateway>(
             let principal = context.principal(parts, &params).await?;
             let delete = parse_delete(&key, &params)?;
             auth::must_change(&principal, delete.verb, &key)?;
-            let written = write(context, &key, &delete, b"").await?;
+            let written = match delete.verb {
+                KvVerb::DeleteTree => Box::pin(delete_tree(request, &principal, &key)).await?,
+                _ => write(context, &key, &delete, b"").await?,
+            };
             Ok(written_reply(&written, context.style(params.pretty)))
         }
         _ if params.watch => {
@@ -399,6 +403,31 @@ async fn write<G: Gateway>(
     let server = context.gateway.server()?;
     let written = server.write(shard, command).await;
     written.map_err(|failure| with_uuid_error(failure.into(), &write.session))
+}
+
+/// As [`write()`] for a recursive delete, which is a cluster event.
+async fn delete_tree<G: Gateway>(
+    request: &Request<'_, G>,
+    principal: &Principal,
+    prefix: &[u8],
+) -> Result<Written, HttpError> {
+    let context = request.context;
+    let _stopwatch = context.meter.begin(Timed::KvsApply);
+    let command = Command::Kv(KvCommand {
+        verb: KvVerb::DeleteTree,
+        key: prefix,
+        value: b"",
+        flags: 0,
+        index: 0,
+        session: b"",
+    });
+    let shard = context.gateway.shard_of(prefix);
+    let server = context.gateway.server()?;
+    let mut deletions = Deletions::of(&command, || request.connection.client_ip());
+    deletions.begin(&context.info.events, principal.accessor());
+    let written = server.write(shard, command.encode()).await;
+    deletions.finish(|| written.as_ref().map(|it| it.ok));
+    Ok(written?)
 }
 
 fn written_reply<R: RowStream>(written: &Written, style: Style) -> Reply<R> {

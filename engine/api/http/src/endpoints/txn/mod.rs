@@ -13,7 +13,9 @@ use std::borrow::Cow;
 
 pub(crate) use audit::name_forwarded;
 use bytes::Bytes;
-use curia_gateway::{AnswerBody, Gateway, ServerRequests, metrics::Timed, rate_limit::Rated};
+use curia_gateway::{
+    AnswerBody, Gateway, ServerRequests, deletions::Deletions, metrics::Timed, rate_limit::Rated,
+};
 use http::StatusCode;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -158,7 +160,7 @@ async fn put<G: Gateway>(
     let items = parse(body, context.limits().txn_ops_max)?;
     audit::name(request, &items);
     if items.iter().any(|item| item.kv.is_none()) {
-        return mixed(context, principal, params, &items, style).await;
+        return mixed(request, principal, params, &items, style).await;
     }
     let items: Vec<_> = items.into_iter().filter_map(|item| item.kv).collect();
     let mut errors = Vec::new();
@@ -188,7 +190,12 @@ async fn put<G: Gateway>(
     }
     check_length(&command)?;
     let doing = context.meter.begin(Timed::TxnApply);
-    let (index, mut result) = context.gateway.server()?.txn(command).await?;
+    let server = context.gateway.server()?;
+    let mut deletions = Deletions::of(&Command::Txn(ops), || request.connection.client_ip());
+    deletions.begin(&context.info.events, principal.accessor());
+    let applied = server.txn(command).await;
+    deletions.finish(|| applied.as_ref().map(|(_, it)| it.errors.is_empty()));
+    let (index, mut result) = applied?;
     drop(doing);
     auth::filter_rows(principal, &mut result);
     Ok(match result.errors.is_empty() {
@@ -285,12 +292,13 @@ pub(crate) fn check_count(ops: usize, ops_max: usize) -> Result<(), HttpError> {
 
 /// A transaction with catalog operations.
 async fn mixed<G: Gateway>(
-    context: &Context<G>,
+    request: &Request<'_, G>,
     principal: &Principal,
     params: &Params<'_>,
     items: &[Item<'_>],
     style: Style,
 ) -> Outcome<G> {
+    let context = request.context;
     let (mut ops, mut errors) = (Vec::with_capacity(items.len()), Vec::new());
     let mut reads_only = true;
     let level = context.gateway.feature_level();
@@ -312,7 +320,7 @@ async fn mixed<G: Gateway>(
         errors = auth::wrong_ops(&context.gateway, principal, &ops).await?;
     }
     match errors.is_empty() {
-        true => txn_catalog::put(context, principal, params.freshness()?, ops, style).await,
+        true => txn_catalog::put(request, principal, params.freshness()?, ops, style).await,
         false => refused(context, params, &errors, reads_only, style).await,
     }
 }

@@ -11,7 +11,9 @@ use curia_fsm::{
     records::RecordOp,
     txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
-use curia_gateway::{AnswerBody, Gateway, ServerRequests, metrics::Timed, rate_limit::Rated};
+use curia_gateway::{
+    AnswerBody, Gateway, ServerRequests, deletions::Deletions, metrics::Timed, rate_limit::Rated,
+};
 use curia_query::{RecordQuery, txn::is_failure};
 use curia_state::records::{Node, Service};
 use http::StatusCode;
@@ -24,7 +26,7 @@ use crate::{
     auth::{AclFilter, Filtered, Principal},
     endpoints::catalog::{CheckBody, LocalityBody, ServiceBody, check_reserved_meta, stored_meta},
     error::HttpError,
-    handler::{context::Context, rate_limit},
+    handler::{rate_limit, request::Request},
     request::{lenient_json, params::Freshness, reads, tenant},
     response::{
         json,
@@ -176,12 +178,13 @@ pub(crate) fn key(verb: wire::TxnVerb, item: &KvItem<'_>, value: Vec<u8>) -> Mix
 
 /// Commits a transaction, or runs a read-only one as a query.
 pub(crate) async fn put<G: Gateway>(
-    context: &Context<G>,
+    request: &Request<'_, G>,
     principal: &Principal,
     freshness: Freshness,
     ops: Vec<MixedOp>,
     style: Style,
 ) -> Result<Reply<G::Rows>, HttpError> {
+    let context = request.context;
     let ops = MixedTxn { ops };
     rate_limit::take(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
@@ -198,13 +201,14 @@ pub(crate) async fn put<G: Gateway>(
         return Ok(reply(document, style).meta(meta).filtered(is_filtered));
     }
     let _stopwatch = context.meter.begin(Timed::TxnApply);
+    let mut deletions = Deletions::of_mixed(&ops.ops, || request.connection.client_ip());
     let command = RecordOp::Txn(ops).encode();
     check_length(&command)?;
-    let (index, document) = context
-        .gateway
-        .server()?
-        .record_with_answer(command)
-        .await?;
+    let server = context.gateway.server()?;
+    deletions.begin(&context.info.events, principal.accessor());
+    let applied = server.record_with_answer(command).await;
+    deletions.finish(|| applied.as_ref().map(|(_, it)| !is_failure(it)));
+    let (index, document) = applied?;
     let (document, is_filtered) = seen(principal, document)?;
     let reply = reply(document, style).filtered(is_filtered);
     Ok(match reply.status {

@@ -6,6 +6,7 @@ use std::{rc::Rc, sync::Arc};
 
 use curia_budget::ClientId;
 use curia_fsm::{command::ClassifiedCommand, records};
+use curia_gateway::deletions::Deletions;
 use curia_http::{NativeAdmitted, NativeContent, NativeRequest};
 use curia_runtime::{
     cancellation::Entered,
@@ -37,6 +38,8 @@ pub(super) struct Accepted {
     pub(super) waiting: Option<Entered<RequestId>>,
     /// Present if its authorization needs a task.
     pub(super) authorizer: Option<NativeAuthorizer>,
+    /// The recursive deletes of a client. They have begun unless there is an authorizer.
+    pub(super) deletions: Deletions,
 }
 
 impl Dispatcher {
@@ -55,17 +58,28 @@ impl Dispatcher {
         }
         admitted.permit = Some(self.acquire(serving, frame, || rank_of(received))?);
         received.validate(&serving.service)?;
+        let mut deletions = Deletions::default();
         let request = match received.take_content()? {
-            NativeContent::Command(command) => write(frame, &command),
+            NativeContent::Command(command) => {
+                deletions = Deletions::of(&command, || self.address.map(|it| it.ip()));
+                write(frame, &command)
+            }
             NativeContent::Query(query) => Request::Read(query),
         };
         self.check_shard(serving, frame.shard, &request)?;
         let waiting = self.enter(&request, frame, admitted)?;
         let authorizer = self.authorize(serving, received, &request)?;
+        if !deletions.is_empty() && authorizer.is_none() {
+            deletions.begin(
+                serving.router.events(),
+                &known_accessor(serving, received).unwrap_or_default(),
+            );
+        }
         Ok(Some(Accepted {
             request,
             waiting,
             authorizer,
+            deletions,
         }))
     }
 
@@ -93,6 +107,7 @@ impl Dispatcher {
             request,
             waiting,
             authorizer: None,
+            deletions: Deletions::default(),
         })
     }
 
@@ -197,6 +212,14 @@ impl Dispatcher {
             NativeAuthorizer::new(resolver, &serving.router, secret.into_owned(), lookup);
         Ok(Some(authorizer))
     }
+}
+
+/// The accessor id of a request that was authorized at once; `None` with ACLs off.
+fn known_accessor(serving: &Serving, received: &NativeRequest<'_>) -> Option<String> {
+    let resolver = serving.acl_resolver.as_ref()?;
+    let secret = resolver.token_of(received.token().ok()?);
+    let principal = resolver.known_current(&serving.router, &secret)?.ok()?;
+    Some(principal.accessor().to_owned())
 }
 
 fn rank_of(received: &NativeRequest<'_>) -> Rank {

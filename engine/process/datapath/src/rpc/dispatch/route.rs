@@ -53,6 +53,7 @@ impl Dispatcher {
         if let Route::Shard = route
             && let Err(why) = serving.event_loop.admit(shard, || is_essential(request))
         {
+            accepted.deletions.finish(|| Ok(false));
             return Err(admitted.refuse(why));
         }
         if waiting.is_some() && !matches!(route, Route::Shard) {
@@ -67,6 +68,7 @@ impl Dispatcher {
             permits: Cell::new(admitted.permit),
             before_writes: Cell::new(self.before_writes(request)),
             audited: Cell::new(admitted.audited),
+            deletions: Cell::new(accepted.deletions),
         };
         match route {
             Route::Shard => self.ask_shard(serving, frame, accepted.request, waiting, sink),
