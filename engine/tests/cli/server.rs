@@ -368,7 +368,9 @@ fn members_and_info() {
     let ip = address.split(':').next().unwrap();
     dev.run(&["join", ip])
         .says("Successfully joined cluster by contacting 1 nodes.\n");
-    dev.run(&["force-leave", "-prune", "dev"]).says("");
+    let forced = dev.run(&["force-leave", "-prune", "dev"]);
+    assert_eq!((forced.code, &*forced.out), (Some(0), ""));
+    assert!(forced.err.contains("stays a member"), "{forced:?}");
     let closed = curia_harness::network::reserve_port_at(ip.parse().unwrap());
     let stranger = dev.run(&["join", &closed.to_string()]);
     assert!(

@@ -165,7 +165,9 @@ fn force_leave(view: &View, name: &str, prune: bool) -> Decision {
         ))
     } else if let Some(left) = departed.clone().find(|it| prune && !it.pruned) {
         attempt(view, Change::Prune(left.member.raft_id), &what, false)
-    } else if members.count() + departed.count() == 0 {
+    } else if members.count() > 0 {
+        document(&true)
+    } else if departed.count() == 0 {
         Decision::Refuse(format!("agent: No node found with name '{name}'"))
     } else {
         done()

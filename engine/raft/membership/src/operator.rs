@@ -18,7 +18,8 @@ pub enum Operation {
     Join(Candidate),
     /// Removes a server, whether it runs or not. No result.
     Remove(Selector),
-    /// Removes the servers of this name that do not respond; one that responds stays. No result.
+    /// Removes the servers of this name that do not respond; one that responds stays. The result is `true` if one
+    /// stays, and none otherwise or from a leader before release 0.6.
     ForceLeave {
         /// The node name.
         name: String,

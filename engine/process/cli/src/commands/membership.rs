@@ -114,7 +114,7 @@ pub(crate) fn force_leave(flags: &ForceLeaveFlags) -> Result<(), CliError> {
     let query = switches(&[(flags.prune, "prune"), (flags.wan, "wan")]);
     Client::new(&flags.client)?
         .put(&path_of("/v1/agent/force-leave", node), &query, b"")
-        .and_then(|reply| reply.success())
+        .and_then(|reply| reply.warned().success())
         .map(drop)
         .context("Error force leaving")
 }

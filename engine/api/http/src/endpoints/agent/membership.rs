@@ -15,7 +15,7 @@ use wire::{ClusterStatus, Failure, FailureKind};
 
 use super::members::{await_pending_scan, healths};
 use crate::{
-    endpoints::raft::operation_error,
+    endpoints::{raft::operation_error, snapshot::warnings},
     error::HttpError,
     handler::{
         call::{Call, Outcome},
@@ -88,6 +88,22 @@ pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 
 pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.acquire(false)?;
+    let mut reply = Reply::new(StatusCode::OK, Content::Empty);
+    if stays_after_force_leave(&call, node).await? {
+        let warning = format!(
+            "node {node:?} responds, so it stays a member; run `curia leave` on it, or stop it and repeat this once \
+             `curia members` shows it as failed"
+        );
+        warnings::append(&[warnings::printable(&warning)], &mut reply.headers);
+    }
+    Ok(reply)
+}
+
+/// Removes a node that has failed. Returns true if it is known to run.
+async fn stays_after_force_leave<G: Gateway>(
+    call: &Call<'_, G>,
+    node: &str,
+) -> Result<bool, HttpError> {
     let context = call.context;
     let server = context.gateway.server()?;
     await_pending_scan(&context.gateway).await;
@@ -103,13 +119,13 @@ pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Ou
         } else if clients.has_grace(client, unix_time().as_secs()) {
             let (name, prune) = (client.name.clone(), false);
             let removal = server.operate(Operation::ForceLeave { name, prune });
-            removal.await.map_err(operation_error)?;
+            return Ok(!removal.await.map_err(operation_error)?.is_empty());
         }
-        return Ok(Reply::new(StatusCode::OK, Content::Empty));
+        return Ok(client.is_alive);
     }
     let prune = call.params.get("prune").is_some() && !call.params.denies("prune");
     if force_leave_wan(context, node, prune) {
-        return Ok(Reply::new(StatusCode::OK, Content::Empty));
+        return Ok(false);
     }
     let name = node_name(context, node);
     let operation = Operation::ForceLeave {
@@ -117,13 +133,13 @@ pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Ou
         prune,
     };
     match server.operate(operation).await {
-        Ok(_) => {}
+        Ok(stays) => Ok(!stays.is_empty()),
         Err(failure) if matches!(failure.kind, FailureKind::Invalid | FailureKind::NoLeader) => {
             force_leave_locally(context, name, failure).await?;
+            Ok(true)
         }
-        Err(failure) => return Err(operation_error(failure)),
+        Err(failure) => Err(operation_error(failure)),
     }
-    Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
 /// Strips the datacenter from `NAME.DC`, Consul's name of a WAN member, unless a server has that whole name.
