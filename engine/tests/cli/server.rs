@@ -444,8 +444,8 @@ fn a_server_is_reached_by_unix_socket() {
     )
     .fails(
         "Error querying Consul agent: no server answers at unix:///nonexistent: io: No such file or \
-         directory (os error 2). Start one with `curia agent -dev`, or set the address with \
-         -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
+         directory (os error 2). Check that the agent runs (under systemd: `systemctl status curia`), \
+         or set its address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
     );
 }
 

@@ -335,7 +335,7 @@ fn an_unreachable_server_is_reported_with_its_address_and_a_remedy() {
         &*format!("http://{address}"),
         "-http-addr=HOST:PORT",
         "CONSUL_HTTP_ADDR",
-        "curia agent -dev",
+        "systemctl status curia",
     ] {
         assert!(outcome.err.contains(part), "{}", outcome.err);
     }

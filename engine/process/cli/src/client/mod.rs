@@ -150,7 +150,8 @@ impl Client {
             who: credentials::headers(flags)?,
             query,
             timeout: ANSWER_TIMEOUT,
-            remedy: "Start one with `curia agent -dev`, or set the address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
+            remedy: "Check that the agent runs (under systemd: `systemctl status curia`), or set its address with \
+                     -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
         })
     }
 
