@@ -67,6 +67,7 @@ fn every_server_lists_the_events_of_all_even_without_a_leader() {
             (&json!(name), &json!("s1"))
         );
     }
+    event(&group[0], "quorum", "Server s1 reaches no quorum");
     let mut command = curia(&["operator", "events"]);
     command.env("CONSUL_HTTP_ADDR", group[0].http_address().to_string());
     let listed = finish(command, "");
@@ -82,6 +83,21 @@ fn every_server_lists_the_events_of_all_even_without_a_leader() {
 
     group[1].start();
     event(&group[0], "node-recovered", "Server s2 responds again");
+    event(&group[0], "quorum", "Server s1 reaches a quorum again");
+}
+
+#[test]
+fn a_replaced_server_is_not_said_to_have_left() {
+    let mut group = Group::healthy(3, &[]);
+    let at = group.followers()[0];
+    group[at].kill();
+    group[at].wipe();
+    group[at].start();
+    let asked = &group[(at + 1) % 3];
+    let replaced = event(asked, "join", "has replaced its former instance");
+    assert_eq!(replaced["Node"], *group[at].name);
+    let all = asked.get_ok(EVENTS).text();
+    assert!(!all.contains("left or was removed"), "{all}");
 }
 
 #[test]

@@ -31,6 +31,8 @@ const FORMAT_VERSION: u32 = 1;
 pub enum EventKind {
     /// A server was elected, or gave up its leadership.
     Election,
+    /// A server has lost the quorum of voters, or has it again.
+    Quorum,
     /// A server or client agent has joined.
     Join,
     /// A server or client agent has left, or was removed.

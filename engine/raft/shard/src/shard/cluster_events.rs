@@ -19,6 +19,8 @@ pub(super) struct Observer {
     seen: Option<Seen>,
     /// The failed servers, and whether this one has reported them.
     failed: BTreeMap<ServerId, bool>,
+    /// Whether this server has reported the loss of the quorum, and not yet its return.
+    lacks_quorum: bool,
     /// The writes that were refused for lack of disk space, and of memory.
     refused: [u64; 2],
     /// The last order to campaign: its sender, its term, and whether the sender was stopping.
@@ -36,6 +38,16 @@ fn report(effects: &mut Effects, what: Occurrence) {
     effects.notices.push(Notice::Event(Box::new(what)));
 }
 
+fn is_among(member: &Member, members: &[Member]) -> bool {
+    members.iter().any(|it| it.raft_id == member.raft_id)
+}
+
+/// The later member of the same node, which an event about `member` would seem to be about.
+fn successor<'m>(member: &Member, members: &'m [Member]) -> Option<&'m Member> {
+    let latest = members.iter().rfind(|it| it.is_same_node(member));
+    latest.filter(|it| it.raft_id != member.raft_id)
+}
+
 impl Shard {
     /// Once a turn: reports what has changed if that `is_due`. A new leader looks as soon as it has caught up.
     pub(super) fn observe(&mut self, is_due: bool, effects: &mut Effects) {
@@ -47,6 +59,7 @@ impl Shard {
         {
             self.observe_state(effects);
             self.observe_failures(effects);
+            self.observe_quorum(effects);
         }
     }
 
@@ -74,20 +87,55 @@ impl Shard {
             let text = format!("A snapshot archive was restored at index {}", now.restored);
             report(effects, Occurrence::of_cluster(EventKind::Restore, text));
         }
-        for (kind, what, members, others) in [
-            (EventKind::Join, "joined", &now.members, &before.members),
-            (
-                EventKind::Leave,
-                "left or was removed",
-                &before.members,
-                &now.members,
-            ),
-        ] {
-            let is_apart = |member: &&Member| others.iter().all(|it| it.raft_id != member.raft_id);
-            for member in members.iter().filter(is_apart) {
-                report(effects, Occurrence::of_server(kind, &member.name, what));
-            }
+        for member in now
+            .members
+            .iter()
+            .filter(|it| !is_among(it, &before.members))
+        {
+            report(
+                effects,
+                Occurrence::of_server(EventKind::Join, &member.name, "joined"),
+            );
         }
+        for member in before
+            .members
+            .iter()
+            .filter(|it| !is_among(it, &now.members))
+        {
+            let successor =
+                successor(member, &before.members).filter(|it| is_among(it, &now.members));
+            let is_new_instance =
+                |it: &&Member| it.is_same_node(member) && !is_among(it, &before.members);
+            let what = match successor.or_else(|| now.members.iter().find(is_new_instance)) {
+                Some(new) => Occurrence::of_server(
+                    EventKind::Join,
+                    &new.name,
+                    "has replaced its former instance",
+                ),
+                None => {
+                    Occurrence::of_server(EventKind::Leave, &member.name, "left or was removed")
+                }
+            };
+            report(effects, what);
+        }
+    }
+
+    /// Each server reports that it hears too few voters, and then that it knows a leader again.
+    fn observe_quorum(&mut self, effects: &mut Effects) {
+        let peers = self.replica.peer_set();
+        let silent = self
+            .contacts()
+            .filter(|(id, is_alive)| !is_alive && peers.is_voter(*id))
+            .count();
+        let voters = peers.members.iter().filter(|it| it.voter).count();
+        let what = match (self.observer.lacks_quorum, self.replica.leader()) {
+            (false, None) if silent > 0 && 2 * silent >= voters => "reaches no quorum of voters",
+            (true, Some(_)) => "reaches a quorum again",
+            _ => return,
+        };
+        self.observer.lacks_quorum = !self.observer.lacks_quorum;
+        let text = format!("Server {} {what}", self.name_of(self.replica.id()));
+        report(effects, Occurrence::of_cluster(EventKind::Quorum, text));
     }
 
     /// The leader reports failed servers, and without a leader every server does. One that has reported a failure
@@ -96,7 +144,11 @@ impl Shard {
         let reports = self.replica.is_leader() || self.replica.leader().is_none();
         let mut before = std::mem::take(&mut self.observer.failed);
         let mut record = |id, kind, what| {
-            if let Some(member) = self.replica.peer_set().member(id) {
+            let peers = self.replica.peer_set();
+            if let Some(member) = peers
+                .member(id)
+                .filter(|it| successor(it, &peers.members).is_none())
+            {
                 report(effects, Occurrence::of_server(kind, &member.name, what));
             }
         };
