@@ -131,6 +131,30 @@ fn a_client_that_is_refused_by_a_new_cluster_gets_a_new_certificate() {
     assert_ne!(root_certificate(&a), before);
 }
 
+#[test]
+fn a_server_without_a_quorum_and_the_ca_advises_no_change_of_tls_files() {
+    let mut group = Group::new(2, &[]);
+    let ca = Authority::new(group.home(), "ca");
+    let issuing = json!({"auto_encrypt": {"allow_tls": true}});
+    group.start_with(&merged(&ca.config(&ca.issue("-server")), issuing));
+    let a = agent(
+        &group,
+        2,
+        &json!({"ca_file": ca.file, "auto_encrypt": {"tls": true}}),
+    );
+    a.put_through_elections("/v1/kv/k", b"v");
+    group[1].kill();
+    group[0].kill();
+    // Whether a restart alone loads the CA depends on the commit index that was stored last.
+    group[0].wipe();
+    group[0].start();
+    a.wait_for_log("it has had no leader since its start");
+    group[0].wait_for_log("has not loaded the CA of auto_encrypt yet");
+    for log in [a.log_text(), group[0].log_text()] {
+        assert!(!log.contains("add its CA"), "{log}");
+    }
+}
+
 /// The CA of `auto_encrypt` is in `ca_file` here, and no name is verified.
 #[test]
 fn an_issued_certificate_passes_for_no_server_and_no_native_client() {

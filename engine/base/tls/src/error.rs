@@ -68,6 +68,11 @@ impl TlsError {
         }
     }
 
+    /// Whether the remote side does not know the CA of the local certificate.
+    pub fn is_local_authority_unknown(&self) -> bool {
+        self.0 == Error::AlertReceived(AlertDescription::UnknownCA)
+    }
+
     /// The cause, with the remedy if that is the same for every program.
     pub fn cause(&self) -> String {
         let of_remote_side = match &self.0 {

@@ -10,7 +10,8 @@ use std::{
 
 use bytes::BytesMut;
 use curia_tls::{
-    Claim, Credentials, HANDSHAKE_RECORD, Policy, Port, TlsError,
+    Claim, Credentials, HANDSHAKE_RECORD, Policy, Port, TlsError, TlsErrorKind,
+    auto_encrypt::AutoEncrypt,
     cluster_key::{ClusterKey, Nonce, Transcript, nonce},
 };
 use futures_lite::{AsyncReadExt, AsyncWriteExt, io};
@@ -35,6 +36,10 @@ const LINGER_BYTES_MAX: u64 = 64 << 10;
 /// The response of Go's HTTP server, and so of Consul.
 const NOT_HTTPS: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Length: 48\r\n\r\n\
     Client sent an HTTP request to an HTTPS server.\n";
+
+const CLIENT_CA_NOT_LOADED: &str = "the remote certificate is signed by an unknown authority, and this server has not \
+    loaded the CA of auto_encrypt yet; a client agent is admitted once the cluster has a leader, and a server needs a \
+    certificate of a CA in ca_file";
 
 /// A connection to the server port whose credentials are known, and whose claim is not yet authorized.
 pub struct Caller {
@@ -150,6 +155,13 @@ impl Security {
         self.policy().is_agent(datacenter, &caller.credentials)
     }
 
+    /// Whether a handshake may have failed only because the CA of `auto_encrypt` is not loaded yet.
+    fn may_lack_client_ca(&self, error: &io::Error) -> bool {
+        TlsError::of(error).is_some_and(|it| it.kind() == TlsErrorKind::UnknownAuthority)
+            && matches!(self.settings.borrow().auto_encrypt, AutoEncrypt::Issues(_))
+            && self.issued.borrow().is_none()
+    }
+
     /// Logs a refusal or a failure of TLS, and lets the remote side read the reason.
     async fn end(
         &self,
@@ -160,6 +172,11 @@ impl Security {
     ) -> DialError {
         let why = match error {
             DialError::Refused(why) => why,
+            DialError::Io(error)
+                if matches!(port, Port::Rpc) && self.may_lack_client_ca(&error) =>
+            {
+                CLIENT_CA_NOT_LOADED.to_owned()
+            }
             DialError::Io(error) if TlsError::of(&error).is_some() => error.to_string(),
             other => return other,
         };

@@ -25,6 +25,10 @@ use crate::{
     timer,
 };
 
+const CLIENT_CA_UNKNOWN: &str = "the server does not know the CA of this agent's auto_encrypt certificate: it has had no \
+    leader since its start, lacks auto_encrypt.allow_tls, or belongs to a new cluster; run `curia status` on a server, \
+    and change no TLS file";
+
 /// A connection to a server that has shown its credentials.
 pub struct Answered {
     /// The server's Hello frame.
@@ -81,6 +85,9 @@ impl Security {
         let (_, stream) = dial(address, bind).await?;
         let answered = introduce(policy, stream, datacenter, hello).await;
         let answered = answered.map_err(|error| match &error {
+            DialError::Io(io) if lacks_client_ca(policy, io) => {
+                DialError::Refused(CLIENT_CA_UNKNOWN.to_owned())
+            }
             DialError::Io(io) if TlsError::of(io).is_some() => DialError::Refused(io.to_string()),
             _ => error,
         });
@@ -92,6 +99,15 @@ impl Security {
         }
         answered
     }
+}
+
+/// Whether a server has rejected this agent's certificate of `auto_encrypt` because of its CA.
+fn lacks_client_ca(policy: &Policy, error: &std::io::Error) -> bool {
+    let own = policy.settings().rpc.identity.as_ref();
+    TlsError::of(error).is_some_and(|it| it.is_local_authority_unknown())
+        && own
+            .and_then(|it| it.chain().first())
+            .is_some_and(curia_tls::auto_encrypt::is_issued)
 }
 
 async fn introduce(

@@ -16,10 +16,12 @@ use curia_membership::CertificateRequest;
 use curia_runtime::{
     clock::unix_time, security::auto_encrypt::Authority, timer::sleep, worker_thread::WorkerThread,
 };
-use wire::{Failure, ShardId};
+use wire::{Failure, FailureKind, ShardId};
 
 /// How often the state is polled for the CA.
 const CA_POLL: Duration = Duration::from_millis(100);
+
+const NO_LEADER: &str = "the server issues this certificate once the cluster has a leader; run `curia status` on a server";
 
 /// Issues the certificates of client agents.
 pub(crate) struct ClientCa {
@@ -84,6 +86,9 @@ impl ClientCa {
 impl CertificateIssuer for ClientCa {
     fn issue(&self, asked: CertificateRequest) -> LocalFuture<'_, Result<[String; 2], String>> {
         Box::pin(async move {
+            if self.authority.get().is_none() && self.router.status().leader.is_empty() {
+                return Err(NO_LEADER.to_owned());
+            }
             let authority = self.authority.get().cloned().ok_or(
                 "the cluster has no CA yet: its leader creates one once all servers run release 0.3 or later, if it \
                  has auto_encrypt.allow_tls",
@@ -92,11 +97,13 @@ impl CertificateIssuer for ClientCa {
                 .accepts_clients()
                 .map_err(|failure| failure.message)?;
             let allowed = self.authorize(asked.token.expose(), &asked.node).await;
-            allowed.map_err(|failure| {
-                format!(
+            allowed.map_err(|failure| match failure.kind {
+                FailureKind::NoLeader => NO_LEADER.to_owned(),
+                FailureKind::Forbidden => format!(
                     "{}; give this agent an agent token with node:write on its node",
                     failure.message
-                )
+                ),
+                _ => failure.message,
             })?;
             let (datacenter, domain) = (self.router.info().datacenter, self.domain.clone());
             let lifetime = self.lifetime;
