@@ -52,6 +52,27 @@ groups:
         annotations:
           summary: "Durable writes are slow on {{ $labels.instance }}."
 
+      - alert: CuriaSlowNetwork
+        expr: curia_raft_round_trip_ms >= 50
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Round trips from {{ $labels.instance }} to other servers are slow."
+
+      - alert: CuriaHeavyClient
+        expr: curia_clients_heavy > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A client loads {{ $labels.instance }} with costly requests."
+
+      - alert: CuriaServerBehind
+        expr: curia_raft_state_age_ms >= 3000 and on (job) curia_raft_is_leader == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The state of {{ $labels.instance }} is old, although there is a leader."
+
       - alert: CuriaDiskNearlyFull
         expr: curia_disk_room_bytes < 2^30
         for: 5m

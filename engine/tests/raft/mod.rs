@@ -10,4 +10,6 @@ mod old_state;
 mod partition;
 mod pause;
 mod rejoin;
+mod status;
+mod status_slow;
 mod unreachable_leader;

@@ -141,6 +141,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/operator/replication", GET),
     at("/v1/operator/replication/confirm", PUT),
     at("/v1/operator/servers", GET),
+    at("/v1/operator/status", GET),
     at("/v1/operator/top", GET),
     at("/v1/operator/usage", GET),
     at("/v1/query", GET_POST),

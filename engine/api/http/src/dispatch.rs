@@ -10,7 +10,7 @@ use crate::{
     auth::{AclFilter, Filtered, Permission},
     endpoints::{
         agent, autopilot, catalog, config, coordinates, migration, queries, replication, sessions,
-        snapshot, summaries, survey, usage,
+        snapshot, status, summaries, survey, usage,
     },
     error::HttpError,
     handler::{
@@ -86,6 +86,7 @@ pub(crate) async fn answer<G: Gateway>(
         Family::Summary => Box::pin(summaries::answer(call, rest)).await,
         Family::Servers => Box::pin(survey::servers(call)).await,
         Family::Clients => Box::pin(survey::clients(call)).await,
+        Family::Status => Box::pin(status::answer(call)).await,
         Family::Top => Box::pin(survey::top(call)).await,
         Family::Usage => Box::pin(usage::answer(call)).await,
     };

@@ -74,6 +74,7 @@ pub(crate) enum Command {
     /// Saves, restores and inspects snapshots of the cluster state.
     #[command(subcommand)]
     Snapshot(crate::commands::snapshot::SnapshotCommand),
+    Status(crate::commands::status::StatusFlags),
     Members(crate::commands::members::MembersFlags),
     Monitor(crate::commands::monitor::MonitorFlags),
     Info(crate::commands::members::InfoFlags),

@@ -100,6 +100,7 @@ pub fn run<E: Display>(
         Command::Lock(lock) => return ended(lock::run(&lock)),
         Command::Watch(watch) => return ended(commands::watch::run(&watch)),
         Command::Monitor(monitor) => return ended(monitor::run(&monitor)),
+        Command::Status(flags) => return commands::status::run(&flags),
         Command::Members(members) => return ended(members::members(&members)),
         Command::Info(info) => members::info(&info),
         Command::Join(join) => membership::join(&join),

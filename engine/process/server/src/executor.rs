@@ -475,6 +475,7 @@ impl Executor {
             self.federate();
             curia_runtime::spawn_local(self.router.clone().send_session_outbox()).detach();
             curia_runtime::spawn_local(self.router.clone().start_watermark()).detach();
+            curia_runtime::spawn_local(self.router.clone().sample_figures()).detach();
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",

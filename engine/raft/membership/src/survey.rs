@@ -11,6 +11,11 @@ use serde::{Deserialize, Serialize};
 pub enum Topic {
     /// The server's [`Resources`].
     Resources,
+    /// Its [`Figures`](crate::status::Figures). A survey has an [`Observation`](crate::status::Observation) of
+    /// each member instead.
+    Status,
+    /// Nothing: the request measures a round trip.
+    Probe,
     /// Its [`ClientVersions`].
     Clients,
     /// Its matching [records of ended sessions](crate::ended_sessions::Recorded). A server before 0.6 does not answer.
@@ -106,4 +111,6 @@ pub struct Resources {
     pub disk_free_bytes: Option<u64>,
     /// The longest round of any executor in the last one to two minutes.
     pub longest_turn_ms: f64,
+    /// The recent duration of a durable write; `None` without one, and before release 0.6.
+    pub flush_ms: Option<f64>,
 }

@@ -21,6 +21,7 @@ pub enum Tool {
     Losetup,
     MkfsExt4,
     Openssl,
+    Strace,
 }
 
 impl Tool {
@@ -34,6 +35,7 @@ impl Tool {
             Self::MkfsExt4 => &["mkfs.ext4", "-V"],
             // LibreSSL and OpenSSL 1 lack this option, and several that the tests use.
             Self::Openssl => &["openssl", "list", "-providers"],
+            Self::Strace => &["strace", "-V"],
         }
     }
 
@@ -45,6 +47,7 @@ impl Tool {
             Self::Losetup => "needs losetup: install mount (Debian) or util-linux (Fedora)",
             Self::MkfsExt4 => "needs mkfs.ext4: install e2fsprogs",
             Self::Openssl => "needs openssl 3 or later: install openssl",
+            Self::Strace => "needs strace: install strace",
         }
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! A table holds the accounts that a connection or request uses, and at most [`IDLE_ACCOUNTS_MAX`] others.
 
+mod rates;
+
 use std::{
     collections::VecDeque,
     mem,
     net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
 };
 
 use ahash::{AHashMap, RandomState};
@@ -83,6 +86,8 @@ struct Table {
     entries: AHashMap<(u64, Option<IpAddr>, u8), Entry>,
     /// Accounts that were opened since the last sweep.
     opened: usize,
+    /// The end of the last interval.
+    closed: Option<Instant>,
 }
 
 impl Table {
@@ -104,7 +109,9 @@ impl Accounts {
     }
 
     pub(super) fn close_interval(&self) {
-        self.table().entries.retain(|_, entry| {
+        let mut table = self.table();
+        table.closed = Some(Instant::now());
+        table.entries.retain(|_, entry| {
             entry.close_interval();
             entry.work_ns() > 0 || !entry.is_idle()
         });

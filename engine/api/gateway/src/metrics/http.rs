@@ -77,6 +77,13 @@ impl HttpFigures {
 }
 
 impl Meters {
+    /// The requests and connections that all executors have refused at a limit.
+    pub fn http_refusals(&self) -> u64 {
+        let all = self.blocks.iter().map(|block| &block.http);
+        all.map(|it| (it.requests_refused.get() + it.connections_refused.get()) as u64)
+            .sum()
+    }
+
     /// The figures of the HTTP API by name, summed over all executors.
     pub fn http(&self) -> [(&'static str, f64); 10] {
         let mut sums = self.blocks[0].http.named().map(|(name, _)| (name, 0.0));

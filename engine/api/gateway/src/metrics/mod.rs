@@ -10,6 +10,7 @@ mod accounts;
 mod activity;
 mod histogram;
 mod http;
+mod log_writes;
 
 use std::{
     sync::{
@@ -269,6 +270,7 @@ struct Block {
     /// By [`timers`].
     times: Box<[Cells]>,
     counts: Counts,
+    log_writes: log_writes::Counters,
     http: Arc<HttpFigures>,
     accounts: accounts::Accounts,
 }
@@ -278,6 +280,7 @@ impl Default for Block {
         Self {
             times: timers().map(|_| Cells::default()).collect(),
             counts: Counts::default(),
+            log_writes: Default::default(),
             http: Arc::default(),
             accounts: Default::default(),
         }

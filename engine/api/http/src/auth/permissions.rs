@@ -84,7 +84,7 @@ pub(crate) fn of<'p>(
         // Its handler filters the rows before it counts them.
         Family::Summary => Permission::Anyone,
         // The handler for clients also filters them by `node:read`.
-        Family::Clients | Family::Servers | Family::Top | Family::Usage => {
+        Family::Clients | Family::Servers | Family::Status | Family::Top | Family::Usage => {
             of_name(Resource::Operator, "", Access::Read)
         }
     }

@@ -3,7 +3,8 @@
 //! Only the leader measures commit latency, so the points are the leader's. The route matters most when the
 //! cluster is unwell: if no leader answers promptly, the points are this server's own.
 //!
-//! Several shards have several leaders, so `?cluster` combines the points of all servers.
+//! A commit also waits for the followers' disks, and several shards have several leaders. So
+//! `?cluster` combines the points of all servers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -37,16 +38,21 @@ pub(crate) async fn answer<G: Gateway>(
     })?;
     let node = &*context.info.node_name;
     let shards = context.gateway.info().shards.max(1);
-    let measured = match shards > 1 && params.get("cluster").is_some() {
+    let status = context.gateway.status();
+    let leader = status.members.iter().find(|member| member.leader);
+    let measured = match params.get("cluster").is_some() {
         true => {
-            let reports = survey(&context.gateway, Topic::Activity { after_s }).await?;
+            let mut reports = survey(&context.gateway, Topic::Activity { after_s }).await?;
+            if let (1, Some(leader)) = (shards, leader) {
+                reports
+                    .answered
+                    .sort_by_key(|(name, _)| *name != leader.name);
+            }
             Some(combined(reports.answered, after_s))
         }
         false => of_leader(&context.gateway, after_s).await,
     };
     let mut activity = measured.unwrap_or_else(|| context.meter.meters().activity(node, after_s));
-    let status = context.gateway.status();
-    let leader = status.members.iter().find(|member| member.leader);
     activity["Node"] = node.into();
     activity["Leader"] = leader.map_or("", |member| &*member.name).into();
     activity["Term"] = status.term.0.into();

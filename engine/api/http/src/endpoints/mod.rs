@@ -16,6 +16,7 @@ pub(crate) mod raft;
 pub(crate) mod replication;
 pub(crate) mod sessions;
 pub(crate) mod snapshot;
+pub(crate) mod status;
 pub(crate) mod summaries;
 pub(crate) mod survey;
 pub(crate) mod txn;

@@ -68,9 +68,10 @@ fn needs_leader(parts: &Parts, params: &Params<'_>) -> bool {
         _ if parts.method != Method::GET => true,
         // These show what this server knows, and are needed most in an outage.
         Route::Fixed(Endpoint::ClusterEvents | Endpoint::RaftActivity)
-        | Route::Family(Family::Agent | Family::Servers | Family::Clients | Family::Top, _) => {
-            false
-        }
+        | Route::Family(
+            Family::Agent | Family::Servers | Family::Clients | Family::Status | Family::Top,
+            _,
+        ) => false,
         Route::Family(Family::Catalog | Family::Health | Family::Query, _) if params.cached => {
             false
         }

@@ -20,7 +20,9 @@ const LATER: &str =
 pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     match route {
         Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,
-        Route::Family(Family::Clients | Family::Servers | Family::Top, _) => return None,
+        Route::Family(Family::Clients | Family::Servers | Family::Status | Family::Top, _) => {
+            return None;
+        }
         Route::Family(Family::Event, rest) if rest == "list" => return None,
         // It is answered with 405.
         Route::Kv(_) if method == Method::POST => return None,

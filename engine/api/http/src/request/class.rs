@@ -53,9 +53,10 @@ impl Class {
             Route::Kv(_) => Work::KeyRequest,
             Route::Family(Family::Session, rest) if rest.starts_with("renew/") => Work::Renewal,
             // Monitoring must not wait behind the crowd that it is to show.
-            Route::Family(Family::Agent | Family::Autopilot | Family::Servers | Family::Top, _) => {
-                Work::OtherRequest
-            }
+            Route::Family(
+                Family::Agent | Family::Autopilot | Family::Servers | Family::Status | Family::Top,
+                _,
+            ) => Work::OtherRequest,
             Route::Family(..) if is_read => Work::Read,
             _ => Work::OtherRequest,
         };

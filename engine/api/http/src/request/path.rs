@@ -306,6 +306,8 @@ pub(crate) enum Family {
     Session,
     /// `/v1/snapshot`.
     Snapshot,
+    /// `/v1/operator/status`.
+    Status,
     /// `/v1/internal/ui/`.
     Summary,
     /// `/v1/operator/top`.
@@ -331,6 +333,7 @@ impl Family {
         Self::Servers,
         Self::Session,
         Self::Snapshot,
+        Self::Status,
         Self::Summary,
         Self::Top,
         Self::Usage,
@@ -354,6 +357,7 @@ impl Family {
             Self::Servers => "operator/servers",
             Self::Session => "session",
             Self::Snapshot => "snapshot",
+            Self::Status => "operator/status",
             Self::Summary => "internal/ui",
             Self::Top => "operator/top",
             Self::Usage => "operator/usage",
@@ -362,7 +366,14 @@ impl Family {
 
     /// The family of a path below `/v1/`, and what follows its name.
     pub(crate) fn of(path: &[u8]) -> Option<(Self, &[u8])> {
-        let mut single = [Self::Clients, Self::Servers, Self::Top, Self::Usage].into_iter();
+        let mut single = [
+            Self::Clients,
+            Self::Servers,
+            Self::Status,
+            Self::Top,
+            Self::Usage,
+        ]
+        .into_iter();
         if let Some(family) = single.find(|family| family.name().as_bytes() == path) {
             return Some((family, b""));
         }

@@ -24,7 +24,11 @@ use std::{
 
 use crate::timer::sleep;
 pub use curia_tls::{Claim, auto_encrypt};
-use curia_tls::{Endpoint, Policy, Settings, expiry::validities, pem::Identity};
+use curia_tls::{
+    Endpoint, Policy, Settings,
+    expiry::{Validity, validities},
+    pem::Identity,
+};
 use futures_lite::FutureExt;
 pub use handshake::HANDSHAKES_MAX;
 use handshake::Handshakes;
@@ -122,9 +126,14 @@ impl Security {
         }
     }
 
+    /// The validity of the agent's certificates, and of their CAs.
+    pub fn validities(&self) -> Vec<Validity> {
+        validities(self.policy().settings())
+    }
+
     /// The seconds until the first of the agent's certificates expires, and the first of their CAs.
     pub fn gauges(&self) -> Vec<(String, f64)> {
-        let validities = validities(self.policy().settings());
+        let validities = self.validities();
         let gauge = |(name, is_authority): (&str, bool)| {
             let of_kind = validities
                 .iter()

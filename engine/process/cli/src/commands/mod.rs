@@ -27,6 +27,7 @@ pub(crate) mod replication;
 pub(crate) mod services;
 pub(crate) mod session;
 pub(crate) mod snapshot;
+pub(crate) mod status;
 pub(crate) mod tls;
 pub(crate) mod top;
 pub(crate) mod usage;

@@ -18,7 +18,7 @@ use std::{
 };
 
 use curia_config::LogCompletion;
-use curia_gateway::metrics::Timed;
+use curia_gateway::metrics::{Meter, Timed};
 use curia_io::{
     BackgroundDone, BackgroundLane, FileOp, Interest, LogDone, LogOp, LogRing, Readiness,
     event::Event as Signal,
@@ -35,6 +35,7 @@ pub struct RealDevices {
     ring: Rc<RefCell<LogRing>>,
     /// Durable writes in flight, by token, with their submission times.
     writes: Writes,
+    meter: Meter,
     lane: Rc<RefCell<BackgroundLane>>,
     /// Wakes the polling task, where there is one.
     poller: Rc<RefCell<Option<Waker>>>,
@@ -52,6 +53,7 @@ impl RealDevices {
         let devices = Self {
             ring: Rc::new(RefCell::new(ring)),
             writes: Rc::default(),
+            meter: event_loop.status_cache.meter().clone(),
             lane: Rc::new(RefCell::new(lane)),
             poller: Rc::default(),
         };
@@ -81,6 +83,7 @@ impl Devices for RealDevices {
             match op {
                 LogOp::Write { token, .. } => {
                     self.writes.borrow_mut().push((token, Instant::now()));
+                    self.meter.begin_log_write();
                     ring.submit(op);
                 }
                 LogOp::Read { .. } => ring.submit(op),
@@ -136,6 +139,7 @@ fn note_write(event_loop: &EventLoop, writes: &Writes, token: u64) {
     let (_, begun) = writes.swap_remove(at);
     let took = (event_loop.ring().log_done_at()).saturating_duration_since(begun);
     event_loop.post(Event::WriteTime(took.as_nanos() as u64));
+    event_loop.status_cache.meter().end_log_write(took);
     let what = match event_loop.leader(ShardId(0)).here {
         true => Timed::LeaderWrite,
         false => Timed::FollowerWrite,

@@ -4,7 +4,7 @@
 //! a second: this is not on the data path.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, RefCell, RefMut},
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
@@ -24,7 +24,7 @@ use curia_gateway::{
     ended_sessions::EndedSessions,
     metrics::{Meter, Meters},
 };
-use curia_membership::clients::ClientNodes;
+use curia_membership::{clients::ClientNodes, status::Recent};
 use curia_shard::{Core, Shard, acl_changes::ChangedTokens, status};
 use wire::{ClusterStatus, Member, ShardId};
 
@@ -49,6 +49,7 @@ pub struct StatusCache {
     pulses: RefCell<BTreeMap<ShardId, RaftMetrics>>,
     /// Batches from fronts, and the calls in them.
     crossed: Cell<(u64, u64)>,
+    recent: RefCell<Recent>,
 }
 
 /// What the system shard has applied of tokens, policies and roles.
@@ -115,6 +116,7 @@ impl StatusCache {
             nodes_digest: Cell::new(0),
             pulses: RefCell::default(),
             crossed: Cell::default(),
+            recent: RefCell::default(),
         }
     }
 
@@ -377,11 +379,26 @@ impl StatusCache {
         curia_runtime::spawn_local(meters.record_activity(commit_index)).detach();
     }
 
-    /// Sets a gauge of this executor that its core does not know.
-    pub fn set_gauge(&self, name: &'static str, value: f64) {
+    /// Sets a gauge of this executor that its core does not know. `None` removes it.
+    pub fn set_gauge(&self, name: &'static str, value: impl Into<Option<f64>>) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let gauges = shared.metrics.entry(self.executor).or_default();
-        gauges.insert(name, value);
+        match value.into() {
+            Some(value) => gauges.insert(name, value),
+            None => gauges.remove(name),
+        };
+    }
+
+    /// The sum of one gauge over the executors that have it.
+    pub(crate) fn gauge(&self, name: &str) -> Option<u64> {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let parts = shared.metrics.values().filter_map(|it| it.get(name));
+        parts.map(|part| *part as u64).reduce(u64::saturating_add)
+    }
+
+    /// The server's recent measurements, on the system shard's executor.
+    pub(crate) fn recent(&self) -> RefMut<'_, Recent> {
+        self.recent.borrow_mut()
     }
 
     /// This executor's timers and counters.
@@ -449,7 +466,7 @@ fn shard_gauges(core: &Core) -> [(&'static str, f64); 4] {
 }
 
 /// The scrub, snapshot transfers and disk space.
-fn storage_gauges(core: &Core) -> [(&'static str, f64); 9] {
+fn storage_gauges(core: &Core) -> [(&'static str, f64); 10] {
     let scrub = core.scrub_stats();
     let sum = |of: fn(&Shard) -> u64| core.members().map(|(_, it)| of(it) as f64).sum();
     let room = |member: &Shard| member.room_bytes().unwrap_or(0).max(0) as u64;
@@ -461,15 +478,19 @@ fn storage_gauges(core: &Core) -> [(&'static str, f64); 9] {
         ("curia.snapshot.bytes", sum(Shard::snapshot_bytes)),
         ("curia.snapshot.bytes_sent", sum(Shard::snapshot_bytes_sent)),
         ("curia.disk.room_bytes", sum(room)),
+        ("curia.disk.shards_full", sum(|it| it.is_disk_full().into())),
         ("curia.disk.writes_refused", sum(Shard::writes_refused)),
         ("curia.log.limit_bytes", core.log_bytes_max() as f64),
     ]
 }
 
 /// The executors' gauges are summed, so only the one with the system shard gives those of the server.
-fn memory_gauges(core: &Core) -> [(&'static str, f64); 5] {
+fn memory_gauges(core: &Core) -> [(&'static str, f64); 6] {
     let server = core.member(ShardId(0)).and_then(Shard::server_memory);
     let used = server.map(|it| it.footprint()).unwrap_or_default();
+    let is_full = server.is_some_and(|it| {
+        !it.only_warns() && (1..=used.used_bytes()).contains(&it.capacity_bytes())
+    });
     let refused = core.members().map(|(_, it)| it.writes_refused_for_memory());
     [
         (
@@ -482,6 +503,7 @@ fn memory_gauges(core: &Core) -> [(&'static str, f64); 5] {
         ),
         ("curia.memory.used_bytes", used.used_bytes()),
         ("curia.memory.held_bytes", used.held),
+        ("curia.memory.full", is_full.into()),
         ("curia.memory.writes_refused", refused.sum()),
     ]
     .map(|(name, value)| (name, value as f64))

@@ -4,6 +4,7 @@ pub mod agent_rpc;
 pub mod any_router;
 pub mod client_router;
 mod costly_writes;
+mod figures;
 mod first_executor;
 mod force_leave;
 mod forwarded_queries;

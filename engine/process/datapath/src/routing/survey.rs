@@ -9,11 +9,12 @@ use bytes::Bytes;
 use curia_gateway::{ClusterView, cluster_events::ClusterEvents};
 use curia_membership::{
     operator::Operation,
+    status::Response,
     survey::{Resources, Topic},
 };
 use curia_query::json;
 use curia_runtime::{memory::resident_bytes, pacing::longest_round, timer};
-use wire::{FrameKind, ShardId};
+use wire::{FailureKind, FrameKind, Member, ServerId, ShardId};
 
 use super::router::Router;
 use crate::{
@@ -23,6 +24,13 @@ use crate::{
 
 /// How long a survey waits for the other servers.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Another server's response to the request for a report.
+pub(super) struct Asked {
+    pub(super) server: Member,
+    pub(super) response: Response<Bytes>,
+    pub(super) took: Duration,
+}
 
 impl Router {
     /// The cluster events that this server has recorded.
@@ -35,6 +43,8 @@ impl Router {
         let meters = self.0.event_loop.status_cache.meter().meters();
         Bytes::from(match topic {
             Topic::Resources => json(&self.resources(meters.uptime())),
+            Topic::Status => json(&self.figures()),
+            Topic::Probe => json(&()),
             Topic::Clients => json(&self.client_agents().versions()),
             Topic::Top => json(&meters.heaviest_clients()),
             Topic::Events => self.events().log().encode(),
@@ -63,45 +73,85 @@ impl Router {
                 .collect(),
             disk_free_bytes: gauge(FREE_BYTES_GAUGE),
             longest_turn_ms: longest_round().as_micros() as f64 / 1e3,
+            flush_ms: gauges.get("curia.log.flush_ms").copied(),
         }
     }
 
     /// The JSON of a [`Survey`](curia_membership::survey::Survey) of all servers. On the system shard's executor.
     pub(super) async fn survey(&self, topic: Topic) -> Bytes {
-        let (event_loop, info) = (&self.0.event_loop, self.info());
-        let deadline = Instant::now() + SURVEY_TIMEOUT;
-        event_loop.follow_directory();
-        let (peers, request) = (&event_loop.peers, Operation::Report(topic.clone()).encode());
-        let mut asked = Vec::new();
-        for server in event_loop.status_cache.status(ShardId(0)).members {
-            let (id, request) = (server.raft_id, request.clone());
-            let sent = async {
-                let sending = peers.forward(id, FrameKind::Event, ShardId(0), request, false);
-                match peers.is_first_release(id) {
-                    true => None,
-                    false => sending.await.ok(),
-                }
-            };
-            if server.node_id.to_string() != info.node_id {
-                asked.push((
-                    server.name,
-                    timer::timeout_at(deadline, sent).await.flatten(),
-                ));
-            }
-        }
+        let info = self.info();
         let pair =
             |name: &str, report: &[u8]| [b"[", &json(&name)[..], b",", report, b"]"].concat();
-        let mut pairs = vec![pair(&info.node_name, &self.report(topic))];
-        for (name, pieces) in asked {
-            let report = async {
-                match written(pieces?).await {
-                    Attempt::Settled(Ok(WriteResult::Document(_, report))) => Some(report),
-                    _ => None,
-                }
-            };
-            let report = timer::timeout_at(deadline, report).await.flatten();
-            pairs.push(pair(&name, report.as_deref().unwrap_or(b"null")));
+        let mut pairs = vec![pair(&info.node_name, &self.report(topic.clone()))];
+        for Asked {
+            server, response, ..
+        } in self.ask_others(topic).await
+        {
+            match response {
+                Response::Report(report) => pairs.push(pair(&server.name, &report)),
+                // This server has replaced that member.
+                _ if server.node_id.to_string() == info.node_id => {}
+                _ => pairs.push(pair(&server.name, b"null")),
+            }
         }
         [b"[", &pairs.join(&b',')[..], b"]"].concat().into()
+    }
+
+    pub(super) fn raft_id(&self) -> ServerId {
+        (self.0.event_loop.peers.greeter().hello)().raft_id
+    }
+
+    /// Asks all other members at once, so that one that hangs takes no time from the others.
+    pub(super) async fn ask_others(&self, topic: Topic) -> Vec<Asked> {
+        self.0.event_loop.follow_directory();
+        let request = Operation::Report(topic).encode();
+        let ask = |server: Member| {
+            let router = self.clone();
+            let request = request.clone();
+            curia_runtime::spawn_local(async move {
+                let begun = Instant::now();
+                let response = timer::timeout(
+                    SURVEY_TIMEOUT,
+                    router.ask_for_report(server.raft_id, request),
+                )
+                .await;
+                Asked {
+                    server,
+                    response: response.unwrap_or(Response::Silent),
+                    took: begun.elapsed(),
+                }
+            })
+        };
+        let own = self.raft_id();
+        let others = self
+            .peer_set()
+            .members
+            .into_iter()
+            .filter(|it| it.raft_id != own);
+        let mut asked = Vec::new();
+        for task in Vec::from_iter(others.map(ask)) {
+            asked.push(task.await);
+        }
+        asked
+    }
+
+    async fn ask_for_report(&self, server: ServerId, request: Bytes) -> Response<Bytes> {
+        let peers = &self.0.event_loop.peers;
+        if peers.is_first_release(server) {
+            return Response::Silent;
+        }
+        let Ok(pieces) = peers
+            .forward(server, FrameKind::Event, ShardId(0), request, false)
+            .await
+        else {
+            return Response::Silent;
+        };
+        match written(pieces).await {
+            Attempt::Settled(Ok(WriteResult::Document(_, report))) => Response::Report(report),
+            Attempt::Settled(Err(failure)) if failure.kind == FailureKind::Invalid => {
+                Response::Unsupported
+            }
+            _ => Response::Silent,
+        }
     }
 }

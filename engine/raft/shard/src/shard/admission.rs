@@ -144,6 +144,11 @@ impl Shard {
         self.admission.own.room_bytes
     }
 
+    /// Whether this server's disk has no room for new data of this shard.
+    pub fn is_disk_full(&self) -> bool {
+        self.admission.own.low
+    }
+
     /// Writes that were refused for lack of space since the start.
     pub fn writes_refused(&self) -> u64 {
         self.admission.refused_total

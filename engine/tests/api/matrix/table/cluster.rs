@@ -368,6 +368,9 @@ fn itself() -> Vec<Row> {
         row("GET", "/v1/operator/servers", "/v1/operator/servers")
             .gives(200, "\"UptimeSeconds\":")
             .reads("operator = \"$A\"", "'operator:read'"),
+        row("GET", "/v1/operator/status", "/v1/operator/status")
+            .gives(200, "\"Problems\":[")
+            .reads("operator = \"$A\"", "'operator:read'"),
         row("GET", "/v1/operator/top", "/v1/operator/top")
             .gives(200, "\"Clients\":[")
             .reads("operator = \"$A\"", "'operator:read'"),

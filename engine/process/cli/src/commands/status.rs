@@ -1,0 +1,162 @@
+//! `curia status`: the verdict on the cluster, with exit codes for monitoring.
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::Args;
+use curia_membership::status::{ServerRow, Status, Verdict, bytes_text, ms_text};
+use curia_runtime::monitor::line::escape_controls;
+
+use crate::{
+    client::{Client, flags::ClientFlags},
+    error::{CliError, Context},
+    format::{
+        go_json::none,
+        output::{Format, columns, indented, say},
+    },
+    logging::print_error,
+};
+
+/// The wait for the agent. A client agent and its server may each hold the request for 7 s.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Shows whether the cluster is healthy, and each problem with its remedy.
+///
+///   curia status
+///   curia status -format=json
+///
+/// It checks the quorum, refused writes, memory, disk space, certificates, heavy clients, and each
+/// server's flush time, round trip and age of state. It needs operator:read, and no leader.
+///
+/// Exit code: 0 if healthy, 1 for a warning, 2 if critical, 3 if the status is unknown.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct StatusFlags {
+    #[command(flatten)]
+    format: Format,
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(flags: &StatusFlags) -> ExitCode {
+    let verdict = show(flags).unwrap_or_else(|CliError(text)| {
+        print_error(&text);
+        Verdict::Unknown
+    });
+    ExitCode::from(match verdict {
+        Verdict::Healthy => 0,
+        Verdict::Warning => 1,
+        Verdict::Critical => 2,
+        Verdict::Unknown => 3,
+    })
+}
+
+fn show(flags: &StatusFlags) -> Result<Verdict, CliError> {
+    none(&flags.args)?;
+    let is_json = flags.format.json()?;
+    let getting = "Error getting the status";
+    let body = fetch(&Client::new(&flags.client)?.with_timeout(TIMEOUT)).context(getting)?;
+    let status: Status = serde_json::from_slice(&body)
+        .context("unexpected response from the server")
+        .context(getting)?;
+    match is_json {
+        true => say(indented(&String::from_utf8_lossy(&body), "    "))?,
+        false => say(text(&status).trim_end())?,
+    }
+    Ok(status.verdict)
+}
+
+fn fetch(client: &Client) -> Result<Vec<u8>, CliError> {
+    let knows_no_leader = || {
+        let leader = client
+            .get("/v1/status/leader", &[])
+            .and_then(|it| it.json::<String>());
+        leader.is_ok_and(|address| address.is_empty())
+    };
+    let reply = client.get("/v1/operator/status", &[])?;
+    match reply.status {
+        404 => Err(CliError(
+            "the agent or its server has no /v1/operator/status; ask one of release 0.6 or later with -http-addr".into(),
+        )),
+        // A server that has restarted without a quorum cannot look up tokens.
+        500.. if knows_no_leader() => {
+            Ok(serde_json::to_vec(&Status::without_figures(&reply.refusal().0)).expect("a status is plain data"))
+        }
+        _ => reply.success(),
+    }
+}
+
+fn text(status: &Status) -> String {
+    let leader = if status.leader.is_empty() {
+        "none"
+    } else {
+        &status.leader
+    };
+    let mut lines = vec![
+        format!("Status: {} ({})", status.verdict.name(), status.summary),
+        format!("Leader: {leader}"),
+    ];
+    if let (Some(responding), Some(voters), Some(quorum)) =
+        (status.voters_responding, status.voters, status.quorum)
+    {
+        let verb = if quorum == 1 { "is" } else { "are" };
+        lines.push(format!(
+            "Quorum: {responding} of {voters} voters respond, {quorum} {verb} needed"
+        ));
+    }
+    if !status.problems.is_empty() {
+        lines.push(String::new());
+    }
+    for problem in &status.problems {
+        let head = format!(
+            "{} {} {}",
+            problem.severity.name(),
+            problem.kind,
+            problem.server
+        );
+        lines.push(format!("{}: {}", head.trim_end(), problem.message));
+        lines.push(format!("  {}", problem.remedy));
+    }
+    let mut text: String = lines
+        .iter()
+        .map(|line| escape_controls(line) + "\n")
+        .collect();
+    if !status.servers.is_empty() {
+        let heading = [
+            "Server",
+            "State",
+            "Flush",
+            "Round trip",
+            "State age",
+            "Memory",
+            "Disk free",
+        ];
+        let mut rows = vec![heading.map(String::from).to_vec()];
+        rows.extend(status.servers.iter().map(row));
+        text = text + "\n" + &columns(&rows);
+    }
+    text
+}
+
+fn row(server: &ServerRow) -> Vec<String> {
+    let memory = server
+        .state_bytes
+        .map(|used| match server.state_capacity_bytes {
+            Some(capacity @ 1..) => format!("{} %", used.saturating_mul(100) / capacity),
+            _ => bytes_text(used),
+        });
+    let role = if server.voter { "" } else { " (non-voter)" };
+    let cells = [
+        Some(escape_controls(&server.name)),
+        Some(escape_controls(&server.state) + role),
+        server.flush_ms.map(ms_text),
+        server.round_trip_ms.map(ms_text),
+        server.state_age_ms.map(|ms| ms_text(ms as f64)),
+        memory,
+        server.disk_free_bytes.map(bytes_text),
+    ];
+    cells
+        .map(|cell| cell.unwrap_or_else(|| "unknown".to_owned()))
+        .to_vec()
+}

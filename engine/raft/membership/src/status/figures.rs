@@ -1,0 +1,140 @@
+//! What one server reports for the status. It travels as JSON, whose unknown fields are ignored.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Client;
+
+/// A member, as the server that is asked finds it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Observation {
+    /// Its raft id.
+    pub id: u64,
+    /// Its node name.
+    pub name: String,
+    /// Its server address.
+    pub address: String,
+    /// Whether it counts towards the quorum.
+    pub is_voter: bool,
+    /// What it has answered.
+    pub response: Response<Box<Figures>>,
+}
+
+impl Observation {
+    pub(super) fn figures(&self) -> Option<&Figures> {
+        match &self.response {
+            Response::Report(figures) => Some(figures),
+            Response::Unsupported | Response::Silent => None,
+        }
+    }
+
+    pub(super) fn responds(&self) -> bool {
+        !matches!(self.response, Response::Silent)
+    }
+}
+
+/// A server's response to the request for a report.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Response<T> {
+    /// The report.
+    Report(T),
+    /// The server runs, but its release has no such report.
+    Unsupported,
+    /// None in time, or the server does not serve yet.
+    Silent,
+}
+
+impl Response<Bytes> {
+    /// Decodes a report of [`Figures`].
+    pub fn decoded(self) -> Response<Box<Figures>> {
+        match self {
+            Self::Report(json) => {
+                serde_json::from_slice(&json).map_or(Response::Unsupported, Response::Report)
+            }
+            Self::Unsupported => Response::Unsupported,
+            Self::Silent => Response::Silent,
+        }
+    }
+}
+
+/// The figures of one server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Figures {
+    /// Its version of curia.
+    pub version: String,
+    /// By shard: the term and raft id of the leader that it knows.
+    pub leaders: Vec<Option<(u64, u64)>>,
+    /// The highest age of a shard's state; `None` if one has not been current since the start.
+    pub state_age_ms: Option<u64>,
+    /// `None` without a recent write.
+    pub flush: Option<Flush>,
+    /// The least recent round trip to the other servers, by raft id.
+    pub round_trips_ms: BTreeMap<u64, f64>,
+    /// The memory of its state.
+    pub state_bytes: u64,
+    /// What the state may take; 0 for no limit.
+    pub state_capacity_bytes: u64,
+    /// Whether that limit is reached and enforced.
+    pub is_memory_full: bool,
+    /// `None` if the file system reports no size.
+    pub disk_free_bytes: Option<u64>,
+    /// The new data that is certain to fit.
+    pub disk_room_bytes: Option<u64>,
+    /// Whether a shard has no room for new data.
+    pub is_disk_full: bool,
+    /// What it has refused recently.
+    pub refusals: Refusals,
+    /// Its own certificates, and those of their CAs.
+    pub certificates: Vec<Certificate>,
+    /// Its [heavy](ClientRate::is_heavy) clients.
+    pub heavy_clients: Vec<ClientRate>,
+}
+
+/// The recent duration of a durable write to the log.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Flush {
+    /// The median of the samples.
+    pub ms: f64,
+    /// The number of samples with a write.
+    pub samples: usize,
+}
+
+/// Numbers of refused requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Refusals {
+    /// Writes, for lack of memory.
+    pub memory: u64,
+    /// Writes, for lack of disk space.
+    pub disk: u64,
+    /// Requests and connections, at a limit.
+    pub limits: u64,
+}
+
+/// The expiry of a certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Certificate {
+    /// Names it, as the subject of a sentence.
+    pub what: String,
+    /// Negative once it has expired.
+    pub left_s: i64,
+    /// Whether it should be replaced by now.
+    pub is_due: bool,
+}
+
+/// What a client has recently caused on one server, per second.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientRate {
+    /// The client.
+    pub client: Client,
+    /// The time that the tasks of its requests have run.
+    pub work_ms: f64,
+    /// Its requests.
+    pub requests: f64,
+    /// The bodies of its requests and responses.
+    pub bytes: f64,
+}

@@ -1,0 +1,215 @@
+//! The rules and thresholds for the problems of one server.
+
+use super::{
+    Certificate, ClientRate, Figures, Problem,
+    Verdict::{self, Critical, Warning},
+    bytes_text,
+    document::counted,
+    ms_text,
+};
+
+/// The flush time from which a disk is slow.
+pub(super) const SLOW_FLUSH_MS: f64 = 100.0;
+/// The samples with a write that this takes.
+pub(super) const FLUSH_SAMPLES_MIN: usize = 3;
+/// The round trip from which a network is slow.
+pub(super) const SLOW_ROUND_TRIP_MS: f64 = 50.0;
+/// The age of its state from which a server is behind.
+pub(super) const BEHIND_MS: u64 = 3000;
+/// The use of the state's capacity from which memory is low.
+pub(super) const MEMORY_LOW_PERCENT: u64 = 80;
+/// The room for new data below which a disk is low.
+pub(super) const DISK_LOW_BYTES: u64 = 256 << 20;
+
+/// A heavy client causes this much work per second, or [`HEAVY_BYTES_PER_S`].
+const HEAVY_WORK_MS_PER_S: f64 = 250.0;
+const HEAVY_BYTES_PER_S: f64 = (16 << 20) as f64;
+/// Its mean request takes this much work, or [`COSTLY_REQUEST_BYTES`]. Many cheap requests are ordinary load.
+const COSTLY_REQUEST_MS: f64 = 2.0;
+const COSTLY_REQUEST_BYTES: f64 = (64 << 10) as f64;
+/// It repeats its requests, which a backup or an export does not.
+const HEAVY_REQUESTS_PER_S_MIN: f64 = 0.5;
+
+pub(super) const MEMORY_REMEDY: &str = "Delete data (`curia kv usage` shows the largest folders), or give the servers more memory (limits.memory_mb).";
+pub(super) const DISK_REMEDY: &str =
+    "Free or add space on the disk of the data directory, or delete keys.";
+
+impl ClientRate {
+    /// Whether the client loads a server with repeated costly requests.
+    pub fn is_heavy(&self) -> bool {
+        let is_much = self.work_ms >= HEAVY_WORK_MS_PER_S || self.bytes >= HEAVY_BYTES_PER_S;
+        let is_costly = self.work_ms >= self.requests * COSTLY_REQUEST_MS
+            || self.bytes >= self.requests * COSTLY_REQUEST_BYTES;
+        is_much && is_costly && self.requests >= HEAVY_REQUESTS_PER_S_MIN
+    }
+}
+
+/// The problems that a server's own figures show, without its name.
+pub(super) fn own_problems(
+    figures: &Figures,
+    is_voter: bool,
+    shows_accessors: bool,
+) -> Vec<Problem> {
+    // No write depends on a non-voter.
+    let if_full = if is_voter { Critical } else { Warning };
+    let single = [
+        memory(figures, if_full),
+        disk_space(figures, if_full),
+        slow_disk(figures),
+        limits(figures),
+    ];
+    let certificates = figures
+        .certificates
+        .iter()
+        .filter(|it| it.is_due)
+        .map(expiry);
+    let clients = figures
+        .heavy_clients
+        .iter()
+        .map(|it| heavy_client(it, shows_accessors));
+    single
+        .into_iter()
+        .flatten()
+        .chain(certificates)
+        .chain(clients)
+        .collect()
+}
+
+pub(super) fn unreachable(answered_by: &str) -> Problem {
+    let remedy = "Start it, or check its log and the network. If it is lost for good, replace it.";
+    Problem::new(
+        Warning,
+        "server-unreachable",
+        format!("it does not respond to {answered_by}"),
+        remedy,
+    )
+}
+
+/// Applies only while all shards have a leader: without one, every state ages.
+pub(super) fn behind(figures: &Figures) -> Option<Problem> {
+    let remedy = "Unless it is catching up after a start, check its disk, its load and its connection to the leader.";
+    let problem = |message| Problem::new(Warning, "server-behind", message, remedy);
+    match figures.state_age_ms {
+        Some(..BEHIND_MS) => None,
+        Some(ms) => Some(
+            problem(format!("its state is {} old", ms_text(ms as f64)))
+                .with_figure(ms as f64, "ms"),
+        ),
+        None => Some(problem("it has not caught up since its start".to_owned())),
+    }
+}
+
+pub(super) fn slow_network(round_trip_ms: f64) -> Option<Problem> {
+    let message = format!(
+        "a round trip to other servers takes {}",
+        ms_text(round_trip_ms)
+    );
+    let remedy = "Check the network between the servers for delay and congestion, and keep them in one region.";
+    let problem = Problem::new(Warning, "slow-network", message, remedy);
+    (round_trip_ms >= SLOW_ROUND_TRIP_MS).then(|| problem.with_figure(round_trip_ms, "ms"))
+}
+
+fn slow_disk(figures: &Figures) -> Option<Problem> {
+    let flush = figures
+        .flush
+        .filter(|it| it.ms >= SLOW_FLUSH_MS && it.samples >= FLUSH_SAMPLES_MIN)?;
+    let message = format!("a flush of its log takes {}", ms_text(flush.ms));
+    let remedy = "Check the load and the I/O limits of the disk that holds its data directory.";
+    Some(Problem::new(Warning, "slow-disk", message, remedy).with_figure(flush.ms, "ms"))
+}
+
+fn memory(figures: &Figures, if_full: Verdict) -> Option<Problem> {
+    let percent = figures
+        .state_bytes
+        .saturating_mul(100)
+        .checked_div(figures.state_capacity_bytes)?;
+    let used = format!(
+        "the state takes {percent} % of its {}",
+        bytes_text(figures.state_capacity_bytes)
+    );
+    let problem = match figures.is_memory_full {
+        true => Problem::new(
+            if_full,
+            "memory-full",
+            format!("no memory is left for new data: {used}"),
+            MEMORY_REMEDY,
+        ),
+        false if percent >= MEMORY_LOW_PERCENT => {
+            Problem::new(Warning, "memory-low", used, MEMORY_REMEDY)
+        }
+        false => return None,
+    };
+    Some(problem.with_figure(percent as f64, "percent"))
+}
+
+fn disk_space(figures: &Figures, if_full: Verdict) -> Option<Problem> {
+    let free_bytes = figures.disk_free_bytes?;
+    let free = bytes_text(free_bytes);
+    let problem = if figures.is_disk_full {
+        let message = format!("its disk has no room for new data, with {free} free");
+        Problem::new(if_full, "disk-full", message, DISK_REMEDY)
+    } else {
+        let room = bytes_text(figures.disk_room_bytes.filter(|it| *it < DISK_LOW_BYTES)?);
+        let message = format!("its disk has room for {room} of new data, with {free} free");
+        Problem::new(Warning, "disk-low", message, DISK_REMEDY)
+    };
+    Some(problem.with_figure(free_bytes as f64, "bytes"))
+}
+
+fn limits(figures: &Figures) -> Option<Problem> {
+    let count = figures.refusals.limits;
+    let message = format!(
+        "it has just refused {} at a limit",
+        counted(count, "request")
+    );
+    let remedy = "Find the client with `curia operator top`, and slow it down or raise the limit that its errors name.";
+    (count > 0).then(|| {
+        Problem::new(Warning, "requests-refused", message, remedy)
+            .with_figure(count as f64, "requests")
+    })
+}
+
+fn expiry(certificate: &Certificate) -> Problem {
+    let Certificate { what, left_s, .. } = certificate;
+    let time = ms_text(left_s.unsigned_abs() as f64 * 1e3);
+    let remedy = "Replace the certificate, and run `curia reload` on that server.";
+    let problem = match left_s {
+        ..0 => Problem::new(
+            Critical,
+            "certificate-expired",
+            format!("{what} expired {time} ago"),
+            remedy,
+        ),
+        _ => Problem::new(
+            Warning,
+            "certificate-expiring",
+            format!("{what} expires in {time}"),
+            remedy,
+        ),
+    };
+    problem.with_figure(*left_s as f64, "seconds")
+}
+
+fn heavy_client(rate: &ClientRate, shows_accessors: bool) -> Problem {
+    let mut client = rate.client.clone();
+    if !shows_accessors {
+        client.accessor_id.clear();
+    }
+    let who = match client.accessor_id.is_empty() {
+        true => "a client".to_owned(),
+        false => format!("token {}", client.accessor_id),
+    };
+    let percent = (rate.work_ms / 10.0).round();
+    let message = format!(
+        "{who} at {} takes {percent} % of a core and transfers {}/s, with {:.1} requests/s, most to {}",
+        client.address,
+        bytes_text(rate.bytes as u64),
+        rate.requests,
+        client.route
+    );
+    let remedy = "See `curia operator top`. Make that client transfer less or watch for changes, or set limits.request_limits.";
+    Problem {
+        client: Some(client),
+        ..Problem::new(Warning, "heavy-client", message, remedy).with_figure(percent, "percent")
+    }
+}

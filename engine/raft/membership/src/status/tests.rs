@@ -1,0 +1,260 @@
+//! Tests of each rule of the status at its threshold, and of the recent measurements.
+
+use super::{recent::SAMPLES_MAX, server_rules::*, *};
+
+/// Healthy voters `s0`, `s1` and so on with two shards, which `s0` leads.
+fn cluster(size: u64) -> Vec<Observation> {
+    let member = |id| Observation {
+        id,
+        name: format!("s{id}"),
+        address: String::new(),
+        is_voter: true,
+        response: Response::Report(Box::new(Figures {
+            leaders: vec![Some((1, 0)); 2],
+            state_age_ms: Some(BEHIND_MS - 1),
+            flush: flush(SLOW_FLUSH_MS - 1.0, SAMPLES_MAX),
+            round_trips_ms: (0..size)
+                .filter(|to| *to != id)
+                .map(|to| (to, SLOW_ROUND_TRIP_MS - 1.0))
+                .collect(),
+            state_bytes: MEMORY_LOW_PERCENT - 1,
+            state_capacity_bytes: 100,
+            disk_free_bytes: Some(1 << 30),
+            disk_room_bytes: Some(DISK_LOW_BYTES),
+            certificates: certificate(5, false),
+            ..Figures::default()
+        })),
+    };
+    (0..size).map(member).collect()
+}
+
+fn flush(ms: f64, samples: usize) -> Option<Flush> {
+    Some(Flush { ms, samples })
+}
+
+fn certificate(left_s: i64, is_due: bool) -> Vec<Certificate> {
+    let what = "a.pem".to_owned();
+    vec![Certificate {
+        what,
+        left_s,
+        is_due,
+    }]
+}
+
+fn figures(member: &mut Observation) -> &mut Figures {
+    match &mut member.response {
+        Response::Report(figures) => figures,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The verdict and the problems, as `s1` finds them.
+fn found(members: &[Observation]) -> String {
+    let status = assess("s1", members, true);
+    let problems = status
+        .problems
+        .iter()
+        .map(|it| format!(" {}@{}", it.kind, it.server));
+    status.verdict.name().to_owned() + &problems.collect::<String>()
+}
+
+fn states(members: &[Observation]) -> Vec<String> {
+    assess("s1", members, true)
+        .servers
+        .into_iter()
+        .map(|it| it.state)
+        .collect()
+}
+
+#[test]
+#[rustfmt::skip]
+fn each_figure_causes_its_own_problem_from_its_threshold() {
+    let check = |change: fn(&mut Figures), expected: &str| {
+        let mut members = cluster(3);
+        change(figures(&mut members[2]));
+        assert_eq!(found(&members), expected);
+    };
+    check(|_| {}, "healthy");
+    check(|it| it.flush = flush(SLOW_FLUSH_MS, FLUSH_SAMPLES_MIN), "warning slow-disk@s2");
+    check(|it| it.flush = flush(900.0, FLUSH_SAMPLES_MIN - 1), "healthy");
+    check(|it| it.state_age_ms = Some(BEHIND_MS), "warning server-behind@s2");
+    check(|it| it.state_age_ms = None, "warning server-behind@s2");
+    check(|it| it.state_bytes += 1, "warning memory-low@s2");
+    check(|it| it.state_bytes = 150, "warning memory-low@s2");
+    check(|it| it.state_capacity_bytes = 0, "healthy");
+    check(|it| it.is_memory_full = true, "critical memory-full@s2");
+    check(|it| it.refusals.memory = 1, "critical memory-full@");
+    check(|it| { it.refusals.memory = 1; it.is_memory_full = true }, "critical memory-full@s2");
+    check(|it| it.disk_room_bytes = Some(DISK_LOW_BYTES - 1), "warning disk-low@s2");
+    check(|it| { it.disk_room_bytes = Some(0); it.disk_free_bytes = None }, "healthy");
+    check(|it| { it.is_disk_full = true; it.state_bytes += 1 }, "critical disk-full@s2 memory-low@s2");
+    check(|it| it.refusals.disk = 1, "critical disk-full@");
+    check(|it| it.refusals.limits = 1, "warning requests-refused@s2");
+    check(|it| it.certificates = certificate(0, true), "warning certificate-expiring@s2");
+    check(|it| it.certificates = certificate(-1, true), "critical certificate-expired@s2");
+}
+
+#[test]
+fn a_full_non_voter_is_only_a_warning() {
+    let mut members = cluster(4);
+    members[3].is_voter = false;
+    figures(&mut members[3]).is_memory_full = true;
+    assert_eq!(found(&members), "warning memory-full@s3");
+}
+
+#[test]
+fn a_slow_network_is_the_problem_of_the_server_behind_it() {
+    let with_slow = |is_slow: fn(u64, u64) -> bool| {
+        let mut members = cluster(3);
+        for (from, member) in (0..).zip(&mut members) {
+            let trips = figures(member).round_trips_ms.iter_mut();
+            trips
+                .filter(|(to, _)| is_slow(from, **to))
+                .for_each(|(_, ms)| *ms = SLOW_ROUND_TRIP_MS);
+        }
+        found(&members)
+    };
+    assert_eq!(
+        with_slow(|a, b| a == 2 || b == 2),
+        "warning slow-network@s2"
+    );
+    assert_eq!(
+        with_slow(|a, b| a == 0 || b == 0),
+        "warning slow-network@s0"
+    );
+    assert_eq!(with_slow(|a, b| a + b == 1), "warning slow-network@s1");
+    assert_eq!(with_slow(|_, to| to == 0), "healthy");
+    assert_eq!(with_slow(|_, _| true).matches("slow-network").count(), 3);
+}
+
+#[test]
+fn without_a_leader_each_server_has_its_own_state() {
+    let mut members = cluster(3);
+    figures(&mut members[0]).leaders[1] = None;
+    figures(&mut members[1]).state_age_ms = None;
+    assert_eq!(found(&members), "critical no-leader@");
+    assert_eq!(states(&members), ["leader", "follower", "follower"]);
+    members[0].response = Response::Silent;
+    members[2].response = Response::Silent;
+    figures(&mut members[1]).leaders.fill(None);
+    assert_eq!(
+        found(&members),
+        "critical no-quorum@ server-unreachable@s0 server-unreachable@s2"
+    );
+    assert_eq!(
+        states(&members),
+        ["unreachable", "no-leader", "unreachable"]
+    );
+    assert_eq!(assess("s1", &members, true).servers[0].round_trip_ms, None);
+    assert_eq!(found(&[]), "critical no-quorum@");
+}
+
+#[test]
+fn the_leader_of_the_latest_term_counts_and_shows_that_there_is_a_quorum() {
+    let mut members = cluster(5);
+    figures(&mut members[2]).leaders.fill(Some((2, 2)));
+    assert_eq!(assess("s1", &members, true).leader, "s2");
+    for at in [0, 3, 4] {
+        members[at].response = Response::Silent;
+    }
+    assert_eq!(assess("s1", &members, true).verdict, Verdict::Warning);
+    assert_eq!(assess("s2", &members, true).verdict, Verdict::Critical);
+}
+
+#[test]
+fn a_server_of_an_earlier_release_counts_for_the_quorum_and_is_unknown() {
+    let mut members = cluster(3);
+    members[0].response = Response::Unsupported;
+    members[2].response = Response::Unsupported;
+    assert_eq!(states(&members), ["leader", "follower", "unknown"]);
+    let status = assess("s1", &members, true);
+    assert_eq!(
+        status.summary,
+        "no problems; no figures from 2 servers of an earlier release"
+    );
+    assert_eq!(status.servers[0].verdict, Verdict::Unknown);
+    assert_eq!(status.servers[0].state_bytes, None);
+}
+
+#[test]
+fn only_repeated_costly_requests_make_a_client_heavy() {
+    for (work_ms, requests, mib, is_heavy) in [
+        (250.0, 125.0, 0.0, true),
+        (249.0, 1.0, 15.9, false),
+        (250.0, 126.0, 0.0, false),
+        (10.0, 256.0, 16.0, true),
+        (10.0, 257.0, 16.0, false),
+        (900.0, 100e3, 50.0, false),
+        (900.0, 0.5, 200.0, true),
+        (900.0, 0.4, 200.0, false),
+    ] {
+        let rate = ClientRate {
+            work_ms,
+            requests,
+            bytes: mib * 1_048_576.0,
+            ..ClientRate::default()
+        };
+        assert_eq!(rate.is_heavy(), is_heavy, "{rate:?}");
+    }
+}
+
+#[test]
+fn a_heavy_clients_token_is_shown_only_on_request() {
+    let mut members = cluster(1);
+    let mut rate = ClientRate::default();
+    rate.client.accessor_id = "f00d".to_owned();
+    figures(&mut members[0]).heavy_clients.push(rate);
+    assert_eq!(found(&members), "warning heavy-client@s0");
+    for shows in [false, true] {
+        let json = serde_json::to_string(&assess("s0", &members, shows)).unwrap();
+        assert_eq!(json.contains("f00d"), shows);
+    }
+}
+
+#[test]
+fn the_flush_time_ignores_one_slow_write_and_follows_a_hung_one() {
+    let mut recent = Recent::default();
+    let mut log = LogWrites::default();
+    let mut after = |seconds, begun, completed, took_ms: u64| {
+        for _ in 0..seconds {
+            log.begun += begun;
+            log.completed += completed;
+            log.took_us += took_ms * 1000;
+            recent.record(Sample {
+                logs: vec![LogWrites::default(), log],
+                ..Sample::default()
+            });
+        }
+        recent.flush().map(|it| it.ms)
+    };
+    assert_eq!(after(5, 10, 10, 20), Some(2.0));
+    assert_eq!(after(1, 1, 1, 900), Some(2.0));
+    assert_eq!(after(6, 3, 3, 900), Some(300.0));
+    assert_eq!(after(5, 10, 10, 20), Some(2.0));
+    assert_eq!(after(SAMPLES_MAX, 0, 0, 0), None);
+    assert_eq!(after(1, 1, 0, 0), None);
+    assert_eq!(after(5, 0, 0, 0), Some(3000.0));
+}
+
+#[test]
+fn a_fast_probe_and_a_refusal_count_for_samples_max() {
+    let mut recent = Recent::default();
+    let refusals = Refusals {
+        memory: 1,
+        disk: 2,
+        limits: 3,
+    };
+    let sample = |ms| Sample {
+        refusals,
+        round_trips_ms: [(7, ms)].into(),
+        ..Sample::default()
+    };
+    recent.record(sample(1.0));
+    assert!(recent.round_trips_ms(2).is_empty());
+    (1..SAMPLES_MAX).for_each(|_| recent.record(sample(80.0)));
+    assert_eq!(recent.round_trips_ms(2)[&7], 1.0);
+    assert_eq!(recent.refusals(refusals), refusals);
+    recent.record(sample(90.0));
+    assert_eq!(recent.round_trips_ms(2)[&7], 80.0);
+    assert_eq!(recent.refusals(refusals), Refusals::default());
+}
