@@ -4,7 +4,7 @@ use std::{cell::OnceCell, convert::Infallible, future::ready, rc::Rc};
 
 use curia_runtime::{
     latch::Latch,
-    pacing::{Paced, Work},
+    pacing::{self, Paced, Work},
     stream::Stream,
 };
 use http::{HeaderValue, Request, Response};
@@ -73,12 +73,17 @@ fn answer(
     }
     if let Some(id) = route.and_then(|route| route.strip_prefix(FETCH_ROUTE)) {
         let held = id.parse().ok().and_then(|id| compact.get()?.fetch(id));
-        return Box::pin(ready(held.unwrap_or_else(|| {
-            failed(
-                FailureKind::OutcomeUnknown,
-                "the response broke off on the server",
-            )
-        })));
+        return Box::pin(async move {
+            let Some((response, account)) = held else {
+                return failed(
+                    FailureKind::OutcomeUnknown,
+                    "the response broke off on the server",
+                );
+            };
+            // The task of this stream goes on to render the body.
+            pacing::set_account(Some(account));
+            response
+        });
     }
     if is_cancellable(&request) {
         return handler(request.map(RequestBody::Streamed));

@@ -1,12 +1,12 @@
 //! The accepting end of a compact stream.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use ahash::AHashMap;
 use bytes::Bytes;
 use curia_runtime::{
     owned_task::OwnedTask,
-    pacing::{self, Paced, Work},
+    pacing::{self, Account, Paced, Work},
 };
 use http::{Response, StatusCode};
 use hyper::body::Body;
@@ -34,7 +34,8 @@ const UNREAD_BYTES_MAX: usize = 2 * COMPACT_UNSENT_BYTES_MAX;
 enum Entry {
     /// With its task, if that may be cancelled.
     Running(Option<OwnedTask>),
-    Held(Box<Response<LinkBody>>),
+    /// With the account of its client.
+    Held(Box<(Response<LinkBody>, Arc<Account>)>),
 }
 
 #[derive(Default)]
@@ -62,11 +63,11 @@ impl Server {
         responses
     }
 
-    /// Takes a held response.
-    pub(crate) fn fetch(&self, id: u64) -> Option<Response<LinkBody>> {
+    /// Takes a held response, and the account of its client.
+    pub(crate) fn fetch(&self, id: u64) -> Option<(Response<LinkBody>, Arc<Account>)> {
         let mut requests = self.requests.borrow_mut();
         match requests.remove(&id)? {
-            Entry::Held(response) => Some(*response),
+            Entry::Held(held) => Some(*held),
             running => requests.insert(id, running).and(None),
         }
     }
@@ -162,7 +163,7 @@ impl Server {
                 (self.frame_queue).push(|out| frames::put_response(out, id, &response, slot, body));
                 return;
             }
-            let held = Entry::Held(Box::new(response));
+            let held = Entry::Held(Box::new((response, pacing::account())));
             self.requests.borrow_mut().insert(id, held);
         }
         self.frame_queue
