@@ -25,7 +25,8 @@ pub(super) const DISK_LOW_BYTES: u64 = 256 << 20;
 const HEAVY_WORK_MS_PER_S: f64 = 250.0;
 const HEAVY_BYTES_PER_S: f64 = (16 << 20) as f64;
 /// Its mean request takes this much work, or [`COSTLY_REQUEST_BYTES`]. Many cheap requests are ordinary load.
-const COSTLY_REQUEST_MS: f64 = 2.0;
+/// Work includes the time for which the executor was preempted, so on a busy machine a put can take milliseconds.
+const COSTLY_REQUEST_MS: f64 = 25.0;
 const COSTLY_REQUEST_BYTES: f64 = (64 << 10) as f64;
 /// It repeats its requests, which a backup or an export does not.
 const HEAVY_REQUESTS_PER_S_MIN: f64 = 0.5;

@@ -179,9 +179,10 @@ fn a_server_of_an_earlier_release_counts_for_the_quorum_and_is_unknown() {
 #[test]
 fn only_repeated_costly_requests_make_a_client_heavy() {
     for (work_ms, requests, mib, is_heavy) in [
-        (250.0, 125.0, 0.0, true),
+        (250.0, 10.0, 0.0, true),
         (249.0, 1.0, 15.9, false),
-        (250.0, 126.0, 0.0, false),
+        (250.0, 11.0, 0.0, false),
+        (430.0, 170.0, 0.0, false),
         (10.0, 256.0, 16.0, true),
         (10.0, 257.0, 16.0, false),
         (900.0, 100e3, 50.0, false),
@@ -215,7 +216,7 @@ fn a_heavy_clients_token_is_shown_only_on_request() {
 fn the_flush_time_ignores_one_slow_write_and_follows_a_hung_one() {
     let mut recent = Recent::default();
     let mut log = LogWrites::default();
-    let mut after = |seconds, begun, completed, took_ms: u64| {
+    let mut after = |seconds: usize, begun: u64, completed: u64, took_ms: u64| {
         for _ in 0..seconds {
             log.begun += begun;
             log.completed += completed;
