@@ -2,6 +2,7 @@
 
 mod access_states;
 mod audit;
+mod audit_outcomes;
 mod endpoints;
 mod explain;
 mod login;

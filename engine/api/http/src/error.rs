@@ -19,6 +19,8 @@ pub struct HttpError {
     pub(crate) close: bool,
     /// `X-Curia-Error-Line`: the line of a policy's rules that the error is about.
     pub(crate) line: Option<NonZeroU32>,
+    /// It comes from a failure that [rules out an effect](is_rejection).
+    pub(crate) is_rejection: bool,
 }
 
 impl HttpError {
@@ -29,6 +31,7 @@ impl HttpError {
             retry_after_s: None,
             close: false,
             line: None,
+            is_rejection: false,
         }
     }
 
@@ -87,6 +90,12 @@ pub fn status_of(failure: &Failure) -> u16 {
     HttpError::from(failure.clone()).status.as_u16()
 }
 
+/// Whether a command with this failure has certainly changed nothing, although its status is 500.
+pub fn is_rejection(failure: &Failure) -> bool {
+    use FailureKind::*;
+    matches!(failure.kind, Refused | NoLeader | NotLeader | NotMember)
+}
+
 impl From<Failure> for HttpError {
     fn from(failure: Failure) -> Self {
         let said = |default: &'static str| -> Cow<'static, str> {
@@ -133,6 +142,7 @@ impl From<Failure> for HttpError {
                 Self::new(StatusCode::FORBIDDEN, said(texts::PERMISSION_DENIED))
             }
         };
+        refusal.is_rejection = is_rejection(&failure);
         if failure.retry_after_ms > 0 {
             refusal.retry_after_s = Some(failure.retry_after_ms.div_ceil(1000));
         }

@@ -48,9 +48,10 @@ pub use connection::{
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
 };
 pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
-pub use error::status_of;
+pub use error::{is_rejection, status_of};
 pub use handler::{
     admit::BeginAudit,
+    audit::effect_of,
     native::{
         NativeCaller, NativeService,
         admit::{NativeAdmitted, NativePermit},

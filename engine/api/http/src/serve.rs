@@ -316,8 +316,11 @@ pub(crate) async fn reply_to<G: Gateway>(
             }
         };
         let reply = answer(&request, body, (route, served)).await;
-        let reply = reply.unwrap_or_else(Reply::refusal);
-        let finished = request.finish(reply.status);
+        let mut reply = reply.unwrap_or_else(|error| {
+            request.admitted.note_error(&error);
+            Reply::refusal(error)
+        });
+        let finished = request.finish(&mut reply);
         (reply, finished)
     };
     if let Some(acl_resolver) = &context.acl_resolver {

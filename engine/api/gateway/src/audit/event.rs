@@ -4,7 +4,7 @@
 //! {"created_at":…,"event_type":"audit","payload":{"id":…,"version":"1","type":"HTTPEvent","timestamp":…,
 //!  "auth":{"accessor_id":…,"description":…,"create_time":…},
 //!  "request":{"id":…,"operation":…,"endpoint":…,"remote_addr":…,"user_agent":…,"host":…,"query_params":{…}},
-//!  "objects":[…],"response":{"status":"200"},"stage":"OperationComplete"}}
+//!  "objects":[…],"response":{"status":"200","outcome":"applied","index":7},"stage":"OperationComplete"}}
 //! ```
 //!
 //! Both events of a request share `auth` and `request`, so those are rendered once.
@@ -18,7 +18,10 @@ use std::{
 
 use wire::limits::KEY_BYTES_MAX;
 
-use super::text::{TEXT_BYTES_MAX, string};
+use super::{
+    response::{self, Effect},
+    text::{TEXT_BYTES_MAX, string},
+};
 
 /// Longest endpoint that is recorded whole, bytes. It holds any key, even one whose every byte is escaped.
 const ENDPOINT_BYTES_MAX: usize = 3 * KEY_BYTES_MAX + 64;
@@ -143,8 +146,8 @@ pub(super) struct Event<'e> {
     pub(super) time: &'e Time,
     pub(super) auth: &'e [u8],
     pub(super) request: &'e [u8],
-    /// At the end of a request: the fields about its objects, each after a comma, and its status.
-    pub(super) end: Option<(&'e [u8], u16)>,
+    /// At the end of a request: the fields about its objects, each after a comma, its status and its effect.
+    pub(super) end: Option<(&'e [u8], u16, Effect)>,
 }
 
 impl Event<'_> {
@@ -170,13 +173,11 @@ impl Event<'_> {
         }
         match self.end {
             None => out.extend_from_slice(b",\"stage\":\"OperationStart\"}}\n"),
-            Some((objects, status)) => {
-                let mut digits = [0; 3];
-                decimal(&mut digits, status.into());
+            Some((objects, status, effect)) => {
                 out.extend_from_slice(objects);
-                out.extend_from_slice(br#","response":{"status":""#);
-                out.extend_from_slice(&digits);
-                out.extend_from_slice(b"\"},\"stage\":\"OperationComplete\"}}\n");
+                out.extend_from_slice(br#","response":"#);
+                response::append(out, status, effect);
+                out.extend_from_slice(b",\"stage\":\"OperationComplete\"}}\n");
             }
         }
     }
@@ -239,7 +240,7 @@ mod tests {
         };
         let mut out = Vec::new();
         event.append_to(&mut out);
-        (event.id, event.time, event.end) = (id + 1, &ended, Some((&[][..], 403)));
+        (event.id, event.time, event.end) = (id + 1, &ended, Some((&[][..], 403, Effect::Read)));
         event.append_to(&mut out);
         let lines = std::str::from_utf8(&out).unwrap().lines();
         let events: Vec<Value> = lines.map(|it| serde_json::from_str(it).unwrap()).collect();

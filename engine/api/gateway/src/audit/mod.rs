@@ -4,6 +4,7 @@
 //! text         what a caller has sent, as bounded text without its token
 //! objects      the keys of a transaction, the object of an ACL write
 //! identities   the accessor and description of a token
+//! response     the status, and the outcome and index of a write
 //! event        the lines
 //! sink         the queues, and the thread that writes the file
 //! ```
@@ -18,6 +19,7 @@
 mod event;
 mod identities;
 mod objects;
+mod response;
 mod sink;
 mod text;
 
@@ -39,6 +41,7 @@ pub use event::{AuditedRequest, Protocol};
 use event::{Calendar, Event, Time, request_json};
 use identities::{Cache, Identities, Identity};
 pub use objects::Object;
+pub use response::Effect;
 pub use sink::{AuditLog, AuditWriter};
 pub use text::{HIDDEN, abbreviated, text_of};
 use wire::Uuid;
@@ -96,7 +99,7 @@ impl Auditor {
     }
 
     /// Records the start of a request.
-    pub fn begin(self: &Rc<Self>, request: &AuditedRequest<'_>) -> Audited {
+    pub fn begin(self: &Rc<Self>, request: &AuditedRequest<'_>, is_write: bool) -> Audited {
         let mut entry = Entry {
             auditor: Rc::clone(self),
             id: self.next_id.replace(self.next_id.get().wrapping_add(2)),
@@ -107,7 +110,11 @@ impl Auditor {
             request: RefCell::default(),
             is_start_recorded: Cell::new(false),
             objects: Cell::default(),
-            has_effect: Cell::new(true),
+            effect: Cell::new(if is_write {
+                Effect::Write
+            } else {
+                Effect::Read
+            }),
             end: Cell::new(None),
         };
         let mut is_worth_lookup = false;
@@ -173,9 +180,16 @@ impl Audited {
         self.0.objects.set(objects);
     }
 
-    /// Notes that a write has changed nothing, although its status is 200.
-    pub fn note_no_effect(&self) {
-        self.0.has_effect.set(false);
+    /// Notes the effect of a write, in place of any earlier one. A read stays a read.
+    pub fn note(&self, effect: Effect) {
+        if self.0.effect.get() != Effect::Read {
+            self.0.effect.set(effect);
+        }
+    }
+
+    /// Whether it is a write whose effect has not been noted.
+    pub fn lacks_effect(&self) -> bool {
+        self.0.effect.get() == Effect::Write
     }
 
     /// Waits for the identity of the request's token. A request that deletes this token calls it first.
@@ -208,7 +222,7 @@ struct Entry {
     request: RefCell<Described>,
     is_start_recorded: Cell<bool>,
     objects: Cell<Vec<Object>>,
-    has_effect: Cell<bool>,
+    effect: Cell<Effect>,
     /// The time and status of the response.
     end: Cell<Option<(Time, u16)>>,
 }
@@ -260,7 +274,7 @@ impl Entry {
         }
     }
 
-    fn record(&self, id: u128, time: &Time, end: Option<(&[u8], u16)>) {
+    fn record(&self, id: u128, time: &Time, end: Option<(&[u8], u16, Effect)>) {
         self.auditor.push(&Event {
             id,
             protocol: self.protocol,
@@ -300,7 +314,13 @@ impl Drop for Entry {
         self.settle_token(status);
         self.record_start();
         let objects = self.objects.take();
-        let objects = objects::json(&objects, self.secret(), status, self.has_effect.get());
-        self.record(self.id.wrapping_add(1), &time, Some((&objects, status)));
+        let effect = self.effect.get();
+        let has_effect = !matches!(effect, Effect::Rejected(_));
+        let objects = objects::json(&objects, self.secret(), status, has_effect);
+        self.record(
+            self.id.wrapping_add(1),
+            &time,
+            Some((&objects, status, effect)),
+        );
     }
 }

@@ -20,8 +20,8 @@ use std::{cell::Cell, rc::Rc, time::Instant};
 
 use curia_config::http_rules;
 use curia_gateway::{
-    Gateway,
-    audit::{Audited, AuditedRequest},
+    Gateway, Written,
+    audit::{Audited, AuditedRequest, Effect},
     metrics::Counted,
     rate_limit::Rated,
     route_table::{ROUTES, TIMED_ROUTES},
@@ -32,6 +32,7 @@ use curia_runtime::{
     shares::{Owner, Rank},
 };
 use http::{Method, StatusCode, request::Parts};
+use wire::Failure;
 
 use super::{audit, context::Context, rate_limit};
 use crate::{
@@ -87,6 +88,8 @@ pub(crate) struct Admitted<G: Gateway> {
     timer: Option<usize>,
     is_server_error: bool,
     is_kv: bool,
+    /// The client index of the command that it has applied; 0 if none was noted.
+    pub(super) applied_index: Cell<u64>,
     pub(super) audited: Option<Audited>,
     line: Option<Box<AccessLogLine>>,
 }
@@ -112,6 +115,7 @@ pub(crate) fn admit<G: Gateway>(
         timer: (request.served).and_then(|served| TIMED_ROUTES.name(served, request.method)),
         is_server_error: false,
         is_kv: matches!(request.route, Route::Kv(_)),
+        applied_index: Cell::new(0),
         audited: context.audit(!request.method.is_safe(), |begin| request.audit(begin)),
         line: request.access_log_line(),
     };
@@ -222,6 +226,28 @@ impl<G: Gateway> Admitted<G> {
         }
     }
 
+    /// Notes what a write has done.
+    pub(crate) fn note(&self, effect: Effect) {
+        if let Effect::Applied(index) = effect {
+            self.applied_index.set(index);
+        }
+        if let Some(audited) = &self.audited {
+            audited.note(effect);
+        }
+    }
+
+    /// Notes the result of a command.
+    pub(crate) fn note_result(&self, result: &Result<Written, Failure>) {
+        self.note(audit::effect_of(result));
+    }
+
+    /// Notes the error that a request ends with. Only a request for a key is known to have no other command.
+    pub(crate) fn note_error(&self, error: &HttpError) {
+        if self.is_kv && error.is_rejection {
+            self.note(Effect::Rejected(0));
+        }
+    }
+
     /// Adds to the record of an HTTP request what was not known at its start.
     pub(super) fn amend(&mut self, parts: &Parts, connection: &Connection, status: StatusCode) {
         if let Some(audited) = &mut self.audited {
@@ -325,7 +351,7 @@ impl<G: Gateway> Context<G> {
         describe: impl FnOnce(BeginAudit<'_>) -> Audited,
     ) -> Option<Audited> {
         let auditor = self.auditor.get().filter(|it| it.covers(is_write))?;
-        Some(describe(&|request| auditor.begin(request)))
+        Some(describe(&|request| auditor.begin(request, is_write)))
     }
 
     /// Resolves a request's token, or the default token if it has none. With ACLs disabled, everything is allowed.

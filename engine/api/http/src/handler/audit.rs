@@ -6,14 +6,15 @@
 use std::{borrow::Cow, net::SocketAddr};
 
 use curia_gateway::{
-    audit::{Audited, AuditedRequest, HIDDEN, Object, abbreviated, text_of},
+    RowStream, Written,
+    audit::{Audited, AuditedRequest, Effect, HIDDEN, Object, abbreviated, text_of},
     route_table::ROUTES,
 };
 use curia_link::{LinkBody, LinkError};
 use http::{Method, StatusCode, header, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use wire::Uuid;
+use wire::{Failure, Uuid};
 
 use super::{admit::BeginAudit, call::RECORD_BODY_BYTES_MAX};
 use crate::{
@@ -22,7 +23,12 @@ use crate::{
         redact::{without_token, without_uuids},
         socket::{Connection, address_text},
     },
+    error::is_rejection,
     request::{params::Params, path, routes},
+    response::{
+        head::{INDEX, KNOWN_LEADER},
+        reply::{Content, Reply},
+    },
 };
 
 /// The parameters whose values are recorded. Every parameter that decides what a write changes is among them.
@@ -95,12 +101,36 @@ pub(super) fn amend(
     }
 }
 
+/// The effect of a command with this result.
+pub fn effect_of(result: &Result<Written, Failure>) -> Effect {
+    match result {
+        Ok(written) => Effect::of(written.ok, written.index.0),
+        Err(failure) if is_rejection(failure) => Effect::Rejected(0),
+        Err(_) => Effect::Write,
+    }
+}
+
+/// The effect that the response to a write shows, whichever agent and release has made it.
+pub(super) fn effect_in<R: RowStream>(reply: &Reply<R>) -> Effect {
+    // A transaction that only reads.
+    if reply.common.leader.is_some() || reply.headers.contains_key(&KNOWN_LEADER.0) {
+        return Effect::Read;
+    }
+    let relayed = || reply.headers.get(&INDEX.0)?.to_str().ok()?.parse().ok();
+    let is_false = matches!(&reply.content, Content::Whole(body) if body.trim_ascii() == b"false");
+    match reply.common.index.or_else(relayed) {
+        Some(index) if reply.status == StatusCode::OK => Effect::of(!is_false, index),
+        _ => Effect::Write,
+    }
+}
+
 /// Whether a request deletes its own token.
 pub(super) fn is_logout(parts: &Parts) -> bool {
     parts.method == Method::POST && decoded(parts.uri.path()) == "/v1/acl/logout"
 }
 
 /// Names the object that a forwarded request has written, which only the body of its successful `response` shows.
+/// It also reads as much of the body as [`effect_in`] needs.
 pub(super) async fn name_written(
     audited: &Audited,
     parts: &Parts,
@@ -116,6 +146,7 @@ pub(super) async fn name_written(
         #[serde(rename = "Name")]
         name: String,
     }
+    let broken = |why| LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"));
     let path = decoded(parts.uri.path());
     let name = path
         .strip_prefix("/v1/acl/")
@@ -126,11 +157,12 @@ pub(super) async fn name_written(
         Some("role") => "role",
         Some("auth-method") => "auth-method",
         Some("binding-rule") => "binding-rule",
+        _ if audited.lacks_effect() => {
+            return response.buffer(b"false\n".len()).await.map_err(broken);
+        }
         _ => return Ok(()),
     };
-    response.buffer(WRITTEN_BYTES_MAX).await.map_err(|why| {
-        LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
-    })?;
+    response.buffer(WRITTEN_BYTES_MAX).await.map_err(broken)?;
     if let Ok(Written { accessor, id, name }) =
         serde_json::from_slice(&response.complete().unwrap_or_default())
     {

@@ -278,7 +278,9 @@ impl<G: Gateway> Call<'_, G> {
             auth::check_command(&self.context.gateway, &principal, op).await?;
         }
         let _timer = timed(op).map(|what| self.context.meter.begin(what));
-        match self.context.gateway.server()?.record(op.encode()).await {
+        let written = self.context.gateway.server()?.record(op.encode()).await;
+        self.admitted.note_result(&written);
+        match written {
             Err(failure) if failure.kind == FailureKind::Refused => Ok(Err(failure.message)),
             written => Ok(Ok(written?)),
         }

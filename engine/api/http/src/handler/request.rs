@@ -6,7 +6,7 @@ use bytes::Bytes;
 use curia_gateway::{ClusterRequests, Gateway, audit::Audited};
 use http::{StatusCode, request::Parts};
 
-use super::{admit::Admitted, context::Context};
+use super::{admit::Admitted, audit, context::Context};
 use crate::{
     auth::Principal,
     connection::{
@@ -116,8 +116,15 @@ impl<G: Gateway> Request<'_, G> {
         Ok(body)
     }
 
-    /// As [`Admitted::finish`].
-    pub(crate) fn finish(mut self, status: StatusCode) -> Finished {
+    /// As [`Admitted::finish`]. It gives the response to a write its index, which the audit log of a client agent needs.
+    pub(crate) fn finish(mut self, reply: &mut Reply<G::Rows>) -> Finished {
+        let status = reply.status;
+        if let (index @ 1.., StatusCode::OK) = (self.admitted.applied_index.get(), status) {
+            reply.common.index.get_or_insert(index);
+        }
+        if let Some(audited) = self.audited().filter(|it| it.lacks_effect()) {
+            audited.note(audit::effect_in(reply));
+        }
         self.admitted.amend(self.parts, self.connection, status);
         self.admitted.finish(status)
     }

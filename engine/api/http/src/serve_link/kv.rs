@@ -9,7 +9,7 @@ use std::{rc::Rc, time::Instant};
 
 use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
-use curia_gateway::{Gateway, GotKey, RowBatch, ServerRequests};
+use curia_gateway::{Gateway, GotKey, RowBatch, ServerRequests, audit::Effect};
 use curia_link::{KvCall, KvHandler, KvOp, KvOutcome, KvRequest, LinkBody, LinkPeer};
 use curia_runtime::pacing::{self, Work};
 use http::{Response, StatusCode};
@@ -184,6 +184,11 @@ impl<G: Gateway> KvLink<G> {
                     (Ok(_), _) => Err(HttpError::bad("The path of a KV command names no key")),
                     (Err(error), _) => Err(error),
                 };
+                match result.as_ref().map(|found| (&found.outcome, found.index)) {
+                    Ok((KvOutcome::Written(ok), index)) => admitted.note(Effect::of(*ok, index.0)),
+                    Ok(_) => {}
+                    Err(error) => admitted.note_error(error),
+                }
                 let finished = admitted.finish(match &result {
                     Ok(found) => status_of(&found.outcome),
                     Err(error) => error.status,

@@ -12,7 +12,10 @@ use std::{
 };
 
 use curia_gateway::{
-    Answer, AnswerBody, audit::Audited, deletions::Deletions, flow_control::Window,
+    Answer, AnswerBody,
+    audit::{Audited, Effect},
+    deletions::Deletions,
+    flow_control::Window,
     open_views::OpenView,
 };
 use curia_runtime::{
@@ -249,17 +252,21 @@ impl ReplySink for NativeSink {
     }
 }
 
-/// Completes a request's entry in the audit log with the HTTP status of its reply.
+/// Completes a request's entry in the audit log with the HTTP status and the effect of its reply.
 pub fn complete_audit(audited: Audited, reply: &WireReply) {
-    if matches!(reply.body, ReplyBody::Written { ok: false, .. }) {
-        audited.note_no_effect();
-    }
-    audited.complete(match &reply.body {
+    let status = match &reply.body {
         ReplyBody::Failed(failure) => curia_http::status_of(failure),
         ReplyBody::Txn(result) if !result.errors.is_empty() => 409,
         ReplyBody::Document(json) if curia_query::txn::is_failure(json) => 409,
         _ => 200,
+    };
+    audited.note(match &reply.body {
+        ReplyBody::Written { ok, index } => Effect::of(*ok, index.0),
+        ReplyBody::Failed(failure) if curia_http::is_rejection(failure) => Effect::Rejected(0),
+        ReplyBody::Failed(_) => Effect::Write,
+        _ => Effect::of(status == 200, reply.index.0),
     });
+    audited.complete(status);
 }
 
 /// Whether the write with this reply has taken effect.

@@ -193,6 +193,7 @@ async fn sync(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, F
         Err(failure) => Err(failure),
     };
     if let Some(audited) = audited {
+        audited.note(curia_http::effect_of(&written));
         audited.complete(written.as_ref().map_or_else(status_of, |_| 200));
     }
     let written = written?;

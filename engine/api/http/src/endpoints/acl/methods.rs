@@ -208,6 +208,7 @@ pub(super) async fn write<G: Gateway>(
     }
     let _timer = call.context.meter.begin(Timed::AclApply);
     let written = gateway.server()?.record(command.encode()).await;
+    call.admitted.note_result(&written);
     written.map_err(|failure| match failure.kind {
         FailureKind::Refused if Refusal::of(&failure.message) == Refusal::NoAuthMethod => {
             HttpError::new(StatusCode::NOT_FOUND, failure.message)

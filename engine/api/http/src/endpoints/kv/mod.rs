@@ -352,7 +352,8 @@ fn parse_put(key: &[u8], params: &Params<'_>) -> Result<KvWrite, HttpError> {
 fn with_uuid_error(refusal: HttpError, session: &str) -> HttpError {
     match ids::check_uuid(session) {
         Err(why) if matches!(Refusal::of(&refusal.text), Refusal::InvalidSession(_)) => {
-            HttpError::internal(format!("{}: {why}", refusal.text))
+            let text = format!("{}: {why}", refusal.text).into();
+            HttpError { text, ..refusal }
         }
         _ => refusal,
     }

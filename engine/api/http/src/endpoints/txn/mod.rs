@@ -14,7 +14,8 @@ use std::borrow::Cow;
 pub(crate) use audit::name_forwarded;
 use bytes::Bytes;
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, deletions::Deletions, metrics::Timed, rate_limit::Rated,
+    AnswerBody, Gateway, ServerRequests, audit::Effect, deletions::Deletions, metrics::Timed,
+    rate_limit::Rated,
 };
 use http::StatusCode;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -197,6 +198,9 @@ async fn put<G: Gateway>(
     deletions.finish(|| applied.as_ref().map(|(_, it)| it.errors.is_empty()));
     let (index, mut result) = applied?;
     drop(doing);
+    request
+        .admitted
+        .note(Effect::of(result.errors.is_empty(), index.0));
     auth::filter_rows(principal, &mut result);
     Ok(match result.errors.is_empty() {
         true => Reply::json(results::content(result, None, style)).index(index.0),

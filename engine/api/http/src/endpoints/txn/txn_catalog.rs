@@ -12,7 +12,8 @@ use curia_fsm::{
     txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, deletions::Deletions, metrics::Timed, rate_limit::Rated,
+    AnswerBody, Gateway, ServerRequests, audit::Effect, deletions::Deletions, metrics::Timed,
+    rate_limit::Rated,
 };
 use curia_query::{RecordQuery, txn::is_failure};
 use curia_state::records::{Node, Service};
@@ -209,6 +210,9 @@ pub(crate) async fn put<G: Gateway>(
     let applied = server.record_with_answer(command).await;
     deletions.finish(|| applied.as_ref().map(|(_, it)| !is_failure(it)));
     let (index, document) = applied?;
+    request
+        .admitted
+        .note(Effect::of(!is_failure(&document), index.0));
     let (document, is_filtered) = seen(principal, document)?;
     let reply = reply(document, style).filtered(is_filtered);
     Ok(match reply.status {

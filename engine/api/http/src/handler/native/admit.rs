@@ -8,7 +8,10 @@
 use std::net::SocketAddr;
 
 use curia_config::http_limits::TXN_BODY_BYTES_MAX;
-use curia_gateway::{Gateway, audit::Audited};
+use curia_gateway::{
+    Gateway,
+    audit::{Audited, Effect},
+};
 use curia_runtime::{
     pacing::{self, Work},
     shares::Owner,
@@ -124,6 +127,7 @@ impl<P> NativeAdmitted<P> {
     #[must_use]
     pub fn refuse(self, why: Failure) -> Failure {
         if let Some(audited) = self.audited {
+            audited.note(Effect::Rejected(0));
             audited.complete(status_of(&why));
         }
         why
