@@ -4,6 +4,7 @@ mod acl;
 mod benchmark;
 mod lock;
 mod recover;
+mod reload;
 mod server;
 mod snapshot;
 mod tls;

@@ -1,7 +1,7 @@
 //! Splits a reloaded configuration into changes that apply at once and changes that need a restart.
 //!
 //! As in Consul, these are reloadable: the log level, limits, compaction, metadata and tokens, services
-//! and checks, watches, config entries, telemetry filters and certificates. The rest is fixed at startup, and a change
+//! and checks, watches, config entries, telemetry filters and certificates. So is the audit log. The rest is fixed at startup, and a change
 //! to it is reported until the server restarts. Both lists come from one exhaustive pattern, so that a
 //! new field has to be assigned to one of them.
 
@@ -229,7 +229,8 @@ impl AgentConfig {
         };
         changes.applied("acl.tokens", self.acl.tokens != tokens);
         self.acl.tokens = tokens;
-        changes.restart("audit", self.audit != audit);
+        changes.applied("audit", self.audit != audit);
+        self.audit = audit;
         let before = self.security.clone();
         self.security.settings.reload(&security.settings);
         changes.applied("certificates or keys", self.security != before);

@@ -29,7 +29,7 @@ use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
 use auth::{AccessState, TokenLookups};
 use bytes::Bytes;
-use curia_config::options::TelemetryOptions;
+use curia_config::{Changes, options::TelemetryOptions};
 use curia_fsm::replication::Kind;
 use curia_membership::{
     clients::{ClientNodes, Standing},
@@ -351,7 +351,7 @@ pub trait AgentProcess {
     ) -> impl Future<Output = Result<Written, Failure>>;
 
     /// Reloads the configuration. After an error nothing has changed.
-    fn reload(&self) -> impl Future<Output = Result<(), String>>;
+    fn reload(&self) -> impl Future<Output = Result<Changes, String>>;
 
     /// Contacts the server at `host[:port]`, so that the one of the two that has no cluster joins the other.
     /// Succeeds without a change if both are in one cluster.

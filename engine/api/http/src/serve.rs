@@ -32,7 +32,7 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{activity, cluster_events, kv, native, raft, txn, ui},
+    endpoints::{activity, agent, cluster_events, kv, native, raft, txn, ui},
     error::HttpError,
     handler::{
         admit::{BeginAudit, Form, Incoming, Refusal, admit},
@@ -441,11 +441,7 @@ async fn fixed<G: Gateway>(
     context.check(endpoint, parts, &params).await?;
     let style = context.style(params.pretty);
     let document = match endpoint {
-        Endpoint::Reload => {
-            let reloaded = context.gateway.reload().await;
-            reloaded.map_err(HttpError::internal)?;
-            return Ok(Reply::new(StatusCode::OK, Content::Empty));
-        }
+        Endpoint::Reload => return agent::reload(&context.gateway).await,
         Endpoint::Native => return native::upgrade(request, &params).await,
         Endpoint::StatusLeader => raft::leader(&context.gateway.status(), style),
         Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),

@@ -184,7 +184,7 @@ async fn serve<G: Gateway>(
         Box::pin(refuse(&context, &connection, refusal)).await;
         return None;
     }
-    if context.auditor.get().is_some() {
+    if context.auditor.get().is_some_and(|it| it.covers(true)) {
         connection.keep_client().ok()?;
     }
     let mut charge = budget.charge(Kind::Connections, own_bytes);

@@ -21,7 +21,7 @@ use std::{
 use bytes::Bytes;
 use curia_agent::{anti_entropy::AntiEntropy, service::Agent, sync::OwnNode};
 use curia_cluster::{bootstrap::Own, identity::DataDir};
-use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
+use curia_config::{AgentConfig, BootstrapMode, Changes, changes::InForce};
 use curia_consensus::Configuration;
 use curia_datapath::{
     driver::{event_loop, event_loop::EventLoop, status::StatusCache},
@@ -198,9 +198,7 @@ impl Executor {
             AnyRouter::Server(router.clone())
         };
         let service = HttpService::new(gateway.clone(), config.http);
-        if let Some(log) = &place.audit {
-            service.audit_to(Arc::clone(log), core_channels.index());
-        }
+        service.audit_to(Arc::clone(&place.audit), core_channels.index());
         match &gateway {
             AnyRouter::Server(router) => service.set_wan(Rc::clone(router.wan())),
             AnyRouter::Client(router) => service.forward_to(router.upstream().clone()),
@@ -614,14 +612,14 @@ impl Executor {
     }
 
     /// Reloads the configuration, and applies it on every executor.
-    async fn read_configuration_again(self: Rc<Self>) -> Result<(), String> {
+    async fn read_configuration_again(self: Rc<Self>) -> Result<Changes, String> {
         let reload = Arc::clone(&self.reload);
         let read = self.reloader.run(move || reload.read_again()).await;
-        let in_force =
+        let (in_force, changes) =
             read.map_err(|error| format!("cannot read the configuration: {error}"))??;
         self.configure(&in_force);
         (self.core_channels).run_on_others(move |other: Rc<Self>| other.configure(&in_force));
-        Ok(())
+        Ok(changes)
     }
 
     /// Applies the reloadable settings.

@@ -11,6 +11,7 @@ use curia_config::{
     AgentConfig, Changes,
     changes::{InForce, Source},
 };
+use curia_gateway::audit::AuditLog;
 use curia_runtime::monitor;
 
 use crate::watch_handlers::Watches;
@@ -20,14 +21,21 @@ pub struct Reload {
     source: Source,
     in_force: Mutex<InForce>,
     watches: Watches,
+    audit: Arc<AuditLog>,
 }
 
 impl Reload {
     /// `config` is what the server started with, and `watches` runs its watches.
-    pub fn new(config: AgentConfig, source: Source, watches: Watches) -> Arc<Self> {
+    pub fn new(
+        config: AgentConfig,
+        source: Source,
+        watches: Watches,
+        audit: Arc<AuditLog>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             source,
             watches,
+            audit,
             in_force: Mutex::new(InForce {
                 generation: 0,
                 config,
@@ -39,13 +47,13 @@ impl Reload {
     ///
     /// # Errors
     /// If the new configuration is invalid. Nothing has changed then.
-    pub fn read_again(&self) -> Result<Arc<InForce>, String> {
+    pub fn read_again(&self) -> Result<(Arc<InForce>, Changes), String> {
         self.apply().inspect_err(|why| {
             log::error!(target: "agent", "configuration not reloaded, nothing has changed: {why}");
         })
     }
 
-    fn apply(&self) -> Result<Arc<InForce>, String> {
+    fn apply(&self) -> Result<(Arc<InForce>, Changes), String> {
         let new = (self.source)()?;
         let mut in_force = self
             .in_force
@@ -58,12 +66,17 @@ impl Reload {
         for warning in &new.warnings {
             log::warn!(target: "agent", "{warning}");
         }
+        (self.audit.configure(new.audit.as_ref()))
+            .map_err(|error| format!("audit: cannot start a thread: {error}"))?;
+        if in_force.config.audit.is_some() && new.audit.is_none() {
+            log::warn!(target: "agent.audit", "a reload has disabled the audit log");
+        }
         let changes = in_force.config.reload(new);
         in_force.generation += 1;
         monitor::set_level(in_force.config.log_level);
         log_changes(&changes);
         self.watches.run(in_force.config.watches.clone());
-        Ok(Arc::new(in_force.clone()))
+        Ok((Arc::new(in_force.clone()), changes))
     }
 
     /// Stops the watches, so that they do not observe the shutdown. Does not wait.

@@ -120,14 +120,19 @@ pub fn run_agent(
     cluster_key::warn_if_removed(&config, data.path());
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
     let watches = Watches::start(&config, descriptors).context("watches: cannot start a thread")?;
-    let reload = Reload::new(as_read, Box::new(move || source()), watches.clone());
+    let (audit, audit_writer) = AuditLog::new(data.path(), config.executors);
+    audit
+        .configure(config.audit.as_ref())
+        .context("audit: cannot start a thread")?;
+    let reload = Reload::new(
+        as_read,
+        Box::new(move || source()),
+        watches.clone(),
+        Arc::clone(&audit),
+    );
     let status_cache = StatusCache::new(config.acl.enabled, config.executors);
     let event_file = (!config.is_client).then(|| status_cache.events().persist(data.path()));
     let event_file = (event_file.transpose()).context("cannot start a thread")?;
-    let audit = config.audit.as_ref();
-    let audit = audit.map(|options| AuditLog::start(options, data.path(), config.executors));
-    let audit = (audit.transpose()).context("audit: cannot start a thread")?;
-    let (audit, audit_writer) = audit.unzip();
     let mut ends = mesh(config.executors)
         .context("cannot make an eventfd")?
         .into_iter();

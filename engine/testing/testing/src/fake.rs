@@ -743,7 +743,7 @@ impl AgentProcess for Fake {
         self.record(command).await
     }
 
-    async fn reload(&self) -> Result<(), String> {
+    async fn reload(&self) -> Result<curia_config::Changes, String> {
         Err("this server cannot reload its configuration".to_owned())
     }
 

@@ -94,8 +94,9 @@ impl Auditor {
     }
 
     /// Whether requests of this kind are recorded.
+    #[inline]
     pub fn covers(&self, is_write: bool) -> bool {
-        is_write || !self.log.writes_only
+        self.log.covers(is_write)
     }
 
     /// Records the start of a request.
@@ -156,13 +157,13 @@ impl Auditor {
         }
     }
 
-    /// The gauges of the whole process.
-    pub fn metrics(&self) -> [(&'static str, f64); 2] {
+    /// The gauges of the whole process; `None` until the log is first enabled.
+    pub fn metrics(&self) -> Option<[(&'static str, f64); 2]> {
         let [written, dropped] = self.log.totals();
-        [
+        self.log.has_started().then_some([
             ("curia.audit.written", written as f64),
             ("curia.audit.dropped", dropped as f64),
-        ]
+        ])
     }
 }
 

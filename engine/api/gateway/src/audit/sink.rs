@@ -2,12 +2,14 @@
 //!
 //! Each executor appends to its own queue, whose lock it shares only with that thread, and never during I/O. An event
 //! that finds the queue full, or that the file refuses, is dropped and counted.
+//!
+//! The thread starts when the log is first enabled, and stays, because requests that have begun still record their ends.
 
 use std::{
     fs, io, mem,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc,
     },
@@ -37,13 +39,19 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The audit log of a process.
 #[derive(Debug)]
 pub struct AuditLog {
-    pub(super) writes_only: bool,
+    data_dir: PathBuf,
     shared: Arc<Shared>,
-    writer: Thread,
+    writer: OnceLock<Thread>,
+    /// Nothing is sent: the thread drops the sender at its end.
+    ended: Mutex<Option<mpsc::Receiver<()>>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
+    covers_reads: AtomicBool,
+    covers_writes: AtomicBool,
+    /// The options that the thread has yet to take.
+    new_options: Mutex<Option<AuditOptions>>,
     /// By executor.
     queues: Vec<Mutex<Queue>>,
     /// Events that the thread has taken from a queue, and not counted yet.
@@ -78,45 +86,84 @@ impl Queue {
     }
 }
 
-fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl AuditLog {
-    /// Starts the thread, which opens the file. It runs until the second result is dropped.
+    /// A disabled log. It can be written until the second result is dropped.
+    pub fn new(data_dir: &Path, executors: u16) -> (Arc<Self>, AuditWriter) {
+        let log = Arc::new(Self {
+            data_dir: data_dir.to_owned(),
+            shared: Arc::new(Shared {
+                queues: (0..executors).map(|_| Mutex::default()).collect(),
+                ..Shared::default()
+            }),
+            writer: OnceLock::new(),
+            ended: Mutex::default(),
+        });
+        (Arc::clone(&log), AuditWriter { log })
+    }
+
+    /// Enables, changes or disables the log, for all requests that begin afterwards on any executor.
     ///
     /// # Errors
-    /// If no thread can be started.
-    pub fn start(
-        options: &AuditOptions,
-        data_dir: &Path,
-        executors: u16,
-    ) -> io::Result<(Arc<Self>, AuditWriter)> {
-        let mut options = options.clone();
-        if options.is_in_data_dir {
-            options.file.path = data_dir.join(&options.file.path);
+    /// If no thread can be started. Nothing has changed then.
+    pub fn configure(&self, options: Option<&AuditOptions>) -> io::Result<()> {
+        if let Some(options) = options {
+            self.write_to(options.clone())?;
         }
-        let shared = Arc::new(Shared {
-            queues: (0..executors).map(|_| Mutex::default()).collect(),
-            taken: AtomicU64::new(0),
-            written: AtomicU64::new(0),
-            dropped: AtomicU64::new(0),
-            is_stopping: AtomicBool::new(false),
-        });
-        let (writes_only, own) = (options.writes_only, Arc::clone(&shared));
-        let (running, ended) = mpsc::channel();
+        let covers_reads = options.is_some_and(|it| !it.writes_only);
+        self.shared
+            .covers_reads
+            .store(covers_reads, Ordering::Release);
+        self.shared
+            .covers_writes
+            .store(options.is_some(), Ordering::Release);
+        self.wake();
+        Ok(())
+    }
+
+    /// Gives the thread these options, and starts it if necessary.
+    fn write_to(&self, mut options: AuditOptions) -> io::Result<()> {
+        if options.is_in_data_dir {
+            options.file.path = self.data_dir.join(&options.file.path);
+        }
+        let mut ended = lock(&self.ended);
+        if self.has_started() {
+            *lock(&self.shared.new_options) = Some(options);
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.shared);
+        let (running, receiver) = mpsc::channel();
         let writer = thread::Builder::new()
             .name("curia-audit".into())
             .spawn(move || {
-                keep_writing(&own, &options);
+                keep_writing(&shared, options);
                 drop(running);
             })?;
-        let log = Arc::new(Self {
-            writes_only,
-            shared,
-            writer: writer.thread().clone(),
-        });
-        Ok((Arc::clone(&log), AuditWriter { log, ended }))
+        self.writer.get_or_init(|| writer.thread().clone());
+        *ended = Some(receiver);
+        Ok(())
+    }
+
+    fn wake(&self) {
+        if let Some(writer) = self.writer.get() {
+            writer.unpark();
+        }
+    }
+
+    /// Whether it has ever been enabled.
+    pub(super) fn has_started(&self) -> bool {
+        self.writer.get().is_some()
+    }
+
+    #[inline]
+    pub(super) fn covers(&self, is_write: bool) -> bool {
+        match is_write {
+            true => self.shared.covers_writes.load(Ordering::Acquire),
+            false => self.shared.covers_reads.load(Ordering::Acquire),
+        }
     }
 
     /// Queues the line that `event` appends, or drops it. Returns whether it was queued.
@@ -133,7 +180,7 @@ impl AuditLog {
         queue.events += 1;
         if queue.events == 1 {
             drop(queue);
-            self.writer.unpark();
+            self.wake();
         }
         true
     }
@@ -147,15 +194,16 @@ impl AuditLog {
 /// The thread of an [`AuditLog`]. Dropping it writes the last events.
 pub struct AuditWriter {
     log: Arc<AuditLog>,
-    /// Nothing is sent: the thread drops the sender at its end.
-    ended: mpsc::Receiver<()>,
 }
 
 impl Drop for AuditWriter {
     fn drop(&mut self) {
         self.log.shared.is_stopping.store(true, Ordering::Release);
-        self.log.writer.unpark();
-        if self.ended.recv_timeout(STOP_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+        self.log.wake();
+        let Some(ended) = lock(&self.log.ended).take() else {
+            return;
+        };
+        if ended.recv_timeout(STOP_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
             let shared = &self.log.shared;
             let queued: u64 = shared.queues.iter().map(|it| lock(it).events).sum();
             let count = queued + shared.taken.load(Ordering::Relaxed);
@@ -168,12 +216,12 @@ impl Drop for AuditWriter {
     }
 }
 
-fn keep_writing(shared: &Shared, options: &AuditOptions) {
+fn keep_writing(shared: &Shared, mut options: AuditOptions) {
     let (failures, drops) = (
         LogThrottle::new(WARNING_PAUSE),
         LogThrottle::new(WARNING_PAUSE),
     );
-    let fail = |error: io::Error| {
+    let fail = |error: io::Error, options: &AuditOptions| {
         if failures.admit(Instant::now()).is_some() {
             let path = options.file.path.display();
             log::error!(
@@ -182,7 +230,8 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
             );
         }
     };
-    let mut file = open(options).map_err(fail).ok();
+    let try_open = |options: &AuditOptions| open(options).map_err(|it| fail(it, options)).ok();
+    let mut file = try_open(&options);
     let (mut taken, mut reported) = (Queue::default(), 0);
     loop {
         let is_last = shared.is_stopping.load(Ordering::Acquire);
@@ -190,9 +239,15 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
         for queue in &shared.queues {
             mem::swap(&mut taken, &mut lock(queue));
             shared.taken.store(taken.events, Ordering::Relaxed);
+            // After the swap, so that no event that follows a reload goes to the former file.
+            let new_options = lock(&shared.new_options).take();
+            if let Some(new) = new_options.filter(|it| *it != options || file.is_none()) {
+                options = new;
+                file = try_open(&options);
+            }
             let mut rest = &taken.lines[..];
-            if let Err(error) = write(&mut file, options, &mut rest) {
-                fail(error);
+            if let Err(error) = write(&mut file, &options, &mut rest) {
+                fail(error, &options);
             }
             let lost = rest.iter().filter(|it| **it == b'\n').count() as u64;
             shared.taken.store(0, Ordering::Relaxed);
@@ -212,6 +267,9 @@ fn keep_writing(shared: &Shared, options: &AuditOptions) {
         }
         thread::park_timeout(IDLE_CHECK);
         thread::sleep(GATHER_TIME);
+        if !shared.covers_writes.load(Ordering::Relaxed) {
+            file = None;
+        }
     }
 }
 
@@ -246,7 +304,9 @@ mod tests {
     use super::*;
 
     fn start(dir: &Path) -> (Arc<AuditLog>, AuditWriter) {
-        AuditLog::start(&AuditOptions::default(), dir, 2).unwrap()
+        let (log, writer) = AuditLog::new(dir, 2);
+        log.configure(Some(&AuditOptions::default())).unwrap();
+        (log, writer)
     }
 
     fn wait_for_totals(log: &AuditLog, totals: [u64; 2]) {

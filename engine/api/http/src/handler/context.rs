@@ -39,7 +39,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) connections: Rc<Connections>,
     /// `None` with ACLs disabled.
     pub(crate) acl_resolver: Option<Rc<AclResolver>>,
-    /// Set if the audit log is enabled.
+    /// Set in every agent, because a reload can enable the audit log.
     pub(crate) auditor: OnceCell<Rc<Auditor>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,

@@ -10,7 +10,7 @@ use crate::{
 pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
     Client::new(&flags.client)?
         .put("/v1/agent/reload", &[], b"")
-        .and_then(|reply| reply.success())
+        .and_then(|reply| reply.warned().success())
         .context("Error reloading")?;
     println!("Configuration reload triggered");
     Ok(())
@@ -18,7 +18,7 @@ pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
 
 /// Reloads the configuration files of a running agent.
 ///
-/// The agent logs which settings have changed and which of them require a restart.
+/// Changed settings that need a restart are named on standard error. The agent logs all changes.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ReloadFlags {

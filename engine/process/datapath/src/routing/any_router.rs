@@ -110,7 +110,7 @@ impl AgentProcess for AnyRouter {
         }
     }
 
-    async fn reload(&self) -> Result<(), String> {
+    async fn reload(&self) -> Result<curia_config::Changes, String> {
         self.process().control().reload().await
     }
 

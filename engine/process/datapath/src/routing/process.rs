@@ -15,12 +15,12 @@ use super::agent_rpc::AgentRpc;
 use crate::driver::event_loop::EventLoop;
 
 /// The result of a [`Control`] request.
-pub type Pending<E> = Pin<Box<dyn Future<Output = Result<(), E>>>>;
+pub type Pending<E, T = ()> = Pin<Box<dyn Future<Output = Result<T, E>>>>;
 
 /// The requests of [`AgentProcess`](curia_gateway::AgentProcess) that a higher layer answers.
 pub trait Control {
     /// Reloads the configuration.
-    fn reload(&self) -> Pending<String>;
+    fn reload(&self) -> Pending<String, curia_config::Changes>;
     /// Contacts a server, so that the one without a cluster joins the other.
     fn join(&self, address: String) -> Pending<JoinError>;
     /// Leaves the cluster, and stops.

@@ -68,7 +68,7 @@ async fn until_listed(is_listed: impl AsyncFn() -> bool) {
 pub(super) struct WeakExecutor(pub(super) Weak<Executor>);
 
 impl Control for WeakExecutor {
-    fn reload(&self) -> Pending<String> {
+    fn reload(&self) -> Pending<String, curia_config::Changes> {
         let executor = self.0.upgrade();
         Box::pin(async { executor.ok_or(STOPPING)?.read_configuration_again().await })
     }

@@ -350,8 +350,8 @@ pub struct ExecutorSpec {
     pub buckets: Arc<Buckets>,
     /// The latest lookup of each ACL token.
     pub token_lookups: Arc<curia_gateway::auth::TokenLookups>,
-    /// The audit log, if it is enabled.
-    pub audit: Option<Arc<curia_gateway::audit::AuditLog>>,
+    /// The audit log.
+    pub audit: Arc<curia_gateway::audit::AuditLog>,
     /// The server's memory limit.
     pub memory: Arc<super::memory::MemoryLimit>,
     /// The server's peers.

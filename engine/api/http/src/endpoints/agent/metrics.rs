@@ -427,7 +427,7 @@ impl<G: Gateway> Source<G> {
             ("curia.executor.io_uring", on_io_uring),
             ("curia.executor.longest_turn_ms", longest_turn_ms),
         ];
-        let audit = self.auditor.iter().flat_map(|it| it.metrics());
+        let audit = self.auditor.iter().filter_map(|it| it.metrics()).flatten();
         let more = (self.meters.http().into_iter().chain(executors)).chain(memory());
         let mut gauges = self.gateway.metrics();
         gauges.extend(

@@ -133,6 +133,19 @@ async fn ask<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G>
     replied(&call, reply)
 }
 
+/// Reloads the configuration, with a warning if a change waits for a restart.
+pub(crate) async fn reload<G: Gateway>(gateway: &G) -> Outcome<G> {
+    let changes = gateway.reload().await.map_err(HttpError::internal)?;
+    let reply = Reply::new(StatusCode::OK, Content::Empty);
+    if changes.restart.is_empty() {
+        return Ok(reply);
+    }
+    let keys = changes.restart.join("; ");
+    let warning = format!("these changed settings take effect only after a restart: {keys}");
+    let warning = HeaderValue::try_from(warning).expect("printable ASCII");
+    Ok(reply.header(X_CURIA_WARNING, warning))
+}
+
 /// As [`ask`], with a warning if the servers keep this agent's registrations out of the catalog.
 async fn register<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
     let gateway = &call.context.gateway;
