@@ -8,5 +8,6 @@ mod reload;
 mod server;
 mod snapshot;
 mod tls;
+mod top;
 mod usage;
 mod watch;

@@ -274,7 +274,7 @@ impl DnsService {
 /// Adds responses to the account of the running task.
 fn count_responses(responses: &[Vec<u8>]) {
     for response in responses {
-        pacing::count_request(ROUTE);
+        pacing::count_request(ROUTE, false, 0);
         pacing::count_sent(response.len());
     }
 }

@@ -53,13 +53,22 @@ pub struct ClientLoad {
     pub watchers: u64,
     /// The route with most of its requests.
     pub route: String,
+    /// Those of its requests that read. A server of release 0.5 reports neither this nor the next two.
+    pub reads: u64,
+    /// Those that write.
+    pub writes: u64,
+    /// The length of the bodies of its requests.
+    pub received_bytes: u64,
+    /// That of its token. Only the server that answers the operator sets it.
+    pub description: String,
 }
 
 impl ClientLoad {
     /// Sums the parts of each client, and lists the heaviest first. A client's route is that of its busiest part.
     pub fn heaviest(parts: impl Iterator<Item = Self>) -> Vec<Self> {
-        let mut parts =
-            Vec::from_iter(parts.filter(|it| it.requests + it.watchers + it.sent_bytes > 0));
+        let mut parts = Vec::from_iter(
+            parts.filter(|it| it.requests + it.watchers + it.sent_bytes + it.received_bytes > 0),
+        );
         parts.sort_by(|a, b| {
             (&a.accessor_id, &a.address, b.requests).cmp(&(&b.accessor_id, &b.address, a.requests))
         });
@@ -70,6 +79,9 @@ impl ClientLoad {
                 sum.requests += part.requests;
                 sum.sent_bytes += part.sent_bytes;
                 sum.watchers += part.watchers;
+                sum.reads += part.reads;
+                sum.writes += part.writes;
+                sum.received_bytes += part.received_bytes;
             }
             is_same
         });

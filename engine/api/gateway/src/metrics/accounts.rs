@@ -64,12 +64,19 @@ impl Entry {
         let most_used = routes
             .iter()
             .max_by_key(|(route, count)| (**count, **route));
+        let totals = self.account.totals();
+        let requests: u64 = routes.values().sum();
+        let writes = requests.min(totals.writes - self.before.writes);
         ClientLoad {
             accessor_id: self.account.accessor().to_owned(),
             address: address.map_or_else(|| "unix".to_owned(), |ip| ip.to_string()),
             work_ms: self.work_ns() as f64 / 1e6,
-            requests: routes.values().sum(),
-            sent_bytes: self.account.totals().bytes - self.before.bytes,
+            requests,
+            reads: requests - writes,
+            writes,
+            received_bytes: totals.received_bytes - self.before.received_bytes,
+            description: String::new(),
+            sent_bytes: totals.bytes - self.before.bytes,
             watchers: self.account.watchers(),
             route: most_used.map_or("", |(route, _)| route).to_owned(),
         }

@@ -8,17 +8,22 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_budget::{Budget, Charge, Kind};
-use curia_gateway::{Gateway, ServerRequests, json_stream::JsonStream};
+use curia_gateway::{
+    Gateway, ServerRequests,
+    auth::{ask, unix_time_ns},
+    json_stream::JsonStream,
+};
 use curia_membership::{
     clients::{ClientNode, ClientNodes},
     operator::Operation,
     survey::{ClientLoad, Resources, Survey, Topic},
 };
+use curia_query::{AclQuery, acl::View};
 use curia_runtime::pacing::wait_for_slice;
 use futures_lite::stream;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
-use wire::{NodeId, Uuid};
+use wire::{NodeId, ReadMode, Uuid};
 
 use super::agent::info::document;
 use crate::{
@@ -29,6 +34,8 @@ use crate::{
 
 /// Client agents that are handled between two yields.
 const SLICE_CLIENTS: usize = 1024;
+/// Most characters of a token's description in the list of the heaviest clients.
+const DESCRIPTION_CHARS_MAX: usize = 256;
 
 /// The reports of all servers, in the order of their names.
 pub(super) struct Reports<T> {
@@ -74,15 +81,38 @@ pub(crate) async fn top<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         .may(Resource::Acl, b"", Access::Read);
     let reports = survey::<G, Vec<ClientLoad>>(&call.context.gateway, Topic::Top).await?;
     let parts = reports.answered.into_iter().flat_map(|(_, report)| report);
-    let clients = ClientLoad::heaviest(parts.map(|mut part| {
+    let mut clients = ClientLoad::heaviest(parts.map(|mut part| {
         if !sees_accessors {
             part.accessor_id.clear();
         }
         part
     }));
+    describe(&call.context.gateway, &mut clients).await;
     let shown = serde_json::json!({ "Clients": clients, "Unreachable": reports.unreachable });
     let style = call.context.style(call.params.pretty);
     Ok(Reply::json(Content::Whole(document(&shown, style))))
+}
+
+/// Adds the description of each token whose accessor is shown. It reads this server's state, which needs no leader.
+pub(super) async fn describe<G: Gateway>(gateway: &G, clients: &mut [ClientLoad]) {
+    for client in clients
+        .iter_mut()
+        .filter(|it| Uuid::parse(&it.accessor_id).is_some())
+    {
+        let query = AclQuery::Token {
+            accessor: client.accessor_id.clone(),
+            view: View {
+                now_ns: unix_time_ns(),
+                hide_secrets: true,
+            },
+        };
+        let Ok(token) = ask::<G, serde_json::Value>(gateway, ReadMode::Stale, &query.into()).await
+        else {
+            return;
+        };
+        let description = token["Description"].as_str().unwrap_or_default();
+        client.description = description.chars().take(DESCRIPTION_CHARS_MAX).collect();
+    }
 }
 
 #[derive(Serialize)]

@@ -28,7 +28,7 @@ use curia_gateway::{
 };
 use curia_link::{KvRequest, check_rules};
 use curia_runtime::{
-    pacing::{self, Work},
+    pacing::{self, Uncounted, Work},
     shares::{Owner, Rank},
 };
 use http::{Method, StatusCode, request::Parts};
@@ -83,6 +83,8 @@ pub(crate) struct Admitted<G: Gateway> {
     class: Class,
     /// At most one, which passes to the response.
     pub(super) permit: Cell<Option<Permit>>,
+    /// Until it is counted for its client. A request that may wait takes it once its token is resolved.
+    pub(super) uncounted: Cell<Option<Box<Uncounted>>>,
     begun: Instant,
     /// The index of its timer in [`TIMED_ROUTES`].
     timer: Option<usize>,
@@ -106,11 +108,21 @@ pub(crate) fn admit<G: Gateway>(
     request: &Incoming<'_>,
 ) -> Result<Admitted<G>, Refusal> {
     context.load.requests_total.update(|count| count + 1);
-    pacing::count_request(request.served.map_or("unknown", |at| ROUTES[at].pattern));
+    let uncounted = Uncounted {
+        route: request.served.map_or("unknown", |at| ROUTES[at].pattern),
+        is_write: !request.method.is_safe(),
+        bytes: match request.form {
+            Form::Http(_) => 0,
+            Form::Command(command) => command.value.len(),
+        },
+    };
+    // A transaction may turn out to only read.
+    let is_unknown = context.awaits_token() || matches!(request.route, Route::Txn);
     let admitted = Admitted {
         context: Rc::clone(context),
         class: request.class,
         permit: Cell::new(None),
+        uncounted: Cell::new(uncounted.defer_if(is_unknown)),
         begun: request.begun,
         timer: (request.served).and_then(|served| TIMED_ROUTES.name(served, request.method)),
         is_server_error: false,
@@ -342,6 +354,11 @@ impl<G: Gateway> Context<G> {
             None => http_rules::admit(rules, method, path, || connection.client_ip())
                 .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text)),
         }
+    }
+
+    /// Whether the running task may get another account when its token is resolved. A client agent leaves that to its server.
+    pub(super) fn awaits_token(&self) -> bool {
+        self.acl_resolver.is_some() && self.upstream.get().is_none() && !pacing::is_identified()
     }
 
     /// Begins the audit entry of a request of any protocol. `describe` is called only if such requests are audited.

@@ -139,6 +139,7 @@ impl<G: Gateway> Call<'_, G> {
             return Ok(principal.clone());
         }
         let principal = self.context.principal(self.parts, &self.params).await?;
+        self.admitted.uncounted.take();
         self.principal = Some(principal.clone());
         Ok(principal)
     }

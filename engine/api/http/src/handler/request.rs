@@ -3,7 +3,10 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use curia_gateway::{ClusterRequests, Gateway, audit::Audited};
+use curia_gateway::{
+    ClusterRequests, Gateway,
+    audit::{Audited, Effect},
+};
 use http::{StatusCode, request::Parts};
 
 use super::{admit::Admitted, audit, context::Context};
@@ -70,6 +73,7 @@ impl<G: Gateway> Request<'_, G> {
     /// The caller of a request that holds its permit already.
     pub(crate) async fn caller(&self, params: &Params<'_>) -> Result<Principal, HttpError> {
         let principal = self.context.principal(self.parts, params).await?;
+        self.admitted.uncounted.take();
         let mut permit = self.admitted.permit.take();
         permit
             .iter_mut()
@@ -124,6 +128,9 @@ impl<G: Gateway> Request<'_, G> {
         }
         if let Some(audited) = self.audited().filter(|it| it.lacks_effect()) {
             audited.note(audit::effect_in(reply));
+        }
+        if let Some(mut uncounted) = self.admitted.uncounted.take() {
+            uncounted.is_write &= audit::effect_in(reply) != Effect::Read;
         }
         self.admitted.amend(self.parts, self.connection, status);
         self.admitted.finish(status)

@@ -76,6 +76,8 @@ pub(crate) struct Upload {
     waits: bool,
     /// The whole body, if it was read and [put back](Self::unread).
     unread: Option<Bytes>,
+    /// The bytes that were read or discarded.
+    pub(crate) received_bytes: usize,
 }
 
 enum Source {
@@ -90,6 +92,7 @@ impl Upload {
         Self {
             source: Source::Sized(start, missing_bytes),
             waits: false,
+            received_bytes: 0,
             unread: None,
         }
     }
@@ -100,6 +103,7 @@ impl Upload {
         Self {
             source: Source::Hyper(incoming),
             waits,
+            received_bytes: 0,
             unread: None,
         }
     }
@@ -134,6 +138,7 @@ impl Upload {
         let mut whole = match next(body, connection).await? {
             None => return Ok(Bytes::new()),
             Some(first) if body.is_over() && first.len() <= max => {
+                self.received_bytes = first.len();
                 return charge(first.len()).map(|()| first);
             }
             Some(first) => {
@@ -144,6 +149,7 @@ impl Upload {
             }
         };
         while whole.len() <= max {
+            self.received_bytes = whole.len();
             charge(whole.len())?;
             match next(body, connection).await? {
                 Some(more) => whole.extend_from_slice(&more),
@@ -159,7 +165,9 @@ impl Upload {
         connection: &Connection,
     ) -> Result<Option<Bytes>, HttpError> {
         self.waits = false;
-        next(&mut self.source, connection).await
+        let piece = next(&mut self.source, connection).await?;
+        self.received_bytes += piece.as_ref().map_or(0, Bytes::len);
+        Ok(piece)
     }
 
     /// Whether the whole body has been read.
@@ -182,6 +190,7 @@ impl Upload {
                 _ => break false,
             }
         };
+        self.received_bytes += UNWANTED_BYTES_MAX - left;
         connection.enter(Phase::Serving);
         is_over
     }

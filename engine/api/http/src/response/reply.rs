@@ -285,7 +285,7 @@ impl<R: RowStream> ReplyBody<R> {
 
     /// Counts a piece that is about to be sent.
     fn counted(&mut self, mut piece: Bytes, may_be_shared: bool) -> Bytes {
-        pacing::count_sent(piece.len());
+        self.account.count_sent(piece.len());
         let is_long = piece.len() >= HELD_BYTES_MIN;
         self.is_charged = is_long && (!may_be_shared || piece.is_unique());
         if self.is_charged {

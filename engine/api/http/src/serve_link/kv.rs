@@ -10,8 +10,8 @@ use std::{rc::Rc, time::Instant};
 use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::{Gateway, GotKey, RowBatch, ServerRequests, audit::Effect};
-use curia_link::{KvCall, KvHandler, KvOp, KvOutcome, KvRequest, LinkBody, LinkPeer};
-use curia_runtime::pacing::{self, Work};
+use curia_link::{KvCall, KvHandler, KvOp, KvOutcome, KvRequest, KvResult, LinkBody, LinkPeer};
+use curia_runtime::pacing::{self, Account, Work};
 use http::{Response, StatusCode};
 use wire::{KvRowRef, ReadMode, ReplyMeta};
 
@@ -76,8 +76,10 @@ impl<G: Gateway> KvLink<G> {
         };
         match self.admit_get(&request, begun) {
             Some((key, mode, Ok(admitted))) => {
+                // The event loop has no account.
+                let account = pacing::account();
                 let done: GotKey = Box::new(move |got| {
-                    match got.and_then(|(meta, row)| self.send_row(&call, meta, row)) {
+                    match got.and_then(|(meta, row)| self.send_row(&call, &account, meta, row)) {
                         Some(status) => drop(admitted.finish(status)),
                         None => self.spawn(call, Progress::Decided(Ok(admitted))),
                     }
@@ -131,6 +133,7 @@ impl<G: Gateway> KvLink<G> {
     fn send_row(
         &self,
         call: &KvCall,
+        account: &Account,
         meta: &ReplyMeta,
         row: Option<KvRowRef<'_>>,
     ) -> Option<StatusCode> {
@@ -141,7 +144,8 @@ impl<G: Gateway> KvLink<G> {
             row,
         };
         let result = single_key::result(&self.context, meta.index, outcome);
-        (is_short && call.try_send(&result)).then(|| status_of(&result.outcome))
+        (is_short && try_send(call, &result, |bytes| account.count_sent(bytes)))
+            .then(|| status_of(&result.outcome))
     }
 
     fn spawn(self: Rc<Self>, call: KvCall, progress: Progress<G>) {
@@ -165,7 +169,12 @@ impl<G: Gateway> KvLink<G> {
         let route = path::parse(&request.op.method(), request.path);
         let admission = match progress {
             Progress::Received(begun) => self.admit(&request, &route, begun),
-            Progress::Decided(admission) => admission,
+            Progress::Decided(admission) => {
+                // A task that the event loop has spawned inherits no account.
+                let token = Some(token_on_link(request.token));
+                pacing::set_account(Some(context.account_of(&self.connection, token)));
+                admission
+            }
         };
         let (result, finished) = match admission {
             Ok(admitted) => {
@@ -200,7 +209,7 @@ impl<G: Gateway> KvLink<G> {
         if let Ok(found) = &result
             && context.style(false) == Style::Compact
             && single_key::is_short(found)
-            && call.try_send(&found.map(|batch| batch.row(0)))
+            && try_send(&call, &found.map(|batch| batch.row(0)), pacing::count_sent)
         {
             return;
         }
@@ -230,6 +239,15 @@ impl<G: Gateway> KvLink<G> {
         let hold = (Serving(Rc::clone(&self.connection)), finished);
         reply.into_response(hold).map(LinkBody::of)
     }
+}
+
+/// As [`KvCall::try_send`]. It passes the length of a row that it has sent to `count`.
+fn try_send(call: &KvCall, result: &KvResult<KvRowRef<'_>>, count: impl FnOnce(usize)) -> bool {
+    let is_sent = call.try_send(result);
+    if is_sent && let KvOutcome::Read { row: Some(row), .. } = &result.outcome {
+        count(row.wire_bytes());
+    }
+    is_sent
 }
 
 /// The HTTP status of a request that has succeeded.

@@ -1,4 +1,4 @@
-//! The account of a client, to which a paced task charges its time and what it sends.
+//! The account of a client, to which a paced task charges its time and its traffic.
 
 use std::{
     fmt,
@@ -23,6 +23,8 @@ pub struct Account {
     address: Option<IpAddr>,
     work_ns: AtomicU64,
     bytes: AtomicU64,
+    received_bytes: AtomicU64,
+    writes: AtomicU64,
     watchers: AtomicU64,
     /// The number of requests for each route that was used.
     requests: Mutex<Vec<(&'static str, u64)>>,
@@ -35,6 +37,10 @@ pub struct Totals {
     pub work_ns: u64,
     /// The bytes of the bodies that it was sent.
     pub bytes: u64,
+    /// The bytes of the bodies of its requests.
+    pub received_bytes: u64,
+    /// Those of its requests that write.
+    pub writes: u64,
 }
 
 /// Adds without an atomic read-modify-write.
@@ -67,11 +73,18 @@ impl Account {
         add(&self.work_ns, took_ns);
     }
 
+    /// Counts bytes that are sent to its client, from any task of its executor.
+    pub fn count_sent(&self, bytes: usize) {
+        add(&self.bytes, bytes as u64);
+    }
+
     /// Its sums.
     pub fn totals(&self) -> Totals {
         Totals {
             work_ns: self.work_ns.load(Relaxed),
             bytes: self.bytes.load(Relaxed),
+            received_bytes: self.received_bytes.load(Relaxed),
+            writes: self.writes.load(Relaxed),
         }
     }
 
@@ -146,9 +159,41 @@ pub fn client() -> ClientId {
     with_account(|account| account.id).unwrap_or_default()
 }
 
-/// Counts a request of the running task's client.
-pub fn count_request(route: &'static str) {
+/// Whether the account of the running task has a token.
+pub fn is_identified() -> bool {
+    with_account(|account| !account.accessor.is_empty()) == Some(true)
+}
+
+/// A request that is counted when this is dropped, for the client that the task has by then.
+#[derive(Debug)]
+pub struct Uncounted {
+    /// The pattern of its route.
+    pub route: &'static str,
+    /// Whether it writes.
+    pub is_write: bool,
+    /// What was received with it.
+    pub bytes: usize,
+}
+
+impl Uncounted {
+    /// Counts the request now, unless its token or its kind is still unknown. Boxed, because that is rare.
+    #[inline]
+    pub fn defer_if(self, is_unknown: bool) -> Option<Box<Self>> {
+        is_unknown.then(|| Box::new(self))
+    }
+}
+
+impl Drop for Uncounted {
+    fn drop(&mut self) {
+        count_request(self.route, self.is_write, self.bytes);
+    }
+}
+
+/// Counts a request of the running task's client, and the bytes that were received with it.
+pub fn count_request(route: &'static str, is_write: bool, bytes: usize) {
     with_account(|account| {
+        add(&account.writes, is_write.into());
+        add(&account.received_bytes, bytes as u64);
         account.with_requests(|counts| {
             match counts.iter_mut().find(|it| std::ptr::eq(it.0, route)) {
                 Some((_, count)) => *count += 1,
@@ -158,7 +203,15 @@ pub fn count_request(route: &'static str) {
     });
 }
 
+/// Counts bytes that were received from the running task's client.
+#[inline]
+pub fn count_received(bytes: usize) {
+    if bytes > 0 {
+        with_account(|account| add(&account.received_bytes, bytes as u64));
+    }
+}
+
 /// Counts bytes that are sent to the running task's client.
 pub fn count_sent(bytes: usize) {
-    with_account(|account| add(&account.bytes, bytes as u64));
+    with_account(|account| account.count_sent(bytes));
 }

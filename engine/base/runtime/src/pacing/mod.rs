@@ -32,7 +32,8 @@ use std::{
 
 use account::with_account;
 pub use account::{
-    Account, Totals, Watcher, account, client, count_request, count_sent, identify, set_account,
+    Account, Totals, Uncounted, Watcher, account, client, count_received, count_request,
+    count_sent, identify, is_identified, set_account,
 };
 use curia_budget::Place;
 pub use long_rounds::{describe_shard_work, longest_round};

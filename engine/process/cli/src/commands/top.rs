@@ -20,7 +20,8 @@ use crate::{
 ///   curia operator top -format=json
 ///
 /// A client is a token at an address. Requests that come through a client agent have that agent's address.
-/// It needs operator:read, and acl:read to show accessors. No leader is needed.
+/// Sent is what the servers have sent to it, and Received what they have received from it.
+/// It needs operator:read, and acl:read to show accessors and descriptions. No leader is needed.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct TopFlags {
@@ -71,10 +72,17 @@ fn table(clients: &[ClientLoad]) -> String {
         "Sent",
         "Watchers",
         "Route",
+        "Reads",
+        "Writes",
+        "Received",
+        "Description",
     ];
     let mut rows = vec![heading.map(String::from).to_vec()];
     let text = |text: &str| escape_controls(if text.is_empty() { "-" } else { text });
     rows.extend(clients.iter().map(|client| {
+        // A server of release 0.5 reports only the sum.
+        let is_known = client.reads + client.writes == client.requests;
+        let known = |figure: String| if is_known { figure } else { "-".to_owned() };
         vec![
             text(&client.address),
             text(&client.accessor_id),
@@ -83,6 +91,10 @@ fn table(clients: &[ClientLoad]) -> String {
             format!("{:.1} MB", client.sent_bytes as f64 / 1e6),
             client.watchers.to_string(),
             text(&client.route),
+            known(client.reads.to_string()),
+            known(client.writes.to_string()),
+            known(format!("{:.1} MB", client.received_bytes as f64 / 1e6)),
+            text(&client.description),
         ]
     }));
     columns(&rows)

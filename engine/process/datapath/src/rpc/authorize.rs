@@ -20,13 +20,14 @@ use curia_fsm::{
     records::RecordOp,
 };
 use curia_gateway::{
-    Answer, AnswerBody, ClusterRequests, auth,
+    Answer, AnswerBody, ClusterRequests, ClusterView, auth,
     auth::{
         AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility, WatchScope,
     },
     key_stream::KeyStream,
 };
 use curia_query::{RecordQuery, txn};
+use curia_runtime::pacing::{self, Uncounted};
 use curia_shard::Request;
 use futures_channel::oneshot;
 use futures_lite::FutureExt;
@@ -79,6 +80,7 @@ pub struct NativeAuthorizer {
     secret: String,
     /// Dropped when the token has been resolved.
     lookup: Cell<Option<oneshot::Sender<()>>>,
+    uncounted: Cell<Option<Box<Uncounted>>>,
 }
 
 impl NativeAuthorizer {
@@ -94,7 +96,14 @@ impl NativeAuthorizer {
             router: router.clone(),
             secret,
             lookup: Cell::new(Some(lookup)),
+            uncounted: Cell::new(None),
         }
+    }
+
+    /// Counts the request for its token, once that is resolved.
+    pub fn counting(self, uncounted: Option<Box<Uncounted>>) -> Self {
+        self.uncounted.set(uncounted);
+        self
     }
 
     /// Answers a request to its end.
@@ -116,9 +125,15 @@ impl NativeAuthorizer {
     async fn principal(&self, mode: ReadMode) -> Result<Principal, Failure> {
         let _lookup = self.lookup.take();
         let needs_leader = || mode != ReadMode::Stale;
-        self.acl_resolver
+        let principal = self
+            .acl_resolver
             .bearer_for(&self.router, &self.secret, needs_leader)
-            .await
+            .await?;
+        if let Some(uncounted) = self.uncounted.take() {
+            pacing::identify(|address| self.router.meter().account(principal.accessor(), address));
+            drop(uncounted);
+        }
+        Ok(principal)
     }
 
     async fn write(

@@ -13,7 +13,7 @@ use curia_gateway::{
     audit::{Audited, Effect},
 };
 use curia_runtime::{
-    pacing::{self, Work},
+    pacing::{self, Uncounted, Work},
     shares::Owner,
 };
 use http::StatusCode;
@@ -39,6 +39,8 @@ pub struct NativeAdmitted<P> {
     pub permit: Option<P>,
     /// Its entry in the audit log, until its answer begins.
     pub audited: Option<Audited>,
+    /// Present if it is counted for its client only after its token is resolved.
+    pub uncounted: Option<Box<Uncounted>>,
 }
 
 /// A request's share of the limits of the HTTP API, until it is dropped.
@@ -63,7 +65,12 @@ pub(crate) fn admit<G: Gateway, P>(
     {
         return Err(admitted.refuse(why));
     }
-    pacing::count_request(ROUTE);
+    let uncounted = Uncounted {
+        route: ROUTE,
+        is_write,
+        bytes: request.frame.payload.len(),
+    };
+    admitted.uncounted = uncounted.defer_if(caller.is_some() && context.awaits_token());
     Ok(admitted)
 }
 
@@ -75,6 +82,7 @@ impl<P> NativeAdmitted<P> {
             is_status: false,
             permit: None,
             audited: None,
+            uncounted: None,
         }
     }
 

@@ -47,7 +47,7 @@ impl Dispatcher {
         let waiting = accepted.waiting;
         let shard = frame.shard;
         let route = match accepted.authorizer {
-            Some(authorizer) => Route::Authorizer(authorizer),
+            Some(authorizer) => Route::Authorizer(authorizer.counting(admitted.uncounted.take())),
             None => self.route_of(&serving.router, frame, request),
         };
         if let Route::Shard = route
