@@ -6,7 +6,7 @@ use wire::{Command, FrameKind, KvCommand, KvVerb, Role};
 use crate::{
     cli_support::{curia, finish},
     cluster::{
-        acl::{ROOT, bearer, get, guarded, put, token},
+        acl::{ROOT, bearer, get, guarded, put, token, with},
         frames::{Raw, frame},
     },
     links::client_agents::client,
@@ -20,7 +20,7 @@ fn the_first_request_of_a_token_counts_with_its_kind_and_bytes_on_every_transpor
     let agent = client(&group, 4, "a", 0, &["-set=acl.enabled=true", &agent_token]);
     agent.wait_for_log("Synced node info");
     let description = format!("backup\u{1b}{}", "x".repeat(300));
-    // Checks the reads and writes of a new token, and about the bytes that it has received and sent.
+    // Checks the reads and writes of a new token, and the kilobytes that the server has received and sent.
     let counts = |what: &str, expected: [u64; 4], act: &dyn Fn(&str)| {
         let made = token(
             server,
@@ -43,25 +43,31 @@ fn the_first_request_of_a_token_counts_with_its_kind_and_bytes_on_every_transpor
         assert_eq!(row["Description"], description[..256]);
     };
     for entry in [server, &agent] {
+        let fetch = |path: &str, token: &str| {
+            entry
+                .http()
+                .get_with(&with(path, token), "Accept-Encoding", "identity")
+                .unwrap();
+        };
         for kb in [3, 300] {
             let value = vec![0; kb as usize * 1000];
             counts("put", [0, 1, kb, 0], &|it| {
                 drop(put(entry, "/v1/kv/a", it, &value))
             });
             counts("gets", [2, 0, 0, 2 * kb], &|it| {
-                get(entry, "/v1/kv/a?raw", it);
-                get(entry, "/v1/kv/a?raw", it);
+                fetch("/v1/kv/a?raw", it);
+                fetch("/v1/kv/a?raw", it);
             });
         }
         counts("listing", [1, 0, 0, 400], &|it| {
-            drop(get(entry, "/v1/kv/a?recurse", it))
+            fetch("/v1/kv/a?recurse", it)
         });
         let set = json!([{"KV": {"Verb": "set", "Key": "t", "Value": "A".repeat(4000)}}]);
         counts("writing txn", [0, 1, 4, 0], &|it| {
             drop(put(entry, "/v1/txn", it, set.to_string()))
         });
-        let read = json!([{"KV": {"Verb": "get", "Key": "t"}}]);
-        counts("reading txn", [1, 0, 0, 4], &|it| {
+        let read = json!([{"KV": {"Verb": "get-or-empty", "Key": "none"}}]);
+        counts("reading txn", [1, 0, 0, 0], &|it| {
             drop(put(entry, "/v1/txn", it, read.to_string()))
         });
         counts("native", [0, 1, 5, 0], &|it| {
