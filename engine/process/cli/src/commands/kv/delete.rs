@@ -1,17 +1,20 @@
 //! `curia kv delete`: deletes a key, or all keys with a prefix.
 
 use clap::Args;
+use curia_syntax::go_compat::quote;
 
 use super::{fail, key_of, number, report_outcome};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path},
     error::{CliError, Context},
+    format::output::say,
 };
 
 /// Deletes a key, or all keys with a prefix.
 ///
 ///   curia kv delete app/colour
 ///   curia kv delete -cas -modify-index=42 app/colour
+///   curia kv delete -recurse -dry-run app/
 ///   curia kv delete -recurse app/
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
@@ -25,6 +28,9 @@ pub(crate) struct KvDelete {
     /// Deletes all keys that start with KEY
     #[arg(long)]
     recurse: bool,
+    /// With -recurse: lists and counts the keys, and deletes nothing
+    #[arg(long)]
+    dry_run: bool,
     /// The key, or the prefix with -recurse
     #[arg(value_name = "KEY")]
     args: Vec<String>,
@@ -56,6 +62,12 @@ pub(super) fn run(flags: &KvDelete) -> Result<(), CliError> {
         (None, false) => 0,
         (Some(text), true) => number("-modify-index", text)?,
     };
+    if flags.dry_run {
+        return match flags.recurse {
+            true => dry_run(&Client::new(&flags.client)?, &key),
+            false => fail("Cannot specify -dry-run without -recurse"),
+        };
+    }
     let (query, did, did_not) = if flags.recurse {
         (
             vec!["recurse".into()],
@@ -82,4 +94,30 @@ pub(super) fn run(flags: &KvDelete) -> Result<(), CliError> {
         .and_then(|reply| reply.took_effect())
         .context(format_args!("Error! Did not delete {what} {key}"))?;
     report_outcome(deleted, &did, did_not)
+}
+
+fn dry_run(client: &Client, prefix: &str) -> Result<(), CliError> {
+    let listing = format!("Error! Cannot list prefix {prefix}");
+    let reply = client
+        .get(&kv_path(prefix), &["keys".into(), "unprintable".into()])
+        .context(&listing)?;
+    let may_be_filtered = reply.may_be_filtered;
+    let keys: Vec<String> = match reply.has_no_keys().context(&listing)? {
+        true => Vec::new(),
+        false => reply.json().context(&listing)?,
+    };
+    for key in &keys {
+        say(format!("Delete: {}", quote(key)))?;
+    }
+    if may_be_filtered {
+        eprintln!(
+            "Warning: ACLs may hide further keys with this prefix, which are not counted; \
+             the delete needs a token that may write all of them"
+        );
+    }
+    let noun = if keys.len() == 1 { "key" } else { "keys" };
+    say(format!(
+        "Dry run: would delete {} {noun} with prefix: {prefix}",
+        keys.len()
+    ))
 }
