@@ -21,6 +21,7 @@ mod convert;
 pub mod decode;
 mod export;
 pub mod inspect;
+pub mod keys;
 mod losses;
 mod merge;
 mod read;

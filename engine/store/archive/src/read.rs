@@ -363,7 +363,7 @@ impl<R: Read> Rows<R> {
     }
 
     /// How many values the next one is a list of; they follow.
-    fn length(&mut self, name: &str) -> Result<u32, ArchiveError> {
+    pub(super) fn length(&mut self, name: &str) -> Result<u32, ArchiveError> {
         let at = self.read;
         rmp::decode::read_array_len(self).map_err(|error| wrong_at(name, at, error))
     }

@@ -5,6 +5,7 @@ mod export;
 mod get;
 mod import;
 mod put;
+mod restore;
 
 use std::{fs, io, io::Read};
 
@@ -23,6 +24,7 @@ pub(crate) enum KvCommand {
     Delete(delete::KvDelete),
     Export(export::KvExport),
     Import(import::KvImport),
+    Restore(restore::KvRestore),
 }
 
 pub(crate) fn run(command: &KvCommand) -> Result<(), CliError> {
@@ -32,6 +34,7 @@ pub(crate) fn run(command: &KvCommand) -> Result<(), CliError> {
         KvCommand::Delete(flags) => delete::run(flags),
         KvCommand::Export(flags) => export::run(flags),
         KvCommand::Import(flags) => import::run(flags),
+        KvCommand::Restore(flags) => restore::run(flags),
     }
 }
 

@@ -43,6 +43,9 @@ use crate::{
     },
 };
 
+/// The flags that mark the keys of Consul's locks and semaphores.
+pub(super) const RESERVED_FLAGS: [u64; 2] = [mutex::FLAGS, semaphore::FLAGS];
+
 /// How long a child may take to end by itself, after SIGTERM and before SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 /// Between a look at the held lock that failed and the next.

@@ -5,7 +5,7 @@ mod decode;
 pub(super) mod files;
 mod inspect;
 mod lineage;
-mod progress;
+pub(super) mod progress;
 mod restore;
 mod save;
 
@@ -50,6 +50,6 @@ fn file_of(args: &[String]) -> Result<&str, CliError> {
     }
 }
 
-fn open(file: &str) -> Result<File, CliError> {
+pub(super) fn open(file: &str) -> Result<File, CliError> {
     File::open(file).map_err(|error| CliError(format!("Error opening snapshot file: {error}")))
 }

@@ -8,10 +8,10 @@ use indicatif::{ProgressBar, ProgressBarIter, ProgressStyle};
 const TICK: Duration = Duration::from_millis(200);
 
 /// One line that names the current step. Dropping it clears the line.
-pub(super) struct Progress(ProgressBar);
+pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    pub(super) fn on_terminal() -> Self {
+    pub(crate) fn on_terminal() -> Self {
         let bar = ProgressBar::new_spinner();
         if !bar.is_hidden() {
             bar.enable_steady_tick(TICK);
@@ -29,7 +29,7 @@ impl Progress {
     }
 
     /// Begins a step that reads `from`, whose length is `bytes` if that is known.
-    pub(super) fn read<R: Read>(
+    pub(crate) fn read<R: Read>(
         &self,
         step: &'static str,
         bytes: Option<u64>,
@@ -50,8 +50,13 @@ impl Progress {
         AtEnd(self, step)
     }
 
+    /// Hides the line while `print` runs.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.0.suspend(print)
+    }
+
     /// Clears the line, so that other output can follow.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if !self.0.is_finished() {
             self.0.finish_and_clear();
         }

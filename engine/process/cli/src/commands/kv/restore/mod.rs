@@ -1,0 +1,141 @@
+//! `curia kv restore`: brings back the keys with a prefix from a snapshot archive.
+//!
+//! ```text
+//! source    verifies the archive, and copies the keys of the prefix to a temporary file
+//! current   reads the cluster's keys
+//! plan      decides for each key, into a second file
+//! write     sends the planned writes, in transactions
+//! ```
+//!
+//! Invariant: each write is a check-and-set against what the plan has seen. A key that someone writes or locks
+//! meanwhile therefore stays as it is, and any request can be repeated.
+
+mod current;
+mod plan;
+mod source;
+mod write;
+
+use std::{fmt::Display, thread, time::Duration};
+
+use clap::Args;
+use curia_syntax::go_compat::quote;
+
+use self::{plan::Plan, source::Source};
+use super::{fail, key_of};
+use crate::{
+    client::{Client, Reply, flags::ClientFlags},
+    commands::snapshot::progress::Progress,
+    error::{CliError, Context},
+    format::output::say,
+};
+
+/// Between two attempts of a request.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Most attempts of a request that is refused for load.
+const BUSY_ATTEMPTS_MAX: u32 = 240;
+/// Most attempts that end with status 500. Each of them has waited for a leader.
+const FAILED_ATTEMPTS_MAX: u32 = 4;
+
+/// Restores the keys with a prefix from a snapshot archive.
+///
+///   curia kv restore -dry-run backup.snap app/
+///   curia kv restore backup.snap app/
+///   curia kv restore -overwrite backup.snap app/db/
+///
+/// It verifies the whole archive, prints its plan, and creates the missing keys with their values and
+/// flags. Keys that differ are named, and stay unless you give -overwrite. Nothing is deleted, and the
+/// keys of locks and semaphores are skipped. An interrupted restore can safely be run again.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct KvRestore {
+    /// Prints the plan with every key that would be written, and writes nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Also overwrites keys whose value or flags differ, unless they change meanwhile
+    #[arg(long)]
+    overwrite: bool,
+    /// The snapshot file, and the prefix of the keys; "" means all keys
+    #[arg(value_name = "ARCHIVE PREFIX")]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
+    let (archive, prefix) = match &flags.args[..] {
+        [] => return fail("Missing ARCHIVE and PREFIX arguments"),
+        [_] => return fail("Missing PREFIX argument; use \"\" for all keys"),
+        [archive, _] => (archive, key_of(&flags.args[1..])),
+        args => {
+            return fail(format!(
+                "Too many arguments (expected 2, got {}); flags come before ARCHIVE",
+                args.len()
+            ));
+        }
+    };
+    if flags.client.stale {
+        return fail("Cannot specify -stale: the plan needs the current keys");
+    }
+    let client = Client::new(&flags.client)?;
+    let progress = Progress::on_terminal();
+    let source = Source::read(archive, &prefix, &progress)?;
+    progress.suspend(|| say(format!("Archive: {archive}, {}", source.origin())))?;
+    let shown = quote(&prefix);
+    if source.count == 0 {
+        return fail(format!(
+            "The archive has no key with prefix {shown}; `curia snapshot inspect -kvdetails` lists its prefixes"
+        ));
+    }
+
+    let plan = Plan::make(&client, &source, &prefix, flags, &progress)
+        .context("Error! Nothing was written")?;
+    let mut done = write::Done::default();
+    if !flags.dry_run && plan.counts.create + plan.counts.overwrite > 0 {
+        let writes = plan.writes(&source, &progress)?;
+        write::all(&client, &prefix, writes, &progress, &mut done).context(format_args!(
+            "Error! The restore has stopped with {done}, and can be run again"
+        ))?;
+    }
+    progress.clear();
+    if plan.counts.differ > 0 {
+        eprintln!("Keys that differ stay as they are; -overwrite replaces them.");
+    }
+    match plan.counts.failed + done.failed {
+        0 if flags.dry_run => say("Dry run: nothing was written"),
+        0 => say(format!("Success! Restored prefix {shown}: {done}")),
+        failed => fail(format!(
+            "Prefix {shown} is not fully restored: {done}, {failed} failed"
+        )),
+    }
+}
+
+/// A key in quotes, with escapes for what a terminal must not get.
+fn quoted(key: &[u8]) -> String {
+    str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), quote)
+}
+
+/// Names a key that cannot be restored.
+fn report_failure(key: &[u8], why: impl Display, progress: &Progress) {
+    let line = format!("Failed: {} ({why})", quoted(key));
+    progress.suspend(|| eprintln!("{line}"));
+}
+
+/// Repeats a request through elections and rate limits.
+fn with_retries(request: impl Fn() -> Result<Reply, CliError>) -> Result<Reply, CliError> {
+    let mut busy = 1;
+    let mut failed = 1;
+    loop {
+        let reply = request()?;
+        match reply.status {
+            429 | 503 if busy < BUSY_ATTEMPTS_MAX => busy += 1,
+            500 if failed < FAILED_ATTEMPTS_MAX => failed += 1,
+            _ => return Ok(reply),
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+/// Whether an error says that a valid token lacks a permission.
+fn is_denial(text: &[u8]) -> bool {
+    text.starts_with(wire::texts::PERMISSION_DENIED.as_bytes())
+}

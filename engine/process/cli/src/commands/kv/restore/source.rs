@@ -1,0 +1,152 @@
+//! The keys of one prefix of a verified archive, in a temporary file.
+//!
+//! The archive is read once, so it may be a pipe, and its token secrets reach no file. Each key is stored as:
+//!
+//! ```text
+//! │ flags u64 │ has session u64 │ length u64 │ key │ length u64 │ value │     little-endian
+//! ```
+
+use std::{
+    env,
+    fs::File,
+    io::{self, BufReader, BufWriter, Read, Seek, Write},
+    path::Path,
+    thread,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use curia_archive::{
+    container::{Meta, unpack},
+    keys::{ArchivedKey, Keys},
+};
+
+use crate::{
+    commands::snapshot::{files::scratch, open, progress::Progress},
+    error::{CliError, Context},
+};
+
+const VERIFYING: &str = "Error verifying snapshot file";
+/// What precedes an error of a temporary file.
+pub(super) const TEMPORARY: &str = "Error using a temporary file (TMPDIR chooses its directory)";
+/// The first second that RFC 3339 cannot express.
+const YEAR_10000_S: u64 = 253_402_300_800;
+
+pub(super) struct Source {
+    meta: Meta,
+    file: File,
+    /// The number of keys.
+    pub(super) count: u64,
+}
+
+impl Source {
+    /// Reads the archive to its end.
+    pub(super) fn read(path: &str, prefix: &str, progress: &Progress) -> Result<Self, CliError> {
+        let archive = open(path)?;
+        let bytes = archive
+            .metadata()
+            .ok()
+            .filter(|it| it.is_file())
+            .map(|it| it.len());
+        let archive = BufReader::new(progress.read("Verifying", bytes, archive));
+        let file = temporary_file()?;
+        let (mut state, mut unpacked) = io::pipe().context(VERIFYING)?;
+        let unpacking = thread::spawn(move || unpack(archive, &mut unpacked));
+        let count = select(&mut state, prefix, &file);
+        // A wrong checksum explains a malformed row, so it is reported first.
+        io::copy(&mut state, &mut io::sink()).context(VERIFYING)?;
+        let meta = unpacking
+            .join()
+            .expect("unpacking does not panic")
+            .context(VERIFYING)?;
+        Ok(Self {
+            meta,
+            file,
+            count: count?,
+        })
+    }
+
+    /// The archive's time and index.
+    pub(super) fn origin(&self) -> String {
+        let ms = self
+            .meta
+            .id
+            .split('-')
+            .nth(2)
+            .and_then(|it| it.parse::<u64>().ok());
+        let time = match ms.map(|ms| ms / 1000) {
+            Some(seconds @ ..YEAR_10000_S) => {
+                humantime::format_rfc3339(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
+            }
+            _ => "at an unknown time".to_owned(),
+        };
+        format!("saved {time}, index {}", self.meta.index)
+    }
+
+    /// The keys in ascending order, as a `step` of the progress.
+    pub(super) fn keys(
+        &self,
+        step: &'static str,
+        progress: &Progress,
+    ) -> Result<impl Iterator<Item = Result<ArchivedKey, CliError>>, CliError> {
+        (&self.file).rewind().context(TEMPORARY)?;
+        let bytes = self.file.metadata().ok().map(|it| it.len());
+        let mut from = BufReader::new(progress.read(step, bytes, &self.file));
+        Ok((0..self.count).map(move |_| read_key(&mut from).context(TEMPORARY)))
+    }
+}
+
+/// A file without a name. `/var/tmp` is preferred, because `/tmp` is often in memory.
+pub(super) fn temporary_file() -> Result<File, CliError> {
+    if env::var_os("TMPDIR").is_none()
+        && let Ok(file) = scratch(Path::new("/var/tmp"))
+    {
+        return Ok(file);
+    }
+    scratch(&env::temp_dir()).context(TEMPORARY)
+}
+
+/// Copies the keys with `prefix`, and returns their number.
+fn select(state: &mut dyn Read, prefix: &str, file: &File) -> Result<u64, CliError> {
+    let mut keys = Keys::new(state).context(VERIFYING)?;
+    let mut out = BufWriter::new(file);
+    let mut count = 0;
+    while let Some(row) = keys.next_key().context(VERIFYING)? {
+        if row.key.starts_with(prefix.as_bytes()) {
+            write_key(&mut out, &row).context(TEMPORARY)?;
+            count += 1;
+        }
+    }
+    out.flush().context(TEMPORARY)?;
+    Ok(count)
+}
+
+fn write_key(out: &mut impl Write, row: &ArchivedKey) -> io::Result<()> {
+    out.write_all(&row.flags.to_le_bytes())?;
+    out.write_all(&u64::from(row.has_session).to_le_bytes())?;
+    for bytes in [&row.key, &row.value] {
+        out.write_all(&(bytes.len() as u64).to_le_bytes())?;
+        out.write_all(bytes)?;
+    }
+    Ok(())
+}
+
+fn read_key(from: &mut impl Read) -> io::Result<ArchivedKey> {
+    Ok(ArchivedKey {
+        flags: read_number(from)?,
+        has_session: read_number(from)? != 0,
+        key: read_bytes(from)?,
+        value: read_bytes(from)?,
+    })
+}
+
+fn read_bytes(from: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; read_number(from)? as usize];
+    from.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+pub(super) fn read_number(from: &mut impl Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    from.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}

@@ -1,0 +1,262 @@
+//! Sends the writes of a restore, in concurrent transactions that each stay within a shard.
+//!
+//! A key that fails is named, and its transaction is sent again without it.
+
+use std::{
+    collections::BTreeMap,
+    fmt, mem,
+    sync::{Mutex, OnceLock},
+    thread,
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use curia_runtime::monitor::line::escape_controls;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use wire::{limits::SHARDS_MAX, shard_of, spans_shards};
+
+use super::{
+    current::{UNPRINTABLE, get, path_of},
+    is_denial,
+    plan::{Write, is_equal},
+    report_failure, with_retries,
+};
+use crate::{
+    client::Client,
+    commands::snapshot::progress::Progress,
+    error::{CliError, Context},
+};
+
+/// Most keys of a transaction: a server's default limit.
+const BATCH_OPS_MAX: usize = 128;
+/// Most bytes of its keys and values. Encoded, they stay below a server's default limit.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
+/// Requests in flight. More would delay the cluster's other writes.
+const WRITERS: usize = 4;
+/// Keys of a transaction that tests a number of shards.
+const PROBE_KEYS: usize = 16;
+
+/// The keys that were written, and those that failed.
+#[derive(Default)]
+pub(super) struct Done {
+    created: u64,
+    overwritten: u64,
+    pub(super) failed: u64,
+}
+
+impl fmt::Display for Done {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} created, {} overwritten",
+            self.created, self.overwritten
+        )
+    }
+}
+
+/// Sends all writes, and counts them in `done`. It stops at an error that is not about one key.
+pub(super) fn all(
+    client: &Client,
+    prefix: &str,
+    writes: impl Iterator<Item = Result<Write, CliError>> + Send,
+    progress: &Progress,
+    done: &mut Done,
+) -> Result<(), CliError> {
+    let shards = match spans_shards(prefix.as_bytes(), SHARDS_MAX as u16) {
+        true => count_shards(client)?,
+        false => 1,
+    };
+    let batches = Mutex::new(Batches {
+        writes: writes.fuse(),
+        shards,
+        open: BTreeMap::new(),
+    });
+    let next = || batches.lock().expect("no writer panics").take().transpose();
+    let writer = Writer {
+        client,
+        progress,
+        done: Mutex::new(done),
+    };
+    let error = OnceLock::new();
+    thread::scope(|scope| {
+        for _ in 0..WRITERS {
+            scope.spawn(|| {
+                while error.get().is_none()
+                    && let Some(batch) = next()
+                {
+                    if let Err(why) = batch.and_then(|it| writer.send(it)) {
+                        error.get_or_init(|| why);
+                    }
+                }
+            });
+        }
+    });
+    error.into_inner().map_or(Ok(()), Err)
+}
+
+/// The number of shards, which no route tells a token for keys. It is the least number for which the cluster accepts
+/// a read of keys that would share a shard. A wrong result costs only speed.
+fn count_shards(client: &Client) -> Result<u16, CliError> {
+    for shards in 1..=SHARDS_MAX as u16 {
+        let ops = probe(shards).map(|key| json!({"KV": {"Verb": "get-or-empty", "Key": key}}));
+        let body = Value::from_iter(ops).to_string();
+        if with_retries(|| client.put("/v1/txn", &[], body.as_bytes()))?.status != 400 {
+            return Ok(shards);
+        }
+    }
+    Ok(1)
+}
+
+fn probe(shards: u16) -> impl Iterator<Item = String> {
+    let keys = (0..u32::MAX).map(|number| format!("curia-shard-probe-{number}"));
+    keys.filter(move |key| shard_of(key.as_bytes(), shards).0 == 0)
+        .take(PROBE_KEYS)
+}
+
+/// Groups writes by their shard. A key that is too long for a batch, or is not UTF-8, stands alone.
+struct Batches<I> {
+    writes: I,
+    shards: u16,
+    /// The incomplete batch of each shard, with its bytes.
+    open: BTreeMap<u16, (Vec<Write>, usize)>,
+}
+
+impl<I: Iterator<Item = Result<Write, CliError>>> Batches<I> {
+    fn take(&mut self) -> Result<Option<Vec<Write>>, CliError> {
+        for write in &mut self.writes {
+            let write = write?;
+            let more = write.row.key.len() + write.row.value.len();
+            if more > BATCH_BYTES_MAX || str::from_utf8(&write.row.key).is_err() {
+                return Ok(Some(vec![write]));
+            }
+            let (batch, bytes) = self
+                .open
+                .entry(shard_of(&write.row.key, self.shards).0)
+                .or_default();
+            if batch.len() == BATCH_OPS_MAX || *bytes + more > BATCH_BYTES_MAX {
+                *bytes = more;
+                return Ok(Some(mem::replace(batch, vec![write])));
+            }
+            *bytes += more;
+            batch.push(write);
+        }
+        Ok(self.open.pop_first().map(|(_, (batch, _))| batch))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Conflict {
+    errors: Vec<FailedOp>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct FailedOp {
+    op_index: usize,
+    what: String,
+}
+
+struct Writer<'w> {
+    client: &'w Client,
+    progress: &'w Progress,
+    done: Mutex<&'w mut Done>,
+}
+
+impl Writer<'_> {
+    fn send(&self, mut batch: Vec<Write>) -> Result<(), CliError> {
+        while !batch.is_empty() {
+            if let [write] = &batch[..]
+                && let Some(path) = path_of(&write.row.key)
+            {
+                return self.put(write, &path);
+            }
+            let body = transaction(&batch);
+            let reply = with_retries(|| self.client.put("/v1/txn", &[], body.as_bytes()))?;
+            match reply.status {
+                200 => batch.drain(..).for_each(|it| self.succeed(&it)),
+                409 => batch = self.without_failed(batch, &reply.body)?,
+                // The server has lower limits, or blocks transactions.
+                400 | 403 | 413 if batch.len() > 1 => {
+                    self.send(batch.split_off(batch.len() / 2))?
+                }
+                413 => self.fail(&batch.remove(0), &reply.refusal().0),
+                _ => return Err(reply.refusal()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Settles the operations that a response with status 409 names, and returns the others.
+    fn without_failed(&self, batch: Vec<Write>, response: &[u8]) -> Result<Vec<Write>, CliError> {
+        let unexpected = "unexpected response to a transaction";
+        let Conflict { errors } = serde_json::from_slice(response).context(unexpected)?;
+        if !errors.iter().any(|it| it.op_index < batch.len()) {
+            return Err(CliError(format!(
+                "{unexpected}: it names no failed operation"
+            )));
+        }
+        let mut rest = Vec::new();
+        for (at, write) in batch.into_iter().enumerate() {
+            match errors.iter().find(|it| it.op_index == at) {
+                None => rest.push(write),
+                Some(op) if is_denial(op.what.as_bytes()) => self.fail(&write, &op.what),
+                Some(op) => self.settle_conflict(&write, &op.what)?,
+            }
+        }
+        Ok(rest)
+    }
+
+    fn put(&self, write: &Write, path: &str) -> Result<(), CliError> {
+        let query = [
+            format!("cas={}", write.index),
+            format!("flags={}", write.row.flags),
+            UNPRINTABLE.into(),
+        ];
+        let reply = with_retries(|| self.client.put(path, &query, &write.row.value))?;
+        if matches!(reply.status, 400 | 413) || reply.status == 403 && is_denial(&reply.body) {
+            self.fail(write, &reply.refusal().0);
+        } else if reply.took_effect()? {
+            self.succeed(write);
+        } else {
+            self.settle_conflict(write, "its check-and-set failed")?;
+        }
+        Ok(())
+    }
+
+    /// A check-and-set also fails after an earlier attempt, whose outcome was unknown, has written the key.
+    fn settle_conflict(&self, write: &Write, why: &str) -> Result<(), CliError> {
+        let now = get(self.client, &write.row.key)?;
+        let has_changed = now.as_ref().map_or(0, |it| it.modify_index) != write.index;
+        match now {
+            Some(now) if is_equal(&write.row, &now)? => self.succeed(write),
+            _ if has_changed => self.fail(write, "another client has changed it since the plan"),
+            _ => self.fail(write, why),
+        }
+        Ok(())
+    }
+
+    fn succeed(&self, write: &Write) {
+        let mut done = self.done.lock().expect("no writer panics");
+        match write.index {
+            0 => done.created += 1,
+            _ => done.overwritten += 1,
+        }
+    }
+
+    fn fail(&self, write: &Write, why: &str) {
+        self.done.lock().expect("no writer panics").failed += 1;
+        report_failure(&write.row.key, escape_controls(why), self.progress);
+    }
+}
+
+/// The body for writes whose keys are UTF-8.
+fn transaction(batch: &[Write]) -> String {
+    let ops = batch.iter().map(|Write { row, index }| {
+        let key = json!(str::from_utf8(&row.key).expect("other keys are written by their path"));
+        let value = STANDARD.encode(&row.value);
+        let flags = row.flags;
+        format!(r#"{{"KV":{{"Verb":"cas","Key":{key},"Value":"{value}","Flags":{flags},"Index":{index}}}}}"#)
+    });
+    format!("[{}]", Vec::from_iter(ops).join(","))
+}
