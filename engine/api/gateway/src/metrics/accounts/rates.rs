@@ -45,7 +45,8 @@ impl Entry {
             },
             work_ms,
             requests: requests.map(|(_, count)| *count as f64).sum::<f64>() / span_s,
-            bytes: (now.bytes - before.bytes) as f64 / span_s,
+            bytes: (now.bytes - before.bytes + now.received_bytes - before.received_bytes) as f64
+                / span_s,
         })
     }
 }
