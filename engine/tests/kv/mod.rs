@@ -3,7 +3,9 @@
 mod blocking;
 mod deleted_prefixes;
 mod ended_sessions;
+mod history;
 pub mod listings;
 mod sessions;
 mod txn;
+mod usage;
 mod watch;

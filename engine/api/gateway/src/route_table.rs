@@ -129,6 +129,8 @@ pub static ROUTES: &[Served] = &[
     at("/v1/operator/autopilot/state", GET),
     at("/v1/operator/clients", GET),
     at("/v1/operator/events", GET),
+    at("/v1/operator/kv/history", GET),
+    at("/v1/operator/kv/usage", GET),
     at("/v1/operator/migration/attempt", GET_PUT),
     at("/v1/operator/migration/attempt/{number}", DELETE),
     at("/v1/operator/migration/snapshot/{number}", PUT),

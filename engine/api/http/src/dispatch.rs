@@ -9,8 +9,8 @@ use crate::{
     auth,
     auth::{AclFilter, Filtered, Permission},
     endpoints::{
-        agent, autopilot, catalog, config, coordinates, migration, queries, replication, sessions,
-        snapshot, status, summaries, survey, usage,
+        agent, autopilot, catalog, config, coordinates, migration, operator_kv, queries,
+        replication, sessions, snapshot, status, summaries, survey, usage,
     },
     error::HttpError,
     handler::{
@@ -78,6 +78,7 @@ pub(crate) async fn answer<G: Gateway>(
         Family::Event => Box::pin(agent::event(call, rest)).await,
         Family::Health => Box::pin(catalog::health(call, rest)).await,
         Family::Config => Box::pin(config::answer(call, rest)).await,
+        Family::Keys => Box::pin(operator_kv::answer(call, rest)).await,
         Family::Migration => Box::pin(migration::answer(call, rest)).await,
         Family::Query => Box::pin(queries::answer(call, rest)).await,
         Family::Replication => Box::pin(replication::answer(call, rest)).await,

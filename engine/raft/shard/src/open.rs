@@ -318,6 +318,7 @@ fn replay(
                 *peers = next;
             }
         }
+        history.replays(commit.0.saturating_sub(last.0));
         apply_in_runs(fsm, history, &run, &mut outcomes)?;
         store.append(&entries);
         store.shrink_cache(fsm.applied().0.0);

@@ -39,7 +39,7 @@ use curia_fsm::{
     Fsm, prefix_part, read_only,
     restore::{piecewise::replaced_index, restored_index},
 };
-use curia_query::{CatalogCache, ShardQuery, TooLong, spanning};
+use curia_query::{CatalogCache, ShardQuery, TooLong, keys::KeysQuery, spanning};
 use curia_state::Store;
 #[cfg(test)]
 pub(crate) use follower::GROUP_WAIT_NS_MAX;
@@ -776,6 +776,11 @@ fn evaluate(
             let index = record_index(&question, store);
             let document = match question {
                 ShardQuery::Position(question) => question.begin(store, read_context.applied),
+                ShardQuery::Keys(KeysQuery::History(question)) => {
+                    let step =
+                        (read_context.history).of_key(&question, store, read_context.applied);
+                    Ok(step.into())
+                }
                 question => read_context.catalog_cache.begin(encoded, question, tables),
             };
             (index, ReadBody::Document(document?))

@@ -184,6 +184,17 @@ impl Authorizer {
         own || keys.within(prefix).any(|granted| granted >= Access::Read)
     }
 
+    /// The names of the key rules under `prefix`, and whether each is exact. A name may be repeated.
+    #[doc(hidden)]
+    pub fn key_rules_within<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], bool)> {
+        let layers = self.of(Resource::Key).layers();
+        let rules = layers.flat_map(move |layer| layer.within(prefix));
+        rules.map(|(name, is_exact, _)| (name, is_exact))
+    }
+
     /// A digest of which keys under `prefix` may be read, the same on every server; 0 if all may.
     #[doc(hidden)]
     pub fn key_visibility(&self, prefix: &[u8]) -> u64 {

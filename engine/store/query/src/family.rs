@@ -29,6 +29,8 @@ pub enum QueryFamily {
     Endpoints,
     /// Several queries in one.
     Batch,
+    /// The history of a key, and the usage of a prefix.
+    Keys,
     /// Queries for other datacenters.
     Wan,
     /// The queries that clients can send too.
@@ -37,7 +39,7 @@ pub enum QueryFamily {
 
 /// The tags, in the order of the variants. The first that matches counts. A second byte is one that no
 /// [`WanQuery`](crate::wan::WanQuery) starts with, which is a string or a map.
-const TAGS: [(QueryFamily, &[u8]); 9] = [
+const TAGS: [(QueryFamily, &[u8]); 10] = [
     (QueryFamily::Outbox, &[0xc1, 0xc0]),
     (QueryFamily::Login, &[0xc1, 0xc1]),
     (QueryFamily::Position, &[0xc1, 0xc2]),
@@ -45,6 +47,7 @@ const TAGS: [(QueryFamily, &[u8]); 9] = [
     (QueryFamily::Migration, &[0xc1, 0xc4]),
     (QueryFamily::Endpoints, &[0xc1, 0xc5]),
     (QueryFamily::Batch, &[0xc1, 0xc6]),
+    (QueryFamily::Keys, &[0xc1, 0xc8]),
     (QueryFamily::Wan, &[0xc1]),
     (QueryFamily::Record, &[]),
 ];
@@ -87,6 +90,7 @@ mod tests {
     use crate::{
         RecordQuery, ShardQuery,
         catalog::{EndpointsQuery, InventoryQuery},
+        keys::{KeysQuery, history::HistoryQuery},
         login::LoginQuery,
         migration::MigrationQuery,
         outbox::OutboxQuery,
@@ -105,6 +109,10 @@ mod tests {
             service: "a".into(),
             connect: false,
         };
+        let keys = KeysQuery::History(HistoryQuery {
+            key: b"a".to_vec(),
+            from: Some((1, 2)),
+        });
         let outbox = OutboxQuery::State.query(ReadMode::Default, Wait::default());
         let cases: [(ShardQuery, Bytes, &[u8]); TAGS.len()] = [
             (
@@ -141,6 +149,11 @@ mod tests {
                 ShardQuery::Batch(crate::batch::BatchQuery(Vec::new())),
                 crate::batch::BatchQuery(Vec::new()).encode(),
                 b"\xc1\xc6\x90",
+            ),
+            (
+                ShardQuery::Keys(keys.clone()),
+                body(keys.query(ReadMode::Default)),
+                b"\xc1\xc8\x81\xa7History\x82\xa3key\xc4\x01a\xa4from\x92\x01\x02",
             ),
             (
                 ShardQuery::Wan(WanQuery::State),

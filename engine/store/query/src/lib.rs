@@ -37,6 +37,7 @@ pub mod config;
 pub mod coordinates;
 mod document;
 mod family;
+pub mod keys;
 mod list;
 pub mod login;
 pub mod migration;

@@ -8,6 +8,7 @@ use crate::{
     Document, QueryFamily, RecordQuery, Subject, TooLong,
     batch::BatchQuery,
     catalog::{self, EndpointsQuery, InventoryQuery},
+    keys::KeysQuery,
     login::LoginQuery,
     migration::{self, MigrationQuery},
     outbox::{self, OutboxQuery},
@@ -40,6 +41,8 @@ pub enum ShardQuery {
     Endpoints(EndpointsQuery),
     /// The lookups that authorize a command.
     Batch(BatchQuery),
+    /// One of `kv history` or `kv usage`, which only servers send.
+    Keys(KeysQuery),
 }
 
 impl ShardQuery {
@@ -59,6 +62,7 @@ impl ShardQuery {
             QueryFamily::Migration => rmp_serde::from_slice(body).map(Self::Migration),
             QueryFamily::Endpoints => rmp_serde::from_slice(body).map(Self::Endpoints),
             QueryFamily::Batch => rmp_serde::from_slice(body).map(Self::Batch),
+            QueryFamily::Keys => rmp_serde::from_slice(body).map(Self::Keys),
             QueryFamily::Wan => rmp_serde::from_slice(body).map(Self::Wan),
         };
         query.map_err(|error| WireError::Malformed {
@@ -67,7 +71,7 @@ impl ShardQuery {
         })
     }
 
-    /// The first slice of the result. Panics for a position, which needs [`PositionQuery::begin`].
+    /// The first slice of the result. Panics for a position, which needs [`PositionQuery::begin`], and for a history.
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         match self {
             Self::Record(query) => query.begin(tables),
@@ -78,6 +82,8 @@ impl ShardQuery {
             Self::Migration(query) => query.begin(tables),
             Self::Endpoints(query) => query.plan().made(tables).begin(tables),
             Self::Batch(query) => query.begin(tables),
+            Self::Keys(KeysQuery::Usage(query)) => query.begin(tables),
+            Self::Keys(KeysQuery::History(_)) => unreachable!("a history is not in the tables"),
             Self::Position(_) => unreachable!("a position is not in the tables"),
         }
     }
@@ -92,8 +98,8 @@ impl ShardQuery {
             Self::Migration(_) => migration::subject(),
             Self::Inventory(_) | Self::Batch(_) => catalog::everything(),
             Self::Endpoints(query) => query.health().subject(),
-            // It waits only for its `min_index`.
-            Self::Position(_) => Subject::table(curia_state::schema::Kvs::ID),
+            // They wait only for their `min_index`.
+            Self::Position(_) | Self::Keys(_) => Subject::table(curia_state::schema::Kvs::ID),
         }
     }
 
@@ -108,6 +114,7 @@ impl ShardQuery {
             Self::Migration(_) => MigrationQuery::index(tables),
             Self::Inventory(_) | Self::Batch(_) => InventoryQuery::index(tables),
             Self::Endpoints(query) => query.health().index(tables),
+            Self::Keys(_) => KeysQuery::index(tables),
             Self::Position(query) => query.index(tables),
         }
     }

@@ -54,6 +54,9 @@ pub use switch::is_switch;
 use table::Release;
 pub use txn::Txn;
 
+/// Estimated memory of a key in the tree and the point index, beside that of its row, bytes.
+pub const KEY_OVERHEAD_BYTES: u64 = tree::NODE_BYTES_PER_ROW + point::POINT_BYTES_PER_ROW;
+
 /// Default size of a shard's history of changes, bytes.
 pub const HISTORY_BYTES_DEFAULT: usize = 16 << 20;
 

@@ -27,6 +27,7 @@ mod config_entries;
 mod derived;
 mod filter;
 mod held;
+mod key_ranges;
 mod keys;
 mod lookups;
 mod prepared_queries;

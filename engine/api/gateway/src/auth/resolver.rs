@@ -190,6 +190,14 @@ impl Principal {
         }
     }
 
+    /// The names of its key rules under a prefix, and whether each is exact.
+    pub(super) fn key_rules_within<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], bool)> {
+        (self.0.iter()).flat_map(move |bearer| bearer.authorizer.key_rules_within(prefix))
+    }
+
     /// A digest of which keys under a prefix it may read; 0 if all.
     pub(super) fn key_visibility(&self, prefix: &[u8]) -> u64 {
         (self.0.as_ref()).map_or(0, |bearer| bearer.authorizer.key_visibility(prefix))

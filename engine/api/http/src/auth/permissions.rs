@@ -76,6 +76,8 @@ pub(crate) fn of<'p>(
         Family::Coordinate => coordinate(rest),
         Family::Event => event(rest),
         Family::Health => health(rest),
+        // Its handlers authorize the key or prefix as `/v1/kv/` does.
+        Family::Keys => Permission::Anyone,
         Family::Migration => migration(method, rest),
         Family::Query => query(method, rest),
         Family::Session => session(rest),

@@ -11,6 +11,7 @@ pub(crate) mod coordinates;
 pub(crate) mod kv;
 pub(crate) mod migration;
 pub(crate) mod native;
+pub(crate) mod operator_kv;
 pub(crate) mod queries;
 pub(crate) mod raft;
 pub(crate) mod replication;

@@ -347,7 +347,10 @@ impl<G: Gateway> Call<'_, G> {
     }
 
     /// Stops `work` when the client disconnects: a filter that matches nothing scans every row before the response.
-    async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, HttpError> {
+    pub(crate) async fn unless_gone<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, HttpError> {
         let gone = async {
             self.connection.ended().await;
             sleep(GONE_GRACE).await;

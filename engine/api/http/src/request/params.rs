@@ -216,6 +216,16 @@ impl<'q> Params<'q> {
         self.all(name).next()
     }
 
+    /// As [`Self::get`], for a key or prefix, which need not be UTF-8; empty if there is none.
+    pub(crate) fn bytes(&self, name: &str) -> Vec<u8> {
+        let pairs = self.query.split('&');
+        let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let (_, value) = pairs
+            .find(|(known, _)| leniently(known) == name)
+            .unwrap_or_default();
+        percent_encoding::percent_decode_str(&value.replace('+', " ")).collect()
+    }
+
     /// All values of a parameter that only some endpoints know.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.others.iter().filter(move |(known, _)| known == name);

@@ -294,6 +294,8 @@ pub(crate) enum Family {
     Event,
     /// `/v1/health/`.
     Health,
+    /// `/v1/operator/kv/`.
+    Keys,
     /// `/v1/operator/migration/`.
     Migration,
     /// `/v1/query`.
@@ -327,6 +329,7 @@ impl Family {
         Self::Coordinate,
         Self::Event,
         Self::Health,
+        Self::Keys,
         Self::Migration,
         Self::Query,
         Self::Replication,
@@ -351,6 +354,7 @@ impl Family {
             Self::Coordinate => "coordinate",
             Self::Event => "event",
             Self::Health => "health",
+            Self::Keys => "operator/kv",
             Self::Migration => "operator/migration",
             Self::Query => "query",
             Self::Replication => "operator/replication",
@@ -379,6 +383,9 @@ impl Family {
         }
         if let Some(rest) = path.strip_prefix(b"operator/migration/") {
             return Some((Self::Migration, rest));
+        }
+        if let Some(rest) = path.strip_prefix(b"operator/kv/") {
+            return Some((Self::Keys, rest));
         }
         if let Some(rest) = path.strip_prefix(b"internal/ui/") {
             return Some((Self::Summary, rest));

@@ -60,12 +60,12 @@ impl Placement {
         Err(Failure::new(FailureKind::Invalid, why))
     }
 
-    /// Each shard has a status, a cursor in the session outbox, and its own part of an archive and of a listing.
+    /// Each shard has a status, a history, a cursor in the session outbox, and its own part of an archive and of a listing.
     fn is_for_any_shard(&self, query: &Query) -> bool {
         match &query.body {
             QueryBody::Status => true,
             QueryBody::Record(it) => match QueryFamily::of(it) {
-                QueryFamily::Position | QueryFamily::Outbox => true,
+                QueryFamily::Position | QueryFamily::Outbox | QueryFamily::Keys => true,
                 _ => RecordQuery::decode(it) == Ok(RecordQuery::Archive),
             },
             body => prefix_of(body, self.0).is_some(),

@@ -1,4 +1,4 @@
-//! Keeps the most recent key changes of a shard, in log order, for watches.
+//! Keeps the most recent key changes of a shard, in log order, for watches and for [`kv history`](of_key).
 //!
 //! Each change is the row handle that the state holds anyway, and its [`Cursor`]: the index of its entry
 //! and its position among the entry's changes. The changes of an entry depend only on the state, so every
@@ -10,9 +10,13 @@
 //! regardless of the number and speed of watchers, and memory is bounded by
 //! [`History::bytes_max`](History::new).
 //!
-//! Invariant: every change after `begin` is in `changes`, in order, and `bytes` is their total size. A
+//! Invariant: every change after `begin` is in `changes`, in order, and `bytes` is their total size with
+//! that of the [replaced rows](replaced), which take at most half of the limit. A
 //! prefix delete is one change that names the prefix, however many rows it removed: a view of those rows
 //! would keep a whole state alive.
+
+mod of_key;
+mod replaced;
 
 use std::collections::VecDeque;
 
@@ -21,6 +25,7 @@ use curia_state::{
     KvRow, is_switch,
     schema::{Change, RowChange},
 };
+use replaced::{BURST_ROWS_MAX, ReplacedRows};
 use wire::{
     ChangeOp, ClusterId, Cursor, Index, KvChange, KvChanges, KvRowRef, Query, QueryBody, ShardId,
     WatchFrom,
@@ -32,6 +37,10 @@ pub const CHANGES_BYTES_MAX: usize = 32 << 10;
 /// Changes that one query examines, including those of other keys: limits its time.
 pub const CHANGES_SCANNED_MAX: usize = 4096;
 
+/// Changes that are examined for one unit of work.
+const SCANNED_PER_UNIT: usize = 16;
+/// Reference counts in front of a shared row.
+const SHARED_BYTES: usize = 16;
 /// How many evictions ahead a row is prefetched.
 const PREFETCH_DISTANCE: usize = 4;
 
@@ -66,8 +75,6 @@ impl Kept {
 
     /// Upper bound on the memory used: the row may be shared with the state.
     fn bytes(&self) -> usize {
-        /// Reference counts in front of a shared row.
-        const SHARED_BYTES: usize = 16;
         size_of::<Self>()
             + match &self.what {
                 What::Row(row) => SHARED_BYTES + row.bytes(),
@@ -137,7 +144,7 @@ impl Changes {
 
     /// The [work](crate::work) of finding them.
     pub(crate) fn units(&self) -> u64 {
-        (2 + self.kept.len() / 4 + self.scanned / 16) as u64
+        (2 + self.kept.len() / 4 + self.scanned / SCANNED_PER_UNIT) as u64
     }
 
     /// Converts the answer to its wire format.
@@ -165,6 +172,9 @@ pub struct History {
     /// The history is complete after this cursor.
     begin: Cursor,
     changes: VecDeque<Kept>,
+    replaced_rows: ReplacedRows,
+    /// The changes up to this index will be forgotten soon, so their rows count as missing already.
+    older_half: Index,
     /// Every woken query that awaits re-evaluation was woken by this entry or a later one.
     woken_by: Index,
 }
@@ -180,6 +190,8 @@ impl History {
             bytes: 0,
             begin: Cursor::behind(applied),
             changes: VecDeque::new(),
+            replaced_rows: ReplacedRows::default(),
+            older_half: Index(0),
             woken_by: Index(0),
         }
     }
@@ -189,15 +201,15 @@ impl History {
         self.bytes_max > 0
     }
 
-    /// Bytes of the changes kept.
+    /// Bytes of the changes and replaced rows kept.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// [`Self::bytes`], counted again from the changes.
-    #[cfg(debug_assertions)]
+    #[cfg(any(test, debug_assertions))]
     pub(crate) fn recount_bytes(&self) -> usize {
-        self.changes.iter().map(Kept::bytes).sum()
+        self.changes.iter().map(Kept::bytes).sum::<usize>() + self.replaced_rows.recount_bytes()
     }
 
     /// The limit of [`Self::bytes`].
@@ -227,6 +239,29 @@ impl History {
         self.changes.is_empty()
     }
 
+    /// Sets the time of the next changes, which limits how many of them keep the row that they replace.
+    #[inline]
+    pub(crate) fn set_time(&mut self, now_ns: u64) {
+        if self.replaced_rows.refill(now_ns) {
+            self.find_older_half();
+        }
+    }
+
+    /// As [`Self::set_time`], before a piece of a replay that `entries_after` entries follow. The log has no times,
+    /// so only its end keeps rows.
+    pub(crate) fn replays(&mut self, entries_after: u64) {
+        if entries_after < BURST_ROWS_MAX {
+            self.replaced_rows.allowance = u64::MAX;
+            self.find_older_half();
+        }
+    }
+
+    fn find_older_half(&mut self) {
+        if self.bytes > self.bytes_max / 2 {
+            self.older_half = self.changes[self.changes.len() / 2].at.index;
+        }
+    }
+
     /// Records an entry's changes, or its next ones. Entries come in order; those without changes may be omitted. The
     /// switch to a restored state clears the history.
     pub fn record(&mut self, index: Index, changes: &[Change]) {
@@ -244,6 +279,12 @@ impl History {
                 position += 1;
                 let kept = Kept::of(Cursor { index, position }, change);
                 self.bytes += kept.bytes();
+                if self.replaced_rows.allowance > 0
+                    && let RowChange::Put { old: Some(old), .. } = change
+                    && old.modify_index() <= self.older_half.max(self.begin.index)
+                {
+                    self.keep_replaced(kept.at, kept.bytes(), old);
+                }
                 self.changes.push_back(kept);
                 // After each change, because one entry may have hundreds of thousands.
                 self.evict();
@@ -253,12 +294,25 @@ impl History {
         }
     }
 
+    #[cold]
+    fn keep_replaced(&mut self, at: Cursor, change_bytes: usize, old: &KvRow) {
+        let bytes = replaced::bytes_of(old);
+        // A larger row would displace all others, or its own change.
+        if bytes <= self.bytes_max / 2 && bytes + change_bytes <= self.bytes_max {
+            self.bytes += bytes;
+            self.bytes -= self.replaced_rows.push(at, old, self.bytes_max / 2);
+        }
+    }
+
     #[inline]
     fn evict(&mut self) {
         while self.bytes > self.bytes_max && !mutant!(HistoryUnbounded) {
             let oldest = self.changes.pop_front().expect("bytes are of changes");
             self.bytes -= oldest.bytes();
             self.begin = oldest.at;
+            if self.replaced_rows.begins_at(oldest.at) {
+                self.bytes -= self.replaced_rows.drop_oldest();
+            }
             // Freeing a row writes to it, and so does the next write, which gets its memory.
             if let Some(What::Row(row)) = self.changes.get(PREFETCH_DISTANCE).map(|it| &it.what) {
                 row.prefetch();
@@ -269,6 +323,7 @@ impl History {
     /// Clears the history: the state was replaced by that at `applied`, so the row changes are unknown.
     pub fn replaced(&mut self, applied: Index) {
         self.changes.clear();
+        self.replaced_rows.clear();
         self.bytes = 0;
         self.begin = Cursor::behind(applied);
     }

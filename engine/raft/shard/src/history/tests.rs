@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use curia_fsm::Fsm;
+use curia_query::keys::history::{Earlier, HistoryQuery, KeyChange, StepEnd};
 use proptest::prelude::*;
 use wire::{Command, KvCommand, KvVerb, Term, TxnOp, TxnOps, TxnVerb, Uuid};
 
@@ -398,4 +399,178 @@ fn the_positions_of_an_entry_continue_when_its_changes_come_in_several_calls() {
             assert_eq!(last, Cursor { index, position });
         }
     }
+}
+
+/// A state with its history, on a clock that only the test advances.
+struct Recorder {
+    fsm: Fsm,
+    history: History,
+    now_ns: u64,
+}
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+impl Recorder {
+    fn new(bytes_max: usize) -> Self {
+        Self {
+            fsm: Fsm::new(),
+            history: History::new(CLUSTER, ShardId(0), Index(0), bytes_max),
+            now_ns: 60 * SECOND_NS,
+        }
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Index {
+        let index = Index(self.fsm.applied().0.0 + 1);
+        self.history.set_time(self.now_ns);
+        let mut changed = |index, changes: &[Change]| self.history.record(index, changes);
+        let run = [(index, Term(1), encode(entry))];
+        (self
+            .fsm
+            .apply_run_watched(&run, &mut Vec::new(), Some(&mut changed)))
+        .unwrap();
+        index
+    }
+
+    fn set(&mut self, key: impl ToString, value: &[u8]) -> Index {
+        let key = key.to_string().into_bytes();
+        self.apply(&Entry::One((TxnVerb::Kv(KvVerb::Set), key, value.to_vec())))
+    }
+
+    /// Writes the keys from 0 to `keys`, and forgets those changes.
+    fn prefill(&mut self, keys: u64, value: &[u8]) {
+        for key in 0..keys {
+            self.set(key, value);
+        }
+        self.history.replaced(self.fsm.applied().0);
+    }
+
+    /// A key's changes, its state before them, and the number of steps.
+    fn search(&self, key: &[u8]) -> (Vec<KeyChange>, Earlier, usize) {
+        let key = key.to_vec();
+        let mut query = HistoryQuery { key, from: None };
+        let mut changes = Vec::new();
+        let mut earlier = None;
+        let mut steps = 0;
+        loop {
+            let step = (self
+                .history
+                .of_key(&query, self.fsm.store(), self.fsm.applied().0))
+            .unwrap();
+            steps += 1;
+            changes.extend(step.changes);
+            earlier = step.earlier.or(earlier);
+            match step.end {
+                StepEnd::Next(from) => query.from = Some(from),
+                StepEnd::Since(index) => {
+                    assert_eq!(index, self.history.begin.index.0);
+                    return (changes, earlier.unwrap(), steps);
+                }
+            }
+        }
+    }
+
+    fn rows_kept(&self) -> u64 {
+        let changes = self.history.changes.iter();
+        changes
+            .filter_map(|it| self.history.replaced_rows.get(it.at))
+            .count() as u64
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
+    #[test]
+    fn a_key_has_its_changes_and_never_a_wrong_earlier_state(
+        entries in prop::collection::vec((entry(), 0..2u64), 1..80),
+        key in key(),
+        bytes_max in prop_oneof![Just(1000usize), Just(100_000), Just(usize::MAX)],
+    ) {
+        let mut recorder = Recorder::new(bytes_max);
+        let mut model = Model::default();
+        for (entry, seconds) in &entries {
+            recorder.now_ns += seconds * SECOND_NS;
+            model.apply(recorder.apply(entry), entry);
+            let history = &recorder.history;
+            prop_assert!(history.bytes() == history.recount_bytes() && history.bytes() <= bytes_max);
+            let of_key = model.recorded.iter().rev().filter(|(_, op, name, _)| {
+                *name == key || *op == ChangeOp::DeleteTree && key.starts_with(name)
+            });
+            let (kept, forgotten): (Vec<_>, Vec<_>) = of_key.partition(|it| it.0 > history.begin);
+            let (changes, earlier, _) = recorder.search(&key);
+            prop_assert_eq!(changes.len(), kept.len());
+            for (change, (at, op, name, value)) in changes.into_iter().zip(kept.iter().copied()) {
+                prop_assert_eq!((change.at, &*change.op), ((at.index.0, at.position), op.name()));
+                prop_assert_eq!(change.prefix_bytes, (*op == ChangeOp::DeleteTree).then_some(name.len()));
+                prop_assert_eq!(change.row.map(|it| it.value), (*op == ChangeOp::Set).then(|| value.clone()));
+            }
+            let last = forgotten.first().filter(|it| it.1 == ChangeOp::Set);
+            let last = last.map(|it| (it.0.index.0, it.3.clone()));
+            match earlier {
+                Earlier::Present(row) => prop_assert_eq!(Some((row.index, row.value)), last),
+                Earlier::Absent => prop_assert_eq!(None, last),
+                Earlier::Unknown => prop_assert!(kept.last().is_some_and(|it| it.1 != ChangeOp::Delete)),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_replaced_row_is_kept_if_its_own_change_is_forgotten_or_about_to_be() {
+    for (others, is_kept) in [(200, true), (70, true), (5, false)] {
+        let mut recorder = Recorder::new(10_000);
+        let written = recorder.set("key", b"old");
+        for other in 0..others {
+            recorder.set(other, b"");
+        }
+        recorder.now_ns += SECOND_NS;
+        recorder.set("key", b"new");
+        assert_eq!(recorder.rows_kept(), u64::from(is_kept));
+        for other in 1000..1050 {
+            recorder.set(other, b"");
+        }
+        let old = match recorder.search(b"key") {
+            (_, Earlier::Present(row), _) => row,
+            (mut changes, ..) => changes.remove(1).row.unwrap(),
+        };
+        assert_eq!((old.index, &*old.value), (written.0, &b"old"[..]));
+        for other in 2000..2200 {
+            recorder.set(other, b"");
+        }
+        assert_eq!(recorder.history.replaced_rows.recount_bytes(), 0);
+    }
+}
+
+#[test]
+fn a_heavy_load_keeps_replaced_rows_at_a_limited_rate_and_is_searched_in_steps() {
+    const KEYS: u64 = 10_000;
+    let mut recorder = Recorder::new(16 << 20);
+    recorder.prefill(KEYS, b"old");
+    for key in 0..KEYS / 2 {
+        recorder.set(key, b"new");
+    }
+    assert_eq!(recorder.rows_kept(), BURST_ROWS_MAX);
+    recorder.now_ns += SECOND_NS;
+    for key in KEYS / 2..KEYS {
+        recorder.set(key, b"new");
+    }
+    assert_eq!(
+        recorder.rows_kept(),
+        BURST_ROWS_MAX + replaced::ROWS_PER_SECOND_MAX
+    );
+    let (_, earlier, steps) = recorder.search(b"9999");
+    assert_eq!(earlier, Earlier::Unknown);
+    assert_eq!(steps, (KEYS as usize).div_ceil(CHANGES_SCANNED_MAX));
+}
+
+#[test]
+fn replaced_rows_leave_half_of_the_history_to_watches() {
+    let mut recorder = Recorder::new(100_000);
+    recorder.set("large", &[0; 60_000]);
+    recorder.prefill(100, &[0; 10_000]);
+    for key in 0..100 {
+        recorder.set(key, b"");
+    }
+    recorder.set("large", b"");
+    assert_eq!((recorder.history.len(), recorder.rows_kept()), (101, 4));
+    assert!(matches!(recorder.search(b"99").1, Earlier::Present(_)));
 }

@@ -103,6 +103,7 @@ impl Shard {
         if !blocking_queries.has_woken() {
             history.wakes_from(self.fsm.client_index(run[0].0));
         }
+        history.set_time(now_ns);
         let units = Units::new();
         let mut changed = |index, changes: &[Change]| {
             units.update(|units| units + changes.iter().map(units_of).sum::<usize>());

@@ -39,6 +39,7 @@ pub(crate) use drain::Drain;
 pub use graveyard::Graveyard;
 use node::Link;
 pub(crate) use position::Position;
+pub(crate) use versions::NODE_BYTES_PER_ROW;
 use versions::Versions;
 pub use view::{Cursor, View};
 

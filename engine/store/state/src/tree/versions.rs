@@ -13,7 +13,7 @@ use super::{
 use crate::memory::StateMemory;
 
 /// Memory of the nodes for each row, bytes, with leaves that are a little over half full.
-const NODE_BYTES_PER_ROW: u64 = 48;
+pub(crate) const NODE_BYTES_PER_ROW: u64 = 48;
 
 /// While no view is open, one in this many writes frees rows. That still frees more rows than writes add.
 const WRITES_PER_RELEASE: u64 = 16;

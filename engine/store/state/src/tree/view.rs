@@ -74,13 +74,20 @@ impl<T: Keyed> View<T> {
 
     /// The rows whose keys start with `prefix`, in key order.
     pub fn prefix(&self, prefix: &[u8]) -> Cursor<T> {
+        self.range(prefix, prefix_successor(prefix))
+    }
+
+    /// The rows from the key `from` up to, but without, `end`, in key order.
+    #[doc(hidden)]
+    #[inline]
+    pub fn range(&self, from: &[u8], end: Option<Box<[u8]>>) -> Cursor<T> {
         let mut cursor = Cursor {
             view: self.clone(),
             path: ArrayVec::new(),
-            end: prefix_successor(prefix),
+            end,
             done: false,
         };
-        cursor.seek(prefix);
+        cursor.seek(from);
         cursor
     }
 
@@ -112,6 +119,31 @@ impl<T: Keyed> View<T> {
                 }
             }
         }
+    }
+
+    /// The number of rows in a range, and the bytes behind their handles; a walk from the root.
+    #[doc(hidden)]
+    pub fn range_size(&self, from: &[u8], end: Option<&[u8]>) -> (u64, u64) {
+        let Some(root) = self
+            .root
+            .as_ref()
+            .filter(|_| end.is_none_or(|end| from < end))
+        else {
+            return (0, 0);
+        };
+        let fold = Fold {
+            leaf: |rows: &[T]| {
+                (
+                    rows.len() as u64,
+                    rows.iter().map(T::heap_bytes).sum::<usize>() as u64,
+                )
+            },
+            whole: |inner: &Inner<T>, at: usize| {
+                (inner.summaries[at].rows, inner.summaries[at].bytes)
+            },
+            join: |a: (u64, u64), b: (u64, u64)| (a.0 + b.0, a.1 + b.1),
+        };
+        fold.over(root, Some(from), end)
     }
 
     /// How many keys start with `prefix`; a walk from the root, however many they are.

@@ -3,6 +3,8 @@
 use super::super::row::{Row, put, row};
 
 const KV: &str = "/v1/kv/{key}";
+const HISTORY: &str = "/v1/operator/kv/history";
+const USAGE: &str = "/v1/operator/kv/usage";
 /// Consul's words, which are Go's.
 const NUMBER: &str = "strconv.ParseUint: parsing \"x\": invalid syntax";
 
@@ -25,6 +27,35 @@ pub fn rows() -> Vec<Row> {
             .gives(200, "\"m/a\"")
             .blocks(put("/v1/kv/m/c$N", "1"), put("/v1/kv/n/c$N", "1"))
             .hides("key_prefix \"m/\" { policy = \"$A\" }", 404, ""),
+        row("GET", HISTORY, "/v1/operator/kv/history?key=m/a")
+            .gives(200, "\"Op\":\"set\"")
+            .modes()
+            .reads("key \"m/a\" { policy = \"$A\" }", "'key:read' on \"m/a\"")
+            .refuses(HISTORY, 400, "Missing key name")
+            .refuses(
+                "/v1/operator/kv/history?key=m/a&limit=1001",
+                400,
+                "from 1 to 1000",
+            )
+            .refuses(
+                "/v1/operator/kv/history?key=m/a&from=x",
+                400,
+                "Invalid from",
+            )
+            .refuses(
+                "/v1/operator/kv/history?key=m/a&from=99999999999.1",
+                400,
+                "has not applied",
+            ),
+        row("GET", USAGE, "/v1/operator/kv/usage?prefix=m")
+            .gives(200, "\"Prefix\":\"m/\"")
+            .modes()
+            .hides(
+                "key_prefix \"m\" { policy = \"$A\" }",
+                200,
+                "{\"Prefix\":\"m\",\"Keys\":0,\"Bytes\":0,\"Folders\":[],",
+            )
+            .refuses("/v1/operator/kv/usage?limit=1001", 400, "from 0 to 1000"),
         row("PUT", KV, "/v1/kv/m/put$N")
             .body("value")
             .gives(200, "true")

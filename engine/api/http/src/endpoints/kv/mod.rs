@@ -53,7 +53,7 @@ use crate::{
     },
 };
 
-fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
+pub(super) fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
     if key.is_empty() && !may_be_empty {
         return Err(HttpError::bad("Missing key name"));
     }
@@ -290,7 +290,7 @@ async fn next_with_rows<R: RowStream>(
 }
 
 /// Authorizes a read as a whole. A listing omits unreadable keys instead.
-fn must_read<G: Gateway>(
+pub(super) fn must_read<G: Gateway>(
     context: &Context<G>,
     principal: &Principal,
     key: &[u8],

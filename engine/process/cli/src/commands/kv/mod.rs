@@ -3,9 +3,12 @@
 mod delete;
 mod export;
 mod get;
+mod history;
 mod import;
+mod inspect;
 mod put;
 mod restore;
+mod usage;
 
 use std::{fs, io, io::Read};
 
@@ -22,6 +25,8 @@ pub(crate) enum KvCommand {
     Get(get::KvGet),
     Put(put::KvPut),
     Delete(delete::KvDelete),
+    History(history::KvHistory),
+    Usage(usage::KvUsage),
     Export(export::KvExport),
     Import(import::KvImport),
     Restore(restore::KvRestore),
@@ -32,6 +37,8 @@ pub(crate) fn run(command: &KvCommand) -> Result<(), CliError> {
         KvCommand::Get(flags) => get::run(flags),
         KvCommand::Put(flags) => put::run(flags),
         KvCommand::Delete(flags) => delete::run(flags),
+        KvCommand::History(flags) => history::run(flags),
+        KvCommand::Usage(flags) => usage::run(flags),
         KvCommand::Export(flags) => export::run(flags),
         KvCommand::Import(flags) => import::run(flags),
         KvCommand::Restore(flags) => restore::run(flags),

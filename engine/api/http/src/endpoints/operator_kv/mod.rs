@@ -1,0 +1,135 @@
+//! `/v1/operator/kv/`: the history of a key, and the usage of a prefix.
+//!
+//! They are routes, and not parameters of `/v1/kv/`, because an earlier release would ignore a parameter and answer
+//! with the key.
+
+mod history;
+mod usage;
+
+use std::ops::RangeInclusive;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use curia_gateway::{AnswerBody, Gateway, ServerRequests};
+use curia_query::keys::{self, KeysQuery};
+use curia_syntax::go_compat::quote;
+use http::StatusCode;
+use serde::{Serialize, de::DeserializeOwned};
+use wire::{FailureKind, ShardId};
+
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    request::params::{Freshness, Params},
+    response::reply::{Content, Meta, Reply},
+};
+
+const OLD_LEADER: &str = "The leader runs a release without kv history and kv usage: \
+                          upgrade it, or read this server's state with ?stale (-stale)";
+
+pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    call.acquire(false)?;
+    match rest {
+        "history" => history::answer(call).await,
+        "usage" => usage::answer(call).await,
+        _ => call.unknown(),
+    }
+}
+
+fn parse_limit(
+    params: &Params<'_>,
+    allowed: RangeInclusive<usize>,
+) -> Result<Option<usize>, HttpError> {
+    let Some(text) = params.limit.as_deref() else {
+        return Ok(None);
+    };
+    match text.parse() {
+        Ok(limit) if allowed.contains(&limit) => Ok(Some(limit)),
+        _ => Err(HttpError::bad(format!(
+            "Invalid limit {}: give a number from {} to {}",
+            quote(text),
+            allowed.start(),
+            allowed.end()
+        ))),
+    }
+}
+
+/// The reads of one request.
+struct Reader<'r, 'c, G: Gateway> {
+    call: &'r Call<'c, G>,
+    freshness: Freshness,
+    /// Of all results so far.
+    meta: Meta,
+}
+
+impl<'r, 'c, G: Gateway> Reader<'r, 'c, G> {
+    fn new(call: &'r Call<'c, G>) -> Result<Self, HttpError> {
+        Ok(Self {
+            call,
+            freshness: call.params.freshness()?,
+            meta: Meta {
+                index: 0,
+                known_leader: true,
+                last_contact_ms: 0,
+            },
+        })
+    }
+
+    async fn ask<T: DeserializeOwned>(
+        &mut self,
+        shard: ShardId,
+        query: &KeysQuery,
+    ) -> Result<T, HttpError> {
+        let server = self.call.context.gateway.server()?;
+        let answer = loop {
+            let query = query.query(self.freshness.mode);
+            let answer = match server.read_shard(shard, query).await {
+                Err(failure) if failure.kind == FailureKind::Invalid => {
+                    return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, OLD_LEADER));
+                }
+                answer => answer?,
+            };
+            if (self.freshness.max_stale_ms).is_none_or(|most| answer.last_contact_ms <= most) {
+                break answer;
+            }
+            self.freshness = Freshness::default();
+        };
+        self.meta.index = self.meta.index.max(answer.index.0);
+        self.meta.known_leader &= answer.known_leader;
+        self.meta.last_contact_ms = self.meta.last_contact_ms.max(answer.last_contact_ms);
+        let result = match answer.body {
+            AnswerBody::Document(text) => keys::parse(&self.call.unless_gone(text.whole()).await??),
+            _ => None,
+        };
+        result.ok_or_else(|| HttpError::internal("internal error: no result of a query on keys"))
+    }
+
+    /// The number of shards. A server that has not joined its cluster reports 1, so this holds only after a read.
+    fn shards(&self) -> u16 {
+        self.call.context.gateway.info().shards.max(1)
+    }
+
+    fn reply(self, document: &impl Serialize) -> Reply<G::Rows> {
+        let text = self.call.styled(curia_query::json(document).into());
+        Reply::json(Content::Whole(text)).meta(self.meta)
+    }
+}
+
+/// A prefix in JSON. One that is not UTF-8 has its exact bytes too.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Prefix {
+    prefix: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix_base64: Option<String>,
+}
+
+impl Prefix {
+    fn of(bytes: &[u8]) -> Self {
+        Self {
+            prefix: String::from_utf8_lossy(bytes).into_owned(),
+            prefix_base64: std::str::from_utf8(bytes)
+                .is_err()
+                .then(|| STANDARD.encode(bytes)),
+        }
+    }
+}

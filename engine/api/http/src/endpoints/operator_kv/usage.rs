@@ -1,0 +1,90 @@
+//! `/v1/operator/kv/usage`: the keys and memory of the largest folders below a prefix.
+
+use curia_gateway::Gateway;
+use curia_query::keys::{
+    KeysQuery,
+    usage::{FOLDERS_MAX, FoldersQuery, Size, Usage},
+};
+use serde::Serialize;
+use wire::{ShardId, shard_of, spans_shards};
+
+use super::{Prefix, Reader, parse_limit};
+use crate::{
+    endpoints::kv::{check_key, must_read},
+    handler::call::{Call, Outcome},
+};
+
+#[derive(Serialize)]
+struct Counted {
+    #[serde(flatten)]
+    prefix: Prefix,
+    #[serde(flatten)]
+    size: Size,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Others {
+    folders: u64,
+    #[serde(flatten)]
+    size: Size,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Document {
+    #[serde(flatten)]
+    total: Counted,
+    folders: Vec<Counted>,
+    other_folders: Others,
+    direct: Size,
+}
+
+pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let prefix = call.params.bytes("prefix");
+    check_key(&prefix, true)?;
+    let limit = parse_limit(&call.params, 0..=FOLDERS_MAX)?.unwrap_or(FOLDERS_MAX);
+    let principal = call.principal().await?;
+    must_read(call.context, &principal, &prefix, true)?;
+    // By the rules alone, or the header would show whether hidden keys exist.
+    let hides = !principal.may_read_prefix(&prefix);
+    call.acl_filtered
+        .set(Some(hides && principal.reports_filtering()));
+
+    let queries = FoldersQuery::covering(&prefix, principal.readable_ranges(&prefix), limit);
+    let queries = Vec::from_iter(queries.into_iter().map(KeysQuery::Usage));
+    let mut reader = Reader::new(&call)?;
+    let mut usage = loop {
+        let shards = reader.shards();
+        let mut usage = Usage::default();
+        for shard in (0..shards).map(ShardId) {
+            if spans_shards(&prefix, shards) || shard == shard_of(&prefix, shards) {
+                for query in &queries {
+                    usage.add_part(reader.ask(shard, query).await?, limit);
+                }
+            }
+        }
+        if reader.shards() == shards {
+            break usage;
+        }
+    };
+    usage.finish(limit);
+
+    let counted = |prefix: &[u8], size| Counted {
+        prefix: Prefix::of(prefix),
+        size,
+    };
+    let total = counted(&prefix, usage.total);
+    if limit == 0 {
+        return Ok(reader.reply(&total));
+    }
+    Ok(reader.reply(&Document {
+        total,
+        folders: Vec::from_iter(usage.largest.iter().map(|it| counted(&it.name, it.size))),
+        other_folders: Others {
+            folders: usage.other_folders,
+            size: usage.other,
+        },
+        direct: usage.direct,
+    }))
+}

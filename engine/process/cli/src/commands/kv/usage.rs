@@ -1,0 +1,106 @@
+//! `curia kv usage`: shows which folders take the most memory.
+
+use std::ffi::OsString;
+
+use clap::Args;
+use serde::Deserialize;
+
+use super::inspect::{self, Prefix, UNEXPECTED};
+use crate::{
+    client::{Client, flags::ClientFlags, pair},
+    error::{CliError, Context},
+    format::output::{Format, columns, indented, say},
+};
+
+/// Shows the keys and memory of the largest folders below a prefix, like du.
+///
+///   curia kv usage
+///   curia kv usage -limit=10 app/
+///
+/// A folder ends at the first "/" after PREFIX. The memory is that on each server, and includes
+/// names and overhead. Only keys that the token may read are counted.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct KvUsage {
+    /// Most folders to list, up to 1000; 0 prints only the total
+    #[arg(long, value_name = "NUMBER", default_value = "1000")]
+    limit: String,
+    #[command(flatten)]
+    format: Format,
+    /// The prefix [default: all keys]
+    #[arg(value_name = "PREFIX")]
+    args: Vec<OsString>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Usage {
+    keys: u64,
+    bytes: u64,
+    #[serde(default)]
+    folders: Vec<Part>,
+    other_folders: Option<Part>,
+    direct: Option<Part>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Part {
+    keys: u64,
+    bytes: u64,
+    folders: Option<u64>,
+    #[serde(flatten)]
+    prefix: Option<Prefix>,
+}
+
+pub(super) fn run(flags: &KvUsage) -> Result<(), CliError> {
+    let prefix = inspect::escaped_argument(&flags.args, "PREFIX")?;
+    let is_json = flags.format.json()?;
+    let query = [format!("prefix={prefix}"), pair("limit", &flags.limit)];
+    let reply = inspect::get(&Client::new(&flags.client)?, "usage", &query)?;
+    let usage: Usage = serde_json::from_slice(&reply.body).context(UNEXPECTED)?;
+    if reply.may_be_filtered {
+        eprintln!("Warning: ACLs may hide keys from this token, and those are not counted");
+    }
+    match is_json {
+        true => say(indented(&String::from_utf8_lossy(&reply.body), "    ")),
+        false => say(table(&usage).trim_end()),
+    }
+}
+
+fn table(usage: &Usage) -> String {
+    let mut rows = vec![["Memory", "Keys", "Folder"].map(String::from).to_vec()];
+    let parts = usage
+        .folders
+        .iter()
+        .chain(&usage.other_folders)
+        .chain(&usage.direct);
+    for part in parts.filter(|part| part.keys > 0) {
+        let name = match (&part.prefix, part.folders) {
+            (Some(prefix), _) => prefix.shown(),
+            (None, Some(1)) => "(1 other folder)".to_owned(),
+            (None, Some(count)) => format!("({count} other folders)"),
+            (None, None) => "(keys in no folder)".to_owned(),
+        };
+        rows.push(vec![memory(part.bytes), part.keys.to_string(), name]);
+    }
+    rows.push(vec![
+        memory(usage.bytes),
+        usage.keys.to_string(),
+        "(total)".to_owned(),
+    ]);
+    columns(&rows)
+}
+
+fn memory(bytes: u64) -> String {
+    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+    match (bytes.max(1).ilog(1024) as usize).min(UNITS.len()) {
+        0 => format!("{bytes} B"),
+        power => {
+            let number = bytes as f64 / (1u64 << (10 * power)) as f64;
+            format!("{number:.1} {}", UNITS[power - 1])
+        }
+    }
+}
