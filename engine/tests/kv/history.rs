@@ -1,5 +1,11 @@
 //! Tests of `curia kv history` and its route on real agents.
 
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    thread,
+};
+
 use serde_json::{Value, json};
 
 use crate::{
@@ -198,4 +204,26 @@ fn a_server_without_a_history_or_without_the_route_says_so() {
     for command in ["history", "usage"] {
         assert_fails(&kv(server, &[command, &without_routes, "k"]), "after 0.5");
     }
+}
+
+#[test]
+fn the_refusal_of_an_earlier_server_behind_a_client_agent_is_explained() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("-http-addr={}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let mut lines = BufReader::new(&stream).lines();
+        while !lines.next().unwrap().unwrap().is_empty() {}
+        let body = wire::texts::LOCAL_ROUTE;
+        let length = body.len();
+        write!(
+            stream,
+            "HTTP/1.1 403 Forbidden\r\nContent-Length: {length}\r\n\r\n{body}"
+        )
+        .unwrap();
+    });
+    assert_fails(
+        &finish(curia(&["kv", "history", &address, "k"]), ""),
+        "after 0.5",
+    );
 }
