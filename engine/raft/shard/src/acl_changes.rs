@@ -5,12 +5,15 @@
 
 use std::cell::{Cell, RefCell};
 
+use curia_fsm::replication;
 use curia_membership::clients::token_tag;
 use curia_state::{
-    Store,
-    schema::{Change, RowChange},
+    RecordRow, Store, Tables,
+    index::Arg,
+    records::AclToken,
+    schema::{ACL_ROLES_POLICIES, ACL_TOKENS_POLICIES, ACL_TOKENS_ROLES, Change, RowChange},
 };
-use wire::Index;
+use wire::{Index, Uuid};
 
 /// Tokens in one report. Beyond that, all count as changed.
 const CHANGED_TOKENS_MAX: usize = 1024;
@@ -20,7 +23,7 @@ const CHANGED_TOKENS_MAX: usize = 1024;
 pub enum ChangedTokens {
     /// Those with these secrets and [tags](token_tag).
     Only(Vec<(String, u16)>),
-    /// Any token: a policy or role has changed, or the state was replaced.
+    /// Any token: very many have changed, or the state was replaced.
     All,
 }
 
@@ -28,6 +31,8 @@ pub enum ChangedTokens {
 #[derive(Debug)]
 pub struct AclChanges {
     changed: RefCell<ChangedTokens>,
+    /// The ids of the changed policies and roles.
+    linked: RefCell<Vec<String>>,
     /// [`Store::switch_index`] at the last report.
     switch_index: Cell<Index>,
 }
@@ -37,6 +42,7 @@ impl Default for AclChanges {
     fn default() -> Self {
         Self {
             changed: RefCell::new(ChangedTokens::All),
+            linked: RefCell::default(),
             switch_index: Cell::new(Index(0)),
         }
     }
@@ -46,6 +52,7 @@ impl AclChanges {
     /// Notes the changes of an applied entry.
     pub fn record(&mut self, changes: &[Change]) {
         let changed = self.changed.get_mut();
+        let linked = self.linked.get_mut();
         for change in changes {
             let ChangedTokens::Only(tokens) = changed else {
                 return;
@@ -53,6 +60,18 @@ impl AclChanges {
             let (old, new) = match change {
                 Change::AclTokens(RowChange::Put { old, new }) => (old.as_ref(), Some(new)),
                 Change::AclTokens(RowChange::Removed { old }) => (Some(old), None),
+                Change::AclPolicies(
+                    RowChange::Put { new: it, .. } | RowChange::Removed { old: it },
+                ) => {
+                    linked.push(it.id.clone());
+                    (None, None)
+                }
+                Change::AclRoles(
+                    RowChange::Put { new: it, .. } | RowChange::Removed { old: it },
+                ) => {
+                    linked.push(it.id.clone());
+                    (None, None)
+                }
                 Change::AclTokens(_) | Change::AclPolicies(_) | Change::AclRoles(_) => {
                     *changed = ChangedTokens::All;
                     return;
@@ -60,8 +79,8 @@ impl AclChanges {
                 _ => continue,
             };
             let both = old.into_iter().chain(new);
-            tokens.extend(both.map(|it| (it.secret_id.clone(), token_tag(&it.accessor_id))));
-            if tokens.len() > CHANGED_TOKENS_MAX {
+            tokens.extend(both.map(secret_and_tag));
+            if tokens.len() + linked.len() > CHANGED_TOKENS_MAX {
                 *changed = ChangedTokens::All;
             }
         }
@@ -69,7 +88,14 @@ impl AclChanges {
 
     /// Reports what has changed in `store` since the last call.
     pub fn take(&self, store: &Store) -> ChangedTokens {
-        let changed = self.changed.replace(ChangedTokens::Only(Vec::new()));
+        let mut changed = self.changed.replace(ChangedTokens::Only(Vec::new()));
+        let linked = self.linked.take();
+        if let ChangedTokens::Only(tokens) = &mut changed
+            && !linked.is_empty()
+            && add_linking(store.tables(), linked, tokens).is_none()
+        {
+            changed = ChangedTokens::All;
+        }
         // A restore replaces the tables without a change for each row.
         match self.switch_index.replace(store.switch_index()) == store.switch_index() {
             true => changed,
@@ -78,14 +104,56 @@ impl AclChanges {
     }
 }
 
+fn secret_and_tag(token: &RecordRow<AclToken>) -> (String, u16) {
+    (token.secret_id.clone(), token_tag(&token.accessor_id))
+}
+
+/// Adds the tokens that have the policies or roles with these ids; `None` if they are too many or unknown. A token or
+/// role that has lost such a link has changed itself.
+fn add_linking(
+    tables: &Tables,
+    mut ids: Vec<String>,
+    tokens: &mut Vec<(String, u16)>,
+) -> Option<()> {
+    // The client agents of a secondary datacenter may have cached tokens that only the primary has.
+    if replication::source(tables).is_some() {
+        return None;
+    }
+    let mut rows = tokens.len();
+    let mut count_row = || {
+        rows += 1;
+        rows <= CHANGED_TOKENS_MAX
+    };
+    while let Some(id) = ids.pop() {
+        let id = Uuid::parse(&id)?;
+        let query: &[Arg<'_>] = &[Arg::Uuid(&id.0)];
+        let roles = tables.acl_roles.find(&ACL_ROLES_POLICIES, query, |role| {
+            ids.push(role.id.clone());
+            count_row()
+        });
+        roles.ok()?;
+        for index in [&ACL_TOKENS_POLICIES, &ACL_TOKENS_ROLES] {
+            let found = tables.acl_tokens.find(index, query, |token| {
+                tokens.push(secret_and_tag(token));
+                count_row()
+            });
+            found.ok()?;
+        }
+        if !count_row() {
+            return None;
+        }
+    }
+    Some(())
+}
+
 #[cfg(test)]
 mod tests {
     use curia_fsm::{
         Fsm,
-        acl::{PolicySet, TokenDelete, TokenSet},
+        acl::{PolicySet, RoleSet, TokenDelete, TokenSet},
         records::RecordOp,
     };
-    use curia_state::records::{AclPolicy, AclToken};
+    use curia_state::records::{AclPolicy, AclRole, PolicyLink, RoleLink};
     use wire::Term;
 
     use super::*;
@@ -94,11 +162,11 @@ mod tests {
         format!("a0000000-0000-4000-8000-{number:012x}")
     }
 
-    fn create(numbers: std::ops::Range<usize>) -> RecordOp {
+    fn create(numbers: std::ops::Range<usize>, like: &AclToken) -> RecordOp {
         let token = |number| AclToken {
             accessor_id: id(number),
             secret_id: id(number + 10_000),
-            ..AclToken::default()
+            ..like.clone()
         };
         RecordOp::AclTokenSet(TokenSet {
             tokens: numbers.map(token).collect(),
@@ -109,28 +177,67 @@ mod tests {
     }
 
     #[test]
-    fn single_tokens_are_named_and_anything_else_changes_all() {
+    fn a_change_names_its_tokens_up_to_changed_tokens_max() {
         let (mut fsm, mut changes) = (Fsm::new(), AclChanges::default());
         assert_eq!(changes.take(fsm.store()), ChangedTokens::All);
         let only = |number: usize| ChangedTokens::Only(vec![(id(number + 10_000), number as u16)]);
-        let policy = AclPolicy {
-            id: id(1),
-            name: "p".into(),
-            ..AclPolicy::default()
+        let policy = |rules: &str| {
+            let policy = AclPolicy {
+                id: id(1),
+                name: "p".into(),
+                rules: rules.into(),
+                ..AclPolicy::default()
+            };
+            RecordOp::AclPolicySet(PolicySet {
+                policies: vec![policy],
+                create: rules.is_empty(),
+            })
         };
-        let (policies, ids) = (vec![policy], vec![id(1)]);
+        let policies = || {
+            vec![PolicyLink {
+                id: id(1),
+                name: String::new(),
+            }]
+        };
+        let role = |name: &str, create| {
+            let role = AclRole {
+                id: id(2),
+                name: name.into(),
+                policies: policies(),
+                ..AclRole::default()
+            };
+            RecordOp::AclRoleSet(RoleSet {
+                roles: vec![role],
+                create,
+            })
+        };
+        let with_policy = AclToken {
+            policies: policies(),
+            ..AclToken::default()
+        };
+        let with_role = AclToken {
+            roles: vec![RoleLink {
+                id: id(2),
+                name: String::new(),
+            }],
+            ..AclToken::default()
+        };
+        let none = || ChangedTokens::Only(Vec::new());
+        let ids = vec![id(1)];
         for (op, changed) in [
-            (create(1..2), only(1)),
+            (policy(""), none()),
+            (role("r", true), none()),
+            (create(1..2, &with_policy), only(1)),
+            (policy("acl = \"read\""), only(1)),
             (RecordOp::AclTokenDelete(TokenDelete { ids }), only(1)),
+            (create(2..3, &with_role), only(2)),
+            (role("s", false), only(2)),
+            (policy("acl = \"write\""), only(2)),
             (
-                RecordOp::AclPolicySet(PolicySet {
-                    policies,
-                    create: true,
-                }),
+                create(3..4 + CHANGED_TOKENS_MAX, &with_role),
                 ChangedTokens::All,
             ),
-            (create(2..3), only(2)),
-            (create(3..4 + CHANGED_TOKENS_MAX), ChangedTokens::All),
+            (policy("acl = \"deny\""), ChangedTokens::All),
         ] {
             let entry = (Index(fsm.applied().0.0 + 1), Term(1), op.encode());
             let mut watch = |_, applied: &[Change]| changes.record(applied);

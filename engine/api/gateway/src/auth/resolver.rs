@@ -2,8 +2,8 @@
 //!
 //! The token is looked up in this server's own state, which may be slightly stale. A token that is not there
 //! is looked up once on the leader, so a token works on every server as soon as its creation is acknowledged.
-//! Tokens share their compiled rules ([`Compiler`]). An executor caches a token until this server applies a change of the token or of any
-//! policy or role ([`crate::ClusterView::token_stamp`]), or until the cache entry's TTL expires. A token that was found elsewhere
+//! Tokens share their compiled rules ([`Compiler`]). An executor caches a token until this server applies a change of the token or of one of
+//! its policies or roles ([`crate::ClusterView::token_stamp`]), or until the cache entry's TTL expires. A token that was found elsewhere
 //! is cached until any ACL change ([`crate::ClusterView::acl_index`]). A client agent's server says which tokens a change has
 //! concerned ([`AclResolver::note_changes`]).
 //!
