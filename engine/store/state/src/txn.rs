@@ -64,6 +64,7 @@ pub struct Txn<'s> {
     groups: Vec<(String, Index, usize)>,
     /// The calls of [`Self::forget_changes`].
     forgotten: usize,
+    is_dry_run: bool,
 }
 
 impl<'s> Txn<'s> {
@@ -75,6 +76,7 @@ impl<'s> Txn<'s> {
             touched: Touched::new(),
             named: Vec::new(),
             groups: Vec::new(),
+            is_dry_run: false,
             forgotten: 0,
         }
     }
@@ -180,7 +182,7 @@ impl<'s> Txn<'s> {
     #[doc(hidden)]
     pub fn begin_group(&mut self, group: String, index: Index) -> bool {
         let mut of_command = self.groups.iter().rev().take_while(|it| it.1 == index);
-        let is_new = !of_command.any(|it| it.0 == group);
+        let is_new = !self.is_dry_run && !of_command.any(|it| it.0 == group);
         if is_new {
             self.groups.push((group, index, self.named.len()));
         }
@@ -245,14 +247,17 @@ impl<'s> Txn<'s> {
     }
 
     /// Calls `run`, and undoes its changes. Meanwhile the KV table has no indexes, so the removal of a prefix is made and
-    /// undone in constant time, and `run` cannot search keys by their session.
+    /// undone in constant time, and `run` cannot search keys by their session. No [group](Self::begin_group) begins,
+    /// because only a commit writes its rows.
     #[doc(hidden)]
     pub fn dry_run<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let before = self.savepoint();
         let copy = self.store.tables.kvs.without_indexes();
         let kvs = std::mem::replace(&mut self.store.tables.kvs, copy);
         let notes_ends = std::mem::take(&mut self.store.ends.is_on);
+        self.is_dry_run = true;
         let result = run(self);
+        self.is_dry_run = false;
         self.store.ends.is_on = notes_ends;
         self.rollback_to(before);
         self.store.tables.kvs = kvs;

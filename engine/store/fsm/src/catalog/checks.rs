@@ -85,7 +85,16 @@ pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
 }
 
 /// Inserts or updates a check. Its node must exist, and so must its service if it names one.
-pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Result<(), String> {
+pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, check: Check) -> Result<(), String> {
+    store(txn, index, check, true)
+}
+
+fn store(
+    txn: &mut Txn<'_>,
+    index: Index,
+    mut check: Check,
+    ends_sessions: bool,
+) -> Result<(), String> {
     if nodes::get(txn.tables(), &check.node).is_none() {
         return Err(texts::MISSING_NODE.to_owned());
     }
@@ -100,7 +109,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Resul
         check.service_tags.clone_from(&service.tags);
     }
     let held = get(txn.tables(), &check.node, &check.check_id).cloned();
-    if check.status == "critical" {
+    if check.status == "critical" && ends_sessions {
         let cause = match check.check_id == SERF_HEALTH {
             true => Cause::NodeFailed,
             false => Cause::CheckCritical,
@@ -188,6 +197,17 @@ pub fn check_op(
     verb: CatalogVerb,
     check: &Check,
 ) -> Result<Option<RecordRow<Check>>, String> {
+    operate(txn, index, verb, check, true)
+}
+
+/// As [`check_op`]. Unless it `ends_sessions`, a critical check leaves them alone, which only a dry run may ask for.
+pub(crate) fn operate(
+    txn: &mut Txn<'_>,
+    index: Index,
+    verb: CatalogVerb,
+    check: &Check,
+    ends_sessions: bool,
+) -> Result<Option<RecordRow<Check>>, String> {
     let (node, id) = (&check.node, &check.check_id);
     let held = get(txn.tables(), node, id);
     let held_index = held.map(|held| held.modify_index);
@@ -200,7 +220,7 @@ pub fn check_op(
             let mut check = check.clone();
             validate::check(&mut check, rules::status_check(txn))?;
             let id = check.check_id.clone();
-            ensure(txn, index, check)?;
+            store(txn, index, check, ends_sessions)?;
             Ok(get(txn.tables(), node, &id).cloned())
         }
         CatalogVerb::DeleteCas if !delete_cas_holds(check.modify_index, held_index) => Err(

@@ -9,6 +9,8 @@
 //! | a recursive delete | cuts the keys out of a copy of their tree, which has no indexes |
 //! | the end of a session | releases only the keys that later operations read |
 //! | the deletion of a node, service or check | is skipped, unless a later operation depends on that node |
+//! | a critical check | ends no sessions, with the same exception |
+//! | a change of a node or of its check | does not raise the indexes of many services |
 //!
 //! Invariant: a dry run finds exactly the errors of the real one, so no outcome depends on whether there was one.
 
@@ -28,16 +30,18 @@ use wire::{Index, KvVerb, TxnOp, TxnOps, TxnVerb};
 use crate::{
     catalog::{CatalogVerb, checks, delete_cas_holds, nodes, services},
     sessions::{self, delays, locks, search},
-    txn::{self, TxnOutcome},
+    txn::{self, Row, TxnOutcome},
     txn_catalog::{self, KvOp, MixedOp},
 };
 
 /// The [work](curia_state::work) on rows that it does not name which a transaction may do without a dry run.
 const UNDONE_WORK_MAX: usize = 1024;
-/// The work of releasing a lock. Deleting a key is one unit.
+/// The work of releasing a lock, or of raising an instance's indexes. Deleting a key is one unit.
 const LOCK_WORK: usize = 4;
 /// The work of deleting an instance, a check or a session.
 const RECORD_WORK: usize = 16;
+/// Up to this many instances on a node, raising their indexes costs less than a dry run.
+const FEW_INSTANCES_MAX: usize = 64;
 
 const DELETE_TREE: TxnVerb = TxnVerb::Kv(KvVerb::DeleteTree);
 const LOCK: TxnVerb = TxnVerb::Kv(KvVerb::Lock);
@@ -111,7 +115,19 @@ impl DryRun {
                 if let MixedOp::Kv(op) = op {
                     releases.before(txn, op, &outcome)?;
                 }
-                if deletes_on(txn.tables(), op).is_none_or(|node| observers.follow(node, at)) {
+                // The end of a session would change the result of a check that follows it.
+                if let MixedOp::Check {
+                    verb: verb @ (CatalogVerb::Set | CatalogVerb::Cas),
+                    check,
+                } = op
+                    && !check.is_session_check()
+                    && !observers.follow(&check.node, at)
+                {
+                    let done = checks::operate(txn, index, *verb, check, false)
+                        .and_then(|row| row.map_or(Ok(()), |row| outcome.push(Row::Check(row))));
+                    outcome.note(at, done);
+                } else if deletes_on(txn.tables(), op).is_none_or(|node| observers.follow(node, at))
+                {
                     let done = txn_catalog::attempt(txn, index, op, &mut scratch, &mut outcome);
                     outcome.note(at, done);
                 }
@@ -144,8 +160,35 @@ fn work_of(txn: &Txn<'_>, op: &MixedOp, unreleased: usize) -> usize {
         add(RECORD_WORK * tables.checks.view().count_prefix(key.as_bytes()));
         let query = [Arg::Text(node)];
         search((tables.sessions).find(&SESSIONS_NODE, &query, |_| add(RECORD_WORK)));
+    } else if let Some((node, may_end_sessions)) = writes_on(op) {
+        let instances = tables.services.view().count_prefix(key_of(node).as_bytes());
+        if instances > FEW_INSTANCES_MAX
+            && !matches!(op, MixedOp::Check { check, .. } if !check.service_id.is_empty())
+        {
+            add(LOCK_WORK * instances);
+        }
+        if may_end_sessions {
+            let query = [Arg::Text(node)];
+            search((tables.sessions).find(&SESSIONS_NODE, &query, |_| add(RECORD_WORK)));
+        }
     }
     work
+}
+
+/// The node of an operation that writes a node or a check, and whether that check may be critical.
+fn writes_on(op: &MixedOp) -> Option<(&str, bool)> {
+    use CatalogVerb::{Cas, Set};
+    match op {
+        MixedOp::Node {
+            verb: Set | Cas,
+            node,
+        } => Some((&node.node, false)),
+        MixedOp::Check {
+            verb: Set | Cas,
+            check,
+        } => Some((&check.node, check.status != "passing")),
+        _ => None,
+    }
 }
 
 /// The node of an operation that is certain to delete a record. Such an operation has neither an error nor a result.

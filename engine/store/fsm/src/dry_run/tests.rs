@@ -159,7 +159,24 @@ proptest! {
 
 #[test]
 fn a_failing_transaction_costs_little_of_what_it_would_change() {
-    let mut store = state(Feature::SharedLockDelays.level(), 100, 2 * UNDONE_WORK_MAX);
+    let mut store = state(Feature::SharedLockDelays.level(), 1000, 2 * UNDONE_WORK_MAX);
+    let on_c = [
+        node(CatalogVerb::Set, "c", "", 0),
+        check(CatalogVerb::Set, "c", "passing"),
+    ];
+    assert_eq!(apply(&mut store, 1, &on_c, NEVER).0, []);
+    let mut txn = store.begin();
+    for number in 0..200 {
+        let session = Session {
+            id: format!("s{number}"),
+            node: "c".into(),
+            node_checks: vec!["c".into()],
+            ..Session::default()
+        };
+        let op = SessionVerb::Create;
+        sessions::apply(&mut txn, Index(1), &SessionRequest { op, session }).unwrap();
+    }
+    txn.commit();
     let fails = || kv(TxnVerb::Get, "missing", "", 0);
     let ends = |node| check(CatalogVerb::Set, node, "critical");
     let deletes = || kv(DELETE_TREE, "", "", 0);
@@ -170,6 +187,9 @@ fn a_failing_transaction_costs_little_of_what_it_would_change() {
         vec![ends("a"), kv(TxnVerb::CheckSession, "a/7", "a", 0)],
         vec![ends("b"), deletes(), kv(LOCK, "b/7", "a", 0)],
         vec![node(CatalogVerb::Delete, "a", "", 0), fails()],
+        vec![ends("c"), fails()],
+        vec![node(CatalogVerb::Set, "a", "", 0), fails()],
+        vec![check(CatalogVerb::Set, "a", "warning"), fails()],
     ] {
         let [with, without] = [DryRun::default(), NEVER].map(|dry_run| {
             let before = work::spent();
