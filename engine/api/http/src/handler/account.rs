@@ -6,19 +6,26 @@
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
+    time::Duration,
 };
 
-use curia_gateway::Gateway;
-use curia_query::shared::digest;
-use curia_runtime::pacing::Account;
+use curia_gateway::{Gateway, auth::ask};
+use curia_query::{AclQuery, RecordQuery, acl::Resolved, shared::digest};
+use curia_runtime::{pacing::Account, timer::sleep};
 use http::{HeaderName, HeaderValue, request::Parts};
+use wire::ReadMode;
 
-use super::context::Context;
+use super::{context::Context, outgoing_token::must_stay_local};
 use crate::{auth, connection::socket::Connection, request::params::Params};
 
 /// In a request on a link: a number from 1 to 255 that stands for the address of the application, unless that is
 /// 127.0.0.1 or ::1. It only decides places within the caller's own share.
 pub(super) const X_CURIA_APPLICATION: HeaderName = HeaderName::from_static("x-curia-application");
+
+/// References to an account, about two for each connection or request, from which a client agent looks up its accessor.
+const NAMED_REFERENCES_MIN: usize = 8;
+/// The pause after such a lookup has failed.
+const LOOKUP_PAUSE: Duration = Duration::from_secs(10);
 
 /// The value of [`X_CURIA_APPLICATION`] for a request from this address.
 pub(super) fn application_at(address: Option<IpAddr>) -> Option<HeaderValue> {
@@ -74,17 +81,53 @@ impl<G: Gateway> Context<G> {
         let principal = self.known_principal_of(secret.as_deref().unwrap_or_default());
         let accessor = principal.as_ref().map_or("", |it| it.accessor());
         // A client agent forwards most tokens without resolving them, and its applications share one address.
-        let application = match principal.is_none() && self.upstream.get().is_some() {
+        let is_unresolved = principal.is_none() && self.upstream.get().is_some();
+        let application = match is_unresolved {
             true => token_digest as u8,
             false => application,
         };
         let account =
             (self.meter).account_of_application(accessor, connection.client_ip(), application);
+        if is_unresolved
+            && Arc::strong_count(&account) >= NAMED_REFERENCES_MIN
+            && account.begins_lookup()
+        {
+            self.look_up_accessor(&account, secret.as_deref().unwrap_or_default());
+        }
         connection.share.set_account(&account);
         *last = principal
             .is_some()
             .then(|| (token_digest, Arc::clone(&account)));
         account
+    }
+
+    /// Lets the log name the token of an account that may come to fill a limit. The resolver is not asked, because a
+    /// token in its cache has another account, and so would get a second share.
+    #[cold]
+    fn look_up_accessor(&self, account: &Arc<Account>, secret: &str) {
+        if must_stay_local(&self.info, secret) {
+            return;
+        }
+        let query = RecordQuery::from(AclQuery::Resolve {
+            secret: secret.to_owned(),
+            datacenter: self.info.datacenter.clone(),
+        });
+        let gateway = self.gateway.clone();
+        let account = Arc::downgrade(account);
+        let lookup = async move {
+            while account.strong_count() > 0 {
+                let Ok(token) = ask::<_, Option<Resolved>>(&gateway, ReadMode::Stale, &query).await
+                else {
+                    sleep(LOOKUP_PAUSE).await;
+                    continue;
+                };
+                if let Some((account, token)) = account.upgrade().zip(token) {
+                    account.set_forwarded_accessor(token.accessor);
+                }
+                break;
+            }
+        };
+        curia_runtime::spawn_local(lookup).detach();
     }
 }
 

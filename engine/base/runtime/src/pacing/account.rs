@@ -4,8 +4,8 @@ use std::{
     fmt,
     net::IpAddr,
     sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -19,6 +19,9 @@ pub struct Account {
     id: ClientId,
     /// Empty for the requests of an address whose token is missing or not known yet.
     accessor: Box<str>,
+    /// For the log of a client agent: the accessor of a token that it forwards without resolving it.
+    forwarded_accessor: OnceLock<String>,
+    has_lookup: AtomicBool,
     /// `None` on a Unix socket, and for the client of another server.
     address: Option<IpAddr>,
     work_ns: AtomicU64,
@@ -64,6 +67,16 @@ impl Account {
         &self.accessor
     }
 
+    /// Whether the caller is the first to look up its [forwarded accessor](Self::set_forwarded_accessor).
+    pub fn begins_lookup(&self) -> bool {
+        !self.has_lookup.load(Relaxed) && !self.has_lookup.swap(true, Relaxed)
+    }
+
+    /// Names its token in the log. It stays the same client.
+    pub fn set_forwarded_accessor(&self, accessor: String) {
+        self.forwarded_accessor.get_or_init(|| accessor);
+    }
+
     /// Its client.
     pub fn id(&self) -> ClientId {
         self.id
@@ -105,7 +118,11 @@ impl fmt::Display for Account {
         let address = self
             .address
             .map_or_else(|| "unknown".to_owned(), |it| it.to_string());
-        write!(f, "address={address} accessor={:?}", self.accessor)
+        let accessor = self
+            .forwarded_accessor
+            .get()
+            .map_or(&*self.accessor, String::as_str);
+        write!(f, "address={address} accessor={accessor:?}")
     }
 }
 
