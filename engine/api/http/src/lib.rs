@@ -33,6 +33,7 @@ mod request;
 mod response;
 
 mod auth;
+mod beyond_limit;
 mod dispatch;
 mod error;
 #[doc(hidden)]

@@ -24,6 +24,7 @@ use curia_config::http_limits::{
 use curia_gateway::Gateway;
 use curia_link::HyperIo;
 use curia_runtime::{
+    fd_limit::Descriptor,
     pacing::{self, Work},
     reactor::yield_round,
     shares::{self, Limit, Rank},
@@ -35,6 +36,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use socket2::Socket;
 
 use crate::{
+    beyond_limit,
     connection::socket::{Connection, LentConnection, Phase},
     handler::context::Context,
     request::{
@@ -82,7 +84,7 @@ enum Input {
 }
 
 /// A connection that counts for its client, and is not served yet.
-pub struct Accepted(Rc<Connection>);
+pub struct Accepted(Rc<Connection>, Descriptor);
 
 impl<G: Gateway> HttpService<G> {
     /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
@@ -91,18 +93,21 @@ impl<G: Gateway> HttpService<G> {
         &self,
         stream: Stream,
     ) -> impl Future<Output = Option<Detached>> + 'static {
-        self.serve_accepted(self.accept(stream))
+        self.serve_accepted(self.accept(stream, Descriptor::Ordinary))
     }
 
     /// The first part of [`Self::serve_connection`]. In a flood, most connections are those whose tasks have not run yet.
-    pub fn accept(&self, stream: Stream) -> Accepted {
-        self.counted(Connection::new(stream, self.0.connections.clock()))
+    pub fn accept(&self, stream: Stream, descriptor: Descriptor) -> Accepted {
+        self.counted(
+            Connection::new(stream, self.0.connections.clock()),
+            descriptor,
+        )
     }
 
-    fn counted(&self, connection: Connection) -> Accepted {
+    fn counted(&self, connection: Connection, descriptor: Descriptor) -> Accepted {
         let connection = Rc::new(connection);
         connection.hold(self.0.meter.account("", connection.client_ip()));
-        Accepted(connection)
+        Accepted(connection, descriptor)
     }
 
     /// The rest of [`Self::serve_connection`].
@@ -110,7 +115,7 @@ impl<G: Gateway> HttpService<G> {
         &self,
         accepted: Accepted,
     ) -> impl Future<Output = Option<Detached>> + use<G> {
-        serve(self.0.clone(), accepted.0)
+        serve(self.0.clone(), accepted.0, accepted.1)
     }
 
     /// Serves the requests that a standby in this process relays for `client`.
@@ -121,7 +126,7 @@ impl<G: Gateway> HttpService<G> {
     ) -> impl Future<Output = Option<Detached>> + 'static {
         let mut connection = Connection::new(stream, self.0.connections.clock());
         connection.relayed_for = client.map(Box::new);
-        self.serve_accepted(self.counted(connection))
+        self.serve_accepted(self.counted(connection, Descriptor::Ordinary))
     }
 
     /// Tells a client that it has too many connections, and ends this one.
@@ -153,35 +158,65 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
-/// Makes room for a new connection, or returns the response that refuses it.
+/// Makes room for a new connection, or returns the limit that it exceeds.
 fn admit<G: Gateway>(
     context: &Context<G>,
     connection: &Rc<Connection>,
-) -> Result<(), &'static [u8]> {
+    descriptor: Descriptor,
+) -> Result<(), Limit> {
+    if descriptor == Descriptor::Reserved {
+        return Err(Limit::Descriptors);
+    }
     let account = || context.meter.account("", connection.client_ip());
     if context.load.connections.get() > context.limits().connections_max
         && !shares::make_room(Limit::HttpConnections, &account(), Rank::Idle, 1)
     {
-        return Err(FULL);
+        return Err(Limit::HttpConnections);
     }
     if !Budget::process().has_room(Kind::Connections)
         && !connection
             .share
             .may_grow(&account(), connection.memory_bytes())
     {
-        return Err(NO_MEMORY);
+        return Err(Limit::ConnectionMemory);
     }
     Ok(())
+}
+
+/// Refuses a connection beyond `limit`, unless its request [may pass](beyond_limit). Returns whether it has.
+async fn refuse_beyond<G: Gateway>(
+    context: &Context<G>,
+    connection: &Connection,
+    limit: Limit,
+) -> bool {
+    let account = context.meter.account("", connection.client_ip());
+    if beyond_limit::admits(connection, account, limit).await {
+        return false;
+    }
+    connection.share.set_rank(Rank::Idle);
+    match limit {
+        Limit::ConnectionMemory => refuse(context, connection, NO_MEMORY).await,
+        Limit::Descriptors => {
+            // A reserved descriptor does not wait for its client to close.
+            connection.cut_reading();
+            refuse(context, connection, FULL).await;
+        }
+        _ => refuse(context, connection, FULL).await,
+    }
+    true
 }
 
 async fn serve<G: Gateway>(
     context: Rc<Context<G>>,
     connection: Rc<Connection>,
+    descriptor: Descriptor,
 ) -> Option<Detached> {
     let _registered = context.connections.register(&connection)?;
     let (budget, own_bytes) = (Budget::process(), connection.memory_bytes());
-    if let Err(refusal) = admit(&context, &connection) {
-        Box::pin(refuse(&context, &connection, refusal)).await;
+    let exceeded = admit(&context, &connection, descriptor).err();
+    if let Some(limit) = exceeded
+        && Box::pin(refuse_beyond(&context, &connection, limit)).await
+    {
         return None;
     }
     if context.auditor.get().is_some_and(|it| it.covers(true)) {
@@ -202,7 +237,7 @@ async fn serve<G: Gateway>(
                 Input::Plain(request, bytes) => {
                     charge.set(own_bytes + bytes / COUNTED_STEP_BYTES * COUNTED_STEP_BYTES);
                     let body = Upload::sized(request.body, request.missing_bytes);
-                    break 'plain (request.parts, body, request.is_last);
+                    break 'plain (request.parts, body, request.is_last || exceeded.is_some());
                 }
                 Input::End(error) => break 'requests error,
                 Input::Other => {}

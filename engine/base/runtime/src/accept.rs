@@ -87,12 +87,12 @@ pub async fn accept(acceptor: Acceptor, serve: impl Fn(Socket)) {
 }
 
 /// As [`accept`], for a port of clients only. While descriptors are short, `make_room` says whether it has closed other
-/// connections in favour of a new one. `refuse` answers a rejected connection, and must not block.
+/// connections in favour of a new one. `refuse` takes a rejected connection, and must not block.
 pub async fn accept_clients(
     acceptor: Acceptor,
     serve: impl Fn(Socket),
     make_room: impl Fn(&Socket) -> bool,
-    refuse: impl Fn(&Socket),
+    refuse: impl Fn(Socket),
 ) {
     let suffice = |socket: &Socket| {
         fd_limit::suffice_for_client(socket)
@@ -105,7 +105,7 @@ async fn accept_while(
     descriptors_suffice: impl Fn(&Socket) -> bool,
     mut acceptor: Acceptor,
     serve: impl Fn(Socket),
-    refuse: impl Fn(&Socket),
+    refuse: impl Fn(Socket),
 ) {
     let log_throttle = LogThrottle::new(WARNING_INTERVAL);
     let complain = |why: &dyn Display| {
@@ -121,7 +121,7 @@ async fn accept_while(
                 if descriptors_suffice(&socket) {
                     serve(socket);
                 } else {
-                    refuse(&socket);
+                    refuse(socket);
                     complain(&SHORT);
                 }
                 at_once += 1;

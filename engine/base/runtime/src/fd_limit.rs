@@ -28,6 +28,15 @@ const OWN_PER_EXECUTOR: u64 = 16;
 /// The bounds of this process. No connection is refused before they are set.
 static BOUNDS: OnceLock<Bounds> = OnceLock::new();
 
+/// The descriptor of a client's new connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Descriptor {
+    /// The client may keep it.
+    Ordinary,
+    /// It [suffices for one request](suffice_for_one_request).
+    Reserved,
+}
+
 /// The first descriptors that are too many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bounds {
@@ -57,6 +66,12 @@ pub fn set_limit(limit: u64, executors: u16) {
 pub fn suffice_for_client(socket: &Socket) -> bool {
     let bounds = BOUNDS.get();
     bounds.is_none_or(|bounds| (socket.as_raw_fd() as u64) < bounds.clients)
+}
+
+/// Whether a client may keep this new connection for one short request. Half of the server port's descriptors serve for that.
+pub fn suffice_for_one_request(socket: &Socket) -> bool {
+    let bounds = BOUNDS.get();
+    bounds.is_none_or(|it| (socket.as_raw_fd() as u64) < it.clients.midpoint(it.connections))
 }
 
 /// Whether a new connection may be kept until its caller has identified itself.

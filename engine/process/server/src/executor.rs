@@ -54,6 +54,7 @@ use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
     dial,
+    fd_limit::{self, Descriptor},
     latch::Latch,
     notify::Signal,
     reactor,
@@ -289,18 +290,27 @@ impl Executor {
         let make_room = move |socket: &Socket| service.make_room_for(socket);
         for listener in listeners.http {
             let listener = Acceptor::new(listener).map_err(StartError::of)?;
-            let service = self.service.clone();
-            let refuse = move |socket: &Socket| service.refuse_at_once(socket);
             let executor = Rc::clone(&self);
-            let serve = move |socket| executor.accept_http(socket);
+            let refuse = move |socket| match fd_limit::suffice_for_one_request(&socket) {
+                true => executor.accept_http(socket, Descriptor::Reserved),
+                false => executor.service.refuse_at_once(&socket),
+            };
+            let executor = Rc::clone(&self);
+            let serve = move |socket| executor.accept_http(socket, Descriptor::Ordinary);
             curia_runtime::spawn_local(accept_clients(listener, serve, make_room.clone(), refuse))
                 .detach();
         }
         for listener in listeners.https {
             let listener = Acceptor::new(listener).map_err(StartError::of)?;
             let executor = Rc::clone(&self);
-            let serve = move |socket| executor.accept_https(socket);
-            curia_runtime::spawn_local(accept_clients(listener, serve, make_room.clone(), |_| {}))
+            let serve = move |socket| executor.accept_https(socket, Descriptor::Ordinary);
+            let executor = Rc::clone(&self);
+            let refuse = move |socket| {
+                if fd_limit::suffice_for_one_request(&socket) {
+                    executor.accept_https(socket, Descriptor::Reserved);
+                }
+            };
+            curia_runtime::spawn_local(accept_clients(listener, serve, make_room.clone(), refuse))
                 .detach();
         }
         let _relaying = (listeners.relayed)

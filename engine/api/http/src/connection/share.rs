@@ -62,6 +62,12 @@ impl Share {
         has_room
     }
 
+    /// Ends the wait of the connection's request, and the connection after its response.
+    pub(crate) fn give_way(&self) {
+        self.gives_way.set(true);
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
     pub(crate) fn gives_way(&self) -> bool {
         self.gives_way.get()
     }
@@ -94,8 +100,7 @@ impl GiveWay for Connection {
         if tag == SHORT && !is_stalled && self.phase() != Phase::Body {
             return;
         }
-        self.share.gives_way.set(true);
-        self.share.waker.take().into_iter().for_each(Waker::wake);
+        self.share.give_way();
         match self.origin() {
             Some(_) => {}
             None if is_stalled => self.cut(),

@@ -8,6 +8,7 @@ use std::{future::poll_fn, net::SocketAddr, pin::pin, ptr};
 use curia_http::HttpService;
 use curia_link::LocalFuture;
 use curia_runtime::{
+    fd_limit::Descriptor,
     pacing::{self, Work},
     stream::{Detached, Stream},
 };
@@ -19,10 +20,11 @@ use super::any_router::AnyRouter;
 pub fn spawn_connection(
     service: &HttpService<AnyRouter>,
     stream: Stream,
+    descriptor: Descriptor,
     on_shed: Box<dyn FnOnce(Detached)>,
 ) {
     let service = service.clone();
-    let accepted = service.accept(stream);
+    let accepted = service.accept(stream, descriptor);
     pacing::spawn(Work::KeyRequest, async move {
         // The future is created inside the task, because a captured one would be stored twice.
         let mut serving = pin!(service.serve_accepted(accepted));

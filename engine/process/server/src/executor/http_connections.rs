@@ -12,6 +12,7 @@ use curia_datapath::{
 };
 use curia_runtime::{
     cpu_usage::Sample,
+    fd_limit::Descriptor,
     pacing::{self, Work},
     stream::{Detached, Stream},
     timer::sleep,
@@ -43,24 +44,29 @@ impl Executor {
     }
 
     /// On the first executor: passes a new connection on.
-    pub(super) fn accept_http(&self, socket: Socket) {
+    pub(super) fn accept_http(&self, socket: Socket, descriptor: Descriptor) {
         match self.clients.ticket(&socket) {
-            Ok(ticket) => self.pass_on(self.place.fronts.for_http(), socket.into(), ticket),
+            Ok(ticket) => self.pass_on(
+                self.place.fronts.for_http(),
+                socket.into(),
+                descriptor,
+                ticket,
+            ),
             Err(TooMany) => self.turn_away(socket),
         }
     }
 
     /// The same for the HTTPS port, before the handshake. A client with too many connections gets none: it is closed.
-    pub(super) fn accept_https(&self, socket: Socket) {
+    pub(super) fn accept_https(&self, socket: Socket, descriptor: Descriptor) {
         let Ok(ticket) = self.clients.ticket(&socket) else {
             return;
         };
         let to = self.place.fronts.for_http();
         let seat = self.place.fronts.seat(to);
-        self.core_channels.run_on(to, |executor: Rc<Self>| {
+        self.core_channels.run_on(to, move |executor: Rc<Self>| {
             pacing::spawn(Work::Handshake, async move {
                 if let Some(connection) = executor.greeter.security.accept_https(socket).await {
-                    executor.serve_http(connection, ticket, seat);
+                    executor.serve_http(connection, descriptor, ticket, seat);
                 }
             });
         });
@@ -79,22 +85,34 @@ impl Executor {
         }
     }
 
-    fn pass_on(&self, to: u16, connection: Detached, ticket: Option<ClientTicket>) {
+    fn pass_on(
+        &self,
+        to: u16,
+        connection: Detached,
+        descriptor: Descriptor,
+        ticket: Option<ClientTicket>,
+    ) {
         let seat = self.place.fronts.seat(to);
-        (self.core_channels).run_on(to, |executor: Rc<Self>| {
-            executor.serve_http(connection, ticket, seat)
+        (self.core_channels).run_on(to, move |executor: Rc<Self>| {
+            executor.serve_http(connection, descriptor, ticket, seat)
         });
     }
 
-    fn serve_http(self: Rc<Self>, connection: Detached, ticket: Option<ClientTicket>, seat: Seat) {
+    fn serve_http(
+        self: Rc<Self>,
+        connection: Detached,
+        descriptor: Descriptor,
+        ticket: Option<ClientTicket>,
+        seat: Seat,
+    ) {
         match connection.attach() {
             Ok(stream) => {
                 let service = self.service.clone();
                 let on_shed = move |shed| {
                     drop(seat);
-                    self.pass_on(self.shed_to.get(), shed, ticket);
+                    self.pass_on(self.shed_to.get(), shed, Descriptor::Ordinary, ticket);
                 };
-                spawn_connection(&service, stream, Box::new(on_shed));
+                spawn_connection(&service, stream, descriptor, Box::new(on_shed));
             }
             Err(error) => log::warn!(target: "agent.http", "connection dropped: {error}"),
         }
