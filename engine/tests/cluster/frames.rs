@@ -18,7 +18,10 @@ pub struct Raw {
 
 impl Raw {
     pub fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).expect("the server port accepts");
+        Self::over(TcpStream::connect(address).expect("the server port accepts"))
+    }
+
+    pub fn over(stream: TcpStream) -> Self {
         stream
             .set_read_timeout(Some(Duration::from_secs(30)))
             .expect("a timeout can be set");

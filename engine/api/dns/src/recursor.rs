@@ -11,7 +11,13 @@ use std::{
 
 use curia_config::dns::DnsOptions;
 use curia_io::random::random_u64;
-use curia_runtime::{dial::connect, fd_limit, stream::Stream, timer};
+use curia_runtime::{
+    dial::connect,
+    fd_limit,
+    shares::{self, Holding, Limit, Use},
+    stream::Stream,
+    timer,
+};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use hickory_proto::{
     op::{Header, MessageType, ResponseCode},
@@ -24,7 +30,8 @@ use crate::{
     request::{Request, Transport},
 };
 
-/// Requests that wait for a recursor at once. Further ones fail, so silent recursors cannot delay local names.
+/// Requests that wait for a recursor at once. Further ones of the heaviest client fail, so silent
+/// recursors cannot delay local names.
 pub(crate) const RECURSIONS_MAX: usize = 512;
 
 /// Counts the requests that wait for a recursor.
@@ -38,12 +45,15 @@ impl Recursors {
         request: &Request,
         options: &DnsOptions,
     ) -> Result<Vec<u8>, String> {
-        if Rc::strong_count(&self.0) > RECURSIONS_MAX {
+        if Rc::strong_count(&self.0) > RECURSIONS_MAX
+            && !shares::make_room_for_task(Limit::Recursions)
+        {
             return Err(format!(
                 "{RECURSIONS_MAX} requests already wait for recursors"
             ));
         }
         let _counted = Rc::clone(&self.0);
+        let _holding = Holding::of_task(Use::Recursion);
         let mut failure = "there are no recursors".to_owned();
         let shuffled = options.shuffle_recursors.then_some(options.recursors.len());
         for recursor in permutation(&options.recursors, shuffled.as_slice()) {

@@ -9,6 +9,8 @@
 //! 2. All kinds together stay within the budget. Caches do not count against other kinds, because they are evicted.
 //! 3. It always has its share of an eighth of the budget, so that a server works while it holds two states.
 //!
+//! Beyond that, connections may [borrow](Budget::lend) memory that the state does not use yet.
+//!
 //! Time is divided between clients by a [`FairQueue`].
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
@@ -135,6 +137,10 @@ struct Counters {
     bytes: AtomicUsize,
     /// The caches have their shares of at most this.
     caches_bytes: AtomicUsize,
+    /// What connections may take beyond their share, and beyond the budget.
+    lent_bytes: AtomicUsize,
+    /// What they have borrowed and must free.
+    recalled_bytes: AtomicUsize,
     used: [AtomicUsize; Kind::ALL.len()],
 }
 
@@ -151,6 +157,8 @@ impl Budget {
         Self(Arc::new(Counters {
             bytes: bytes.min(UNLIMITED_BYTES).into(),
             caches_bytes: UNLIMITED_BYTES.into(),
+            lent_bytes: 0.into(),
+            recalled_bytes: 0.into(),
             used: Default::default(),
         }))
     }
@@ -169,6 +177,24 @@ impl Budget {
     /// Gives the caches no more than they would have of a budget of `bytes`.
     pub fn limit_caches(&self, bytes: usize) {
         self.0.caches_bytes.store(bytes, Relaxed);
+    }
+
+    /// Lets connections take `bytes` from outside the budget. If that is less than they have borrowed, the difference is
+    /// [recalled](Self::take_recalled_bytes).
+    pub fn lend(&self, bytes: usize) {
+        let before = self.0.lent_bytes.swap(bytes, Relaxed);
+        let recalled = self.borrowed_of(before).saturating_sub(bytes);
+        self.0.recalled_bytes.fetch_add(recalled, Relaxed);
+    }
+
+    /// The memory of connections that the caller must free.
+    pub fn take_recalled_bytes(&self) -> usize {
+        self.0.recalled_bytes.swap(0, Relaxed)
+    }
+
+    fn borrowed_of(&self, lent_bytes: usize) -> usize {
+        let share = self.0.bytes.load(Relaxed) / Kind::Connections.divisor();
+        lent_bytes.min(self.used_bytes(Kind::Connections).saturating_sub(share))
     }
 
     /// Its size; `None` without a limit.
@@ -200,7 +226,12 @@ impl Budget {
             false => bytes,
         };
         let share = divided / kind.divisor();
-        (left(share, own).min(left(bytes, all))).max(left(share / GUARANTEED_DIVISOR, own))
+        let lent = self.0.lent_bytes.load(Relaxed);
+        let room = match kind {
+            Kind::Connections => left(share + lent, own).min(left(bytes + lent, all)),
+            _ => left(share, own).min(left(bytes + self.borrowed_of(lent), all)),
+        };
+        room.max(left(share / GUARANTEED_DIVISOR, own))
     }
 
     /// Whether a kind may take any more.

@@ -29,6 +29,19 @@ fn caches_yield_to_other_kinds_and_every_kind_keeps_a_minimum() {
 }
 
 #[test]
+fn borrowed_memory_takes_no_room_from_others_and_is_recalled_once() {
+    let budget = Budget::new(1024 * KIB);
+    budget.lend(500 * KIB);
+    let _connections = budget.charge(Kind::Connections, 912 * KIB);
+    assert_eq!(budget.room_bytes(Kind::Connections), 100 * KIB as isize);
+    assert_eq!(budget.room_bytes(Kind::Views), 512 * KIB as isize);
+    for (lent, recalled) in [(400, 0), (300, 100), (300, 0), (0, 300)] {
+        budget.lend(lent * KIB);
+        assert_eq!(budget.take_recalled_bytes(), recalled * KIB);
+    }
+}
+
+#[test]
 fn a_buffer_counts_until_its_last_part_is_dropped() {
     let budget = Budget::default();
     let held = budget.hold(Kind::Responses, vec![7; HELD_BYTES_MIN].into());

@@ -283,6 +283,8 @@ pub enum Notice {
     },
     /// The shard has this peer set, at its start or after a change. It belongs into the server's directory.
     PeerSet(ShardId, Box<PeerSet>),
+    /// A write of this client was refused at the limit of uncommitted commands.
+    GaveWay(curia_budget::ClientId),
     /// A warning for the operator's log.
     Warn(String),
     /// An informational line for the operator's log.

@@ -279,7 +279,7 @@ impl Shard {
                 }
                 let admission = &mut self.admission;
                 if !admission.held.is_empty() || !admission.admits_any(&command, &self.fsm, room) {
-                    return admission.held.push_back((now_ns, ticket, command));
+                    return admission.held.push_back((now_ns, ticket, client, command));
                 }
                 self.commands.push(command.into_bytes());
                 self.proposers.push(Some(ticket));
@@ -763,7 +763,7 @@ impl Shard {
         for ticket in self.blocking_queries.take_all() {
             effects.fail(ticket, stopping());
         }
-        let held = self.admission.held.drain(..).map(|(_, ticket, _)| ticket);
+        let held = self.admission.held.drain(..).map(|(_, ticket, ..)| ticket);
         for proposer in self.proposers.drain(..).flatten().chain(held) {
             effects.fail(proposer, stopping());
         }

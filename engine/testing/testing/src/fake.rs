@@ -39,6 +39,8 @@ pub struct State {
     pub uses_only_hyper: bool,
     /// Read when the server starts: it gets a client agent.
     pub has_client_agent: bool,
+    /// Whether connections are paced as in an agent, which gives each request its client.
+    pub is_paced: bool,
     pub rows: BTreeMap<Vec<u8>, KvRow>,
     pub index: u64,
     /// Last index that changed anything, deletions included.
@@ -124,6 +126,7 @@ impl Default for State {
             connections_shed: 0,
             uses_only_hyper: false,
             has_client_agent: false,
+            is_paced: false,
             rows: BTreeMap::new(),
             index: 10,
             table_index: 0,

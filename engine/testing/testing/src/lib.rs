@@ -30,6 +30,7 @@ use curia_http::{HttpService, bind_exclusive};
 use curia_runtime::{
     accept::Acceptor,
     executor::{Executor, Options},
+    pacing::{self, Work},
     stream::Detached,
 };
 pub use fake::{Fake, State};
@@ -106,7 +107,8 @@ impl Server {
                 }
                 service.shed(state.lock().unwrap().connections_to_shed);
                 let (service, state) = (service.clone(), state.clone());
-                curia_runtime::spawn_local(async move {
+                let is_paced = state.lock().unwrap().is_paced;
+                let serving = async move {
                     let mut connection = Detached::from(socket);
                     while let Some(shed) =
                         service.serve_connection(connection.attach().unwrap()).await
@@ -114,8 +116,11 @@ impl Server {
                         state.lock().unwrap().connections_shed += 1;
                         connection = shed;
                     }
-                })
-                .detach();
+                };
+                match is_paced {
+                    true => pacing::spawn(Work::KeyRequest, serving),
+                    false => drop(curia_runtime::spawn_local(serving).detach()),
+                }
             }
         };
         let executor = thread::spawn(|| Executor::new(options).unwrap().run(serve()));

@@ -109,13 +109,12 @@ pub(crate) enum Demand {
 }
 
 impl Demand {
-    /// `None` for archives, which only operators ask for, and which must not be cut short.
-    fn limit(self) -> Option<Limit> {
+    fn limit(self) -> Limit {
         match self {
-            Self::Request(_) => Some(Limit::HttpRequests),
-            Self::BlockingQuery => Some(Limit::HttpQueries),
-            Self::Watch => Some(Limit::Watches),
-            Self::Archive => None,
+            Self::Request(_) => Limit::HttpRequests,
+            Self::BlockingQuery => Limit::HttpQueries,
+            Self::Watch => Limit::Watches,
+            Self::Archive => Limit::Archives,
         }
     }
 
@@ -235,7 +234,7 @@ impl Permit {
             Demand::Archive => (limits.archives_max, "snapshot saves or restores"),
         };
         let (count, body_bytes) = (load.count_of(demand), demand.body_bytes());
-        if count.get() >= max && !demand.limit().is_some_and(|it| make_room(it, rank, 1)) {
+        if count.get() >= max && !make_room(demand.limit(), rank, 1) {
             return Err(load.refuse(what));
         }
         load.charge_body(limits, 0, body_bytes)?;
@@ -266,8 +265,7 @@ impl Permit {
                 bytes >= LONG_BODY_BYTES_MIN
                     || self.load.requests.get() > requests_max / CROWD_DIVISOR
             }
-            Demand::BlockingQuery | Demand::Watch => true,
-            Demand::Archive => false,
+            Demand::BlockingQuery | Demand::Watch | Demand::Archive => true,
         }
     }
 
@@ -276,6 +274,7 @@ impl Permit {
         let (used, bytes) = match self.demand {
             Demand::BlockingQuery => (Use::HttpQuery, self.waiter_bytes as usize),
             Demand::Watch => (Use::Watch, self.waiter_bytes as usize),
+            Demand::Archive => (Use::Archive, 0),
             demand => (Use::HttpRequest, BODY_COPIES * demand.body_bytes()),
         };
         match &self.holding {
@@ -286,8 +285,11 @@ impl Permit {
 
     /// The same for the only request of a connection.
     pub(crate) fn hold_on(&mut self, rank: Rank, connection: &Rc<Connection>) {
-        if let Demand::Request(_) = self.demand {
-            return self.hold(rank, Owner::new(connection, SHORT));
+        match self.demand {
+            Demand::Request(_) => return self.hold(rank, Owner::new(connection, SHORT)),
+            // A backup or a restore is never cut short.
+            Demand::Archive => return self.hold(rank, Owner::default()),
+            Demand::BlockingQuery | Demand::Watch => {}
         }
         // Its token may have been looked up since the request began.
         if connection.account.borrow().is_none() {

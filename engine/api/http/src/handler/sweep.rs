@@ -1,6 +1,6 @@
 //! The task that drops the idle entries of an executor's caches, and shrinks the caches when others need their room.
 
-use std::rc::Weak;
+use std::{rc::Weak, time::Instant};
 
 use curia_budget::SWEEP_INTERVAL;
 use curia_gateway::Gateway;
@@ -15,6 +15,7 @@ pub(crate) async fn sweep_caches<G: Gateway>(context: Weak<Context<G>>) {
         let Some(context) = context.upgrade() else {
             return;
         };
+        context.verifier.sweep(Instant::now());
         context.gzip.sweep();
         context.sent_lists.sweep();
         curia_link::sweep_sent_bodies();

@@ -2,10 +2,11 @@
 //!
 //! A login needs no token, so its rate and the number in progress are limited. One thread verifies JWTs and
 //! evaluates rules. Each key server has its own thread, so one that hangs delays no other method.
+//! At each limit the [heaviest client gives way](shares): its logins run to their end, and its new ones are refused.
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
@@ -20,7 +21,10 @@ use curia_login::{
     rules,
 };
 use curia_query::login::Bindings;
-use curia_runtime::worker_thread::WorkerThread;
+use curia_runtime::{
+    shares::{self, Holding, Limit, Use},
+    worker_thread::WorkerThread,
+};
 use curia_state::records::AclToken;
 use serde_json::Value;
 
@@ -52,11 +56,15 @@ pub(crate) struct Verifier {
     permits: Permit,
     /// When the admitted logins would have ended at the greatest rate.
     busy_until: Cell<Instant>,
+    /// The logins of the last second, each with its time.
+    recent: RefCell<VecDeque<(Instant, Holding)>>,
 }
 
 impl Permit {
     fn one_of(&self, max: usize) -> Result<Self, HttpError> {
-        match Arc::strong_count(&self.0) <= max {
+        let count = Arc::strong_count(&self.0);
+        // The job of a client that has gone has no holding, so the excess needs a bound of its own.
+        match count <= max || count <= 2 * max && shares::make_room_for_task(Limit::Logins) {
             true => Ok(self.clone()),
             false => Err(too_many(format!("{max} logins are in progress"))),
         }
@@ -82,21 +90,31 @@ impl Verifier {
             fetchers: RefCell::default(),
             permits: Permit::default(),
             busy_until: Cell::new(Instant::now()),
+            recent: RefCell::default(),
         }
     }
 
+    /// Forgets the logins that no longer count towards the rate.
+    pub(crate) fn sweep(&self, now: Instant) {
+        let mut recent = self.recent.borrow_mut();
+        let old = recent.partition_point(|(at, _)| *at + Duration::from_secs(1) <= now);
+        recent.drain(..old);
+    }
+
     /// Admits a login, or answers 429.
-    pub(crate) fn admit(&self, now: Instant) -> Result<Permit, HttpError> {
+    pub(crate) fn admit(&self, now: Instant) -> Result<(Permit, Holding), HttpError> {
+        self.sweep(now);
         let second = Duration::from_secs(1);
         let until = self.busy_until.get().max(now) + second / LOGINS_PER_SECOND_MAX;
-        if until > now + second {
+        if until > now + second && !shares::make_room_for_task(Limit::LoginRate) {
             return Err(too_many(format!(
                 "over {LOGINS_PER_SECOND_MAX} logins per second"
             )));
         }
         let permit = self.permits.one_of(LOGINS_AT_ONCE_MAX)?;
-        self.busy_until.set(until);
-        Ok(permit)
+        self.busy_until.set(until.min(now + second));
+        (self.recent.borrow_mut()).push_back((now, Holding::of_task(Use::RecentLogin)));
+        Ok((permit, Holding::of_task(Use::Login)))
     }
 
     /// The claims of a JWT that the method `name` accepts.
@@ -207,6 +225,26 @@ mod tests {
         assert!(admitted == LOGINS_AT_ONCE_MAX && why.contains("in progress"));
         permits.pop();
         assert!(verifier.admit(later).is_ok());
+    }
+
+    #[test]
+    fn another_client_logs_in_at_either_limit() {
+        use curia_runtime::pacing::{self, Account, Paced, Work};
+        curia_runtime::executor::block_on(Paced::new(Work::OtherRequest, async {
+            let verifier = Verifier::new();
+            let begun = Instant::now();
+            let admit = |address, now| {
+                let id = curia_budget::ClientId::new(0, address, 0);
+                pacing::set_account(Some(Account::new(id, "", None)));
+                verifier.admit(now).ok()
+            };
+            let mut permits = Vec::new();
+            for now in [begun, begun + Duration::from_secs(1)] {
+                permits.extend(std::iter::from_fn(|| admit(1, now)));
+                assert!(admit(2, now).is_some() && admit(1, now).is_none());
+            }
+            assert_eq!(permits.len(), LOGINS_AT_ONCE_MAX);
+        }));
     }
 
     #[test]

@@ -13,7 +13,11 @@ use super::{
     Rank, Use, registry,
     table::{Row, Table},
 };
-use crate::{notify::Signal, pacing::Account, timer};
+use crate::{
+    notify::Signal,
+    pacing::{self, Account},
+    timer,
+};
 
 /// How long a holding may last after another executor has displaced it.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -98,6 +102,11 @@ impl Holding {
         })
     }
 
+    /// Counts work of the running task's client that runs to its end even if it is displaced.
+    pub fn of_task(used: Use) -> Self {
+        Self::new(pacing::account(), used, Rank::Ordinary, 0, Owner::default())
+    }
+
     /// Counts it for another client.
     pub fn set_account(&self, account: Arc<Account>) {
         self.change(|row| row.account = account);
@@ -154,6 +163,7 @@ pub fn start() {
     let task = async move {
         loop {
             let is_woken = timer::timeout(POLL_INTERVAL, signal.rung()).await.is_some();
+            super::return_borrowed_memory();
             end_displaced();
             if is_woken {
                 continue;

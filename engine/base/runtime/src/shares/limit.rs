@@ -25,6 +25,16 @@ pub enum Use {
     Watch,
     /// A long HTTP response.
     Response,
+    /// A link of an address that has more than an agent needs.
+    Link,
+    /// The save or restore of a snapshot archive.
+    Archive,
+    /// A login in progress.
+    Login,
+    /// A login of the last second.
+    RecentLogin,
+    /// A DNS request that waits for a recursor.
+    Recursion,
 }
 
 /// A client loses its lowest rank first.
@@ -69,6 +79,20 @@ pub enum Limit {
     DnsConnections,
     /// Its UDP requests in progress.
     DnsRequests,
+    /// Its requests that wait for a recursor.
+    Recursions,
+    /// The links at the server port.
+    Links,
+    /// The snapshot saves and restores of one executor.
+    Archives,
+    /// Its logins in progress, or those that wait for one key server.
+    Logins,
+    /// Its logins per second.
+    LoginRate,
+    /// The uncommitted commands of a shard. The shard decides, so this only names the limit.
+    Uncommitted,
+    /// The requests that the leader takes from a follower. The leader decides, so this only names the limit.
+    Forwards,
 }
 
 impl Limit {
@@ -85,13 +109,14 @@ impl Limit {
                     HttpQuery,
                     NativeQuery,
                     Watch,
+                    Link,
                 ],
             ),
             Self::RequestMemory => ("memory for requests", &[HttpRequest, NativeRequest]),
             Self::Responses => ("memory for responses", &[Response]),
             Self::Descriptors => (
                 "file descriptors",
-                &[HttpConnection, NativeConnection, DnsConnection],
+                &[HttpConnection, NativeConnection, DnsConnection, Link],
             ),
             Self::HttpConnections => ("HTTP connections", &[HttpConnection]),
             Self::HttpRequests => ("HTTP requests", &[HttpRequest]),
@@ -102,6 +127,13 @@ impl Limit {
             Self::NativeQueries => ("native blocking queries", &[NativeQuery]),
             Self::DnsConnections => ("DNS connections", &[DnsConnection]),
             Self::DnsRequests => ("DNS requests", &[DnsRequest]),
+            Self::Recursions => ("DNS recursions", &[Recursion]),
+            Self::Links => ("links", &[Link]),
+            Self::Archives => ("snapshot saves and restores", &[Archive]),
+            Self::Logins => ("logins in progress", &[Login]),
+            Self::LoginRate => ("logins per second", &[RecentLogin]),
+            Self::Uncommitted => ("uncommitted commands", &[]),
+            Self::Forwards => ("forwarded requests", &[]),
         }
     }
 
@@ -117,7 +149,16 @@ impl Limit {
         use Limit::*;
         matches!(
             self,
-            HttpConnections | HttpRequests | HttpQueries | Watches | DnsConnections | DnsRequests
+            HttpConnections
+                | HttpRequests
+                | HttpQueries
+                | Watches
+                | DnsConnections
+                | DnsRequests
+                | Recursions
+                | Archives
+                | Logins
+                | LoginRate
         )
     }
 }

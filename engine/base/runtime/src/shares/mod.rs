@@ -27,7 +27,7 @@ use tally::Tally;
 
 use crate::{
     log_throttle::{LogThrottle, left_out},
-    pacing::Account,
+    pacing::{self, Account},
 };
 
 /// A tally is used for this many times as long as it took, which bounds the time that is spent on tallies.
@@ -73,7 +73,7 @@ impl Registry {
 }
 
 /// Decides at a limit that is reached, and logs its heaviest client.
-fn decide(limit: Limit, decision: impl FnOnce(&mut Tally) -> bool) -> bool {
+fn decide<T>(limit: Limit, decision: impl FnOnce(&mut Tally) -> T) -> T {
     let own = limit.is_per_executor().then(holding::own_table);
     let key = (limit, own.as_ref().map_or(0, |it| Arc::as_ptr(it).addr()));
     let mut guard = registry();
@@ -96,11 +96,30 @@ fn decide(limit: Limit, decision: impl FnOnce(&mut Tally) -> bool) -> bool {
 }
 
 /// Logs that a client gives way at a limit, unless another line has just named that limit.
-pub fn log_giving_way(limit: Limit, client: &Account) {
+pub fn log_giving_way(limit: Limit, client: &Arc<Account>) {
+    log_client(limit, || Arc::clone(client));
+}
+
+/// The same for a client's id. Its address and token are known if it holds anything in this process.
+pub fn log_id_giving_way(limit: Limit, client: ClientId) {
+    let find = |table: Arc<Table>| {
+        let rows = table.lock();
+        let mut accounts = rows.iter().map(|(_, row)| &row.account);
+        accounts.find(|it| it.id() == client).cloned()
+    };
+    log_client(limit, || {
+        let tables = registry().tables.clone();
+        let found = tables.iter().filter_map(Weak::upgrade).find_map(find);
+        found.unwrap_or_default()
+    });
+}
+
+fn log_client(limit: Limit, client: impl FnOnce() -> Arc<Account>) {
     let new = || LogThrottle::new(LOG_INTERVAL);
     let admitted = (registry().throttles.entry(limit).or_insert_with(new)).admit(Instant::now());
     if let Some(others) = admitted {
         let name = limit.row().0;
+        let client = client();
         log::warn!(
             target: "agent",
             "a shared limit is reached, and a client gives way: limit={name:?} {client}{}",
@@ -119,6 +138,19 @@ pub fn make_room(limit: Limit, newcomer: &Arc<Account>, rank: Rank, wanted: usiz
         holding::wake_task();
     }
     has_room
+}
+
+/// [`make_room`] for one more ordinary request of the running task's client.
+pub fn make_room_for_task(limit: Limit) -> bool {
+    make_room(limit, &pacing::account(), Rank::Ordinary, 1)
+}
+
+/// Displaces what connections have [borrowed](Budget::lend) and the state needs now.
+fn return_borrowed_memory() {
+    let bytes = Budget::process().take_recalled_bytes();
+    if bytes > 0 {
+        decide(Limit::ConnectionMemory, |tally| tally.free(bytes));
+    }
 }
 
 /// At a limit that slows clients and ends nothing: whether this one holds so little that it need not wait.

@@ -105,6 +105,25 @@ impl Tally {
         let Some((loser, rank_max)) = self.loser(newcomer.id(), rank, wanted) else {
             return false;
         };
+        let has_room = self.displace(loser, rank_max, wanted) > 0;
+        if has_room {
+            self.update(newcomer, |amount| amount + wanted);
+        }
+        has_room
+    }
+
+    /// Displaces `wanted` of the heaviest clients, for a limit that has become lower.
+    pub(super) fn free(&mut self, mut wanted: usize) {
+        while wanted > 0
+            && let Some(&(_, heaviest)) = self.by_amount.last()
+            && let freed @ 1.. = self.displace(heaviest, Rank::Session, 1)
+        {
+            wanted = wanted.saturating_sub(freed);
+        }
+    }
+
+    /// Returns how much it has displaced.
+    fn displace(&mut self, loser: ClientId, rank_max: Rank, wanted: usize) -> usize {
         let client = self.clients.get_mut(&loser).expect("it holds something");
         let mut freed = 0;
         while freed < wanted
@@ -120,9 +139,8 @@ impl Tally {
             let account = Arc::clone(&client.account);
             self.displaced += freed;
             self.update(&account, |amount| amount - freed);
-            self.update(newcomer, |amount| amount + wanted);
         }
-        freed > 0
+        freed
     }
 
     /// The client that gives way, and the highest rank that it may lose.

@@ -20,6 +20,7 @@ use curia_link::LocalFuture;
 use curia_runtime::{
     clock::boottime_ns,
     pacing::{ShardTurn, describe_shard_work},
+    shares::{self, Limit},
     timer::{self, sleep},
 };
 use curia_shard::{Core, Effects, Event, Notice, Transfer};
@@ -392,6 +393,7 @@ impl EventLoop {
                 Notice::PeerSet(shard, peers) => {
                     self.directory().with(|it| it.learn(shard, &peers))
                 }
+                Notice::GaveWay(client) => shares::log_id_giving_way(Limit::Uncommitted, client),
                 Notice::Warn(text) => log::warn!(target: "agent.server", "{text}"),
                 Notice::Info(text) => log::info!(target: "agent.server", "{text}"),
                 Notice::Event(what) => self.status_cache.events().record(*what),

@@ -6,7 +6,7 @@
 //! are admitted.
 //!
 //! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
-//! At a limit of all clients, the [heaviest gives way](shares).
+//! At a limit of all clients, or of a peer that forwards for many, the [heaviest gives way](shares).
 
 use std::{
     cell::{Cell, RefCell},
@@ -186,11 +186,15 @@ impl Counts {
     #[cold]
     fn make_room(&self, bound: &Bound, bytes: usize, waits: bool, rank: Rank) -> bool {
         let count = self.count(waits);
-        if let Used::Own(_) = count.used {
+        // The connection of one client.
+        if count.memory.is_none() {
             return false;
         }
-        if rank == Rank::Session && bytes <= RESERVED_REQUEST_BYTES_MAX {
-            return count.used().0 < 2 * count.requests_max;
+        if rank == Rank::Session
+            && bytes <= RESERVED_REQUEST_BYTES_MAX
+            && count.used().0 < 2 * count.requests_max
+        {
+            return true;
         }
         let (limit, wanted) = match (waits, bound) {
             (false, Bound::Requests) => (Limit::NativeRequests, 1),
@@ -373,9 +377,11 @@ impl Share {
         bytes: usize,
         rank: impl FnOnce() -> Rank,
     ) -> Result<Permits, &'static str> {
-        let mut own = self.0.enter(bytes)?;
-        let shared = clients.map(|clients| clients.enter_as(bytes, rank));
-        if clients.is_some_and(|it| it.0.passing.is_crowded.get()) {
+        let (mut own, shared) = match clients {
+            Some(clients) => (self.0.enter(bytes)?, Some(clients.enter_as(bytes, rank))),
+            None => (self.0.enter_as(bytes, rank)?, None),
+        };
+        if clients.unwrap_or(&self.0).0.passing.is_crowded.get() {
             own.hold(
                 pacing::account(),
                 Use::NativeRequest,
@@ -384,6 +390,11 @@ impl Share {
             );
         }
         Permits::new(own, shared)
+    }
+
+    /// Whether a peer is so near a limit that the running task must work for the client of each request.
+    pub fn is_crowded(&self) -> bool {
+        self.0.0.passing.is_crowded.get() || self.0.0.waiting.is_crowded.get()
     }
 
     /// Whether the connection has half of the requests or bytes in flight that the limits allow.

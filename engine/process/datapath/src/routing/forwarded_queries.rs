@@ -57,10 +57,7 @@ impl Router {
             deadline.set(Instant::now());
         }
         let mut answer = pin!(async {
-            match self
-                .forward(FrameKind::Query, shard, query.encode(), false)
-                .await
-            {
+            match self.forward(FrameKind::Query, shard, query.encode()).await {
                 Some(pieces) => rows_read(pieces, false).await,
                 None => Attempt::Again,
             }
@@ -101,7 +98,7 @@ impl Router {
             let gives_up_at = deadline.get().max(begun + SILENCE_MIN);
             returns_at.map_or(gives_up_at, |at| at.min(gives_up_at))
         };
-        let sending = self.forward(FrameKind::Query, shard, query.encode(), query.waits());
+        let sending = self.forward(FrameKind::Query, shard, query.encode());
         let Some(pieces) = timeout_at(end(), sending).await.flatten() else {
             return Attempt::Again;
         };
@@ -151,13 +148,9 @@ impl Router {
             wait: Wait::default(),
             body: QueryBody::Status,
         };
-        // Clients may have used up either of the connection's two limits.
-        for waits in [false, true] {
-            let sending = self.forward(FrameKind::Query, shard, probe.encode(), waits);
-            if let Some(mut pieces) = sending.await {
-                return pieces.next().await.is_some();
-            }
+        match self.forward(FrameKind::Query, shard, probe.encode()).await {
+            Some(mut pieces) => pieces.next().await.is_some(),
+            None => false,
         }
-        false
     }
 }

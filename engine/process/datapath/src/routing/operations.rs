@@ -113,7 +113,7 @@ impl Router {
             return Attempt::Settled(Err(Failure::new(FailureKind::Invalid, why)));
         } else {
             match self
-                .forward(FrameKind::Event, shard, operation.encode(), false)
+                .forward(FrameKind::Event, shard, operation.encode())
                 .await
             {
                 Some(pieces) => written(pieces).await,

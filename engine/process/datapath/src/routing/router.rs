@@ -291,7 +291,7 @@ impl Router {
             return response.into_written();
         }
         match self
-            .forward(FrameKind::Propose, shard, command.into_bytes(), false)
+            .forward(FrameKind::Propose, shard, command.into_bytes())
             .await
         {
             Some(pieces) => written(pieces).await,
@@ -354,15 +354,12 @@ impl Router {
         kind: FrameKind,
         shard: ShardId,
         payload: Bytes,
-        waits: bool,
     ) -> Option<ReplyStream> {
         let event_loop = &self.0.event_loop;
         let leader = event_loop.leader(shard);
         let server = leader.server.filter(|_| !leader.here)?;
         event_loop.follow_directory();
-        let sent = event_loop
-            .peers
-            .forward(server, kind, shard, payload, waits);
+        let sent = event_loop.peers.forward(server, kind, shard, payload);
         sent.await.ok()
     }
 

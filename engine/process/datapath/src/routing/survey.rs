@@ -141,7 +141,7 @@ impl Router {
             return Response::Silent;
         }
         let Ok(pieces) = peers
-            .forward(server, FrameKind::Event, ShardId(0), request, false)
+            .forward(server, FrameKind::Event, ShardId(0), request)
             .await
         else {
             return Response::Silent;

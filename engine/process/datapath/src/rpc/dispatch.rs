@@ -235,6 +235,12 @@ impl Dispatcher {
         }
         let taken = match &self.sender {
             Sender::Client(token) => self.take_from_client(serving, frame, token),
+            Sender::Peer(_) if self.share.is_crowded() => {
+                let own = pacing::set_account(admit::forwarded_for(frame));
+                let taken = self.take_from_peer(serving, frame);
+                pacing::set_account(own);
+                taken
+            }
             Sender::Peer(_) => self.take_from_peer(serving, frame),
         };
         if let Err(why) = taken {

@@ -1,12 +1,19 @@
 //! Hands a link on the server port to the HTTP service.
 
-use std::io;
+use std::{io, rc::Rc, sync::Arc};
 
 use curia_link::LinkPeer;
-use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream, timer};
+use curia_runtime::{
+    dial::DIAL_TIMEOUT,
+    notify::Signal,
+    pacing::Account,
+    shares::{Holding, Owner, Rank, Use},
+    stream::Stream,
+    timer,
+};
 use futures_lite::AsyncReadExt;
 
-use super::dispatch::Serving;
+use super::{dispatch::Serving, slots::CONNECTION_BYTES};
 use crate::transport::link::START;
 
 /// Serves a link whose Hello was accepted, until it closes.
@@ -22,4 +29,12 @@ pub(super) async fn serve(serving: Serving, mut stream: Stream, peer: LinkPeer) 
         .serve_link(stream, peer, serving.link_routes)
         .await;
     Ok(())
+}
+
+/// Counts a link for `account`, and waits until it has to give way.
+pub(super) async fn displaced(account: Arc<Account>) {
+    let signal = Rc::<Signal>::default();
+    let owner = Owner::new(&signal, 0);
+    let _holding = Holding::new(account, Use::Link, Rank::Session, CONNECTION_BYTES, owner);
+    signal.rung().await;
 }

@@ -36,6 +36,7 @@ use wire::{
 use super::{
     connection::{Remote, turn_away},
     dispatch::Serving,
+    link,
     slots::{CLIENTS_MAX, LINKS_MAX, STRANGERS_MAX, Slot, Slots},
 };
 use crate::{
@@ -321,11 +322,17 @@ impl RpcListener {
         };
         self.channels.run_on(to, move |listener: Rc<Self>| {
             let serve = async move {
-                let _slot = slot;
                 let served = async {
                     (listener.serve_admitted(remote, address, connection.attach()?, decoder)).await
                 };
-                listener.log_end(address, served.await);
+                let displaced = async {
+                    if !slot.may_give_way() {
+                        std::future::pending::<()>().await;
+                    }
+                    link::displaced(listener.account_at(address)).await;
+                    Ok(())
+                };
+                listener.log_end(address, futures_lite::future::or(served, displaced).await);
             };
             match work {
                 Some(work) => pacing::spawn(work, serve),

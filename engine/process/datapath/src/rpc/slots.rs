@@ -3,7 +3,7 @@
 //! Peers, clients and unidentified connections have their own slots, so that no kind can lock out the
 //! others. A new connection is a *stranger* until it has identified itself. When the strangers' slots are
 //! full, the one that has been silent longest is closed, so a server that identifies itself at once gets
-//! in past any number of idle connections. At the limit of *clients*, the [heaviest](shares) gives way. When a *peer*
+//! in past any number of idle connections. At the limit of *clients* or *links*, the [heaviest](shares) gives way. When a *peer*
 //! has too many connections its oldest is closed: that server has abandoned it.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use curia_budget::{Budget, Charge};
+use curia_budget::{Budget, Charge, ClientId};
 use curia_runtime::{
     pacing::Account,
     shares::{self, Limit, Rank},
@@ -27,6 +27,8 @@ pub const STRANGERS_MAX: usize = 1024;
 pub const CLIENTS_MAX: usize = 4096;
 /// Links of client agents and of servers in other datacenters.
 pub const LINKS_MAX: usize = 16_384;
+/// The links of one address that never give way. An agent needs one or two for each executor.
+const ASSURED_LINKS_MAX: usize = 64;
 /// Connections of one other server: twice the greatest number of its executors. Each dials at most twice, for
 /// Raft and for forwarded requests.
 pub const PEER_CONNECTIONS_MAX: usize = 2 * curia_config::EXECUTORS_MAX as usize;
@@ -61,6 +63,8 @@ struct Taken<C> {
     strangers: ByArrival<C>,
     clients: usize,
     links: usize,
+    /// By address.
+    assured_links: BTreeMap<ClientId, usize>,
     peers: BTreeMap<ServerId, ByArrival<C>>,
     crowd: Episode,
     full: Episode,
@@ -70,7 +74,8 @@ struct Taken<C> {
 enum Kind {
     Stranger,
     Client,
-    Link,
+    AssuredLink(ClientId),
+    FurtherLink,
     Peer(ServerId),
     Trusted,
 }
@@ -108,6 +113,7 @@ impl<C> Slots<C> {
             strangers: ByArrival::new(),
             clients: 0,
             links: 0,
+            assured_links: BTreeMap::new(),
             peers: BTreeMap::new(),
             crowd: Episode::default(),
             full: Episode::default(),
@@ -169,14 +175,27 @@ impl<C> Slot<C> {
     /// The stranger is a link. Returns `false` if there are too many; then it is still a stranger.
     pub fn link(&mut self, account: &Arc<Account>) -> bool {
         let mut taken = self.slots.taken();
-        self.charge = (taken.links < LINKS_MAX).then(|| charge(account)).flatten();
+        let has_slot =
+            taken.links < LINKS_MAX || shares::make_room(Limit::Links, account, Rank::Idle, 1);
+        self.charge = has_slot.then(|| charge(account)).flatten();
         let has_room = self.charge.is_some();
         if has_room {
             taken.free(self.kind, self.arrival);
             taken.links += 1;
-            self.kind = Kind::Link;
+            let assured = taken.assured_links.entry(account.id()).or_default();
+            self.kind = if *assured < ASSURED_LINKS_MAX {
+                *assured += 1;
+                Kind::AssuredLink(account.id())
+            } else {
+                Kind::FurtherLink
+            };
         }
         has_room
+    }
+
+    /// Whether it is a link that counts for its address at the shared limits.
+    pub fn may_give_way(&self) -> bool {
+        self.kind == Kind::FurtherLink
     }
 
     /// The stranger is a server of this cluster. Returns that server's oldest connection, if it has too many.
@@ -213,7 +232,14 @@ impl<C> Taken<C> {
                 self.full.update(self.clients, CLIENTS_MAX);
                 None
             }
-            Kind::Link => {
+            Kind::AssuredLink(address) => {
+                self.links -= 1;
+                if let Some(count @ 2..) = self.assured_links.remove(&address) {
+                    self.assured_links.insert(address, count - 1);
+                }
+                None
+            }
+            Kind::FurtherLink => {
                 self.links -= 1;
                 None
             }
@@ -255,6 +281,15 @@ mod tests {
         assert!(slots.arrive(()).0.client(&Arc::default()).is_ok());
         links.pop();
         assert!(another.link(&Arc::default()));
+        assert_eq!(
+            links.iter().position(Slot::may_give_way),
+            Some(ASSURED_LINKS_MAX)
+        );
+        let _held = [shares::Use::Link; 4].map(shares::Holding::of_task);
+        let quiet = Account::new(ClientId::new(0, 1, 0), "", None);
+        assert!(slots.arrive(()).0.link(&quiet));
+        drop(links);
+        assert!(slots.taken().assured_links.is_empty());
     }
 
     /// Idle connections must not take all slots, or a restarted server could neither be reached nor reach

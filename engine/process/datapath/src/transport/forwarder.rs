@@ -3,6 +3,8 @@
 //! It is apart from Raft's, so that no request or result delays a heartbeat, and its end means nothing to Raft.
 //! A long request waits for room in the write buffer, and short ones pass it. A request is never sent twice: once
 //! its bytes may have left, a broken connection means "outcome unknown".
+//!
+//! The number of requests has no limit here: each holds a permit of this server, and names its client for the leader's limits.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,24 +18,26 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_budget::{Budget, ClientId, HELD_BYTES_MIN, Kind};
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
-use curia_runtime::{latch::Latch, pacing, timer::sleep, write_buffer::WriteBuffer};
+use curia_runtime::{
+    latch::Latch,
+    pacing,
+    shares::{self, Limit},
+    timer::sleep,
+    write_buffer::WriteBuffer,
+};
 use futures_lite::FutureExt;
 use wire::{
-    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameKind, Index, Reply, ReplyBody, RequestId,
-    ShardId, limits,
+    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, FailureKind, Frame, FrameKind, Index, Reply,
+    ReplyBody, RequestId, ShardId, limits,
 };
 
-/// Forwarded requests on one connection whose answers have not begun.
-const FORWARDS_IN_FLIGHT_MAX: usize = 16_384;
-/// Forwarded blocking queries that wait at the other end of one connection, in addition to these.
-const FORWARDS_WAITING_MAX: usize = 131_072;
 /// Long pieces that a new one is compared with: one window, and those of another subject in between.
 const RECENT_PIECES_MAX: usize = 4;
 /// How long a former leader has to answer the writes that were forwarded to it. After a transfer it refuses them
 /// at once, and they can be repeated.
 const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
 
-/// Nothing was sent: there is no connection to that server, or it is at its limit.
+/// Nothing was sent: there is no connection to that server, or it has stopped leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotSent;
 
@@ -44,27 +48,6 @@ struct InFlight {
     client: ClientId,
     /// Where its answer goes.
     arrivals: Arrivals,
-    /// Its share of the limits. It is released when the answer begins, so that a client that does not read holds none.
-    place: Option<Counted>,
-}
-
-/// A guard that decrements a counter on drop.
-struct Counted(Rc<Cell<usize>>);
-
-impl Counted {
-    fn among(count: &Rc<Cell<usize>>, max: usize) -> Option<Self> {
-        if count.get() >= max {
-            return None;
-        }
-        count.set(count.get() + 1);
-        Some(Self(Rc::clone(count)))
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
-    }
 }
 
 /// The requests that are forwarded to one server.
@@ -72,9 +55,9 @@ impl Drop for Counted {
 pub(super) struct Forwarder {
     write_buffer: RefCell<Option<Rc<WriteBuffer>>>,
     asked: RefCell<AHashMap<u64, InFlight>>,
-    in_flight: Rc<Cell<usize>>,
-    waiting: Rc<Cell<usize>>,
     next_request: Cell<u64>,
+    /// Kept, so that naming a client allocates nothing.
+    last_blob: Cell<Bytes>,
     /// The last long pieces, newest first.
     recent: RefCell<VecDeque<Bytes>>,
     /// Set and replaced when the server stops leading a shard.
@@ -106,14 +89,8 @@ impl Forwarder {
         kind: FrameKind,
         shard: ShardId,
         payload: Bytes,
-        waits: bool,
     ) -> Result<ReplyStream, NotSent> {
         let write_buffer = self.write_buffer().ok_or(NotSent)?;
-        let place = match waits {
-            true => Counted::among(&self.waiting, FORWARDS_WAITING_MAX),
-            false => Counted::among(&self.in_flight, FORWARDS_IN_FLIGHT_MAX),
-        };
-        let place = place.ok_or(NotSent)?;
         if !write_buffer.has_room(payload.len()) {
             // Boxed, so that the wait does not enlarge every request's future.
             Box::pin(self.room(&write_buffer, payload.len())).await?;
@@ -123,6 +100,7 @@ impl Forwarder {
         }
         let request = self.next_request.get() + 1;
         self.next_request.set(request);
+        let client = pacing::client();
         let frame = Frame {
             kind,
             shard,
@@ -132,24 +110,32 @@ impl Forwarder {
                 _ => FLAG_NO_FORWARD,
             },
             payload,
-            // The leader's shard takes turns between the clients of reads. Release 0.4 ignores a peer's blob.
-            blob: match kind {
-                FrameKind::Query => Bytes::copy_from_slice(&pacing::client().to_bytes()),
-                _ => Bytes::new(),
-            },
+            // The leader takes turns between clients. Release 0.4 ignores a peer's blob.
+            blob: self.blob_of(client),
         };
         write_buffer.push(|out| frame.encode(out));
+        self.last_blob.set(frame.blob);
         let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(&self), request);
         let asked = InFlight {
             shard,
             kind,
-            client: pacing::client(),
+            client,
             arrivals,
-            place: Some(place),
         };
         self.asked.borrow_mut().insert(request, asked);
         write_buffer.flush_soon();
         Ok(pieces)
+    }
+
+    fn blob_of(&self, client: ClientId) -> Bytes {
+        let last = self.last_blob.take();
+        if last == client.to_bytes()[..] {
+            return last;
+        }
+        let mut blob = Vec::from(last);
+        blob.clear();
+        blob.extend_from_slice(&client.to_bytes());
+        blob.into()
     }
 
     /// Waits for room, unless the server loses its leadership first.
@@ -226,7 +212,11 @@ impl Forwarder {
         let mut asked = self.asked.borrow_mut();
         // The requester may have gone; its pieces are dropped.
         if let Some(of) = asked.get_mut(&frame.request.0) {
-            of.place.take();
+            if matches!(&reply.body, ReplyBody::Failed(it) if it.kind == FailureKind::Busy)
+                && of.kind != FrameKind::Event
+            {
+                shares::log_id_giving_way(Limit::Forwards, of.client);
+            }
             let beyond = of
                 .arrivals
                 .try_send(reply)
@@ -292,20 +282,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forwards_waiting_max_is_reached_and_given_back() {
-        let count = Rc::default();
-        let one = || Counted::among(&count, FORWARDS_WAITING_MAX);
-        let mut all: Vec<Counted> = (0..FORWARDS_WAITING_MAX).filter_map(|_| one()).collect();
-        assert_eq!(all.len(), FORWARDS_WAITING_MAX);
-        assert!(one().is_none());
-        all.pop();
-        let last = one();
-        assert!(last.is_some() && one().is_none());
-        drop((all, last));
-        assert_eq!(count.get(), 0);
-    }
-
-    #[test]
     fn a_long_write_waits_for_a_leader_that_does_not_read_until_it_is_deposed() {
         curia_runtime::executor::block_on(async {
             let (near, _far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
@@ -313,7 +289,7 @@ mod tests {
             forwarder.connect(WriteBuffer::new(&Stream::new(near).unwrap()).unwrap());
             let write = |bytes| {
                 let (forwarder, payload) = (Rc::clone(&forwarder), vec![0; bytes].into());
-                Box::pin(forwarder.forward(FrameKind::Propose, ShardId(0), payload, false))
+                Box::pin(forwarder.forward(FrameKind::Propose, ShardId(0), payload))
             };
             let _first = write(700_000).await.unwrap();
             let mut second = write(700_000);

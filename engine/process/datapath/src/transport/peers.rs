@@ -192,7 +192,7 @@ impl PeerPool {
     }
 
     /// Forwards a request once there is room; the answer comes in one or more pieces, and breaks off without a last
-    /// one when the connection does. `waits`: it is a blocking query, of which there is a bound.
+    /// one when the connection does.
     /// An operation on the peer set has the kind `Event`.
     pub async fn forward(
         &self,
@@ -200,13 +200,12 @@ impl PeerPool {
         kind: FrameKind,
         shard: ShardId,
         payload: Bytes,
-        waits: bool,
     ) -> Result<ReplyStream, NotSent> {
         let forwarder = self.forwarder(to).ok_or(NotSent)?;
         if !self.0.has_shards && forwarder.write_buffer().is_none() {
             Box::pin(timer::timeout(DIAL_TIMEOUT, self.dial(to))).await;
         }
-        forwarder.forward(kind, shard, payload, waits).await
+        forwarder.forward(kind, shard, payload).await
     }
 
     /// Dials the forwarding connection to `server` once, unless that is under way or has just failed.

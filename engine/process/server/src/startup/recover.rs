@@ -40,8 +40,9 @@ const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);
 const HEARTBEAT_TICKS: usize = 2;
 /// Least ticks before an election: half a second with multiplier 1.
 const ELECTION_TICKS: usize = 10;
-/// Payload proposed and not yet committed, bytes per shard.
-const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+/// Payload proposed and not yet committed, bytes per shard. Raft refuses a whole batch at this bound, so it is above
+/// the 64 MiB and their headroom at which the shard's admission refuses single clients.
+const UNCOMMITTED_BYTES_MAX: u64 = 80 << 20;
 
 /// A repair request is repeated when no answer was useful for this long.
 const REPAIR_ROUND: Duration = Duration::from_millis(200);

@@ -6,6 +6,7 @@
 //! [`server`] sums the shards of one server, [`capacity`] divides its limit, and [`need`] classifies commands.
 
 pub mod capacity;
+pub(crate) mod headroom;
 pub mod need;
 pub(crate) mod reservations;
 pub mod server;

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use arrayvec::ArrayVec;
+use curia_budget::ClientId;
 use curia_fsm::{Fsm, command::ClassifiedCommand};
 use curia_membership::Disk;
 use wire::{Failure, FailureKind, limits::MEMBERS_MAX};
@@ -53,7 +54,7 @@ pub(super) struct Admission {
     /// Bytes of commands that this server and a quorum can take; `None` before the first tick.
     credit: Option<i64>,
     /// Writes that wait, with the time of their arrival.
-    pub held: VecDeque<(u64, Ticket, ClassifiedCommand)>,
+    pub held: VecDeque<(u64, Ticket, ClientId, ClassifiedCommand)>,
     pub memory: MemoryAdmission,
     applied: AppliedBytes,
     share: Option<Share>,
@@ -166,7 +167,7 @@ impl Shard {
     /// Proposes the held writes that fit, and refuses those that have waited long enough.
     pub(super) fn release_held(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
         self.measure_memory();
-        while let Some((since_ns, ticket, command)) = self.admission.held.pop_front() {
+        while let Some((since_ns, ticket, client, command)) = self.admission.held.pop_front() {
             let request = Request::Write(command.clone());
             if let Some(held) = self.transfer_queue(&request) {
                 held.push((ticket, request));
@@ -179,13 +180,21 @@ impl Shard {
             let expansion = match self.check_memory(&command) {
                 Verdict::Fits(expansion) => expansion,
                 Verdict::Waits if now_ns >= since_ns + self.hold_ns() => {
-                    let why = "the writes that are not yet committed may take the remaining memory";
-                    effects.fail(ticket, busy(why));
-                    continue;
+                    let Some(expansion) = self.take_headroom(client, &command) else {
+                        let why =
+                            "the writes that are not yet committed may take the remaining memory";
+                        effects.fail(ticket, busy(why));
+                        effects.notices.push(Notice::GaveWay(client));
+                        continue;
+                    };
+                    expansion
                 }
                 // An unknown one needs no timeout: in the log it would wait for the same entries.
                 Verdict::Waits | Verdict::Unknown => {
-                    return self.admission.held.push_front((since_ns, ticket, command));
+                    return self
+                        .admission
+                        .held
+                        .push_front((since_ns, ticket, client, command));
                 }
                 Verdict::Refused(failure) => {
                     effects.fail(ticket, failure);
@@ -203,7 +212,9 @@ impl Shard {
             // The others lack only a segment, which may come at any moment of a long shortage.
             let short_ns = admission.short_since_ns.filter(|_| growth == Growth::Grows);
             if now_ns < since_ns.min(short_ns.unwrap_or(since_ns)) + hold_ns {
-                return admission.held.push_front((since_ns, ticket, command));
+                return admission
+                    .held
+                    .push_front((since_ns, ticket, client, command));
             }
             admission.refused_total += 1;
             let why = format!(

@@ -8,18 +8,19 @@
 use std::{cell::Cell, sync::Arc};
 
 use arrayvec::ArrayVec;
-use curia_budget::{Charge, Kind};
-use curia_fsm::{Feature, Fsm, command::ClassifiedCommand};
+use curia_budget::{Charge, ClientId, Kind};
+use curia_fsm::{Feature, Fsm, command::ClassifiedCommand, sessions::SessionVerb};
 use curia_membership::Memory;
 use wire::{Failure, FailureKind, Index, ServerId, ShardId, limits::MEMBERS_MAX};
 
 use super::Shard;
-use curia_fsm::command::{expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE};
+use curia_fsm::command::{CommandClass, expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE};
 
 use crate::{
     event::{Effects, Notice},
     memory::{
         capacity::Footprint,
+        headroom::Headroom,
         need::Need,
         reservations::Reservations,
         server::{ServerMemory, UNADMITTED_DIVISOR},
@@ -46,6 +47,8 @@ const HELD_DIVISOR: u64 = 2;
 const WINDOW_DIVISOR: u64 = 64;
 /// The least and most of that for one shard, bytes.
 const WINDOW_BYTES: (u64, u64) = (2 << 20, 128 << 20);
+/// The most that may be uncommitted in one shard, without its [`Headroom`]; bytes.
+const UNCOMMITTED_BYTES_MAX: i64 = 64 << 20;
 
 const REMEDY: &str = "delete data, or give the server more memory (limits.memory_mb)";
 
@@ -99,6 +102,7 @@ pub(super) struct MemoryAdmission {
     /// Bytes of commands that the last measure does not include. An expansion counts as the bytes that reserve as much.
     pub pending: i64,
     reservations: Reservations,
+    headroom: Headroom,
     /// Whether the last measure included the entries of former leaders, which have no reservations.
     has_measured_term: bool,
     /// Bytes of commands of any kind that may be pending.
@@ -203,6 +207,7 @@ impl Default for MemoryAdmission {
             voters: ArrayVec::new(),
             pending: 0,
             reservations: Reservations::default(),
+            headroom: Headroom::default(),
             has_measured_term: false,
             credit: UNLIMITED,
             excess: None,
@@ -258,6 +263,7 @@ impl MemoryAdmission {
     /// Forgets the reservations, whose entries another leader may replace.
     pub fn role_changed(&mut self) {
         self.reservations = Reservations::default();
+        self.headroom = Headroom::default();
         self.has_measured_term = false;
     }
 
@@ -271,14 +277,20 @@ impl MemoryAdmission {
         rooms.min_by_key(|room| room.bytes)
     }
 
-    /// Bytes of commands that may be pending. The leaders of all shards spend the same room.
+    /// Bytes of commands that may be pending.
     fn credit_for(&self, need: Need) -> i64 {
+        self.credit_within(need, self.window_bytes.min(UNCOMMITTED_BYTES_MAX))
+    }
+
+    /// The same with this window. The leaders of all shards spend the same room.
+    fn credit_within(&self, need: Need, window_bytes: i64) -> i64 {
         let shards = self.server.as_ref().map_or(1, |it| it.shards() as i64);
         match self.least_room(need).map(|room| room.bytes) {
             None => UNLIMITED,
             Some(..=0) => 0,
-            Some(room) => (room / shards / MEMORY_PER_PENDING_BYTE)
-                .clamp(PENDING_BYTES_MIN, self.window_bytes),
+            Some(room) => {
+                (room / shards / MEMORY_PER_PENDING_BYTE).clamp(PENDING_BYTES_MIN, window_bytes)
+            }
         }
     }
 
@@ -411,6 +423,35 @@ impl Shard {
         admission.refused_total += 1;
         let member = self.replica.peer_set().member(room.voter.id);
         Verdict::Refused(room.refusal(need, alone, member.map_or("", |it| &it.name)))
+    }
+
+    /// Admits a command that has [waited](Verdict::Waits) in vain, if its client has [`Headroom`] and the voters have memory.
+    pub(super) fn take_headroom(
+        &mut self,
+        client: ClientId,
+        command: &ClassifiedCommand,
+    ) -> Option<Expansion> {
+        let admission = &mut self.admission.memory;
+        admission.headroom.renew(self.fsm.applied().0);
+        let expansion = admission.expansion(command, &self.fsm)?;
+        let need = Need::of(command, self.fsm.store().tables());
+        let may_exceed_capacity = matches!(need, Need::Update | Need::Coordination);
+        let mut pending = admission.pending;
+        if may_exceed_capacity {
+            // The estimate for one long value can be more than the reserves, which are not for data.
+            pending = pending.min(admission.credit_within(Need::Data, UNLIMITED))
+                + admission.headroom.beyond_capacity_bytes;
+        }
+        let bytes = command.bytes().len() + expansion.bytes / MEMORY_PER_PENDING_BYTE as usize;
+        let is_renewal = command.class() == CommandClass::Session(SessionVerb::Renew);
+        let index = Index(self.replica.last_index().0 + self.commands.len() as u64 + 1);
+        let is_admitted = expansion.bytes <= OVERDRAFT_BYTES_MAX
+            && pending < admission.credit_within(need, UNLIMITED)
+            && admission.headroom.take(client, bytes, is_renewal, index);
+        if is_admitted && may_exceed_capacity {
+            admission.headroom.beyond_capacity_bytes += bytes as i64;
+        }
+        is_admitted.then_some(expansion)
     }
 
     /// Once a tick: measures the state, and frees what can be freed. The system shard logs when the server's use

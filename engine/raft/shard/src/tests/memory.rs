@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use curia_budget::ClientId;
 use curia_fsm::{
     catalog::{CatalogVerb, RegisterRequest},
     command::{ClassifiedCommand, expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE},
@@ -98,6 +99,10 @@ impl Cluster {
 
     /// Queues the commands for the leader's next turn.
     fn post(&mut self, commands: impl IntoIterator<Item = Bytes>) {
+        self.post_for(ClientId::default(), commands);
+    }
+
+    fn post_for(&mut self, client: ClientId, commands: impl IntoIterator<Item = Bytes>) {
         let Self(world, leader) = self;
         world.acknowledged.clear();
         for command in commands {
@@ -108,7 +113,7 @@ impl Cluster {
             let (ticket, request) = (Ticket(world.next_ticket), Request::write(command));
             world.nodes[*leader].events.push(Event::Request {
                 ticket,
-                client: Default::default(),
+                client,
                 shard: SHARD,
                 request,
             });
@@ -140,6 +145,34 @@ fn a_burst_stops_at_the_capacity_of_the_smallest_voter_even_if_that_is_down() {
     assert!(!cluster.takes(kv(KvVerb::Set, "new", 1)));
     assert!(cluster.takes(kv(KvVerb::DeleteTree, "a1", 0)));
     assert!(cluster.takes(kv(KvVerb::Set, "new", VALUE_BYTES)));
+}
+
+#[test]
+fn a_lock_and_a_renewal_follow_a_burst_that_a_slow_disk_cannot_take() {
+    let mut cluster = Cluster::new(1);
+    cluster.limit(0, CAPACITY, 1);
+    assert!(cluster.takes(session(SessionVerb::Create)));
+    let [heavy, quiet] = [1, 2].map(|address| ClientId::new(0, address, 0));
+    cluster.post_for(heavy, vec![kv(KvVerb::Set, "long", 50_000); 100]);
+    cluster.post_for(heavy, [session(SessionVerb::Renew)]);
+    cluster.post_for(
+        quiet,
+        [kv(KvVerb::Lock, "lock", 0), check("c", "warning", 0)],
+    );
+    let world = &mut cluster.0;
+    for _ in 0..20 {
+        world.step();
+        for _ in 0..149 {
+            world.now += MS;
+            world.turn(0);
+        }
+    }
+    let is_applied = |back: u64| {
+        world
+            .acknowledged
+            .contains(&(world.next_ticket - back).to_string())
+    };
+    assert_eq!([3, 2, 1, 0].map(is_applied), [false, true, true, true]);
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let context = call.context;
     let body = call.body_within(LOGIN_BYTES_MAX).await?;
     // After the body, so that slow senders hold no permit.
-    let permit = context.verifier.admit(Instant::now())?;
+    let (permit, _holding) = context.verifier.admit(Instant::now())?;
     let request: Login = decode(&body)?;
     let description = description(&request.meta)?;
     for _ in 0..ATTEMPTS_MAX {

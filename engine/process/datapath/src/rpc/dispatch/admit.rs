@@ -90,7 +90,6 @@ impl Dispatcher {
         frame: &Frame,
         admitted: &mut NativeAdmitted<Permits>,
     ) -> Result<Accepted, Failure> {
-        admitted.permit = Some(self.acquire(serving, frame, || Rank::Ordinary)?);
         let request = match frame.kind {
             FrameKind::Propose => {
                 let command = Command::decode(&frame.payload).map_err(invalid)?;
@@ -101,6 +100,11 @@ impl Dispatcher {
             FrameKind::Event => operation(&frame.payload)?,
             other => return Err(invalid(WireError::Kind(other as u8))),
         };
+        let rank = || match is_essential(&request) {
+            true => Rank::Session,
+            false => Rank::Ordinary,
+        };
+        admitted.permit = Some(self.acquire(serving, frame, rank)?);
         self.check_shard(serving, frame.shard, &request)?;
         let waiting = self.enter(&request, frame, admitted)?;
         Ok(Accepted {
@@ -168,9 +172,7 @@ impl Dispatcher {
     /// The client of a blocking query, for which its connection counts from now on; `None` for a peer's own query.
     fn account_of(&self, frame: &Frame) -> Option<Arc<Account>> {
         let Some(connection) = &self.holding else {
-            let client =
-                ClientId::from_bytes(&frame.blob).filter(|it| *it != ClientId::default())?;
-            return Some(Account::new(client, "", None));
+            return forwarded_for(frame);
         };
         if self.caller.is_some() {
             connection.set_account(pacing::account());
@@ -220,6 +222,12 @@ fn known_accessor(serving: &Serving, received: &NativeRequest<'_>) -> Option<Str
     let secret = resolver.token_of(received.token().ok()?);
     let principal = resolver.known_current(&serving.router, &secret)?.ok()?;
     Some(principal.accessor().to_owned())
+}
+
+/// The client for which a peer has forwarded a request; `None` for its own.
+pub(super) fn forwarded_for(frame: &Frame) -> Option<Arc<Account>> {
+    let client = ClientId::from_bytes(&frame.blob).filter(|it| *it != ClientId::default())?;
+    Some(Account::new(client, "", None))
 }
 
 fn rank_of(received: &NativeRequest<'_>) -> Rank {
