@@ -1,6 +1,7 @@
 //! Tests of servers under too many connections or requests.
 
 mod connections;
+mod limits;
 mod requests;
 mod shares;
 mod sockets;

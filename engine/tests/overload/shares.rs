@@ -1,7 +1,7 @@
 //! Tests that the client that fills a shared limit gives way, and that a quiet one keeps its watches and locks.
 
 use std::{
-    io::Write,
+    io::{Read, Write},
     net::{IpAddr, Ipv4Addr, TcpStream},
 };
 
@@ -10,6 +10,7 @@ use wire::{FailureKind, Reply, ReplyBody, Role};
 use super::sockets::{NEVER, connect, expect, native_queries, send};
 use crate::{
     cluster::{
+        acl::{self, ROOT},
         check,
         dns::{Transport, lookup},
         frames::Raw,
@@ -21,8 +22,8 @@ use crate::{
 };
 
 const SMALL: &str = "-set=limits.memory_mb=48";
-const QUIET: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const HEAVY: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
+pub const QUIET: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+pub const HEAVY: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
 /// The value that ends the quiet client's waits, and its form in JSON.
 const NEWS: (&str, &str) = ("changed", "Y2hhbmdlZA==");
 
@@ -65,7 +66,7 @@ fn next_body(raw: &mut Raw) -> ReplyBody {
 
 /// Lets `fill` reach a limit of `full`, whose log must name it and the address `named`. A quiet client waits at `entry`
 /// from before that and from after it, takes a lock, renews its session and writes a long value.
-fn spares_quiet_client<T>(
+pub fn spares_quiet_client<T>(
     entry: &Server,
     (full, limit, named): (&Server, &str, IpAddr),
     fill: impl FnOnce() -> T,
@@ -114,7 +115,7 @@ fn blocking_queries_give_way_but_not_the_lock_and_renewals_of_their_client() {
     );
     let earlier = send(HEAVY, server, &monitor, "");
     let limit = (server, "memory for connections", HEAVY);
-    let _crowd = spares_quiet_client(server, limit, || crowd(server, 700, service_query));
+    let _crowd = spares_quiet_client(server, limit, || crowd(server, 900, service_query));
     let later = send(HEAVY, server, &monitor, "");
     let renewal = format!("PUT /v1/session/renew/{session}");
     expect(
@@ -134,7 +135,7 @@ fn blocking_queries_give_way_behind_a_link() {
     let group = Group::formed(1, &[SMALL]);
     let agent = agent_of(&group, &[]);
     let limit = (&group[0], "memory for connections", agent.ip);
-    spares_quiet_client(&agent, limit, || crowd(&agent, 500, service_query));
+    spares_quiet_client(&agent, limit, || crowd(&agent, 800, service_query));
 }
 
 #[test]
@@ -157,11 +158,10 @@ fn native_blocking_queries_give_way_and_their_connection_stays() {
         let entry = agent.as_ref().unwrap_or(&group[0]);
         let fill = || {
             let upgrade = "Connection: Upgrade\r\nUpgrade: curia-native\r\n";
-            let mut raw = Raw::connect(entry.http_address());
-            raw.stream = send(HEAVY, entry, "GET /v1/native", upgrade);
+            let mut raw = Raw::over(send(HEAVY, entry, "GET /v1/native", upgrade));
             expect(&raw.stream, "\r\n\r\n");
             raw.greet(Role::Client, "");
-            let count = if is_through_agent { 2000 } else { 4500 };
+            let count = if is_through_agent { 2000 } else { 11_000 };
             raw.stream
                 .write_all(&native_queries("other", NEVER, count))
                 .unwrap();
@@ -196,7 +196,74 @@ fn blocking_queries_give_way_when_descriptors_are_short() {
     group.start_all();
     let server = &group[0];
     let limit = (server, "file descriptors", HEAVY);
-    spares_quiet_client(server, limit, || crowd(server, 300, service_query));
+    let _crowd = spares_quiet_client(server, limit, || crowd(server, 300, service_query));
+
+    let session = lock(server, "own");
+    let mut more = Vec::new();
+    wait_for("the last descriptor", || {
+        more.extend(crowd(server, 20, service_query));
+        let mut status = [0; 12];
+        let probe = send(HEAVY, server, "GET /v1/kv/own", "");
+        let _ = (&probe).read(&mut status);
+        more.push(probe);
+        check(status.ends_with(b"503"), String::new)
+    });
+    for line in [
+        format!("PUT /v1/session/renew/{session}"),
+        format!("PUT /v1/kv/own?release={session}"),
+    ] {
+        expect(&send(HEAVY, server, &line, ""), "200 OK");
+    }
+}
+
+#[test]
+fn a_client_agent_names_a_token_that_it_only_forwards() {
+    let group = acl::guarded(1, serde_json::json!({}));
+    let own_token = format!("-set=acl.tokens.agent={ROOT}");
+    let flags = [
+        "-set=limits.memory_mb=16",
+        "-set=acl.enabled=true",
+        &own_token,
+    ];
+    let agent = client(&group, 3, "agent", 0, &flags);
+    let secret = acl::bearer(&group[0], "reader", "operator = \"read\"");
+    let query = |number| acl::with(&service_query(number), &secret);
+    agent.get_until_ok(&acl::with("/v1/catalog/nodes", &secret));
+    let accessor = acl::accessor(&group[0], &secret);
+    let mut queries = Vec::new();
+    wait_for("the accessor in the log", || {
+        // The oldest are kept, and each refused one can cause a line.
+        queries.truncate(200);
+        queries.extend(crowd(&agent, 10, query));
+        let log = agent.log_text();
+        check(
+            log.contains(&format!("address={HEAVY} accessor={accessor:?}")),
+            || log,
+        )
+    });
+}
+
+#[test]
+fn blocking_queries_borrow_unused_capacity_and_give_it_back() {
+    if curia_testing::lacks_descriptors() {
+        return;
+    }
+    let group = Group::formed(1, &["-set=limits.memory_mb=100", "-executors=1"]);
+    let server = &group[0];
+    let waiting = || server.metric("curia.http.requests_waiting");
+    spares_quiet_client(server, (server, "memory for connections", HEAVY), || {
+        let crowd = crowd(server, 2000, service_query);
+        wait_for("all queries", || {
+            check(waiting() >= 2000.0, || waiting().to_string())
+        });
+        for number in 0..130 {
+            server.put_until_true(&format!("/v1/kv/data/{number}"), vec![0; 125_000]);
+        }
+        wait_for("fewer queries", || {
+            check(waiting() < 1800.0, || waiting().to_string())
+        });
+        crowd
+    });
 }
 
 #[test]

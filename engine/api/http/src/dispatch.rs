@@ -76,7 +76,7 @@ pub(crate) async fn answer<G: Gateway>(
         Family::Catalog => Box::pin(catalog::answer(call, rest)).await,
         Family::Coordinate => Box::pin(coordinates::answer(call, rest)).await,
         Family::Event => Box::pin(agent::event(call, rest)).await,
-        Family::Health => Box::pin(catalog::health(call, rest)).await,
+        Family::Health => Box::pin(catalog::health(&mut call, rest)).await,
         Family::Config => Box::pin(config::answer(call, rest)).await,
         Family::Keys => Box::pin(operator_kv::answer(call, rest)).await,
         Family::Migration => Box::pin(migration::answer(call, rest)).await,

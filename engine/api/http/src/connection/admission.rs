@@ -45,7 +45,7 @@ const BODY_COPIES: usize = 2;
 /// `engine/tests/overload/uncounted.rs` compares it and the next three with what is allocated.
 pub(crate) const WAITER_BYTES: usize = 3 * 1024;
 /// What a blocking query on records adds, bytes.
-pub(crate) const RECORD_QUERY_BYTES: usize = 6 * 1024;
+pub(crate) const RECORD_QUERY_BYTES: usize = 5 * 1024;
 /// What one that has come by a link adds, in place of a connection; bytes.
 pub(crate) const LINK_QUERY_BYTES: usize = 4 * 1024;
 /// What any blocking query adds on a client agent, bytes.

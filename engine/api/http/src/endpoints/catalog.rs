@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// `/v1/catalog/<rest>`.
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
     let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
     let allowed = match (name, argument) {
         ("register" | "deregister", "") => Method::PUT,
@@ -55,8 +55,8 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         return Ok(reply);
     }
     let about = match name {
-        "register" => return register(call).await,
-        "deregister" => return deregister(call).await,
+        "register" => return Box::pin(register(call)).await,
+        "deregister" => return Box::pin(deregister(call)).await,
         "datacenters" => return datacenters(&call),
         "nodes" => About::Nodes,
         "services" => About::Services,
@@ -73,11 +73,11 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
             passing: false,
         }),
     };
-    ask(call, about).await
+    ask(&mut call, about).await
 }
 
 /// `/v1/health/<rest>`.
-pub(crate) async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+pub(crate) async fn health<G: Gateway>(call: &mut Call<'_, G>, rest: &str) -> Outcome<G> {
     let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
     if !["node", "checks", "state", "service", "connect"].contains(&name) {
         return call.unknown();
@@ -98,8 +98,8 @@ pub(crate) async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         _ => About::Health(Instances {
             service: named(argument, "Missing service name")?,
             connect: name == "connect",
-            tags: tags(&call),
-            passing: passing(&call)?,
+            tags: tags(call),
+            passing: passing(call)?,
         }),
     };
     ask(call, about).await
@@ -125,7 +125,7 @@ fn passing<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
     }
 }
 
-async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
+async fn ask<G: Gateway>(call: &mut Call<'_, G>, about: About) -> Outcome<G> {
     let params = &call.params;
     let near = match params.get("near").unwrap_or_default() {
         "_agent" => call.agent_node(),
@@ -160,7 +160,7 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
     let is_cached = call.params.cached && has_cache(&question.about);
     let question = RecordQuery::Catalog(question);
     let (meta, mut text, asked, cache) = match is_cached {
-        true => Box::pin(cached::ask(&mut call, asked, question)).await?,
+        true => Box::pin(cached::ask(call, asked, question)).await?,
         false => {
             let (meta, text) = call.ask_list(asked, question).await?;
             (meta, text, asked, Cache::Unasked)
@@ -170,7 +170,7 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
         text = Bytes::from(nothing).into();
     }
     let listing = call.listing(&mut text).await?.map(|it| &*it);
-    let version = listing.and_then(|it| Versioned::of(&call, it));
+    let version = listing.and_then(|it| Versioned::of(call, it));
     let takes_deltas = call.connection.origin().is_some()
         && call.params.get("near").is_none()
         && call.context.style(call.params.pretty) == Style::Compact;

@@ -132,6 +132,9 @@ impl ServerMemory {
             self.opened_bytes.fetch_add(own.state, Relaxed);
         }
         let (all, capacity) = (self.footprint(), self.capacity_bytes());
+        // Not all of it, because the state grows before the connections have given way.
+        let unused = capacity.saturating_sub(all.state + all.staged + all.held);
+        self.budget.lend((unused / 4 * 3) as usize);
         // The second case is a server that joins, or whose leader runs an earlier release.
         let is_inherited = self.opened_bytes.load(Relaxed) >= capacity
             || all.state >= capacity + capacity / UNADMITTED_DIVISOR;
