@@ -276,6 +276,7 @@ mod tests {
                 slot
             })
             .collect();
+        let _held = [shares::Use::Link; 4].map(shares::Holding::of_task);
         let mut another = slots.arrive(()).0;
         assert!(!another.link(&Arc::default()));
         assert!(slots.arrive(()).0.client(&Arc::default()).is_ok());
@@ -285,7 +286,6 @@ mod tests {
             links.iter().position(Slot::may_give_way),
             Some(ASSURED_LINKS_MAX)
         );
-        let _held = [shares::Use::Link; 4].map(shares::Holding::of_task);
         let quiet = Account::new(ClientId::new(0, 1, 0), "", None);
         assert!(slots.arrive(()).0.link(&quiet));
         drop(links);
