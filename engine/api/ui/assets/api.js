@@ -128,5 +128,5 @@ export async function request(path, options = {}) {
  * @param {string} text
  */
 function parse(text) {
-  return JSON.parse(text.replace(/("(?:\w*Index|Flags)":\s*)(\d+)/g, '$1"$2"'));
+  return JSON.parse(text.replace(/("(?:\w*Index|Since|Flags)":\s*)(\d+)/g, '$1"$2"'));
 }

@@ -9,18 +9,33 @@ import { badge, icon, mono, muted } from "./widgets.js";
 /** @typedef {(typeof STATUSES)[number] | undefined} Status `undefined` without checks */
 
 /** From worst to best. */
-const STATUSES = /** @type {const} */ (["critical", "warning", "passing"]);
-const TONES = /** @type {const} */ ({ critical: "bad", warning: "warn", passing: "good" });
-const LABELS = /** @type {const} */ ({ critical: "Critical", warning: "Warning", passing: "Passing" });
+const STATUSES = /** @type {const} */ (["critical", "degraded", "warning", "passing"]);
+/** Those that a single check can have. */
+const CHECK_STATUSES = STATUSES.filter((status) => status !== "degraded");
+const TONES = /** @type {const} */ ({ critical: "bad", degraded: "warn", warning: "warn", passing: "good" });
+const LABELS = /** @type {const} */ ({
+  critical: "Critical",
+  degraded: "Degraded",
+  warning: "Warning",
+  passing: "Passing",
+});
 
 /** @param {Check} check */
-const statusOf = (check) => STATUSES.find((status) => status === check.Status) ?? "critical";
+const statusOf = (check) => CHECK_STATUSES.find((status) => status === check.Status) ?? "critical";
 
 /** @param {Check[]} checks */
 export const worst = (checks) => STATUSES.find((status) => checks.some((check) => statusOf(check) === status));
 
 /** @param {Totals} totals */
-export const worstOfTotals = (totals) => STATUSES.find((status) => totals[`Checks${LABELS[status]}`] > 0);
+const worstOfTotals = (totals) => CHECK_STATUSES.find((status) => totals[`Checks${LABELS[status]}`] > 0);
+
+/**
+ * A service or node with a critical check is only degraded while it has a healthy instance.
+ * @param {Totals} totals
+ * @returns {Status}
+ */
+export const statusOfTotals = (totals) =>
+  totals.ChecksCritical > 0 && totals.InstancesPassing > 0 ? "degraded" : worstOfTotals(totals);
 
 /**
  * Sorts what needs attention first, and otherwise by name.
@@ -42,7 +57,11 @@ export const checkTexts = (checks) => [worst(checks) ?? "", ...checks.flatMap((c
  * What a search finds a summary by.
  * @param {Totals} totals
  */
-export const totalsTexts = (totals) => [worstOfTotals(totals) ?? "", ...Object.values(totals.FailingCheck ?? {})];
+export const totalsTexts = (totals) => [
+  statusOfTotals(totals) ?? "",
+  worstOfTotals(totals) ?? "",
+  ...Object.values(totals.FailingCheck ?? {}),
+];
 
 /** @param {Status} status */
 export const healthBadge = (status) => (status ? badge(TONES[status], LABELS[status]) : badge("neutral", "No checks"));
@@ -69,7 +88,7 @@ export function healthyInstances({ InstancesPassing, InstanceCount }) {
 
 /** @param {Totals} totals */
 function checkCounts(totals) {
-  const counts = STATUSES.map((status) => {
+  const counts = CHECK_STATUSES.map((status) => {
     const count = totals[`Checks${LABELS[status]}`];
     const attributes = { class: `count ${TONES[status]}`, role: "img", "aria-label": `${count} ${status}` };
     return count > 0 && h("span", attributes, icon(TONES[status]), integer(count));

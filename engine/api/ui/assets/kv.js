@@ -50,15 +50,17 @@ export const parentOf = (key) => key.slice(0, key.slice(0, -1).lastIndexOf("/") 
 /**
  * Links to the folders above a key or folder, followed by its own name.
  * @param {string} key
+ * @param {string} page the page that the links open
+ * @param {string} root the name of the topmost folder
  */
-export function breadcrumbs(key) {
-  if (key === "") return ["Keys"];
+export function breadcrumbs(key, page = "keys", root = "Keys") {
+  if (key === "") return [root];
   const segments = key.match(/[^/]*\/|[^/]+$/g) ?? [];
   const crumbs = segments.map((segment, at) => {
     const folder = segments.slice(0, at + 1).join("");
-    return folder === key ? h("span", {}, segment) : link(href("keys", folder), segment);
+    return folder === key ? h("span", {}, segment) : link(href(page, folder), segment);
   });
-  return [link(href("keys"), "Keys"), h("span", { class: "path" }, crumbs)];
+  return [link(href(page), root), h("span", { class: "path" }, crumbs)];
 }
 
 /** The sessions that hold the locks on a page. A session's name and node never change. */

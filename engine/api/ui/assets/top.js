@@ -1,9 +1,9 @@
 // The table of the clients that load the servers most.
 
 import { h, patch } from "./dom.js";
-import { duration, size } from "./format.js";
+import { duration, integer, size } from "./format.js";
 import { follow } from "./live.js";
-import { muted, table } from "./widgets.js";
+import { mono, muted, table } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @import { ClientLoad } from "./types.js" */
@@ -12,14 +12,33 @@ import { muted, table } from "./widgets.js";
 /** Most clients that are shown. */
 const SHOWN_MAX = 10;
 
+/** @param {ClientLoad} client */
+function tokenCell({ AccessorID, Description }) {
+  if (!AccessorID) return muted("none or hidden");
+  const name = Description && h("span", { class: "clamp", title: Description }, Description);
+  return [name, h("div", { class: "accessor muted" }, mono(AccessorID))];
+}
+
+/**
+ * A figure that servers before release 0.6 do not count.
+ * @param {"Reads" | "Writes" | "ReceivedBytes"} field
+ * @param {(value: number) => string} format
+ * @returns {Column<ClientLoad>["cell"]}
+ */
+const ifCounted = (field, format) => (client) =>
+  client.Requests > 0 && !client.Reads && !client.Writes ? muted("unknown") : format(client[field] ?? 0);
+
 /** @type {Column<ClientLoad>[]} */
 const COLUMNS = [
-  { title: "Client", class: "name", cell: ({ Address }) => Address },
-  { title: "Token", class: "wide", cell: ({ AccessorID }) => AccessorID || muted("–") },
+  { title: "Client", class: "name fit", cell: ({ Address }) => Address },
+  { title: "Token", cell: tokenCell },
   { title: "Work in 1 min", class: "number", cell: ({ WorkMs }) => duration(WorkMs) },
-  { title: "Requests", class: "number wide", cell: ({ Requests }) => String(Requests) },
+  { title: "Requests", class: "number wide", cell: ({ Requests }) => integer(Requests) },
+  { title: "Reads", class: "number wide", cell: ifCounted("Reads", integer) },
+  { title: "Writes", class: "number wide", cell: ifCounted("Writes", integer) },
+  { title: "Received", class: "number wide", cell: ifCounted("ReceivedBytes", size) },
   { title: "Sent", class: "number wide", cell: ({ SentBytes }) => size(SentBytes) },
-  { title: "Watchers", class: "number", cell: ({ Watchers }) => String(Watchers) },
+  { title: "Watchers", class: "number wide", cell: ({ Watchers }) => integer(Watchers) },
   { title: "Most used route", class: "wide", cell: ({ Route }) => Route },
 ];
 

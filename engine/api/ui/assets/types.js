@@ -59,6 +59,46 @@
  * @property {string} [Session]
  */
 
+/** @typedef {{Keys: number, Bytes: number}} Amount */
+
+/**
+ * @typedef {object} Usage
+ * @property {number} Keys
+ * @property {number} Bytes
+ * @property {(Amount & {Prefix: string})[]} Folders the largest
+ * @property {Amount & {Folders: number}} OtherFolders
+ * @property {Amount} Direct the keys in no folder
+ */
+
+/**
+ * @typedef {object} Change
+ * @property {string} Index
+ * @property {string} Op
+ * @property {string | null} [Value] in Base64
+ * @property {string} [Flags]
+ * @property {string} [Session]
+ * @property {string} [Prefix] of a recursive delete, if the token may read it
+ */
+
+/**
+ * @typedef {object} KeyHistory
+ * @property {Change[]} Changes newest first
+ * @property {string} [Next] where the next page starts; only the last page has the fields below
+ * @property {string} [Since] the index after which every change is recorded
+ * @property {{State: "absent" | "unknown"} | {State: "present"} & Omit<Change, "Op">} [Earlier]
+ */
+
+/**
+ * @typedef {object} EndedSession
+ * @property {string} ID
+ * @property {string} Name
+ * @property {string} Node
+ * @property {string} Time
+ * @property {string} Message the cause
+ * @property {string[]} Keys
+ * @property {boolean} MoreKeys
+ */
+
 /**
  * @typedef {object} Session
  * @property {string} ID
@@ -127,6 +167,22 @@
 
 /** @typedef {{ID: string, Node: string, Address: string, Leader: boolean, Voter: boolean}} RaftServer */
 
+/** @typedef {{Kind: string, Severity: string, Server: string, Message: string, Remedy: string}} Problem */
+
+/**
+ * A figure is `null` if it is unknown.
+ * @typedef {object} ServerStatus
+ * @property {string} Name
+ * @property {string | null} Version
+ * @property {"leader" | "follower" | "no-leader" | "unreachable" | "unknown"} State
+ * @property {string} Verdict
+ * @property {number | null} FlushMs
+ * @property {number | null} RoundTripMs
+ * @property {number | null} StateAgeMs
+ */
+
+/** @typedef {{Verdict: string, Summary: string, Problems: Problem[], Servers: ServerStatus[]}} ClusterStatus */
+
 /**
  * @typedef {object} Resources
  * @property {string} Name
@@ -150,6 +206,10 @@
  * @property {number} SentBytes
  * @property {number} Watchers
  * @property {string} Route
+ * @property {number} [Reads]
+ * @property {number} [Writes]
+ * @property {number} [ReceivedBytes]
+ * @property {string} [Description] of the token; empty without `acl:read`
  */
 
 /** @typedef {{Name: string, Address: string, Status: "alive" | "failed", Server: string, Version: string}} Client */
@@ -162,6 +222,8 @@
  * @property {string} Kind
  * @property {string} Server
  * @property {string} Node empty if it is about none
+ * @property {string} [Prefix] of a recursive delete
+ * @property {boolean} [PrefixTruncated]
  * @property {string} Message
  */
 

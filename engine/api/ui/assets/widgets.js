@@ -1,9 +1,9 @@
 // The parts that several pages share: headings, notices, tables, lists and dialogs.
 
-import { ApiError, acls, isUnknownToken, token } from "./api.js";
+import { ApiError, acls, isUnknownToken, request, token } from "./api.js";
 import { h, patch, svg } from "./dom.js";
 import { integer } from "./format.js";
-import { follow } from "./live.js";
+import { agent, follow } from "./live.js";
 import { currentRoute, href, setParams } from "./routes.js";
 import * as texts from "./texts.js";
 
@@ -59,8 +59,15 @@ export const mono = (...text) => h("span", { class: "mono" }, text);
  */
 export const link = (url, ...text) => h("a", { href: url }, text);
 
-/** @param {string[] | null} names */
-export const tags = (names) => h("span", { class: "tags" }, names?.map((text) => h("span", { class: "tag" }, text)));
+/** @type {(url: string, label: string) => HTMLElement} */
+export const buttonLink = (url, label) => h("a", { class: "button", href: url }, label);
+
+/**
+ * A long tag is cut to one line, and its tooltip has the whole text.
+ * @param {string[] | null} names
+ */
+export const tags = (names) =>
+  h("span", { class: "tags" }, names?.map((text) => h("span", { class: "tag cut", title: text }, text)));
 
 /** @param {Record<string, string> | null} meta */
 export function metaPairs(meta) {
@@ -110,6 +117,14 @@ export function notice(tone, title, ...details) {
 export const isDenied = (error) => error instanceof ApiError && error.status === 403;
 
 /**
+ * Whether a query failed because the servers' release lacks its route. It must name no object that can be missing.
+ * @param {unknown} error
+ */
+export const needsNewerServers = (error) => error instanceof ApiError && [404, 501].includes(error.status);
+
+const releaseNotice = () => notice("warn", "Not available yet.", "This page needs a newer release on the servers.");
+
+/**
  * Explains a failed request.
  * @param {unknown} error
  */
@@ -120,9 +135,7 @@ export function errorNotice(error) {
     return notice("bad", "Unknown token.", "It has expired, was deleted, or is of another datacenter. Log in again.");
   }
   // A server before release 0.4 says this to a client agent of every route that it lacks.
-  if (error.message === texts.LOCAL_ROUTE) {
-    return notice("warn", "Not available yet.", "This page needs a newer release on the servers.");
-  }
+  if (error.message === texts.LOCAL_ROUTE) return releaseNotice();
   const right = error.message.split(texts.LACKS_PERMISSION)[1]?.split(texts.ANONYMOUS_HINT)[0];
   if (right) {
     const remedy = token() ? "Your token lacks it." : "Log in with a token that has it.";
@@ -189,8 +202,28 @@ export class Sources {
     });
   }
 
+  /**
+   * Reads once, for a query that costs too much to repeat unasked. After a failure there are no data.
+   * @template T
+   * @param {string} path
+   * @param {(reply: Reply<T> | undefined) => void} onReply
+   * @param {Options["query"]} query
+   */
+  async read(path, onReply, query) {
+    try {
+      /** @type {Reply<T>} */
+      const reply = await request(path, { query: { ...query, stale: !agent.hasLeader }, signal: this.#end });
+      patch(this.notices, aclNotice(reply.isFiltered));
+      onReply(reply);
+    } catch (error) {
+      patch(this.notices, needsNewerServers(error) ? releaseNotice() : errorNotice(error));
+      onReply(undefined);
+    }
+  }
+
   #render() {
     const [error] = this.#errors.values();
+    if (needsNewerServers(error)) return patch(this.notices, releaseNotice());
     patch(this.notices, error ? readNotice(error) : aclNotice([...this.#filtered.values()].includes(true)));
   }
 }

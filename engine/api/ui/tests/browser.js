@@ -48,4 +48,10 @@ export function shows(page, selector, ...texts) {
   return matching.first().waitFor();
 }
 
+/** As `shows`, and requires that no `MARKUP` has become an element. */
+export async function showsText(page, selector, ...texts) {
+  await shows(page, selector, ...texts);
+  assert.equal(await page.locator("main :is(img, b)").count(), 0);
+}
+
 export const click = (page, name) => page.getByRole("button", { name, exact: true }).click();

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { MARKUP, click, go, shows } from "./browser.js";
+import { MARKUP, click, go, shows, showsText } from "./browser.js";
 
 export function catalogTests(world) {
   const register = (Node, Service, Status, Output) =>
@@ -17,14 +17,10 @@ export function catalogTests(world) {
     await register("n1", "web", "passing", "fine");
     await register("../n2", "db/..", "warning", "slow");
     const page = await world.open(test, "services");
-    const showsText = async (selector, ...texts) => {
-      await shows(page, selector, ...texts);
-      assert.equal(await page.locator("main :is(img, b)").count(), 0);
-    };
-    await showsText("tbody tr", "web", "Passing", "1 of 1 healthy", MARKUP);
+    await showsText(page, "tbody tr", "web", "Passing", "1 of 1 healthy", MARKUP);
     await page.getByRole("link", { name: "db/.." }).focus();
     await register("n1", "web", "critical", `refused ${MARKUP}`);
-    await showsText("tbody tr:first-child", "web", "Critical", "0 of 1 healthy", `Probe: refused ${MARKUP}`);
+    await showsText(page, "tbody tr:first-child", "web", "Critical", "0 of 1 healthy", `Probe: refused ${MARKUP}`);
     await shows(page, ".count.bad", "0 of 1 healthy");
     assert.equal(await page.locator(":focus").innerText(), "db/..", "an update keeps the focus");
 
@@ -32,15 +28,15 @@ export function catalogTests(world) {
     await page.reload();
     await shows(page, "tbody tr:only-child", "db/..", "Warning");
     await page.getByRole("link", { name: "db/.." }).press("Enter");
-    await showsText("section", "192.0.2.1:80", "slow", MARKUP);
+    await showsText(page, "section", "192.0.2.1:80", "slow", MARKUP);
     await page.getByRole("link", { name: "../n2" }).click();
     await shows(page, "h1", "Nodes", "../n2");
-    await showsText("section", "db/..", "Warning", "slow");
+    await showsText(page, "section", "db/..", "Warning", "slow");
 
     await go(page, "nodes");
-    await showsText("tbody tr:first-child", "n1", "Critical");
+    await showsText(page, "tbody tr:first-child", "n1", "Critical");
     await go(page, "nodes/n1");
-    await showsText("pre", `refused ${MARKUP}`);
+    await showsText(page, "pre", `refused ${MARKUP}`);
     await world.server.put("catalog/deregister", { Node: "n1" });
     await shows(page, "main", "This node is not in the catalog");
   });
@@ -62,6 +58,21 @@ export function catalogTests(world) {
     await setStatus("passing");
     await shows(page, "tbody tr", "bare-later", "Passing");
     await world.server.put("catalog/deregister", { Node: "n3" });
+  });
+
+  it("calls 19 healthy instances of 20 degraded, and keeps a long tag on one line", async (test) => {
+    const tag = `traefik.http.routers.shop.rule=${"Host(`shop.example.com`) || ".repeat(9)}`;
+    for (let at = 0; at < 20; at++) {
+      const Service = { ID: `shop-${at}`, Service: "shop", Tags: [tag] };
+      const Check = { Name: Service.ID, ServiceID: Service.ID, Status: at === 0 ? "critical" : "passing" };
+      await world.server.put("catalog/register", { Node: "shops", Address: "192.0.2.7", Service, Check });
+    }
+    const page = await world.open(test, "services?q=critical+shop");
+    await shows(page, "tbody tr:only-child", /^Degraded/, "19 of 20 healthy");
+    await shows(page, ".heading", "1 degraded");
+    const { width, height } = await page.getByTitle(tag).boundingBox();
+    assert.ok(width < 250 && height < 30, `the tag takes ${width} by ${height} pixels`);
+    await world.server.put("catalog/deregister", { Node: "shops" });
   });
 
   it("opens names with an unprintable character, and spells out one that reverses text", async (test) => {

@@ -13,7 +13,7 @@ export function clusterTests(world) {
     world.server = server;
     const page = await world.open(test, "");
     const tile = (label, ...texts) => shows(page, `.tile[aria-label="${label}"]`, ...texts);
-    await tile("Status", "Healthy", "3 of 3");
+    await tile("Status", "Healthy", "no problems");
     await tile("Failure tolerance", /tolerance1/, "3 voters");
     await shows(page, "tbody tr", leader.name, "Leader");
     await shows(page, ".heading", `Answered by ${server.name}`, `measured on ${leader.name}`);
@@ -23,11 +23,13 @@ export function clusterTests(world) {
       const legends = await page.locator(".legend b").allInnerTexts();
       assert.match(legends.join(), /^[1-9][\d.K]*(,[\d.]+ (µs|ms|s)){4}$/);
     });
+    for (const { name } of servers) await shows(page, "tbody tr", name, "Healthy", /([\d.]+ (µs|ms|s)){2}/);
 
     await leader.kill();
-    await tile("Status", "Degraded", "2 of 3");
+    await tile("Status", "Warning");
+    await shows(page, ".problems li", leader.name, "server-unreachable");
     await tile("Failure tolerance", /tolerance0/);
-    await shows(page, "tbody tr", leader.name, "Voter", /Unhealthy|Failed/);
+    await shows(page, "tbody tr", leader.name, "Voter", "Unreachable");
     await shows(page, "[aria-label=Resources] .notice", `No report from ${leader.name}.`);
     await tile("Leader", (await leaderOf(servers, server)).name);
     await page.getByRole("link", { name: "Events" }).click();
@@ -36,7 +38,10 @@ export function clusterTests(world) {
     await page.getByRole("link", { name: "Overview" }).click();
 
     await third.kill();
-    await tile("Status", "No leader");
+    await tile("Status", "Critical");
+    await shows(page, ".problems li", "no-quorum");
+    await shows(page, "tbody tr", server.name, "Up, no leader");
+    await shows(page, "tbody tr", third.name, "Unreachable");
     await shows(page, ".heading", `measured on ${server.name}`);
     await shows(page, ".banner", "The cluster has no leader");
     assert.equal(await page.locator("table", { hasText: /Role/ }).locator("tbody tr").count(), 3);

@@ -6,6 +6,7 @@ import { agentTests } from "./agents.js";
 import { launch, openDashboard } from "./browser.js";
 import { catalogTests } from "./catalog.js";
 import { clusterTests } from "./cluster.js";
+import { incidentTests, statusTests } from "./incidents.js";
 import { keyTests } from "./keys.js";
 import { leaderOf, startCluster } from "./servers.js";
 import { shellTests } from "./shell.js";
@@ -26,10 +27,14 @@ describe("the dashboard", { concurrency: 2 }, () => {
     await world.browser?.close();
     await Promise.all(world.servers.map((server) => server.remove()));
   });
-  describe("on other agents", { concurrency: 1 }, () => agentTests(world));
+  describe("on other agents", { concurrency: 1 }, () => {
+    agentTests(world);
+    statusTests(world);
+  });
   describe("on three servers with ACLs", { concurrency: 1 }, () => {
     shellTests(world);
     catalogTests(world);
+    incidentTests(world);
     keyTests(world);
     accessTests(world);
     clusterTests(world);

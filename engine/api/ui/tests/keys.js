@@ -146,6 +146,7 @@ export function keyTests(world) {
     assert.deepEqual(listings.filter((url) => !url.includes("limit=")), []);
 
     await click(page, "Delete folder");
+    await shows(page, "dialog", "has 100,000 keys.");
     await page.locator("dialog").getByRole("button", { name: "Delete folder" }).click();
     await shows(page, "h1", /^Keys$/);
     await assert.rejects(world.server.get("kv/big/?keys"), /404/);

@@ -1,11 +1,12 @@
 // Real servers for the tests, each on a loopback address of its own.
 
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 
 export const ROOT_TOKEN = "5ec2e700-0000-4000-8000-000000000001";
 /** Only a failing test waits this long. */
@@ -78,6 +79,14 @@ export class Server {
     const text = await response.text();
     if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`);
     return text;
+  }
+
+  /** Runs a line of Bash, in which `curia` calls this agent with the management token. Returns its output. */
+  async shell(line) {
+    const { PATH, CURIA } = process.env;
+    const env = { PATH, CURIA, CONSUL_HTTP_ADDR: this.url, CONSUL_HTTP_TOKEN: ROOT_TOKEN };
+    const script = `curia() { "$CURIA" "$@"; }; ${line}`;
+    return (await promisify(execFile)("bash", ["--norc", "-c", script], { env })).stdout;
   }
 
   async get(path) {

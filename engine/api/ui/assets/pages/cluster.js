@@ -1,6 +1,6 @@
-// The Cluster page: the leader, the servers with their lag and resources, the shards, and the plots.
+// The Cluster page: the verdict and its problems, the servers with their figures, the shards, and the plots.
 //
-// Health and lag are the leader's knowledge. Without a leader, the page shows what the answering server knows.
+// Each server reports its own figures, also without a leader. Lag and failure tolerance are the leader's knowledge.
 
 import { request } from "../api.js";
 import { h, patch } from "../dom.js";
@@ -8,13 +8,16 @@ import { byName, compact, duration, integer, plural } from "../format.js";
 import { repeat } from "../live.js";
 import { Plot, SPAN_S_MAX } from "../plot.js";
 import { resourceTable } from "../resources.js";
+import { problemList, toneAndLabel } from "../status.js";
 import { topTable } from "../top.js";
 import { href } from "../routes.js";
-import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table, tabs } from "../widgets.js";
+import { badge, heading, icon, isDenied, link, mono, muted, needsNewerServers, readNotice } from "../widgets.js";
+import { table, tabs } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Child } from "../dom.js" */
 /** @import { Activity, AutopilotServer, AutopilotState, Point, RaftServer, Shard } from "../types.js" */
+/** @import { ClusterStatus, ServerStatus } from "../types.js" */
 /** @import { Column, Page, Tone } from "../widgets.js" */
 
 /**
@@ -22,8 +25,9 @@ import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table, t
  * @property {string} id
  * @property {string} name
  * @property {string} address
- * @property {"Leader" | "Voter" | "Learner" | "Read replica"} role
+ * @property {"Leader" | "Voter" | "Non-voter" | "Read replica"} role
  * @property {AutopilotServer} [health] the leader's view
+ * @property {ServerStatus} [status]
  * @property {string} [lastIndex]
  */
 
@@ -48,7 +52,8 @@ export function clusterPage(end) {
   const [tiles, servers, shards] = [h("div", { class: "tiles" }), h("div"), h("div", { hidden: true })];
   const plotRow = h("div", { class: "plots" }, plots.map((plot) => plot.element));
   const tables = [servers, resourceTable(end), shards, topTable(end)];
-  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, tables);
+  const problems = h("div", { class: "stack" });
+  const body = h("div", { class: "stack overview", hidden: true }, tiles, problems, plotRow, tables);
   /** @type {Point[]} */
   let points = [];
   /** @type {Sample | undefined} */
@@ -57,6 +62,7 @@ export function clusterPage(end) {
   /** @param {AbortSignal} signal */
   const step = async (signal) => {
     const begun = performance.now();
+    const pendingStatus = readStatus(signal);
     // Points are only appended, so the plots keep the history of an earlier leader.
     const query = { cluster: true, after: String(points.at(-1)?.Time ?? "") };
     /** @type {Reply<Activity>} */
@@ -64,13 +70,17 @@ export function clusterPage(end) {
     if (!activity) throw new Error("/v1/operator/raft/activity returned no document");
     const sample = { node: activity.Node, timeMs: performance.now(), shards: activity.Shards ?? [] };
     const members = await readMembers(activity, signal);
+    const status = await pendingStatus;
+    signal.throwIfAborted();
+    for (const server of members.servers) server.status = status.Servers.find(({ Name }) => Name === server.name);
     const newest = activity.Points.at(-1)?.Time ?? 0;
     points = [...points, ...activity.Points].filter(({ Time }) => Time >= newest - SPAN_S_MAX);
 
     body.hidden = false;
     patch(notices);
     patch(source, `Answered by ${activity.Node} · plots measured on ${activity.MeasuredOn}`);
-    patch(tiles, overview(activity, members));
+    patch(tiles, statusTile(status), overview(activity, members));
+    patch(problems, problemList(status.Problems));
     patch(servers, serverTable(members.servers));
     shards.hidden = sample.shards.length < 2;
     if (!shards.hidden) patch(shards, shardTable(sample, previous));
@@ -80,9 +90,26 @@ export function clusterPage(end) {
   };
   void repeat(end, step, (error) => {
     patch(notices, readNotice(error));
+    tiles.firstChild?.replaceWith(statusTile(unknownStatus(error)));
     body.hidden ||= isDenied(error);
   });
   return { title: "Cluster", content: [heading(["Cluster"], source), clusterTabs("cluster"), notices, body] };
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<ClusterStatus>}
+ */
+const readStatus = (signal) =>
+  request("operator/status", { signal }).then(({ data }) => /** @type {ClusterStatus} */ (data), unknownStatus);
+
+/**
+ * @param {unknown} error why there is no verdict
+ * @returns {ClusterStatus}
+ */
+function unknownStatus(error) {
+  const Summary = needsNewerServers(error) ? "the servers need a newer release" : "the servers have not reported";
+  return { Verdict: "unknown", Summary, Problems: [], Servers: [] };
 }
 
 function createPlots() {
@@ -94,7 +121,7 @@ function createPlots() {
   return [
     new Plot({ title: "Commits per second", series: [{ label: "", field: "Commits" }], format: compact, topMin: 10 }),
     new Plot({ title: "Commit latency", series: percentiles("Commit"), format: duration, topMin: 1 }),
-    new Plot({ title: "Flush time", series: percentiles("Flush"), format: duration, topMin: 1 }),
+    new Plot({ title: "Slowest flush", series: percentiles("Flush"), format: duration, topMin: 1 }),
   ];
 }
 
@@ -119,8 +146,8 @@ async function readMembers(activity, signal) {
  * @returns {Server}
  */
 function fromAutopilot(health) {
-  const learner = health.ReadReplica ? "Read replica" : "Learner";
-  const role = /** @type {const} */ ({ leader: "Leader", voter: "Voter", "non-voter": learner })[health.Status];
+  const nonVoter = health.ReadReplica ? "Read replica" : "Non-voter";
+  const role = /** @type {const} */ ({ leader: "Leader", voter: "Voter", "non-voter": nonVoter })[health.Status];
   const lastIndex = health.LastTerm > 0 ? health.LastIndex : undefined;
   return { id: health.ID, name: health.Name, address: health.Address, role, health, lastIndex };
 }
@@ -131,7 +158,7 @@ function fromAutopilot(health) {
  * @returns {Server}
  */
 function fromRaft(server, activity) {
-  const follower = server.Voter ? "Voter" : "Learner";
+  const follower = server.Voter ? "Voter" : "Non-voter";
   const lastIndex = server.Node === activity.Node ? activity.LastIndex : undefined;
   const role = server.Leader ? "Leader" : follower;
   return { id: server.ID, name: server.Node, address: server.Address, role, lastIndex };
@@ -154,33 +181,39 @@ function tile(label, value, detail, tone) {
  */
 function overview(activity, { servers, state }) {
   const voters = servers.filter(({ role }) => role === "Leader" || role === "Voter").length;
-  const learners = servers.length - voters;
-  const sizes = plural(voters, "voter") + (learners > 0 ? `, ${plural(learners, "learner")}` : "");
+  const nonVoters = servers.length - voters;
+  const sizes = plural(voters, "voter") + (nonVoters > 0 ? `, ${plural(nonVoters, "non-voter")}` : "");
   const quorum = voters > 0 ? `${sizes}; quorum is ${Math.floor(voters / 2) + 1}` : "no peer set yet";
   const tolerance = state?.FailureTolerance;
   const uncommitted = BigInt(activity.LastIndex) - BigInt(activity.CommitIndex);
   return [
-    statusTile(activity, { servers, state }),
     tile("Leader", activity.Leader || "None", `term ${integer(activity.Term)}`),
     tile("Failure tolerance", String(tolerance ?? "–"), quorum, tolerance === 0 ? "warn" : undefined),
     tile("Commit index", integer(activity.CommitIndex), `${integer(uncommitted)} uncommitted on ${activity.Node}`),
   ];
 }
 
-/**
- * @param {Activity} activity
- * @param {Members} members
- */
-function statusTile(activity, { servers, state }) {
-  if (!activity.Leader) return tile("Status", "No leader", `as far as ${activity.Node} knows`, "bad");
-  if (!state) return tile("Status", "Unknown", "the leader has not reported", "warn");
-  const healthy = servers.filter(({ health }) => health?.Healthy).length;
-  const detail = `${healthy} of ${plural(servers.length, "server")} healthy`;
-  return state.Healthy ? tile("Status", "Healthy", detail, "good") : tile("Status", "Degraded", detail, "warn");
+/** @param {ClusterStatus} status */
+function statusTile({ Verdict, Summary }) {
+  const [tone, label] = toneAndLabel(Verdict);
+  return tile("Status", label, Summary, tone);
 }
 
+/**
+ * @param {"FlushMs" | "RoundTripMs" | "StateAgeMs"} field
+ * @returns {(server: Server) => Child}
+ */
+const figureCell = (field) => ({ status }) => {
+  const ms = status?.[field];
+  return typeof ms === "number" ? duration(ms) : muted("unknown");
+};
+
 /** @param {Server} server */
-function serverBadge({ health }) {
+function serverBadge({ health, status }) {
+  if (status?.State === "unreachable") return badge("bad", "Unreachable");
+  if (status?.State === "no-leader") return badge("warn", "Up, no leader");
+  if (status && status.Verdict !== "unknown") return badge(...toneAndLabel(status.Verdict));
+  // Of a server before release 0.6 there is only the leader's view.
   if (!health) return badge("neutral", "Unknown");
   if (health.Healthy) return badge("good", "Healthy");
   return health.NodeStatus === "failed" ? badge("bad", "Failed") : badge("warn", "Unhealthy");
@@ -205,10 +238,13 @@ function serverTable(servers) {
     { title: "Role", cell: ({ role }) => (role === "Leader" ? h("span", { class: "badge info" }, role) : role) },
     { title: "Health", cell: serverBadge },
     { title: "Address", class: "wide", cell: ({ address }) => mono(address) },
-    { title: "Version", class: "wide", cell: ({ health }) => health?.CuriaVersion ?? muted("–") },
+    { title: "Version", class: "wide", cell: ({ health, status }) => status?.Version || health?.CuriaVersion || "–" },
+    { title: "Flush", class: "number", cell: figureCell("FlushMs") },
+    { title: "Round trip", class: "number wide", cell: figureCell("RoundTripMs") },
+    { title: "State age", class: "number wide", cell: figureCell("StateAgeMs") },
     { title: "Last contact", class: "number wide", cell: lastContact },
     { title: "Last index", class: "number wide", cell: ({ lastIndex }) => known(lastIndex) },
-    { title: "Lag (entries)", class: "number", cell: lag },
+    { title: "Lag (entries)", class: "number wide", cell: lag },
   ];
   return table(columns, servers.toSorted((a, b) => byName(a.name, b.name)), ({ id }) => id);
 }

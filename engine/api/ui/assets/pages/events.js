@@ -2,6 +2,7 @@
 
 import { h, patch } from "../dom.js";
 import { dateTime, integer } from "../format.js";
+import { restoreCommand } from "../restore.js";
 import { href } from "../routes.js";
 import { List, Sources, badge, heading, link, muted, table, unreachableNotice } from "../widgets.js";
 import { clusterTabs } from "./cluster.js";
@@ -13,11 +14,13 @@ import { clusterTabs } from "./cluster.js";
 /** @type {Record<string, [Tone, string]>} */
 const KINDS = {
   election: ["warn", "Election"],
+  quorum: ["warn", "Quorum"],
   join: ["info", "Join"],
   leave: ["neutral", "Leave"],
   "node-failed": ["bad", "Failed"],
   "node-recovered": ["good", "Recovered"],
   restore: ["warn", "Restore"],
+  "delete-tree": ["warn", "Recursive delete"],
   "feature-level": ["info", "Feature level"],
   refusal: ["bad", "Refusal"],
 };
@@ -26,10 +29,18 @@ const KINDS = {
 const kindOf = ({ Kind }) => KINDS[Kind] ?? ["neutral", Kind];
 
 /** @param {ClusterEvent} event */
+function undo({ Prefix, PrefixTruncated }) {
+  if (Prefix === undefined) return null;
+  // A shorter prefix could bring back other keys too.
+  const command = PrefixTruncated ? muted("run curia kv restore with the whole prefix.") : restoreCommand(Prefix);
+  return h("p", { class: "undo" }, muted("To undo it: "), command);
+}
+
+/** @param {ClusterEvent} event */
 function description(event) {
   const { Message, Count, FirstTime } = event;
   const repeats = Count > 1 && muted(` (${integer(Count)} times since ${dateTime(FirstTime)})`);
-  return h("span", { class: "event" }, badge(...kindOf(event)), h("span", {}, Message, repeats));
+  return [h("span", { class: "event" }, badge(...kindOf(event)), h("span", {}, Message, repeats)), undo(event)];
 }
 
 /** @type {Column<ClusterEvent>[]} */

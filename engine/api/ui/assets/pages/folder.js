@@ -2,15 +2,15 @@
 
 import { pathOf, request } from "../api.js";
 import { h, patch } from "../dom.js";
-import { integer, size } from "../format.js";
+import { integer, plural, size } from "../format.js";
 import { Holders, breadcrumbs, parentOf, sizeOf } from "../kv.js";
 import { follow } from "../live.js";
 import { href, setParams } from "../routes.js";
 import { Sources, confirmAction, empty, errorNotice, heading, icon, link, mono } from "../widgets.js";
-import { muted, searchField, table } from "../widgets.js";
+import { buttonLink, isDenied, muted, searchField, table } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
-/** @import { Entry } from "../types.js" */
+/** @import { Amount, Entry } from "../types.js" */
 /** @import { Column, Page } from "../widgets.js" */
 
 /** Fewer than the 128 operations of a transaction, which reads the details of a page. */
@@ -36,8 +36,15 @@ export function folderPage(end, folder, after) {
   });
   listNames(AbortSignal.any([end, searched.signal]), body, { folder, prefix: search.value, after });
 
+  let isCounting = false;
   const deleteFolder = async () => {
-    if (!(await confirmAction("Delete folder", "Delete every key that begins with ", mono(folder), "?"))) return;
+    if (isCounting) return;
+    isCounting = true;
+    patch(outcome, muted("Counting the keys…"));
+    const question = await deleteQuestion(folder, end);
+    isCounting = false;
+    patch(outcome);
+    if (end.aborted || !(await confirmAction("Delete folder", ...question))) return;
     try {
       await request(pathOf("kv", folder), { method: "DELETE", query: { recurse: true } });
       if (!end.aborted) location.hash = href("keys", parentOf(folder));
@@ -47,7 +54,25 @@ export function folderPage(end, folder, after) {
   };
   const remove = folder.endsWith("/") && h("button", { class: "danger", onclick: deleteFolder }, "Delete folder");
   const create = h("a", { class: "button primary", href: href("new-key", folder) }, "New key");
-  return { title: folder || "Keys", content: [heading(breadcrumbs(folder), search, remove, create), outcome, body] };
+  const top = heading(breadcrumbs(folder), search, buttonLink(href("usage", folder), "Usage"), remove, create);
+  return { title: folder || "Keys", content: [top, outcome, body] };
+}
+
+/**
+ * Counts what deleting a folder would remove, and words the question.
+ * @param {string} folder
+ * @param {AbortSignal} signal
+ */
+async function deleteQuestion(folder, signal) {
+  const question = ["Delete every key that begins with ", mono(folder), "? "];
+  try {
+    const { data, isFiltered } = await request("operator/kv/usage", { query: { prefix: folder, limit: "0" }, signal });
+    const count = h("strong", {}, plural(/** @type {Amount} */ (data).Keys, "key"));
+    return [...question, "The folder has ", count, isFiltered ? " that your token may read, and maybe others." : "."];
+  } catch (error) {
+    const cause = isDenied(error) ? "your token may not list them" : "the servers have not counted them";
+    return [...question, h("strong", {}, "Their number is unknown"), `: ${cause}.`];
+  }
 }
 
 /**
@@ -157,7 +182,7 @@ function pager({ folder, prefix, after }, next) {
   if (next) previousPages.set(url(next), after);
   /** @type {(label: string, start: string | undefined) => Node} */
   const button = (label, start) =>
-    start === undefined ? h("button", { disabled: true }, label) : h("a", { class: "button", href: url(start) }, label);
+    start === undefined ? h("button", { disabled: true }, label) : buttonLink(url(start), label);
   return h(
     "nav",
     { class: "pager", "aria-label": "Pages" },

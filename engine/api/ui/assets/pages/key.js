@@ -11,7 +11,7 @@ import { Holders, asText, breadcrumbs, fromBase64, parentOf } from "../kv.js";
 import { follow, refresh } from "../live.js";
 import { href } from "../routes.js";
 import { confirmAction, errorNotice, facts, heading, isDenied, mono, muted, notice, readNotice } from "../widgets.js";
-import { saveForm } from "../widgets.js";
+import { buttonLink, saveForm } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Content } from "../editor.js" */
@@ -74,7 +74,7 @@ export function newKeyPage(end, folder) {
       patch(outcome, unprintableNotice(error) || errorNotice(error));
     }
   };
-  const cancel = h("a", { class: "button", href: href("keys", folder) }, "Cancel");
+  const cancel = buttonLink(href("keys", folder), "Cancel");
   const actions = h("div", { class: "line" }, h("button", { class: "primary" }, "Create"), cancel);
   const footer = h("div", { class: "stack footer" }, outcome, actions);
   const form = saveForm(() => void create(), h("label", { class: "field" }, "Key", name), editor.element, footer);
@@ -92,7 +92,9 @@ export function newKeyPage(end, folder) {
  */
 export function keyPage(end, key) {
   const view = new KeyView(end, key);
-  return { title: key, content: [heading(breadcrumbs(key)), ...view.content], isDirty: () => view.isDirty() };
+  const ended = buttonLink(href("ended-sessions", "", { key }), "Ended sessions");
+  const top = heading(breadcrumbs(key), buttonLink(href("history", key), "History"), ended);
+  return { title: key, content: [top, ...view.content], isDirty: () => view.isDirty() };
 }
 
 class KeyView {

@@ -4,7 +4,7 @@ import { pathOf } from "../api.js";
 import { h, patch } from "../dom.js";
 import { address } from "../format.js";
 import { CHECK_COLUMNS, checkList, checkTexts, healthBadge, healthyInstances, summary } from "../health.js";
-import { totalsTexts, worst, worstFirst, worstOfTotals } from "../health.js";
+import { statusOfTotals, totalsTexts, worst, worstFirst } from "../health.js";
 import { href } from "../routes.js";
 import { List, Sources, empty, facts, heading, link, metaPairs, mono, muted, table, tags } from "../widgets.js";
 
@@ -40,7 +40,7 @@ export function nodesPage(end) {
   });
   /** @param {Reply<(CatalogNode & Totals)[]> | undefined} reply */
   const show = (reply) => {
-    const rows = reply?.data?.map((node) => ({ ...node, name: node.Node, status: worstOfTotals(node) }));
+    const rows = reply?.data?.map((node) => ({ ...node, name: node.Node, status: statusOfTotals(node) }));
     patch(totals, summary(rows));
     list.show(rows && worstFirst(rows));
   };

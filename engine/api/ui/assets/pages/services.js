@@ -4,7 +4,7 @@ import { pathOf } from "../api.js";
 import { h, patch } from "../dom.js";
 import { address, integer } from "../format.js";
 import { CHECK_COLUMNS, checkList, checkTexts, healthBadge, healthyInstances, summary } from "../health.js";
-import { totalsTexts, worst, worstFirst, worstOfTotals } from "../health.js";
+import { statusOfTotals, totalsTexts, worst, worstFirst } from "../health.js";
 import { href } from "../routes.js";
 import { List, Sources, heading, link, metaPairs, mono, muted, table, tags } from "../widgets.js";
 
@@ -48,7 +48,7 @@ export function servicesPage(end) {
   });
   /** @param {Reply<ServiceSummary[]> | undefined} reply */
   const show = (reply) => {
-    const rows = reply?.data?.map((service) => ({ ...service, name: service.Name, status: worstOfTotals(service) }));
+    const rows = reply?.data?.map((service) => ({ ...service, name: service.Name, status: statusOfTotals(service) }));
     patch(totals, summary(rows));
     list.show(rows && worstFirst(rows));
   };

@@ -4,7 +4,8 @@ import { request } from "../api.js";
 import { h, patch } from "../dom.js";
 import { byName, duration, integer } from "../format.js";
 import { href } from "../routes.js";
-import { List, Sources, confirmAction, errorNotice, heading, link, mono, muted, table, tags } from "../widgets.js";
+import { List, Sources, confirmAction, errorNotice, heading, link, mono, muted, table } from "../widgets.js";
+import { tabs, tags } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Entry, Session } from "../types.js" */
@@ -14,6 +15,9 @@ import { List, Sources, confirmAction, errorNotice, heading, link, mono, muted, 
 const KEYS_PER_PAGE = 500;
 /** Keys that a row shows. */
 const KEYS_SHOWN_MAX = 10;
+
+/** @param {string} current */
+export const sessionTabs = (current) => tabs({ sessions: "Active", "ended-sessions": "Ended" }, current);
 
 /**
  * Searches the keys for locks, because no route lists a session's keys.
@@ -38,7 +42,7 @@ async function findLocks(signal, readsAll, onPage) {
 }
 
 /** @param {string[]} keys */
-function keyLinks(keys) {
+export function keyLinks(keys) {
   const links = keys.slice(0, KEYS_SHOWN_MAX).map((key) => link(href("key", key), key));
   const more = keys.length - links.length;
   return h("span", { class: "tags" }, links, more > 0 && muted(`${integer(more)} more`));
@@ -119,6 +123,6 @@ export function sessionsPage(end) {
     list.show(sessions);
     if (isFirst && sessions?.length) searchKeys(false);
   });
-  const content = [heading(["Sessions"], list.search), sources.notices, outcome, list.element, searchState];
-  return { title: "Sessions", content };
+  const top = [heading(["Sessions"], list.search), sessionTabs("sessions")];
+  return { title: "Sessions", content: [...top, sources.notices, outcome, list.element, searchState] };
 }

@@ -1,0 +1,27 @@
+// The verdict and the problems of `/v1/operator/status`. The servers judge, so `curia status` says the same.
+
+import { h } from "./dom.js";
+import { badge, muted } from "./widgets.js";
+
+/** @import { Problem } from "./types.js" */
+/** @import { Tone } from "./widgets.js" */
+
+/** @type {Record<string, [Tone, string]>} */
+const VERDICTS = { healthy: ["good", "Healthy"], warning: ["warn", "Warning"], critical: ["bad", "Critical"] };
+
+/** @type {(verdict: string) => [Tone, string]} */
+export const toneAndLabel = (verdict) => VERDICTS[verdict] ?? ["neutral", "Unknown"];
+
+/** @param {Problem[]} problems */
+export function problemList(problems) {
+  const items = problems.map(({ Kind, Severity, Server, Message, Remedy }) =>
+    h(
+      "li",
+      {},
+      badge(...toneAndLabel(Severity)),
+      h("div", {}, h("p", {}, h("strong", {}, Server || "Cluster"), `: ${Message}`), muted(Remedy)),
+      h("span", { class: "mono muted wide" }, Kind),
+    ),
+  );
+  return items.length > 0 && h("ul", { class: "card problems", "aria-label": "Problems" }, items);
+}
