@@ -6,7 +6,7 @@ import { go, shows } from "./browser.js";
 import { eventually, leaderOf } from "./servers.js";
 
 export function clusterTests(world) {
-  it("plots the leader's measurements, and shows one server after another fail", async (test) => {
+  it("plots all servers' measurements, and shows one server after another fail", async (test) => {
     const { servers } = world;
     const leader = await leaderOf(servers);
     const [server, third] = servers.filter((other) => other !== leader);
@@ -16,7 +16,7 @@ export function clusterTests(world) {
     await tile("Status", "Healthy", "no problems");
     await tile("Failure tolerance", /tolerance1/, "3 voters");
     await shows(page, "tbody tr", leader.name, "Leader");
-    await shows(page, ".heading", `Answered by ${server.name}`, `measured on ${leader.name}`);
+    await shows(page, ".heading", `Answered by ${server.name}`, /measured on s\d, s\d, s\d/);
     for (const { name } of servers) await shows(page, "[aria-label=Resources] tr", name, /\d MiB of [\d.]+ [MGT]iB/);
     await eventually(async () => {
       await server.put("kv/load", String(Date.now()));
