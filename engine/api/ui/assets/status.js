@@ -1,7 +1,7 @@
 // The verdict and the problems of `/v1/operator/status`. The servers judge, so `curia status` says the same.
 
 import { h } from "./dom.js";
-import { badge, muted } from "./widgets.js";
+import { badge, mono, muted } from "./widgets.js";
 
 /** @import { Problem } from "./types.js" */
 /** @import { Tone } from "./widgets.js" */
@@ -12,6 +12,9 @@ const VERDICTS = { healthy: ["good", "Healthy"], warning: ["warn", "Warning"], c
 /** @type {(verdict: string) => [Tone, string]} */
 export const toneAndLabel = (verdict) => VERDICTS[verdict] ?? ["neutral", "Unknown"];
 
+/** @param {string} remedy has commands between backticks */
+const withCommands = (remedy) => remedy.split("`").map((part, at) => (at % 2 === 1 ? mono(part) : part));
+
 /** @param {Problem[]} problems */
 export function problemList(problems) {
   const items = problems.map(({ Kind, Severity, Server, Message, Remedy }) =>
@@ -19,7 +22,7 @@ export function problemList(problems) {
       "li",
       {},
       badge(...toneAndLabel(Severity)),
-      h("div", {}, h("p", {}, h("strong", {}, Server || "Cluster"), `: ${Message}`), muted(Remedy)),
+      h("div", {}, h("p", {}, h("strong", {}, Server || "Cluster"), `: ${Message}`), muted(...withCommands(Remedy))),
       h("span", { class: "mono muted wide" }, Kind),
     ),
   );

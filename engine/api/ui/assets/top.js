@@ -3,7 +3,7 @@
 import { h, patch } from "./dom.js";
 import { duration, integer, size } from "./format.js";
 import { follow } from "./live.js";
-import { mono, muted, table } from "./widgets.js";
+import { muted, table } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @import { ClientLoad } from "./types.js" */
@@ -16,7 +16,7 @@ const SHOWN_MAX = 10;
 function tokenCell({ AccessorID, Description }) {
   if (!AccessorID) return muted("none or hidden");
   const name = Description && h("span", { class: "clamp", title: Description }, Description);
-  return [name, h("div", { class: "accessor muted" }, mono(AccessorID))];
+  return [name, h("div", { class: "id" }, AccessorID)];
 }
 
 /**

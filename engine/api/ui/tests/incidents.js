@@ -26,7 +26,7 @@ export function statusTests(world) {
       assert.equal(Problems[0].Kind, "memory-full");
       const shown = await page.locator("main").innerText();
       for (const text of [Summary, ...Problems.flatMap(({ Message, Remedy }) => [Message, Remedy])]) {
-        assert.ok(shown.includes(text), text);
+        assert.ok(shown.includes(text.replaceAll("`", "")), text);
       }
     });
   });

@@ -3,7 +3,7 @@
 import { h, patch } from "../dom.js";
 import { dateTime } from "../format.js";
 import { href, setParams } from "../routes.js";
-import { Sources, empty, heading, link, mono, muted, table, unreachableNotice } from "../widgets.js";
+import { Sources, empty, heading, link, muted, table, unreachableNotice } from "../widgets.js";
 import { keyLinks, sessionTabs } from "./sessions.js";
 
 /** @import { Reply } from "../api.js" */
@@ -16,10 +16,10 @@ const ANSWERED_MAX = 100;
 /** @type {Column<EndedSession>[]} */
 const COLUMNS = [
   { title: "Ended", class: "time", cell: ({ Time }) => dateTime(Time) },
-  { title: "Session", cell: ({ Name, ID }) => [Name, h("div", { class: Name && "wide" }, muted(mono(ID)))] },
-  { title: "Node", class: "wide", cell: ({ Node }) => link(href("nodes", Node), Node) },
+  { title: "Session", cell: ({ Name, ID }) => [Name, h("div", { class: Name ? "id wide" : "id" }, ID)] },
+  { title: "Cause", class: "name", cell: ({ Message }) => Message },
+  { title: "Node", class: "fit wide", cell: ({ Node }) => link(href("nodes", Node), Node) },
   { title: "Keys", cell: ({ Keys, MoreKeys }) => [keyLinks(Keys), MoreKeys && muted("and others")] },
-  { title: "Cause", cell: ({ Message }) => Message },
 ];
 
 /**
