@@ -12,10 +12,11 @@ step format cargo fmt --all -- --check
 step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --check
 step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,stages,toolchain,quick,campaign} \
   scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,build-pgo,record-data} \
-  scripts/{check-outside,apt-suite,test-rustc,test-arm64,test-guests} scripts/guests/{checks,kernel,systemd,slow-check} scripts/manual/incidents \
+  scripts/{check-outside,apt-suite,test-rustc,test-arm64,test-guests,test-openapi} scripts/guests/{checks,kernel,systemd,slow-check} scripts/manual/incidents \
   scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 step ruff scripts/lint-python scripts/test-migrate
 step mypy scripts/lint-python --types scripts/public-api scripts/manual/delay-packets
+step lint-openapi scripts/test-openapi --lint
 step install-seaweedfs scripts/install-seaweedfs
 background lint-ui scripts/test-ui --lint
 # The other test programs are built while the process tests run.

@@ -1,0 +1,69 @@
+"""Tests of the description that need no agent."""
+
+import json
+import re
+import unittest
+
+from description import DOCUMENT, OPERATIONS, ROOT, Checker, Json, Mismatch, Response, operation_of
+from openapi_spec_validator import validate
+
+# One route serves both a kind's list and its entries, since its placeholder takes the rest of the path.
+ROUTE_OF_PATH = {"/v1/config/{kind}/{name}": "/v1/config/{kind}"}
+
+
+def route_table() -> set[tuple[str, str]]:
+    source = (ROOT / "engine/api/gateway/src/route_table.rs").read_text(encoding="utf-8")
+    methods = dict(re.findall(r"const (\w+): &\[Method\] =([^;]*);", source))
+    table = source.split("pub static ROUTES: &[Served] = &[")[1].split("];")[0]
+    row = re.compile(r'at\(\s*"([^"]+)",\s*(\w+),?\s*\),')
+    rest = re.sub(r"//.*", "", row.sub("", table)).strip()
+    assert not rest, f"this part of the route table was not understood: {rest}"
+    return {(it, path) for path, name in row.findall(table) for it in re.findall(r"Method::(\w+)", methods[name])}
+
+
+class Document(unittest.TestCase):
+    def test_is_valid_openapi(self) -> None:
+        validate(DOCUMENT)
+
+    def test_has_the_paths_and_methods_of_the_route_table(self) -> None:
+        described = {(method, ROUTE_OF_PATH.get(path, path)) for method, path in OPERATIONS}
+        self.assertEqual(route_table(), described, "the first set is served, and the second is described")
+
+    def test_has_the_version_of_the_workspace(self) -> None:
+        manifest = (ROOT / "Cargo.toml").read_text(encoding="utf-8")
+        self.assertEqual(re.findall(r'^version = "(.*)"', manifest, re.MULTILINE), [DOCUMENT["info"]["version"]])
+
+    def test_each_operation_has_a_summary_a_tag_and_an_acl_rule(self) -> None:
+        tags = [[tag["name"]] for tag in DOCUMENT["tags"]]
+        for route, operation in OPERATIONS.items():
+            with self.subTest(route):
+                self.assertTrue(operation["summary"])
+                self.assertIn(operation["tags"], tags)
+                self.assertRegex(operation["description"], r"(?m)^ACL: ")
+
+    def test_each_component_is_used(self) -> None:
+        kinds = ["parameters", "headers", "responses", "schemas"]
+        defined = {f"{kind}/{name}" for kind in kinds for name in DOCUMENT["components"][kind]}
+        self.assertEqual(defined, set(re.findall(r'"#/components/([^"]+)"', json.dumps(DOCUMENT))))
+
+    def test_examples_fit_their_schemas(self) -> None:
+        for route, operation in OPERATIONS.items():
+            for content in operation.get("requestBody", {}).get("content", {}).values():
+                if "example" in content:
+                    with self.subTest(route):
+                        Checker().value(content["schema"], content["example"])
+
+    def test_a_response_that_differs_is_found(self) -> None:
+        def check(entry: Json, status: int = 200, header: str = "x-consul-index") -> None:
+            body = json.dumps({"Results": [{"KV": entry}], "Errors": None}).encode()
+            headers = {"content-type": "application/json", header: "1"}
+            Checker().response(operation_of("PUT", "/v1/txn"), Response(status, headers, body))
+
+        entry = {"Key": "a", "Value": None, "Flags": 0, "LockIndex": 0, "CreateIndex": 1, "ModifyIndex": 1}
+        check(entry)
+        self.assertRaisesRegex(Mismatch, r"undocumented field \$.Results\[0\].KV.New", check, entry | {"New": 1})
+        self.assertRaisesRegex(Mismatch, "not of type 'integer'", check, entry | {"Flags": "0"})
+        self.assertRaisesRegex(Mismatch, "required", check, {"Key": "a"})
+        self.assertRaisesRegex(Mismatch, "undocumented status", check, entry, status=201)
+        self.assertRaisesRegex(Mismatch, "undocumented body", check, entry, status=400, header="age")
+        self.assertRaisesRegex(Mismatch, "undocumented header", check, entry, header="x-curia-new")
