@@ -1,10 +1,18 @@
-//! Tests that the checked-in generated code matches the checked-in schema.
+//! Tests that the checked-in generated code matches the checked-in schema, and that the numbers in the schema's
+//! comments are those of the code.
 //!
 //! `flatc` is not needed to build or test, so nothing is regenerated automatically. Instead a digest of
 //! the schema's tokens is stored beside the generated file and compared by a plain `cargo test`; comments
-//! and layout may change freely.
+//! and layout are not part of it.
 
-use std::{env, fs, path::Path};
+use std::{env, fmt::Debug, fs, path::Path};
+
+use bytes::Bytes;
+
+use crate::{
+    ChangeOp, Cursor, FailureKind, FrameKind, Index, KvVerb, Query, QueryBody, ReadMode, Role,
+    TxnVerb, Wait, WatchFrom, limits,
+};
 
 const SCHEMA: &str = include_str!("../schema/wire.fbs");
 const DIGEST_FILE: &str = "frames/src/generated.xxh64";
@@ -42,4 +50,84 @@ fn digest_sees_tokens_only() {
     let one = digest("table A { x:ulong; } // why");
     assert_eq!(one, digest("// head\ntable A {\n  x:ulong;\n}\n"));
     assert_ne!(one, digest("table A { x:uint; }"));
+}
+
+/// Compares the comment "Values of `field`" with the number and the name of each value.
+fn assert_documented<T: Debug>(field: &str, values: impl IntoIterator<Item = (u32, T)>) {
+    let (_, rest) = SCHEMA
+        .split_once(&format!("// Values of {field}:\n"))
+        .expect(field);
+    let documented = rest.lines().map_while(|line| {
+        let mut words = line.strip_prefix("//")?.split_whitespace();
+        Some((words.next()?.parse::<u32>().ok()?, words.next()?.to_owned()))
+    });
+    let actual = values
+        .into_iter()
+        .map(|(number, value)| (number, format!("{value:?}").replace('"', "")));
+    assert_eq!(
+        Vec::from_iter(documented),
+        Vec::from_iter(actual),
+        "{field}"
+    );
+}
+
+#[test]
+fn comments_have_the_numbers_of_the_code() {
+    use FrameKind::{Cancel, Hello, Propose, Query, Reply};
+
+    for (field, version) in [
+        ("the header's version", limits::FRAME_VERSION.into()),
+        ("Hello.protocol", limits::PROTOCOL_VERSION.into()),
+        ("Command.version", limits::COMMAND_VERSION.into()),
+    ] {
+        assert_documented(field, [(version, "Current")]);
+    }
+    let kinds = [Hello, Propose, Query, Reply, Cancel];
+    assert_documented("the header's kind", kinds.map(|it| (it as u32, it)));
+    assert_documented("Hello.role", Role::ALL.map(|it| (it as u32, it)));
+    assert_documented("KvCommand.verb", KvVerb::ALL.map(|it| (it as u32, it)));
+    assert_documented("Query.mode", ReadMode::ALL.map(|it| (it as u32, it)));
+    assert_documented("Failed.kind", FailureKind::ALL.map(|it| (it as u32, it)));
+    assert_documented("KvChange.op", ChangeOp::ALL.map(|it| (it as u32, it)));
+    let verbs = (0..=u8::MAX).filter_map(TxnVerb::from_number);
+    let reading = verbs
+        .filter(|it| it.reads())
+        .map(|it| (it.number().into(), it));
+    assert_documented("KvCommand.verb that only a transaction takes", reading);
+    assert_documented(
+        "KvWatch.position with a special meaning",
+        [(Cursor::ALL, "All")],
+    );
+}
+
+/// These numbers are private, so each is put into an encoded query and decoded.
+#[test]
+fn comments_have_the_starts_of_a_watch() {
+    let encoded = |from| {
+        let prefix = Bytes::new();
+        let query = Query {
+            mode: ReadMode::Default,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::KvWatch { prefix, from },
+        };
+        query.encode().to_vec()
+    };
+    let mut bytes = encoded(WatchFrom::Rows);
+    let other = encoded(WatchFrom::Cursor(Cursor::default()));
+    let at = bytes.iter().zip(other).position(|(a, b)| *a != b).unwrap();
+    let starts = (0..=u8::MAX).filter_map(|number| {
+        bytes[at] = number;
+        let QueryBody::KvWatch { from, .. } = Query::decode(&bytes.clone().into()).ok()?.body
+        else {
+            return None;
+        };
+        let name = match from {
+            WatchFrom::Now => "Now",
+            WatchFrom::Rows => "Rows",
+            WatchFrom::Cursor(_) => "Cursor",
+        };
+        Some((number.into(), name))
+    });
+    assert_documented("KvWatch.from", starts);
 }
