@@ -3958,7 +3958,7 @@ components:
 
     # -------------------------------- Monitoring
     ClusterStatus:
-      description: The condition of the cluster.
+      description: The condition of the cluster. A figure is `null` if it is unknown.
       type: object
       required: [Verdict, Summary, AnsweredBy, Leader, Voters, VotersResponding, Quorum, Problems, Servers]
       properties:
@@ -3966,9 +3966,9 @@ components:
         Summary: {type: string, description: One line.}
         AnsweredBy: {type: string, description: A server's name.}
         Leader: {type: string, description: The name of shard 0's leader; empty for none.}
-        Voters: {type: integer, format: int64}
-        VotersResponding: {type: integer, format: int64}
-        Quorum: {type: integer, format: int64, description: The voters that a write needs.}
+        Voters: {type: [integer, 'null'], format: int64}
+        VotersResponding: {type: [integer, 'null'], format: int64}
+        Quorum: {type: [integer, 'null'], format: int64, description: The voters that a write needs.}
         Problems: {type: array, items: {$ref: '#/components/schemas/Problem'}, description: The critical ones first.}
         Servers:
           type: array
@@ -3990,7 +3990,7 @@ components:
         Value: {type: [number, 'null'], description: The figure that shows the problem.}
         Unit:
           type: string
-          description: '`ms`, `bytes`, `percent`, `seconds`, `servers`, `shards`, `writes`, or empty.'
+          description: '`ms`, `bytes`, `percent`, `seconds`, `servers`, `shards`, `writes`, `requests`, or empty.'
         Message: {type: string}
         Remedy: {type: string}
         Client: {$ref: '#/components/schemas/Client', description: Only for `heavy-client`.}
@@ -4004,7 +4004,7 @@ components:
         Name: {type: string}
         Address: {type: string}
         Voter: {type: boolean}
-        Version: {type: string}
+        Version: {type: [string, 'null']}
         State:
           type: string
           enum: [leader, follower, no-leader, unreachable, unknown]
@@ -4022,7 +4022,7 @@ components:
         CertificateExpirySeconds:
           type: [integer, 'null']
           format: int64
-          description: The time until its certificate expires.
+          description: The time until the first of its certificates or their CAs expires.
     ClusterEvents:
       description: Recent cluster events.
       type: object

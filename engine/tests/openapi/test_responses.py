@@ -294,7 +294,7 @@ class Responses(unittest.TestCase):
 
     def agent(self) -> None:
         self.output(os.environ["CURIA"], "tls", "ca", "create")
-        self.output(os.environ["CURIA"], "tls", "cert", "create", "-server", "-days=1")
+        self.output(os.environ["CURIA"], "tls", "cert", "create", "-server")
         files = {"ca": "consul-agent-ca", "cert": "dc1-server-consul-0", "key": "dc1-server-consul-0-key"}
         server = self.cluster(
             tls={"defaults": {f"{kind}_file": f"{self.folder}/{name}.pem" for kind, name in files.items()}},
@@ -314,7 +314,7 @@ class Responses(unittest.TestCase):
         server.get("/v1/native", status=426)
         server.get("/v1/native", headers={"Connection": "Upgrade", "Upgrade": "curia-native"}, status=101)
         eventually(lambda: server.get("/v1/agent/metrics")["Samples"])
-        eventually(lambda: "certificate-expiring" in problems(server))
+        eventually(lambda: server.get("/v1/operator/status")["Servers"][0]["CertificateExpirySeconds"])
 
     def life_cycle(self, server: Agent, kind: str, plural: str, key: str, body: Json) -> None:
         """Creates, reads, replaces, lists and deletes an ACL object."""
@@ -414,9 +414,12 @@ class Responses(unittest.TestCase):
         server.put("/v1/agent/force-leave/s2?prune")
         replica.kill()
         eventually(lambda: server.get(f"{autopilot}/health", status=429))
-        eventually(lambda: "server-unreachable" in problems(server))
+        eventually(lambda: "unreachable" in [it["State"] for it in server.get("/v1/operator/status")["Servers"]])
         server.call("DELETE", f"/v1/operator/raft/peer?address={replica.address}:8300")
         eventually(lambda: server.call("POST", "/v1/operator/raft/transfer-leader"))
+        newcomer = self.start("s4", acl={"enabled": False})
+        self.assertEqual(newcomer.get("/v1/operator/status", token="")["Verdict"], "critical")
+        newcomer.get("/v1/acl/tokens", token="", status=401)
 
     def replication(self) -> None:
         primary = self.cluster()
@@ -446,10 +449,6 @@ class Responses(unittest.TestCase):
         self.assertTrue(server.call("DELETE", f"{base}/attempt/1"))
         self.assertTrue(server.call("DELETE", f"{base}/standby/c1"))
         server.put("/v1/snapshot?grace=1m", archive)
-
-
-def problems(agent: Agent) -> list[str]:
-    return [problem["Kind"] for problem in agent.get("/v1/operator/status")["Problems"]]
 
 
 def base64url(data: bytes) -> str:
