@@ -55,7 +55,7 @@ pub const LOGIN_OUTDATED: &str =
 pub const FEATURE_LEVEL: &str = " feature level ";
 /// Part of the refusal by a rule of the server's `http_config`.
 pub const HTTP_RULE: &str = "http_config";
-/// A route is not served on links. Servers before release 0.4 say this of every route that they lack.
+/// A route is not served on links. A server may also say this of a route that it lacks.
 pub const LOCAL_ROUTE: &str = "this endpoint is served only at an agent's own HTTP address";
 
 // Names that the tokio client shares with agents.

@@ -114,7 +114,7 @@ impl Ended {
 /// The listing, and its JSON.
 fn look_up(client: &Client, query: &[String]) -> Result<(Listing, Vec<u8>), CliError> {
     let reply = client.get("/v1/session/ended", query)?;
-    if reply.status == 404 {
+    if reply.lacks_route() {
         return Err(CliError(
             "the agent or its server does not record the ends of sessions; that needs curia 0.6"
                 .into(),

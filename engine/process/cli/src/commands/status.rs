@@ -76,7 +76,7 @@ fn fetch(client: &Client) -> Result<Vec<u8>, CliError> {
     };
     let reply = client.get("/v1/operator/status", &[])?;
     match reply.status {
-        404 => Err(CliError(
+        _ if reply.lacks_route() => Err(CliError(
             "the agent or its server has no /v1/operator/status; ask one of release 0.6 or later with -http-addr".into(),
         )),
         // A server that has restarted without a quorum cannot look up tokens.

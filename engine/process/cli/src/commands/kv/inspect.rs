@@ -5,7 +5,6 @@ use std::{ffi::OsString, fmt::Write};
 use curia_syntax::go_compat::quote;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
-use wire::texts;
 
 use super::{fail, from_base64};
 use crate::{
@@ -40,11 +39,9 @@ pub(super) fn get(client: &Client, command: &str, query: &[String]) -> Result<Re
     let getting = format!("Error getting the {command}");
     let path = format!("/v1/operator/kv/{command}");
     let reply = client.get(&path, query).context(&getting)?;
-    // A server of release 0.5 tells a client agent that an unknown route is local.
-    let lacks_route = reply.status == 404 || reply.body == texts::LOCAL_ROUTE.as_bytes();
     match reply.status {
         200 => Ok(reply),
-        _ if lacks_route => Err(CliError(format!(
+        _ if reply.lacks_route() => Err(CliError(format!(
             "{getting}: the agent or its server does not serve {path}, which needs a release of curia \
              after 0.5. Upgrade it, or name an upgraded server with -http-addr"
         ))),
