@@ -13,7 +13,7 @@ step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --ch
 step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,stages,toolchain,quick,campaign} \
   scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,build-pgo,record-data} \
   scripts/{check-outside,apt-suite,test-rustc,test-arm64,test-guests,test-openapi} scripts/guests/{checks,kernel,systemd,slow-check} scripts/manual/incidents \
-  scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-fallback} scripts/packaging/{postinst,prerm,postrm}
+  scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-examples,test-fallback} scripts/packaging/{postinst,prerm,postrm}
 step ruff scripts/lint-python scripts/test-migrate
 step mypy scripts/lint-python --types scripts/public-api scripts/manual/delay-packets
 step lint-openapi scripts/test-openapi --lint
