@@ -386,6 +386,8 @@ paths:
       responses:
         '200':
           description: A list with the session.
+          headers:
+            X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Session'}}}}
         '404':
           description: The session has ended, and its locks are lost.
@@ -2710,7 +2712,10 @@ paths:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/NodeCoordinate'}}}
       responses:
-        '200': {$ref: '#/components/responses/Done'}
+        '200':
+          description: The coordinate was stored.
+          headers:
+            X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
         default: {$ref: '#/components/responses/Error'}
 
   /v1/coordinate/nodes:
