@@ -64,6 +64,10 @@ fn a_value_older_than_the_history_is_shown_after_its_overwrite_or_delete() {
     let set = agent.put_true("/v1/kv/a/set", "red").index();
     let deleted = agent.delete_true("/v1/kv/a/deleted").index();
     let tree = agent.delete_true("/v1/kv/a/tree/?recurse").index();
+    for prefix in ["a/del", "a/tree/k"] {
+        agent.put_true(&format!("/v1/kv/{prefix}-other"), "");
+        agent.delete_true(&format!("/v1/kv/{prefix}?recurse"));
+    }
     let earlier = |at: usize| format!("{} earlier 7 - \"blue\"", old[at]);
     for (key, expected, note) in [
         (

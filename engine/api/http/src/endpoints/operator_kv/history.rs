@@ -153,6 +153,10 @@ async fn read_page<G: Gateway>(
         }
         let step = step.map_err(refusal)?;
         for change in step.changes {
+            // A recursive delete has not changed a key that was deleted already.
+            changes.pop_if(|later: &mut KeyChange| {
+                change.row.is_none() && later.prefix_bytes.is_some()
+            });
             if changes.len() == limit || bytes >= PAGE_BYTES_MAX {
                 let next = format!("{}.{}", change.at.0, change.at.1);
                 return Ok((changes, PageEnd::More { next }));
