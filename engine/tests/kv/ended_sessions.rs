@@ -233,6 +233,9 @@ fn a_token_sees_only_the_sessions_and_keys_that_it_may_read() {
     let seen = holder(server, "seen", "disk", &["open/a", "secret/a"]);
     let hidden = holder(server, "hidden", "disk", &["open/b"]);
     destroy(server, &seen);
+    for _ in 0..100 {
+        destroy(server, &holder(server, "hidden", "disk", &["open/c"]));
+    }
     destroy(server, &hidden);
     until(200, &hidden, || acl::get(server, ENDED, ROOT));
     let rules =
@@ -293,6 +296,7 @@ fn the_commands_tell_a_holder_from_a_lock_delay() {
             .ends_with(&format!("Z  {first}  job\\x1b  a     p/.lock  {cause}\n")),
         "{listed:?}"
     );
+    assert_eq!(dev.run(&["session", "ended", "-key=p"]).out, listed.out);
 }
 
 #[test]

@@ -23,7 +23,7 @@ const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// Before a second lookup. A follower can show a released key before its leader has recorded the end.
 const RECORDING_PAUSE: Duration = Duration::from_millis(250);
 
-/// Shows why sessions have ended, newest first.
+/// Shows why sessions have ended: up to 100, newest first.
 ///
 ///   curia session ended
 ///   curia session ended ID
@@ -37,7 +37,7 @@ const RECORDING_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct EndedFlags {
-    /// Lists only the sessions that held this key
+    /// Lists only the sessions that held this key, or else KEY/.lock
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
@@ -140,7 +140,14 @@ pub(crate) fn run(flags: &EndedFlags) -> Result<(), CliError> {
         subject += &format!(" that held {key:?}");
     }
     let client = Client::new(&flags.client)?;
-    let (listing, body) = look_up(&client, &query).context("Error listing ended sessions")?;
+    let mut found = look_up(&client, &query).context("Error listing ended sessions")?;
+    if let Some(prefix) = flags.key.as_ref().filter(|_| found.0.sessions.is_empty()) {
+        query.pop();
+        query.push(pair("key", &format!("{}/.lock", prefix.trim_matches('/'))));
+        // The token may not be allowed to read that key.
+        found = look_up(&client, &query).unwrap_or(found);
+    }
+    let (listing, body) = found;
     if let Some(gap) = listing.gap() {
         eprintln!("Warning: some ends may be unknown, because {gap}");
     }

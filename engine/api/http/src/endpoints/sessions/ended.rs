@@ -56,11 +56,11 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         (None, Some(key)) => Lookup::Key(key.to_owned()),
         (None, None) => Lookup::All,
     };
-    let reports = collect(&call.context.gateway, lookup).await?;
+    let reports = collect(&call.context.gateway, &principal, lookup).await?;
     let mut ends = merged(&reports.answered);
     ends.retain(|(_, it)| key.is_none_or(|key| it.end.keys.iter().any(|it| it == key)));
-    ends.truncate(SHOWN_ENDS_MAX);
     let is_filtered = apply_acls(&principal, &mut ends);
+    ends.truncate(SHOWN_ENDS_MAX);
     call.acl_filtered
         .set(Some(is_filtered && principal.reports_filtering()));
     let sessions = ends
@@ -102,6 +102,7 @@ fn parameter<'p>(
 /// The matching records of all servers, and what other shards have recorded about the same sessions.
 async fn collect<G: Gateway>(
     gateway: &G,
+    principal: &Principal,
     lookup: Lookup,
 ) -> Result<Reports<Vec<Recorded>>, HttpError> {
     let is_complete = matches!(lookup, Lookup::Sessions(_)) || gateway.info().shards == 1;
@@ -109,7 +110,9 @@ async fn collect<G: Gateway>(
     if is_complete {
         return Ok(reports);
     }
-    let found = merged(&reports.answered);
+    let mut found = merged(&reports.answered);
+    // Only shard 0 knows the node.
+    found.retain(|(_, it)| it.end.node.is_empty() || may_read(principal, &it.end));
     if !found.is_empty() {
         let ids = found.iter().take(SHOWN_ENDS_MAX).map(|(_, it)| &*it.end.id);
         let rest = survey(gateway, Topic::EndedSessions(Lookup::of_sessions(ids))).await?;
@@ -121,13 +124,17 @@ async fn collect<G: Gateway>(
     Ok(reports)
 }
 
+fn may_read(principal: &Principal, end: &SessionEnd) -> bool {
+    match end.node.as_bytes() {
+        [] => principal.may_read_all(Resource::Session),
+        node => principal.may(Resource::Session, node, Access::Read),
+    }
+}
+
 /// Removes the sessions and keys that the caller may not read. Returns whether there were any.
 fn apply_acls(principal: &Principal, ends: &mut Vec<(&str, Recorded)>) -> bool {
     let all = ends.len();
-    ends.retain(|(_, it)| match it.end.node.as_bytes() {
-        [] => principal.may_read_all(Resource::Session),
-        node => principal.may(Resource::Session, node, Access::Read),
-    });
+    ends.retain(|(_, it)| may_read(principal, &it.end));
     let mut is_filtered = ends.len() < all;
     for (_, Recorded { end, .. }) in ends {
         let all = end.keys.len();
