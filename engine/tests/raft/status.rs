@@ -88,6 +88,8 @@ fn a_client_agent_with_acls_and_tls_gets_the_status_through_an_outage() {
         5,
         "{shown}"
     );
+    let usage = run(&agent, ROOT, &["kv", "usage"]);
+    assert!(usage.err.contains("-stale reads"), "{usage:?}");
     // From this age on, a request that needs a leader has its token confirmed.
     wait_for("an old state", || {
         let json = run(&agent, &operator, &["status", "-format=json"]).out;
@@ -108,6 +110,7 @@ fn a_client_agent_with_acls_and_tls_gets_the_status_through_an_outage() {
 
     group[0].kill();
     assert_eq!(run(&group[0], &operator, &["status"]).code, Some(3));
+    wait_for_command(&agent, &operator, 2, "critical no-server: ");
     group[0]
         .flags
         .push("-set=performance.rpc_hold_timeout=1s".into());

@@ -55,6 +55,8 @@ pub const LOGIN_OUTDATED: &str =
 pub const FEATURE_LEVEL: &str = " feature level ";
 /// Part of the refusal by a rule of the server's `http_config`.
 pub const HTTP_RULE: &str = "http_config";
+/// The start of the error of a client agent without a server.
+pub const NO_SERVERS: &str = "No known Consul servers";
 /// A route is not served on links. A server may also say this of a route that it lacks.
 pub const LOCAL_ROUTE: &str = "this endpoint is served only at an agent's own HTTP address";
 

@@ -97,7 +97,11 @@ fn not_text(arg: &str, path: &str) -> String {
         Some((flag, _)) if flag.starts_with('-') => format!("the value of {}", flag_name(flag)),
         _ => format!("an argument of `{path}`"),
     };
-    format!("Error: {what} is not UTF-8: give it as text")
+    let remedy = match path.ends_with("kv history") || path.ends_with("kv usage") {
+        true => "give such a key after `--`",
+        false => "give it as text",
+    };
+    format!("Error: {what} is not UTF-8: {remedy}")
 }
 
 /// What follows a flag.

@@ -74,14 +74,18 @@ fn fetch(client: &Client) -> Result<Vec<u8>, CliError> {
             .and_then(|it| it.json::<String>());
         leader.is_ok_and(|address| address.is_empty())
     };
+    let json = |status: Status| serde_json::to_vec(&status).expect("a status is plain data");
     let reply = client.get("/v1/operator/status", &[])?;
     match reply.status {
         _ if reply.lacks_route() => Err(CliError(
             "the agent or its server has no /v1/operator/status; ask one of release 0.6 or later with -http-addr".into(),
         )),
+        500.. if reply.body.starts_with(wire::texts::NO_SERVERS.as_bytes()) => {
+            Ok(json(Status::without_servers(&reply.refusal().0)))
+        }
         // A server that has restarted without a quorum cannot look up tokens.
         500.. if knows_no_leader() => {
-            Ok(serde_json::to_vec(&Status::without_figures(&reply.refusal().0)).expect("a status is plain data"))
+            Ok(json(Status::without_figures(&reply.refusal().0)))
         }
         _ => reply.success(),
     }

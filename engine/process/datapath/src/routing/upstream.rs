@@ -22,12 +22,9 @@ use curia_membership::clients::{
 use curia_query::RecordQuery;
 use curia_registry::tokens::Tokens;
 use curia_runtime::{latch::Latch, timer};
-use wire::{Failure, FailureKind, Index, Query, QueryBody};
+use wire::{Failure, FailureKind, Index, Query, QueryBody, texts::NO_SERVERS};
 
 use crate::reply::rows::Rows;
-
-/// Consul's error for a client without a server.
-const NO_SERVERS: &str = "No known Consul servers";
 
 /// How long the writes in flight on a retired link may take before it is closed.
 const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);

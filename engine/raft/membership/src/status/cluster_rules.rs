@@ -57,15 +57,27 @@ impl Status {
     /// The status where a server tells only that it knows no leader. `why` is its error.
     pub fn without_figures(why: &str) -> Self {
         let message = format!("the contacted server knows no leader, and gives no figures: {why}");
+        Self::only(Problem::new(Critical, "no-leader", message, QUORUM_REMEDY))
+    }
+
+    /// The status at a client agent that no server serves. `why` is its error.
+    pub fn without_servers(why: &str) -> Self {
+        let message = format!("no server serves this client agent: {why}");
+        let remedy = "Start the servers or repair the network. A server that has had no leader since its start may admit \
+                      no client agent: run `curia status` there.";
+        Self::only(Problem::new(Critical, "no-server", message, remedy))
+    }
+
+    fn only(problem: Problem) -> Self {
         Self {
-            verdict: Critical,
+            verdict: problem.severity,
             summary: counted(1, "problem"),
             answered_by: String::new(),
             leader: String::new(),
             voters: None,
             voters_responding: None,
             quorum: None,
-            problems: vec![Problem::new(Critical, "no-leader", message, QUORUM_REMEDY)],
+            problems: vec![problem],
             servers: Vec::new(),
         }
     }
