@@ -82,6 +82,7 @@ export function incidentTests(world) {
   it("names a client by its token's description, and tells its writes from its reads", async (test) => {
     const rules = 'operator = "read"\nkey_prefix "top/" { policy = "write" }';
     const { AccessorID, SecretID } = await createToken("writer", rules, MARKUP);
+    test.after(() => world.server.text("DELETE", `acl/token/${AccessorID}`));
     const send = async (options) => {
       const headers = { "X-Consul-Token": SecretID };
       const response = await fetch(`${world.server.url}/v1/kv/top/key`, { headers, ...options });
