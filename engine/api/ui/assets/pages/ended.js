@@ -19,7 +19,7 @@ const COLUMNS = [
   { title: "Session", cell: ({ Name, ID }) => [Name, h("div", { class: Name ? "id wide" : "id" }, ID)] },
   { title: "Cause", class: "name", cell: ({ Message }) => Message },
   { title: "Node", class: "fit wide", cell: ({ Node }) => link(href("nodes", Node), Node) },
-  { title: "Keys", cell: ({ Keys, MoreKeys }) => [keyLinks(Keys), MoreKeys && muted("and others")] },
+  { title: "Keys", class: "wide", cell: ({ Keys, MoreKeys }) => [keyLinks(Keys), MoreKeys && muted("and others")] },
 ];
 
 /**
