@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-const ENVIRONMENT: &str = "\
+pub(crate) const ENVIRONMENT: &str = "\
 Environment:
   CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_TOKEN_FILE
                     Defaults for -http-addr, -token and -token-file. Flags override variables;
