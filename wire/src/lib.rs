@@ -3,6 +3,6 @@
 //! The code is the package `curia-wire` in the folder `frames`, because the name `wire` cannot be published.
 
 #[cfg(test)]
-mod schema;
+mod tests;
 
 pub use curia_wire::*;

@@ -55,6 +55,8 @@ pub const LOGIN_OUTDATED: &str =
 pub const FEATURE_LEVEL: &str = " feature level ";
 /// Part of the refusal by a rule of the server's `http_config`.
 pub const HTTP_RULE: &str = "http_config";
+/// The error of a request that has found no leader.
+pub const NO_LEADER: &str = "No cluster leader";
 /// The start of the error of a client agent without a server.
 pub const NO_SERVERS: &str = "No known Consul servers";
 /// A route is not served on links. A server may also say this of a route that it lacks.

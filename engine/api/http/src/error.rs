@@ -105,7 +105,7 @@ impl From<Failure> for HttpError {
             }
         };
         let mut refusal = match failure.kind {
-            FailureKind::NoLeader => Self::internal("No cluster leader"),
+            FailureKind::NoLeader => Self::internal(wire::texts::NO_LEADER),
             FailureKind::NotLeader => Self::internal("node is not the leader"),
             // The client must not take this for "nothing happened".
             FailureKind::OutcomeUnknown => {
@@ -131,7 +131,7 @@ impl From<Failure> for HttpError {
             // restart.
             FailureKind::ShuttingDown => Self {
                 retry_after_s: Some(1),
-                ..Self::internal("No cluster leader")
+                ..Self::internal(wire::texts::NO_LEADER)
             },
             FailureKind::SpansShards => Self::bad(said("the request spans shards")),
             FailureKind::Refused => {

@@ -45,7 +45,7 @@ pub(super) fn get(client: &Client, command: &str, query: &[String]) -> Result<Re
             "{getting}: the agent or its server does not serve {path}, which needs a release of curia \
              after 0.5. Upgrade it, or name an upgraded server with -http-addr"
         ))),
-        500 if reply.body.starts_with(b"No cluster leader") => Err(CliError(format!(
+        500 if reply.body.starts_with(wire::texts::NO_LEADER.as_bytes()) => Err(CliError(format!(
             "{getting}: the cluster has no leader; -stale reads the state of one server"
         ))),
         _ => Err(reply.refusal()).context(getting),

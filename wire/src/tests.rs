@@ -1,5 +1,4 @@
-//! Tests that the checked-in generated code matches the checked-in schema, and that the numbers in the schema's
-//! comments are those of the code.
+//! Tests that the generated code matches the schema, and that the schema's comments have the code's numbers.
 //!
 //! `flatc` is not needed to build or test, so nothing is regenerated automatically. Instead a digest of
 //! the schema's tokens is stored beside the generated file and compared by a plain `cargo test`; comments
