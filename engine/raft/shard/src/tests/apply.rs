@@ -5,7 +5,10 @@ use wire::limits::APPLY_BYTES_MAX;
 
 use super::*;
 
-/// Commits `runs` entries at once, each a run of its own. Returns the answers of each turn that has any, and
+const RUN_ENTRIES: usize = 8;
+const VALUE_BYTES: usize = RUN_BYTES_MAX / (RUN_ENTRIES + 1);
+
+/// Commits the entries of `runs` runs at once. Returns the answers of each turn that has any, and
 /// whether it asked for another turn.
 fn answers_by_turn(runs: usize) -> Vec<(usize, bool)> {
     let mut world = World::new(7, 1, 0, u64::MAX);
@@ -15,12 +18,12 @@ fn answers_by_turn(runs: usize) -> Vec<(usize, bool)> {
     let command = Command::Kv(KvCommand {
         verb: KvVerb::Set,
         key: b"k",
-        value: &[0; RUN_BYTES_MAX / 2],
+        value: &[0; VALUE_BYTES],
         flags: 0,
         index: 0,
         session: b"",
     });
-    let mut events: Vec<_> = (0..runs as u64)
+    let mut events: Vec<_> = (0..(runs * RUN_ENTRIES) as u64)
         .map(|ticket| Event::Request {
             ticket: Ticket(ticket),
             client: Default::default(),
@@ -53,21 +56,27 @@ fn answers_by_turn(runs: usize) -> Vec<(usize, bool)> {
 
 #[test]
 fn answers_leave_after_each_run() {
-    assert_eq!(answers_by_turn(3), [(1, true), (1, true), (1, false)]);
+    assert_eq!(
+        answers_by_turn(3),
+        [true, true, false].map(|again| (RUN_ENTRIES, again))
+    );
 }
 
 #[test]
 fn a_turn_applies_several_runs_while_over_apply_bytes_max_wait() {
     let deferred = APPLY_BYTES_MAX / RUN_BYTES_MAX;
-    let turns = answers_by_turn(deferred + 5);
-    assert_eq!((turns[0], turns.len()), ((5, true), 1 + deferred));
+    let turns = answers_by_turn(deferred + 3);
+    assert_eq!(
+        (turns[0], turns.len()),
+        ((3 * RUN_ENTRIES, true), 1 + deferred)
+    );
 }
 
 #[test]
 fn a_long_backlog_is_applied_within_the_budget() {
-    let runs = APPLY_BYTES_MAX / RUN_BYTES_MAX + 100;
+    let runs = APPLY_BYTES_MAX / RUN_BYTES_MAX + 20;
     let answers = answers_by_turn(runs).into_iter().map(|(count, _)| count);
-    let most = crate::TURN_UNITS_MAX as usize * crate::work::BYTES_PER_UNIT / RUN_BYTES_MAX;
+    let most = crate::TURN_UNITS_MAX as usize * crate::work::BYTES_PER_UNIT / VALUE_BYTES;
     assert!(answers.clone().all(|count| count <= most));
-    assert_eq!(answers.sum::<usize>(), runs);
+    assert_eq!(answers.sum::<usize>(), runs * RUN_ENTRIES);
 }
