@@ -77,7 +77,6 @@ function changeTable({ Changes, Earlier }) {
  */
 function footer(key, { Next, Since = "0", Earlier }) {
   if (Next) return h("div", { class: "pager" }, buttonLink(href("history", key, { from: Next }), "Older changes"));
-  if (Since === "0") return muted("The history goes back to the start of the cluster.");
   return notice(
     "info",
     `The history begins after index ${integer(Since)}.`,
