@@ -165,6 +165,8 @@ impl RawStream {
         if let Some(queued) = &message.queued {
             message.unsent = ready!(queued.poll(&self.ring, cx)).to_vec();
             message.queued = None;
+            // A pass of a busy executor has gone by, so the next request has often arrived. Trying saves a poll and a wake-up.
+            self.drained = false;
             self.ring.mark_busy();
         }
         while !message.unsent.is_empty() {
