@@ -186,30 +186,27 @@ impl Core {
         self.check_invariants(effects);
     }
 
-    /// Prefetches the rows of the gets at the start of `events`, so that their cache misses overlap.
+    /// Prefetches the rows of the gets for one shard at the start of `events`, so that their cache misses overlap.
     fn prefetch_gets(&self, events: &[Event]) {
-        let mut gets = events
-            .iter()
-            .take(PREFETCHED_GETS_MAX)
-            .map_while(|event| match event {
-                Event::Request {
-                    shard,
-                    request:
-                        Request::Read(wire::Query {
-                            body: wire::QueryBody::KvGet { key },
-                            ..
-                        }),
-                    ..
-                } => Some((*shard, &key[..])),
-                _ => None,
-            })
-            .peekable();
-        if let Some(&(shard, _)) = gets.peek()
-            && let Some(member) = self.members.get(&shard)
+        let Some(Event::Request { shard: first, .. }) = events.first() else {
+            return;
+        };
+        let mut keys = [&[][..]; PREFETCHED_GETS_MAX];
+        let mut count = 0;
+        while count < keys.len()
+            && let Some(Event::Request { shard, request, .. }) = events.get(count)
+            && let Request::Read(query) = request
+            && let wire::QueryBody::KvGet { key } = &query.body
+            && shard == first
         {
-            let mut keys = Vec::with_capacity(PREFETCHED_GETS_MAX);
-            keys.extend(gets.filter(|it| it.0 == shard).map(|it| it.1));
-            member.fsm().store().tables().kvs.prefetch_rows(&keys);
+            keys[count] = key;
+            count += 1;
+        }
+        if count > 1
+            && let Some(member) = self.members.get(first)
+        {
+            let tables = member.fsm().store().tables();
+            tables.kvs.prefetch_rows(&keys[..count]);
         }
     }
 
