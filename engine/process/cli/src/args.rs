@@ -97,9 +97,9 @@ fn not_text(arg: &str, path: &str) -> String {
         Some((flag, _)) if flag.starts_with('-') => format!("the value of {}", flag_name(flag)),
         _ => format!("an argument of `{path}`"),
     };
-    let remedy = match path.ends_with("kv history") || path.ends_with("kv usage") {
-        true => "give such a key after `--`",
-        false => "give it as text",
+    let remedy = match Vec::from_iter(path.split(' '))[..] {
+        [.., "kv", "history" | "usage"] => "give such a key after `--`",
+        _ => "give it as text",
     };
     format!("Error: {what} is not UTF-8: {remedy}")
 }

@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-pub(crate) const ENVIRONMENT: &str = "\
+const ENVIRONMENT: &str = "\
 Environment:
   CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_TOKEN_FILE
                     Defaults for -http-addr, -token and -token-file. Flags override variables;
@@ -19,12 +19,25 @@ Proxy variables such as HTTP_PROXY are ignored.";
 const EXIT_CODES: &str =
     "Exit code: 0 on success, 1 on failure. Errors are printed to standard error.";
 /// The commands that have other exit codes, and describe them themselves.
-const OWN_EXIT_CODES: [&str; 6] = ["join", "lock", "may-stop", "members", "monitor", "watch"];
+const OWN_EXIT_CODES: [&str; 7] = [
+    "join",
+    "lock",
+    "members",
+    "monitor",
+    "operator/autopilot/may-stop",
+    "status",
+    "watch",
+];
 
-/// Completes the help of a command and of those below it.
-pub(crate) fn complete(command: Command) -> Command {
+/// Completes the help of all commands.
+pub(crate) fn complete(program: Command) -> Command {
+    program.mut_subcommands(|command| complete_below("", command))
+}
+
+fn complete_below(parents: &str, command: Command) -> Command {
+    let path = format!("{parents}{}", command.get_name());
     if command.has_subcommands() {
-        return command.mut_subcommands(complete);
+        return command.mut_subcommands(|child| complete_below(&format!("{path}/"), child));
     }
     let mut parts = Vec::new();
     if command
@@ -33,7 +46,7 @@ pub(crate) fn complete(command: Command) -> Command {
     {
         parts.push(ENVIRONMENT);
     }
-    if !OWN_EXIT_CODES.contains(&command.get_name()) {
+    if !OWN_EXIT_CODES.contains(&path.as_str()) {
         parts.push(EXIT_CODES);
     }
     match command.get_after_long_help() {

@@ -35,7 +35,7 @@ const RECORDING_PAUSE: Duration = Duration::from_millis(250);
 ///
 /// With an ID or a key, it is an error if no end is found.
 #[derive(Args, Debug, Default)]
-#[command(verbatim_doc_comment, after_long_help = crate::help::ENVIRONMENT)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct EndedFlags {
     /// Lists only the sessions that held this key, or else KEY/.lock
     #[arg(long, value_name = "KEY")]

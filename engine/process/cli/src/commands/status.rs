@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// Exit code: 0 if healthy, 1 for a warning, 2 if critical, 3 if the status is unknown.
 #[derive(Args, Debug, Default)]
-#[command(verbatim_doc_comment, after_long_help = crate::help::ENVIRONMENT)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct StatusFlags {
     #[command(flatten)]
     format: Format,
