@@ -233,8 +233,9 @@ fn a_token_sees_only_the_sessions_and_keys_that_it_may_read() {
     let seen = holder(server, "seen", "disk", &["open/a", "secret/a"]);
     let hidden = holder(server, "hidden", "disk", &["open/b"]);
     destroy(server, &seen);
-    for _ in 0..100 {
-        destroy(server, &holder(server, "hidden", "disk", &["open/c"]));
+    for number in 0..100 {
+        let key = format!("open/{number}");
+        destroy(server, &holder(server, "hidden", "disk", &[&key]));
     }
     destroy(server, &hidden);
     until(200, &hidden, || acl::get(server, ENDED, ROOT));
