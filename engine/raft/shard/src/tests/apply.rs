@@ -65,10 +65,10 @@ fn answers_leave_after_each_run() {
 #[test]
 fn a_turn_applies_several_runs_while_over_apply_bytes_max_wait() {
     let deferred = APPLY_BYTES_MAX / RUN_BYTES_MAX;
-    let turns = answers_by_turn(deferred + 3);
+    let turns = answers_by_turn(deferred + 2);
     assert_eq!(
         (turns[0], turns.len()),
-        ((3 * RUN_ENTRIES, true), 1 + deferred)
+        ((2 * RUN_ENTRIES, true), 1 + deferred)
     );
 }
 
