@@ -779,7 +779,7 @@ fn evaluate(
                 ShardQuery::Keys(KeysQuery::History(question)) => {
                     let step =
                         (read_context.history).of_key(&question, store, read_context.applied);
-                    Ok(step.into())
+                    Ok(curia_query::keys::history::document(&step))
                 }
                 question => read_context.catalog_cache.begin(encoded, question, tables),
             };

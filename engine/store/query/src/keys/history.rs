@@ -102,10 +102,9 @@ impl From<&KvRow> for Version {
     }
 }
 
-impl From<StepResult> for Document {
-    fn from(result: StepResult) -> Self {
-        let text = packed(&result);
-        work::rendered(text.len());
-        Self::new(text.into(), None)
-    }
+/// The answer to a [`HistoryQuery`].
+pub fn document(result: &StepResult) -> Document {
+    let text = packed(result);
+    work::rendered(text.len());
+    Document::new(text.into(), None)
 }
