@@ -37,8 +37,12 @@ pub fn expect(mut stream: &TcpStream, text: &str) {
     let mut received = String::new();
     let mut buffer = [0; 4096];
     while !received.contains(text) {
-        let read = stream.read(&mut buffer).unwrap_or(0);
-        assert!(read > 0, "{text} is not in {received}");
+        let read = match stream.read(&mut buffer) {
+            Ok(read @ 1..) => read,
+            // The kernel does not restart a read that has a timeout.
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+            end => panic!("{text} is not in {received}: {end:?}"),
+        };
         received += &String::from_utf8_lossy(&buffer[..read]);
     }
 }
