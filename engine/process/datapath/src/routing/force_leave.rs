@@ -32,7 +32,7 @@ impl Router {
                 // After a restore or an election, the leader counts silence from zero.
                 _ if began.elapsed() < FAILED_AFTER => sleep(TICK).await,
                 Some(Err(_)) => return Ok(Bytes::from_static(b"true")),
-                None => return Err(Failure::new(FailureKind::NoLeader, "No cluster leader")),
+                None => return Err(Failure::new(FailureKind::NoLeader, wire::texts::NO_LEADER)),
             }
         }
         Ok(Bytes::new())

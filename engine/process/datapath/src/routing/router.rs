@@ -271,7 +271,7 @@ impl Router {
                 return result;
             }
             if Instant::now() + pause > deadline.get() {
-                return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
+                return Err(Failure::new(FailureKind::NoLeader, wire::texts::NO_LEADER));
             }
             let changed = self.0.event_loop.leader_changes.after(leader_changes);
             // Boxed, so that the timer does not enlarge every request's future.

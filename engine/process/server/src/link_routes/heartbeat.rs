@@ -203,7 +203,7 @@ impl Claim {
             was_admitted,
         };
         let decision = router.client_agents().claim(claim).await;
-        decision.ok_or_else(|| Failure::new(FailureKind::NoLeader, "No cluster leader"))
+        decision.ok_or_else(|| Failure::new(FailureKind::NoLeader, wire::texts::NO_LEADER))
     }
 
     /// Makes the catalog show the node as alive. Returns whether that took a write.

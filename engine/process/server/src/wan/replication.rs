@@ -196,7 +196,7 @@ impl Replicator {
             return;
         }
         let why = match failure.kind {
-            FailureKind::NoLeader => "No cluster leader",
+            FailureKind::NoLeader => wire::texts::NO_LEADER,
             _ => &failure.message,
         };
         let primary = &self.wan.state.own.primary;

@@ -303,7 +303,7 @@ impl<G: Gateway> Feed<G> {
             .await
             .transpose()?
         else {
-            return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
+            return Err(Failure::new(FailureKind::NoLeader, wire::texts::NO_LEADER));
         };
         match update.changes.changes.is_empty() {
             true => self.ask(ReadMode::Default, wait_ms).await,
