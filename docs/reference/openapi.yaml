@@ -23,7 +23,7 @@ info:
 
     - Any agent takes any request. Routes below `/v1/agent/` concern the agent that receives them.
     - **Leave out a boolean query parameter to turn it off.** Most count by their presence, so `?stale=false` is on.
-    - A key may contain `/`, as it is or as `%2F`.
+    - A key may contain `/`, as it is or as `%2F`. Begin it without one: a path with `//` gets 301, and writes nothing.
     - `?pretty` indents a JSON response.
     - Later releases may add fields and enum values to responses. Ignore those that you do not know.
 
@@ -229,6 +229,7 @@ paths:
           schema: {type: string}
           description: >-
             Write and lock the key for the session with this ID, unless another holds it or a lock-delay runs.
+            A session that has ended can give 500 `invalid session`; create a new one.
         - name: release
           in: query
           schema: {type: string}
@@ -3422,7 +3423,7 @@ components:
       type: string
       enum: [release, delete]
     SessionRequest:
-      description: A new session.
+      description: A new session. Unknown fields, such as a misspelled `TTL`, are ignored.
       type: object
       properties:
         Name: {type: string, description: A label for operators.}
@@ -3445,6 +3446,7 @@ components:
           items: {type: string}
           description: >-
             The IDs of the node's checks that end the session when they turn critical. The default is `["serfHealth"]`.
+            That check fails when the node's agent falls silent. A node without an agent lacks it, so pass `[]`.
             With a TTL, `["curia:outlives-node"]` binds it neither to a check nor to its node.
         ServiceChecks:
           type: array
@@ -3609,7 +3611,7 @@ components:
           type: string
           description: >-
             `passing`, `warning` or `critical`, though the catalog takes any text. Only `critical` ends sessions and
-            takes an instance out of DNS.
+            takes an instance out of DNS. The default is `critical`.
         Notes: {type: string, description: A text for operators.}
         Output: {type: string, description: The output of its last run.}
         ServiceID:
