@@ -27,6 +27,7 @@ use std::{
     rc::Rc,
     sync::Arc,
     task::{Context, Poll},
+    time::{Duration, Instant},
 };
 
 use io_uring::{opcode, squeue, types};
@@ -49,6 +50,9 @@ const OPEN_SEGMENTS_MAX: usize = YOUNGEST + 7;
 /// since all servers of one user share its `memlock` limit.
 const REGISTERED_BUFFERS: u16 = 3;
 const REGISTERED_BUFFER_BYTES: usize = 128 * 1024;
+
+/// For how long after a durable write the disk counts as responsive.
+const RESPONSIVE_FOR: Duration = Duration::from_millis(10);
 
 /// How the ring is opened.
 #[derive(Clone, Copy, Debug, Default)]
@@ -175,6 +179,8 @@ pub struct LogRing {
     preparing: Option<(SegmentNo, u64)>,
     flights: Vec<Option<Flight>>,
     in_flight: usize,
+    /// When a write last became durable.
+    last_durable: Option<Instant>,
     /// Ops that failed before they reached the kernel.
     refused: Vec<LogDone>,
     /// Scratch for [`Self::reap`].
@@ -255,6 +261,7 @@ impl LogRing {
             preparing: None,
             flights: Vec::new(),
             in_flight: 0,
+            last_durable: None,
             refused: Vec::new(),
             completions: Vec::new(),
         };
@@ -318,8 +325,17 @@ impl LogRing {
             Ok(slot) if self.threads.is_some() => self.call(slot, flight),
             Ok(slot) => {
                 let entry = self.entry(slot, &flight);
-                self.push(flight, entry);
+                self.push(flight, entry.flags(self.submission_flags(Instant::now())));
             }
+        }
+    }
+
+    /// Has a kernel worker start the transfer, unless the disk is responsive. ext4 updates the file's timestamps in the
+    /// starting thread, which waits for the journal, and so for a hung disk. A busy log saves the worker's wake-up.
+    fn submission_flags(&self, now: Instant) -> squeue::Flags {
+        match self.last_durable {
+            Some(at) if now < at + RESPONSIVE_FOR => squeue::Flags::empty(),
+            _ => squeue::Flags::ASYNC,
         }
     }
 
@@ -412,6 +428,9 @@ impl LogRing {
             Ok(false) => self.transfer(flight),
             Ok(true) if flight.kind == Kind::Write && !self.path.dsync => self.flush_file(flight),
             result => {
+                if result.is_ok() && flight.kind != Kind::Read {
+                    self.last_durable = Some(Instant::now());
+                }
                 return done.push(LogDone {
                     token: flight.token,
                     buf: Some(flight.buf),

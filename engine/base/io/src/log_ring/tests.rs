@@ -114,6 +114,35 @@ fn every_write_path_writes_and_reads_back() {
 }
 
 #[test]
+fn the_executor_starts_a_transfer_itself_only_just_after_a_durable_write() {
+    on_both(|open| {
+        for path in ALL_PATHS {
+            let place = tempfile::tempdir().unwrap();
+            prepare(place.path(), 1, None);
+            let (mut ring, _) =
+                LogRing::open_with(open(), place.path(), path, RingOptions::default()).unwrap();
+            let before = Instant::now();
+            // A read may come from a cache.
+            ring.submit(LogOp::Read {
+                segment: SegmentNo(1),
+                offset: 0,
+                buf: AlignedBuf::new(BLOCK_BYTES),
+                length: BLOCK_BYTES,
+                token: 1,
+            });
+            drain(&mut ring).remove(0).result.unwrap();
+            ring.submit(write(1, 0, AlignedBuf::new(BLOCK_BYTES), 2));
+            assert_eq!(ring.submission_flags(before), squeue::Flags::ASYNC);
+
+            drain(&mut ring).remove(0).result.unwrap();
+            assert_eq!(ring.submission_flags(before), squeue::Flags::empty());
+            let later = Instant::now() + RESPONSIVE_FOR;
+            assert_eq!(ring.submission_flags(later), squeue::Flags::ASYNC);
+        }
+    });
+}
+
+#[test]
 fn require_direct_refuses_every_path_but_the_fast_one_and_says_what_is_missing() {
     on_both(|open| {
         let place = tempfile::tempdir().unwrap();
