@@ -47,7 +47,8 @@ pub struct Activity {
 /// The whole load.
 pub const ACTIVITIES: [Activity; 6] = [
     activity("keys", 10, keys),
-    activity("sessions", 4, sessions),
+    // A sixth go to the leader's 4,000 records of destroys, which must be full after half of the default run.
+    activity("sessions", 12, sessions),
     activity("logins", 4, logins),
     activity("catalog registrations", 4, catalog),
     activity("agent registrations", 1, agent_services),
