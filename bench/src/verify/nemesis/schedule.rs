@@ -126,6 +126,8 @@ pub struct Schedule {
     pending: Vec<Fault>,
     /// Whether a membership change may be in progress.
     unsettled: bool,
+    /// The server that has started without a data directory in this cycle.
+    new_server: Option<usize>,
     quotas: Vec<Quota>,
     /// What was done so far.
     pub done: Done,
@@ -143,6 +145,7 @@ impl Schedule {
             faults,
             pending: Vec::new(),
             unsettled: false,
+            new_server: None,
             quotas: Vec::new(),
             done: Done::default(),
         }
@@ -290,7 +293,10 @@ impl Schedule {
             Fault::Wipe => self.wipe(servers, one)?,
             Fault::Transfer => self.transfer(servers),
             Fault::GrowShrink if servers.has_grown() => self.shrink(servers, one)?,
-            Fault::GrowShrink => servers.add_spare()?,
+            Fault::GrowShrink => {
+                self.new_server = Some(count);
+                servers.add_spare()?;
+            }
             Fault::Move => self.change_addresses(servers)?,
             Fault::Rot => self.rot(servers)?,
             Fault::Power => self.cut_power(servers)?,
@@ -417,7 +423,11 @@ impl Schedule {
     fn fill_disk(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
         const NOTICED_MAX: Duration = Duration::from_secs(5);
         let leader = servers.leader().filter(|_| self.dice.once_in(2));
-        let one = leader.unwrap_or(one);
+        let mut one = leader.unwrap_or(one);
+        // A server that cannot create its data directory is right to exit.
+        if self.new_server == Some(one) {
+            one = (one + 1) % servers.count();
+        }
         // A server logs each of them once per shortage, and may notice it before a write fails.
         let lines = ["No space left on device", "no space left, so writes"];
         let logged = |servers: &Servers| -> usize {
@@ -441,6 +451,7 @@ impl Schedule {
     fn wipe(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
         self.kill_these(servers, &[one])?;
         servers.erase(one)?;
+        self.new_server = Some(one);
         servers.start(one)
     }
 
@@ -592,6 +603,7 @@ impl Schedule {
         for at in 0..servers.count() {
             servers.start(at)?;
         }
+        self.new_server = None;
         if std::mem::take(&mut self.unsettled) {
             membership::settle(servers)?;
         }
