@@ -47,8 +47,8 @@ pub struct Activity {
 /// The whole load.
 pub const ACTIVITIES: [Activity; 6] = [
     activity("keys", 10, keys),
-    // A sixth go to the leader's 4,000 records of destroys, which must be full after half of the default run.
-    activity("sessions", 12, sessions),
+    // The leader's records of destroys are full after about 40,000 rounds, which must take under half of the default run.
+    activity("sessions", 18, sessions),
     activity("logins", 4, logins),
     activity("catalog registrations", 4, catalog),
     activity("agent registrations", 1, agent_services),
