@@ -211,6 +211,8 @@ fn no_request_fails_when_the_server_leaves() {
     group.wait_until_healthy();
     let agent = client(&group, 3, "a", group.followers()[0], &[]);
     agent.put_until_true("/v1/kv/k", "v");
+    // The agent may move to any server, and a stale read does not wait for the write.
+    group.wait_for_equal_states();
     let leaving = &group[server_of(&group, &agent)];
     std::thread::scope(|scope| {
         let left = scope.spawn(|| leaving.put_until_ok("/v1/agent/leave", ""));
