@@ -46,7 +46,7 @@ try {
     await server.put("txn", [check(`node-${at}`, "", "critical")]);
     const begun = performance.now();
     const page = await openDashboard(run, browser, server, route);
-    await shows(page, "tbody tr:first-child", "Critical");
+    await shows(page, "tbody tr:first-child", route === "services" ? "Degraded" : "Critical");
     const ms = Math.round(performance.now() - begun);
     await page.close();
     const { length } = await server.text("GET", `internal/ui/${route}?brief`);
