@@ -2,7 +2,10 @@
 
 use std::process::ExitCode;
 
-use bench::{harness::guard, measure::floor};
+use bench::{
+    harness::{guard, process},
+    measure::floor,
+};
 use clap::{Parser, Subcommand};
 
 /// The simulator makes millions of allocations a second; libc's allocator would take a tenth of its time.
@@ -99,9 +102,10 @@ fn main() -> ExitCode {
         Mode::Simulate(_) | Mode::Mutants(_) | Mode::Images(_) => !cfg!(feature = "simulation"),
         _ => false,
     };
-    // That program would inherit the blocked signals.
+    // That program would inherit the blocked signals and the limit.
     if !runs_another_program {
         guard::install();
+        process::raise_descriptor_limit();
     }
     let result = match &mode {
         Mode::CommitLatency(options) => bench::measure::commands::latency::run(options),

@@ -117,9 +117,9 @@ pub fn threads(pid: i32) -> Result<BTreeMap<i32, (String, u64)>> {
     Ok(threads)
 }
 
-/// Raises this process's descriptor limit to the maximum, since each blocking query needs a connection.
+/// Raises this process's descriptor limit to the maximum, since each HTTP request in flight needs a connection.
 /// Returns the limit.
-pub(crate) fn raise_descriptor_limit() -> usize {
+pub fn raise_descriptor_limit() -> usize {
     let mut limit = libc::rlimit {
         rlim_cur: libc::RLIM_INFINITY,
         rlim_max: libc::RLIM_INFINITY,

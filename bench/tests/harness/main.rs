@@ -125,6 +125,21 @@ const SHORT: &[&str] = &[
 ];
 
 #[test]
+fn a_load_may_have_more_connections_than_the_soft_descriptor_limit() {
+    let bench = Bench::new();
+    let load = "--servers 1 --protocol http --in-flight 100 --keys 100 --seconds 0.2 --warm-up 0.05 --prove=false";
+    let command = bench.command("commit-latency", &Vec::from_iter(load.split(' ')));
+    let output = Command::new("sh")
+        .args(["-c", r#"ulimit -S -n 64 && exec "$0" "$@""#])
+        .arg(command.get_program())
+        .args(command.get_args())
+        .output()
+        .unwrap();
+    let text = succeeds(&output);
+    assert!(text.contains("100 in flight"), "{text}");
+}
+
+#[test]
 fn commit_latency_measures_proves_and_reports() {
     let bench = Bench::new();
     let proof = [

@@ -16,7 +16,6 @@ use crate::{
             curia::{Flags, KvDialect},
         },
         command::{Common, CuriaBinary, Progress, ShapeOptions, Site},
-        process::raise_descriptor_limit,
         report::table::{Table, number},
     },
     measure::load::{Consistency, Http, Ledger, Load, Mux, Op, Outcome, Rung, Until, Unwatched},
@@ -52,7 +51,6 @@ pub fn run(options: &Options) -> Result<()> {
     let mut report = options.common.report("curve", &site);
     report
         .about("Each server and each load generator has cores of its own; servers share the disk.");
-    raise_descriptor_limit();
     let (own, servers) = (own_cores()?, usize::from(options.servers));
     let columns = [
         "cores per server",

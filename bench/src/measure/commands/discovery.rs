@@ -13,7 +13,6 @@ use crate::{
     harness::{
         cluster::{Product, curia::Flags},
         command::{Common, CuriaBinary, Peer, PeerBinary, Progress, curia_at},
-        process::raise_descriptor_limit,
         report::table::{Table, number, optional},
     },
     measure::{
@@ -123,7 +122,6 @@ pub fn run(options: &Options) -> Result<()> {
     let site = options.common.site()?;
     let mut report = options.common.report("discovery", &site);
     let mut progress = Progress::new();
-    raise_descriptor_limit();
     let mut subjects = Vec::new();
     for &scale in &options.scale {
         for (name, product) in &products {

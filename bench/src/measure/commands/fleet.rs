@@ -13,7 +13,6 @@ use crate::{
         command::{Common, CuriaBinary, Peer, PeerBinary, Progress},
         guard::Scratch,
         http::Api,
-        process,
         report::{
             Report,
             table::{Table, ms},
@@ -76,7 +75,6 @@ pub fn run(options: &Options) -> Result<()> {
         runs.extend([curia, consul].map(|product| (product, options.peer_nodes)));
         runs.dedup();
     }
-    process::raise_descriptor_limit();
     let site = options.common.site()?;
     let (mut report, place) = (options.common.report("fleet", &site), site.place());
     report.about(

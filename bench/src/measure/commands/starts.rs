@@ -30,7 +30,6 @@ use crate::{
         command::{Common, CuriaBinary, Progress},
         guard::{ChildGuard, Scratch},
         http,
-        process::raise_descriptor_limit,
         report::table::{Table, ms},
     },
     measure::load::new_histogram,
@@ -99,7 +98,6 @@ pub fn run(options: &Options) -> Result<()> {
     if options.starts == 0 {
         return Err(Error::Usage("--starts must be at least 1".into()));
     }
-    raise_descriptor_limit();
     let Product::Curia(binary) = options.curia.product()? else {
         return Err(Error::Usage("starts supports only curia".into()));
     };

@@ -17,7 +17,7 @@ use curia_harness::{
 use serde_json::{Value, json};
 
 use super::{membership, servers::Servers};
-use crate::{Context, Error, Result, harness::process::raise_descriptor_limit};
+use crate::{Context, Error, Result};
 
 const CALLERS: usize = 1000;
 const INSTANCES: usize = 1000;
@@ -31,7 +31,6 @@ const HEALTH: &str = "/v1/health/service/crowd";
 /// Lets a crowd come and go, and returns how many of its requests were served. With `has_acls`, each caller has its
 /// own token.
 pub fn visit(servers: &mut Servers, has_acls: bool) -> Result<u64> {
-    raise_descriptor_limit();
     membership::settle(servers)?;
     let before = servers.wait("leaders did not stop changing", PATIENCE, |servers| {
         let before = leader_changes(servers);

@@ -43,7 +43,6 @@ pub(super) fn writes(
     servers: usize,
     protocol: Protocol,
 ) -> Result<()> {
-    process::raise_descriptor_limit();
     let (curia, flags) = (
         run.curia.clone(),
         format!("-executors={shards} -shards={shards}"),

@@ -15,7 +15,6 @@ use crate::{
         cluster::Product,
         command::Site,
         guard::Scratch,
-        process::raise_descriptor_limit,
         report::table::{DASH, Table},
     },
     verify::nemesis::{
@@ -86,7 +85,6 @@ impl Row {
 
 /// Runs it.
 pub(super) fn run(options: &Options, binary: &Path, site: &Site, seed: u64) -> Result<()> {
-    raise_descriptor_limit();
     let mut report = options.common.report("reliability/liveness", site);
     report.about("Servers, client agents and applications share these cores.");
     report.setting("curia", Product::Curia(binary.to_owned()).version());
