@@ -118,23 +118,27 @@ pub fn threads(pid: i32) -> Result<BTreeMap<i32, (String, u64)>> {
 }
 
 /// Raises this process's descriptor limit to the maximum, since each HTTP request in flight needs a connection.
-/// Returns the limit.
-pub fn raise_descriptor_limit() -> usize {
-    let mut limit = libc::rlimit {
+pub fn raise_descriptor_limit() {
+    let mut limits = descriptor_limits();
+    limits.rlim_cur = limits.rlim_max;
+    // After a failure, small loads still run, and others report the connection that they cannot open.
+    // SAFETY: the kernel reads the pointed-to local.
+    unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limits) };
+}
+
+/// How many descriptors this process may have open.
+pub(crate) fn descriptor_limit() -> usize {
+    usize::try_from(descriptor_limits().rlim_cur).unwrap_or(usize::MAX)
+}
+
+fn descriptor_limits() -> libc::rlimit {
+    let mut limits = libc::rlimit {
         rlim_cur: libc::RLIM_INFINITY,
         rlim_max: libc::RLIM_INFINITY,
     };
-    // SAFETY: the kernel fills the pointed-to local, and then reads it.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
-            let before = limit.rlim_cur;
-            limit.rlim_cur = limit.rlim_max;
-            if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) != 0 {
-                limit.rlim_cur = before;
-            }
-        }
-    }
-    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
+    // SAFETY: the kernel fills the pointed-to local.
+    unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limits) };
+    limits
 }
 
 fn switches(pid: i32) -> Result<BTreeMap<i32, u64>> {

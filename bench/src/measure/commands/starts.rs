@@ -346,7 +346,7 @@ impl Started<'_> {
         };
         let parked: std::io::Result<Vec<TcpStream>> = (0..waiters).map(one).collect();
         let parked = parked.context(|| {
-            format!("open {waiters} connections (fewer with --waiters, or raise `ulimit -n`)")
+            format!("open {waiters} connections (fewer with --waiters, or raise `ulimit -Hn`)")
         })?;
         let begun = Instant::now();
         loop {

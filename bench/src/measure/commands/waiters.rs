@@ -24,7 +24,7 @@ use crate::{
     harness::{
         cluster::curia,
         command::{Common, CuriaBinary, CuriaFlags, Progress, ShapeOptions},
-        process::{raise_descriptor_limit, resident_bytes},
+        process::{descriptor_limit, resident_bytes},
         report::{
             spread::Spread,
             table::{Table, optional},
@@ -117,7 +117,7 @@ pub fn run(options: &Options) -> Result<()> {
             "greatest",
         ],
     );
-    let descriptors = raise_descriptor_limit();
+    let descriptors = descriptor_limit();
     let http = options
         .http
         .min(descriptors.saturating_sub(OTHER_DESCRIPTORS));
@@ -286,7 +286,7 @@ fn push(kind: FrameKind, request: u64, payload: Bytes, out: &mut BytesMut) {
 
 fn connect(address: SocketAddr) -> Result<TcpStream> {
     TcpStream::connect_timeout(&address, CONNECT_MAX).context(|| {
-        format!("{address}: connecting (the open file limit may be too low; see `ulimit -n`)")
+        format!("{address}: connecting (the open file limit may be too low; see `ulimit -Hn`)")
     })
 }
 

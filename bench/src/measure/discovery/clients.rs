@@ -83,7 +83,7 @@ impl Clients {
                 Ok(stream)
             });
         let doing =
-            || format!("open connection {number} to {address} (`ulimit -n` may be too low)");
+            || format!("open connection {number} to {address} (`ulimit -Hn` may be too low)");
         self.clients.push(Client {
             stream: stream.context(doing)?,
             counter: BodyCounter::default(),

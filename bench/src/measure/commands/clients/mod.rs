@@ -77,7 +77,7 @@ struct Row {
 pub fn run(options: &Options) -> Result<()> {
     // A client has two descriptors while it dials.
     let descriptors = 2 * options.clients as usize + OWN_DESCRIPTORS;
-    if process::raise_descriptor_limit() < descriptors {
+    if process::descriptor_limit() < descriptors {
         return Err(Error::Environment(format!(
             "{} clients need {descriptors} open files: raise ulimit -Hn, or lower --clients",
             options.clients

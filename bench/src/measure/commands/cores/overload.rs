@@ -12,7 +12,7 @@ use crate::{
     Result,
     harness::{
         cluster::{Product, curia::Flags},
-        process::raise_descriptor_limit,
+        process::descriptor_limit,
         report::table::{Table, number, optional},
     },
     measure::{
@@ -45,7 +45,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 pub(super) fn measure(run: &mut Run<'_>, baseline: &Product) -> Result<()> {
-    let connections_max = raise_descriptor_limit().saturating_sub(OTHER_DESCRIPTORS);
+    let connections_max = descriptor_limit().saturating_sub(OTHER_DESCRIPTORS);
     let curia = run.curia.clone();
     let mut table = Table::new(
         "Puts under overload: HTTP on one executor, native with default flags",
