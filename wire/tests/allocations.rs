@@ -3,13 +3,15 @@
 //! Counts every allocation of the thread that runs the test.
 
 mod common;
-mod counting;
 
 use bytes::{Bytes, BytesMut};
 use common::{encoded, feed, strategies};
-use counting::{COUNT, Count, counted};
+use curia_testkit::counting::{COUNT, Count, Counting, counted};
 use proptest::{collection::vec, prelude::*};
 use wire::*;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// Feeds `stream` in pieces of `piece` bytes; at no moment was more allocated at once, nor is
 /// more held, than twice what arrived and one receive buffer.

@@ -1,8 +1,5 @@
 //! Tests of the resolver and the service on a fake catalog.
 
-#[path = "../../../testing/testing/src/skip.rs"]
-mod skip;
-
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -547,7 +544,7 @@ fn aliases_max_and_alias_depth_max_are_reached() {
 
 #[test]
 fn recursions_max_is_reached_and_local_names_are_still_answered() {
-    if skip::lacks_descriptors() {
+    if curia_testkit::skip::lacks_descriptors() {
         return;
     }
     on_executor(async || {
@@ -608,7 +605,7 @@ fn exchange(socket: &UdpSocket, message: &[u8]) -> ResponseCode {
 
 #[test]
 fn requests_max_and_connections_max_are_reached() {
-    if skip::lacks_descriptors() {
+    if curia_testkit::skip::lacks_descriptors() {
         return;
     }
     with_service("127.0.0.1", |port| {

@@ -2,14 +2,14 @@
 //!
 //! The allocator counts the bytes, so the figures do not depend on the machine.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
 use bytes::Bytes;
-use counting::live_bytes;
 use curia_config::http_limits::{ANSWER_PIECE_BYTES, BUFFER_BYTES_MAX};
 use curia_testing::{Client, Server, eventually, get, request};
+use curia_testkit::counting::{Counting, live_bytes};
 use wire::{Index, KvRow};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// What an idle connection may cost, bytes. Runs of one build differ by a hundred.
 const IDLE_BYTES_MAX: isize = 7 * 1024;

@@ -1,9 +1,8 @@
 //! Rings of both kinds for this crate's tests, on a host that may lack io_uring.
 
-#[path = "../../../testing/testing/src/skip.rs"]
-pub(crate) mod skip;
-
 use std::rc::Rc;
+
+use curia_testkit::skip;
 
 use crate::Ring;
 

@@ -1,7 +1,6 @@
 //! Executors of both kinds for this crate's tests, on a host that may lack io_uring.
 
-#[path = "../../../testing/testing/src/skip.rs"]
-mod skip;
+use curia_testkit::skip;
 
 use crate::executor::{Backend, Executor, Options, try_io_uring};
 

@@ -1,20 +1,21 @@
 //! Tests of owned tasks, in a program of their own because they count allocations.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-#[path = "../../../testing/testing/src/skip.rs"]
-mod skip;
-
 use std::{cell::Cell, rc::Rc};
 
-use counting::COUNT;
 use curia_runtime::{
     executor::{block_on, try_io_uring},
     latch::Latch,
     owned_task::OwnedTask,
     reactor::let_others_run,
 };
+use curia_testkit::{
+    counting::{COUNT, Counting},
+    skip,
+};
 use glommio::LocalExecutor;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 const TASKS: isize = 1000;
 

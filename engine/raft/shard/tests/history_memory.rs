@@ -2,16 +2,16 @@
 //!
 //! The allocator counts the bytes, so that the figure does not depend on the machine.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
-use counting::live_bytes;
 use curia_shard::History;
 use curia_state::{
     KvRow,
     schema::{Change, RowChange},
 };
+use curia_testkit::counting::{Counting, live_bytes};
 use wire::{Index, KvRowRef, ShardId, Uuid};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 const HISTORY_BYTES: usize = 4 << 20;
 

@@ -1,16 +1,16 @@
 //! Tests that the estimate of a state's memory covers what it allocates, and is not far above that.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
-use counting::counted;
 use curia_state::{
     KvRow, RecordRow, Store, Tables,
     records::{AclPolicy, AclToken, Check, Record, Service, ServiceIdentity},
     row::Row,
     schema::Kvs,
 };
+use curia_testkit::counting::{Counting, counted};
 use wire::{Index, KvRowRef};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 const ROWS: usize = 1000;
 

@@ -3,16 +3,16 @@
 //! The allocator counts the bytes, so that the figure does not depend on the machine. The query's
 //! connection and its entry among the event loop's pending requests are not included.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
 use bytes::Bytes;
-use counting::live_bytes;
 use curia_shard::{
     Ticket,
     blocking::{BlockingQueries, Waiter},
 };
+use curia_testkit::counting::{Counting, live_bytes};
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 const WAITERS: u64 = 100_000;
 const WAITER_BYTES_MAX: isize = 1024;

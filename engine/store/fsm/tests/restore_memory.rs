@@ -1,8 +1,5 @@
 //! Tests that the steps of a restore take no memory that admission has not counted.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
 use bytes::Bytes;
 use curia_fsm::{
     Feature, Fsm, Outcome,
@@ -18,7 +15,11 @@ use curia_state::{
     records::{Node, Session},
     schema::{Kvs, Nodes, Sessions},
 };
+use curia_testkit::counting::{self, Counting};
 use wire::{Command, Index, KvCommand, KvRowRef, KvVerb, Term};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 fn ok(fsm: &mut Fsm, command: Bytes) {
     let entry = (Index(fsm.applied().0.0 + 1), Term(1), command);

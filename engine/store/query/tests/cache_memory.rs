@@ -1,8 +1,5 @@
 //! Tests that the catalog cache is charged what it allocates, and frees all of it when it is idle.
 
-#[path = "../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
 use curia_budget::{Budget, Kind};
 use curia_fsm::catalog::{RegisterRequest, register};
 use curia_query::{
@@ -13,7 +10,11 @@ use curia_state::{
     Store,
     records::{Check, Service},
 };
+use curia_testkit::counting::{self, Counting};
 use wire::Index;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 struct Counted {
     store: Store,

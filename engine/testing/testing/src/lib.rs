@@ -11,7 +11,6 @@ mod client_agent;
 pub mod differential;
 pub mod fake;
 pub mod membership;
-mod skip;
 
 use std::{
     net::{SocketAddr, TcpStream},
@@ -33,13 +32,13 @@ use curia_runtime::{
     pacing::{self, Work},
     stream::Detached,
 };
+pub use curia_testkit::skip::{Tool, lacks, lacks_descriptors, lacks_ipv6, lacks_root, skip};
 pub use fake::{Fake, State};
-pub use skip::{Tool, lacks, lacks_descriptors, lacks_ipv6, lacks_root, skip};
 
 /// Whether glommio cannot run on this host. The calling test is then reported as skipped, and returns.
 pub fn lacks_io_uring() -> bool {
     curia_runtime::executor::try_io_uring()
-        .map_err(skip::for_io_uring)
+        .map_err(curia_testkit::skip::for_io_uring)
         .is_err()
 }
 

@@ -11,11 +11,13 @@ use std::{
     time::Duration,
 };
 
+use curia_testkit::skip::lacks_descriptors;
+
 use super::*;
 use crate::{
     epoll::EVENTS_MAX,
     ring::SUBMISSIONS,
-    test_rings::{self, on_both, skip::lacks_descriptors},
+    test_rings::{self, on_both},
 };
 
 /// Longer than anything here takes; a test that waits this long has failed.

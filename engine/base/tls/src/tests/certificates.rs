@@ -2,14 +2,12 @@
 
 use std::{fs, process::Command, sync::Arc};
 
+use curia_testkit::skip::{Tool, lacks};
 use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 use rustls::sign::CertifiedKey;
 use tempfile::TempDir;
 
-use super::{
-    deliver, handshake,
-    skip::{Tool, lacks},
-};
+use super::{deliver, handshake};
 use crate::{
     Connector, Endpoint, Policy, Port, Settings,
     pem::{self, Identity},

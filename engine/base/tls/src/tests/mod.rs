@@ -1,8 +1,6 @@
 //! Tests of handshakes, sessions and the rules of the server port, in memory.
 
 mod certificates;
-#[path = "../../../../testing/testing/src/skip.rs"]
-mod skip;
 
 use std::{fs, io::IoSlice};
 

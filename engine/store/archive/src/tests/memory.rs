@@ -1,9 +1,5 @@
 //! Runs random commands, and compares what admission counts and reserves with what the allocator gives.
 
-#[path = "../../../../../wire/tests/counting/mod.rs"]
-mod counting;
-
-use counting::counted;
 use curia_fsm::{
     FEATURE_LEVEL,
     catalog::CatalogVerb,
@@ -14,9 +10,13 @@ use curia_fsm::{
     txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
 use curia_state::records::{AclAuthMethod, AclBindingRule, Node};
+use curia_testkit::counting::{Counting, counted};
 use wire::{TxnOp, TxnOps, TxnVerb};
 
 use super::*;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// The first nodes of the trees of all tables and indexes, and the state machine's buffers.
 const FIXED_BYTES: isize = 96 << 10;

@@ -1,5 +1,4 @@
-//! The counting allocator of all tests of memory use. Other packages include this file by its path.
-#![allow(dead_code, reason = "each test uses a part")]
+//! The counting allocator of all tests of memory use.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -10,20 +9,27 @@ use std::{
 /// The allocations of one thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count {
+    /// Calls that have allocated.
     pub calls: usize,
+    /// The largest allocation, bytes.
     pub largest: usize,
+    /// Bytes that were allocated and not freed.
     pub live: isize,
+    /// The highest value of `live`.
     pub live_max: isize,
+    /// Blocks that were allocated and not freed.
     pub live_blocks: isize,
 }
 
 thread_local! {
+    /// This thread's allocations.
     pub static COUNT: Cell<Count> = const { Cell::new(Count { calls: 0, largest: 0, live: 0, live_max: 0, live_blocks: 0 }) };
 }
 
 static LIVE_BYTES: AtomicIsize = AtomicIsize::new(0);
 
-struct Counting;
+/// The system's allocator, with counts. A test program must declare it as its `#[global_allocator]`.
+pub struct Counting;
 
 fn count(allocated: usize, freed: usize) {
     LIVE_BYTES.fetch_add(allocated as isize - freed as isize, Ordering::Relaxed);
@@ -63,11 +69,9 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
 /// What `run` allocates: calls, the largest, and how much is live at its end.
 pub fn counted<R>(run: impl FnOnce() -> R) -> (Count, R) {
+    assert_is_installed();
     COUNT.set(Count::default());
     let result = run();
     (COUNT.get(), result)
@@ -75,5 +79,12 @@ pub fn counted<R>(run: impl FnOnce() -> R) -> (Count, R) {
 
 /// The bytes that the whole process has allocated and not freed.
 pub fn live_bytes() -> isize {
+    assert_is_installed();
     LIVE_BYTES.load(Ordering::Relaxed)
+}
+
+/// With another allocator all counts are 0, and a test of an upper bound could not fail.
+fn assert_is_installed() {
+    let live = LIVE_BYTES.load(Ordering::Relaxed);
+    assert_ne!(live, 0, "declare `Counting` as the `#[global_allocator]`");
 }

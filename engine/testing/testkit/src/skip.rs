@@ -3,7 +3,6 @@
 //! Rust's test runner would count such a test as passed and hide its output. `scripts/tests` counts the lines
 //! that this module writes instead, and groups them by cause. So a cause says what would enable the test, and holds
 //! nothing that differs between tests.
-#![allow(dead_code, reason = "lower crates include this file, and use a part")]
 
 use std::{env, fmt::Display, io, io::Write, net::TcpListener, process::Command, thread};
 
@@ -14,6 +13,7 @@ const DESCRIPTORS_NEEDED: u64 = 8192;
 
 /// A program that some tests run, and that a host need not have.
 #[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "each variant is the name of its program")]
 pub enum Tool {
     Curl,
     Dig,
