@@ -56,11 +56,21 @@ pub struct Leases {
 #[derive(Clone, Default)]
 struct Promise {
     boot: u32,
-    /// The newest requests, ascending: the leader's term and stamp, the promise's end on the follower's clock, and
-    /// its length.
-    asked: VecDeque<((u64, u64), u64, u64)>,
+    /// The newest requests, ascending by stamp.
+    asked: VecDeque<Asked>,
     /// The latest end among the answered ones, and its term.
     given: (u64, u64),
+}
+
+/// A leader's request for a promise.
+#[derive(Clone)]
+struct Asked {
+    /// The leader's term, and the time on its clock.
+    stamp: (u64, u64),
+    /// The promise's end on the follower's clock.
+    until_ns: u64,
+    /// The promise's length.
+    promise_ns: u64,
 }
 
 /// The requests that a [`Promise`] remembers. The answer to an earlier one is not checked.
@@ -109,9 +119,9 @@ impl Leases {
                 *stamp = envelope.echo.max(*stamp);
                 let promise = &mut self.promises[(at, shard)];
                 let mut asked = promise.asked.iter().filter(|_| promise.boot == server.boot);
-                let found = asked.find(|it| it.0 == (message.term, envelope.echo));
-                let promise_ns = found.map_or(PROMISE_TICKS_MAX * self.tick_ns, |it| it.2);
-                if let Some((_, until_ns, _)) = found {
+                let found = asked.find(|it| it.stamp == (message.term, envelope.echo));
+                let promise_ns = found.map_or(PROMISE_TICKS_MAX * self.tick_ns, |it| it.promise_ns);
+                if let Some(Asked { until_ns, .. }) = found {
                     promise.given = promise.given.max((*until_ns, message.term));
                 }
                 let backed = self.backed.entry((leader, shard, message.term));
@@ -192,7 +202,7 @@ impl Leases {
             let kind = message.get_msg_type();
             // The first arrival of a stamp is no later than the one that is answered.
             if matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat)
-                && promise.asked.back().is_none_or(|last| last.0 < stamp)
+                && promise.asked.back().is_none_or(|last| last.stamp < stamp)
             {
                 let promise_ns =
                     named_promise_ns(message).unwrap_or(PROMISE_TICKS_MAX * self.tick_ns);
@@ -200,7 +210,11 @@ impl Leases {
                     promise.asked.pop_front();
                 }
                 let until_ns = server.clock_ns(now_ns) + promise_ns;
-                promise.asked.push_back((stamp, until_ns, promise_ns));
+                promise.asked.push_back(Asked {
+                    stamp,
+                    until_ns,
+                    promise_ns,
+                });
             }
         }
     }

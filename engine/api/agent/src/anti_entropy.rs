@@ -116,7 +116,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 Err(failure) => {
                     self.seen = None;
                     log::debug!(target: "agent", "cannot sync the catalog: {}", failure.message);
-                    timer::timeout(pause, self.agent.retry.rung()).await;
+                    timer::timeout(pause, self.agent.retry.notified()).await;
                     pause = (pause * 2).min(RETRY_LONGEST);
                 }
             }
@@ -130,7 +130,7 @@ impl<G: Gateway> AntiEntropy<G> {
             true => left.min(LEVEL_INTERVAL),
             false => left,
         };
-        timer::timeout(left, self.agent.changed.rung()).await;
+        timer::timeout(left, self.agent.changed.notified()).await;
         if self.withheld && Feature::Locality.is_on(self.gateway.feature_level()) {
             (self.withheld, self.seen) = (false, None);
         }

@@ -173,7 +173,7 @@ impl Agent {
         curia_runtime::spawn_local(Rc::clone(&agent).write_statuses()).detach();
         agent.after_change();
         // Files that have become needless go.
-        agent.status_files.ring();
+        agent.status_files.notify();
         agent
     }
 
@@ -185,8 +185,8 @@ impl Agent {
     /// Has everything compared with the catalog at once, even during the pause after a failed sync.
     pub fn resync_now(&self) {
         self.resync.set(true);
-        self.changed.ring();
-        self.retry.ring();
+        self.changed.notify();
+        self.retry.notify();
     }
 
     /// Whether the catalog must be compared with everything, asked once.
@@ -199,7 +199,7 @@ impl Agent {
         self.own.borrow_mut().set_meta(meta);
         self.resync.set(true);
         self.with_local(|local| configure(local, all));
-        self.changed.ring();
+        self.changed.notify();
         self.after_change();
         self.after_sync().await;
     }
@@ -270,7 +270,7 @@ impl Agent {
         self.after_change();
         if same_status {
             // A TTL update with the same status is persisted later, so that each does not cost a write.
-            self.status_files.ring();
+            self.status_files.notify();
             return reply;
         }
         let kept = timer::timeout(FLUSH_WAIT_MAX, self.flush()).await;
@@ -309,7 +309,7 @@ impl Agent {
             if agent.tokens.set(kind, secret) {
                 // Retries the syncs that the old token was refused for.
                 agent.resync.set(true);
-                agent.changed.ring();
+                agent.changed.notify();
             }
             log::info!(target: "agent", "Updated agent's ACL token: token={}", kind.name());
             AgentReply::Done
@@ -361,9 +361,9 @@ impl Agent {
             self.check_log.changed(check);
         }
         let version = self.local.borrow().version();
-        self.timers.ring();
+        self.timers.notify();
         if self.seen_version.replace(version) != version {
-            self.changed.ring();
+            self.changed.notify();
             self.change_waiters.notify_all();
         }
         // TTL updates are frequent, and start no task.
@@ -428,12 +428,12 @@ impl Agent {
     async fn expire(self: Rc<Self>) {
         loop {
             let next_ms = self.local.borrow().next_deadline_ms();
-            let rung = self.timers.rung();
+            let notified = self.timers.notified();
             match next_ms {
-                None => rung.await,
+                None => notified.await,
                 Some(next_ms) => {
                     let left = Duration::from_millis(next_ms.saturating_sub(now_ms()));
-                    timer::timeout(left, rung).await;
+                    timer::timeout(left, notified).await;
                 }
             }
             let expired = self.with_local(|local| local.expire(now_ms()));
@@ -441,7 +441,7 @@ impl Agent {
                 continue;
             }
             self.after_change();
-            self.status_files.ring();
+            self.status_files.notify();
         }
     }
 
@@ -464,12 +464,12 @@ impl Agent {
     /// Persists statuses in the background, and retries failed writes.
     async fn write_statuses(self: Rc<Self>) {
         loop {
-            self.status_files.rung().await;
+            self.status_files.notified().await;
             sleep(STATUS_WRITE_INTERVAL).await;
             if let Err(why) = self.flush().await {
                 log::error!(target: "agent", "cannot write a registration: {why}");
                 sleep(REAP_INTERVAL).await;
-                self.status_files.ring();
+                self.status_files.notify();
             }
         }
     }
@@ -521,7 +521,7 @@ impl Agent {
             self.with_local(|local| local.observe(now_ms(), &id, generation, status, output));
             if self.local.borrow().is_dirty() {
                 self.after_change();
-                self.status_files.ring();
+                self.status_files.notify();
             }
         }
     }

@@ -240,7 +240,7 @@ impl DnsService {
             let _holding = Holding::new(account, Use::DnsConnection, Rank::Idle, 0, owner);
             // Every error only ends the connection.
             let served = async { _ = service.serve_tcp(socket).await };
-            served.or(displaced.rung()).await;
+            served.or(displaced.notified()).await;
             drop(counted);
         };
         pacing::spawn(Work::Dns, serving);

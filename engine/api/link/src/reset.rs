@@ -3,7 +3,7 @@
 //! hyper does not poll a body whose reader has stalled, so the body cannot fail. Dropping the stream's task resets the
 //! stream, and frees what is unsent.
 
-use std::{cell::Cell, future::poll_fn, pin::pin};
+use std::{cell::Cell, future::poll_fn, mem, pin::pin};
 
 use curia_runtime::{
     notify::Signal,
@@ -11,15 +11,30 @@ use curia_runtime::{
 };
 use hyper::rt::Executor;
 
+/// The task that is being polled.
+#[derive(Default)]
+enum Polled {
+    /// No stream's task.
+    #[default]
+    Other,
+    /// A stream's task whose response has not asked for a signal.
+    Stream,
+    /// A stream's task that this signal ends.
+    Resettable(Signal),
+}
+
 thread_local! {
-    /// Set while a stream's task is polled. Its signal is made on demand.
-    static CURRENT: Cell<Option<Option<Signal>>> = const { Cell::new(None) };
+    static CURRENT: Cell<Polled> = const { Cell::new(Polled::Other) };
 }
 
 /// The signal that resets the stream whose response is being polled; `None` in any other task.
 pub fn stream_reset() -> Option<Signal> {
-    let signal = CURRENT.take()?.unwrap_or_default();
-    CURRENT.set(Some(Some(signal.clone())));
+    let signal = match CURRENT.take() {
+        Polled::Other => return None,
+        Polled::Stream => Signal::default(),
+        Polled::Resettable(signal) => signal,
+    };
+    CURRENT.set(Polled::Resettable(signal.clone()));
     Some(signal)
 }
 
@@ -30,13 +45,13 @@ pub(super) struct StreamSpawner;
 impl<F: Future + 'static> Executor<F> for StreamSpawner {
     fn execute(&self, task: F) {
         let mut task = Box::pin(task);
-        let mut reset = None;
+        let mut own = Polled::Stream;
         let until_reset = poll_fn(move |cx| {
-            let outer = CURRENT.replace(Some(reset.take()));
+            let outer = CURRENT.replace(mem::take(&mut own));
             let polled = task.as_mut().poll(cx).map(drop);
-            reset = CURRENT.replace(outer).flatten();
-            match &reset {
-                Some(reset) if polled.is_pending() => pin!(reset.rung()).poll(cx),
+            own = CURRENT.replace(outer);
+            match &own {
+                Polled::Resettable(reset) if polled.is_pending() => pin!(reset.notified()).poll(cx),
                 _ => polled,
             }
         });

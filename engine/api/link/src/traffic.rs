@@ -51,14 +51,14 @@ impl Traffic {
     }
 
     fn begin(&self, count: &Rc<()>) -> InFlight {
-        self.begun.ring();
+        self.begun.notify();
         let _count = Rc::clone(count);
         InFlight { _count }
     }
 
     /// Waits until a request has begun since the last call. Only one task may wait.
     pub async fn begun(&self) {
-        self.begun.rung().await;
+        self.begun.notified().await;
     }
 
     /// The number of short requests in flight.

@@ -9,19 +9,19 @@ use std::{
 use futures_channel::oneshot;
 use futures_lite::future::poll_fn;
 
-/// Wakes the one task that waits; rung before, it is remembered once.
+/// Wakes the one task that waits. A notification without a waiter is kept for the next wait.
 #[derive(Clone, Default)]
 pub struct Signal(Rc<(Cell<bool>, RefCell<Option<Waker>>)>);
 
 impl Signal {
     /// Notifies the waiting task.
-    pub fn ring(&self) {
+    pub fn notify(&self) {
         self.0.0.set(true);
         self.0.1.take().into_iter().for_each(Waker::wake);
     }
 
     /// Waits for a notification.
-    pub async fn rung(&self) {
+    pub async fn notified(&self) {
         poll_fn(|cx| match self.0.0.replace(false) {
             true => Poll::Ready(()),
             false => {

@@ -18,7 +18,7 @@ impl OwnedTask {
     pub fn spawn(work: impl Future<Output = ()> + 'static) -> Self {
         let stop = Signal::default();
         let signal = stop.clone();
-        let stopped = async move { signal.rung().await };
+        let stopped = async move { signal.notified().await };
         spawn_local(stopped.or(work)).detach();
         Self { stop }
     }
@@ -26,6 +26,6 @@ impl OwnedTask {
 
 impl Drop for OwnedTask {
     fn drop(&mut self) {
-        self.stop.ring();
+        self.stop.notify();
     }
 }

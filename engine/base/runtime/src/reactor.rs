@@ -89,11 +89,11 @@ pub fn ring() -> io::Result<Rc<Ring>> {
     }
 }
 
-/// Starts this executor's ring and its driver, to be woken by `bell` too, which then rings `rung`.
+/// Starts this executor's ring and its driver, to be woken by `bell` too, which then notifies `woken`.
 ///
 /// # Errors
 /// When the kernel gives no ring.
-pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
+pub fn start(bell: Arc<Bell>, woken: Signal) -> io::Result<Rc<Ring>> {
     let ring = match fallback::ring() {
         Some(ring) => ring,
         None => {
@@ -109,7 +109,7 @@ pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
         ring: Rc::clone(&ring),
         bell,
         rings_seen: 0,
-        rung,
+        woken,
     };
     spawn_local(driver.run()).detach();
     Ok(ring)
@@ -124,7 +124,7 @@ pub struct Bell {
 }
 
 impl Bell {
-    /// A silent one.
+    /// Creates a bell with no pending wake-up.
     ///
     /// # Errors
     /// When the process has no descriptor left.
@@ -136,7 +136,7 @@ impl Bell {
         }))
     }
 
-    /// Called behind a message.
+    /// Wakes the executor. Call it after queuing the message.
     pub fn ring(&self) {
         // Either the count is seen before the executor falls asleep, or its sleep is seen here.
         self.rung.fetch_add(1, Ordering::SeqCst);
@@ -157,7 +157,7 @@ struct Driver {
     ring: Rc<Ring>,
     bell: Arc<Bell>,
     rings_seen: u64,
-    rung: Signal,
+    woken: Signal,
 }
 
 impl Driver {
@@ -184,7 +184,7 @@ impl Driver {
     fn poll_bell(&mut self) -> bool {
         let has_rung = self.bell.has_rung_since(&mut self.rings_seen);
         if has_rung {
-            self.rung.ring();
+            self.woken.notify();
             self.ring.mark_busy();
         }
         has_rung

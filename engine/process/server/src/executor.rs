@@ -166,8 +166,8 @@ impl Executor {
         status_cache: &StatusCache,
         ends: ChannelEnds,
     ) -> Result<Rc<Self>, StartError> {
-        let rung = Signal::default();
-        let ring = reactor::start(ends.bell(), rung.clone());
+        let woken = Signal::default();
+        let ring = reactor::start(ends.bell(), woken.clone());
         let ring =
             ring.map_err(|error| StartError::explained(host::io_uring_error(&error), error))?;
         let core_channels = CoreChannels::new(ends);
@@ -253,7 +253,7 @@ impl Executor {
         let control = lifecycle::WeakExecutor(Rc::downgrade(&executor));
         process.set_control(Box::new(control));
         executor.core_channels.provide(&executor);
-        executor.event_loop.connect(rung);
+        executor.event_loop.connect(woken);
         Ok(executor)
     }
 
@@ -644,7 +644,7 @@ impl Executor {
         self.configure_dns(&in_force.config);
         (self.greeter.security).configure(&in_force.config.security.settings);
         (self.watched_paths).replace(in_force.config.watched_paths.clone());
-        self.reconfigured.ring();
+        self.reconfigured.notify();
         self.clients.set_max(http.client_connections_max);
         *self.entries.borrow_mut() = in_force.config.config_entries.clone();
         if let Some(agent) = self.calls.agent().cloned() {

@@ -64,9 +64,10 @@ pub struct StateAge {
     applied: Index,
     /// Whether a leader was known at the last tick, and answered.
     reaches_leader: bool,
-    /// The ticks since the state was current, or has advanced without being old.
+    /// Time without progress, ns. It grows once per tick, so a pause does not count. The state makes progress when it
+    /// is current, or advances without being old.
     behind_ns: u64,
-    /// The ticks for which the state has not advanced towards a sample.
+    /// Time for which the state has not advanced towards a sample, ns. It grows once per tick too.
     stalled_ns: u64,
 }
 

@@ -94,7 +94,7 @@ async fn reset_if_stalled(progress: Rc<Progress>, account: Arc<Account>, reset: 
             && Budget::process().has_too_much_unread()
             && (stalls >= LIGHT_STALLS_MAX || !shares::is_light(Limit::Responses, account.id()))
         {
-            return reset.ring();
+            return reset.notify();
         }
     }
 }

@@ -24,7 +24,7 @@ async fn woken_crowd(work: Work, count: usize) -> Done {
         spawn(work, async move {
             let signal = Signal::default();
             signals.borrow_mut().push(signal.clone());
-            signal.rung().await;
+            signal.notified().await;
             compute(work.share_ns() / 4);
             done.borrow_mut().push(number);
         });
@@ -32,7 +32,7 @@ async fn woken_crowd(work: Work, count: usize) -> Done {
     while signals.borrow().len() < count {
         let_others_run().await;
     }
-    signals.borrow().iter().for_each(Signal::ring);
+    signals.borrow().iter().for_each(Signal::notify);
     done
 }
 

@@ -66,7 +66,7 @@ impl Handshakes {
         let evicted = Signal::default();
         let _place = self.enter(evicted.clone());
         let evicted = async {
-            evicted.rung().await;
+            evicted.notified().await;
             Err(DialError::Refused(format!(
                 "more than {HANDSHAKES_MAX} TLS handshakes are in progress: the oldest are closed"
             )))
@@ -81,7 +81,7 @@ impl Handshakes {
         if running.len() > HANDSHAKES_MAX
             && let Some((_, oldest)) = running.pop_first()
         {
-            oldest.ring();
+            oldest.notify();
         }
         Place(self, arrival)
     }

@@ -76,7 +76,7 @@ impl Security {
     pub fn configure(&self, settings: &Settings) {
         if self.settings.replace(settings.clone()) != *settings {
             self.renew_policy();
-            self.reloaded.ring();
+            self.reloaded.notify();
         }
     }
 
@@ -158,8 +158,8 @@ impl Security {
                 pause = EXPIRY_WARNING_INTERVAL;
             }
             match validities.is_empty() {
-                true => self.reloaded.rung().await,
-                false => sleep(pause).or(self.reloaded.rung()).await,
+                true => self.reloaded.notified().await,
+                false => sleep(pause).or(self.reloaded.notified()).await,
             }
         }
     }

@@ -30,7 +30,7 @@ pub trait GiveWay {
 
 impl GiveWay for Signal {
     fn give_way(&self, _: u64) {
-        self.ring();
+        self.notify();
     }
 }
 
@@ -70,7 +70,7 @@ pub(super) fn own_table() -> Arc<Table> {
 
 pub(super) fn wake_task() {
     if let Some(task) = LOCAL.with(|local| local.task.borrow().upgrade()) {
-        task.ring();
+        task.notify();
     }
 }
 
@@ -162,7 +162,9 @@ pub fn start() {
     LOCAL.with(|local| local.task.replace(Rc::downgrade(&signal)));
     let task = async move {
         loop {
-            let is_woken = timer::timeout(POLL_INTERVAL, signal.rung()).await.is_some();
+            let is_woken = timer::timeout(POLL_INTERVAL, signal.notified())
+                .await
+                .is_some();
             super::return_borrowed_memory();
             end_displaced();
             if is_woken {
@@ -171,7 +173,7 @@ pub fn start() {
             let has_tallies = registry().drop_old_tallies();
             if !has_tallies && own_table().lock().is_empty() {
                 LOCAL.with(|local| local.is_dormant.set(true));
-                signal.rung().await;
+                signal.notified().await;
             }
         }
     };

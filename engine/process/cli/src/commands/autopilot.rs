@@ -10,7 +10,7 @@ use super::autopilot_state::{self, MayStop, State};
 use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
-    format::{go_json::none, output::say},
+    format::{arguments::reject_arguments, output::say},
 };
 
 /// Where the configuration is read and written.
@@ -87,7 +87,7 @@ pub(crate) struct SetConfig {
 pub(crate) fn run(command: &AutopilotCommand) -> Result<ExitCode, CliError> {
     match command {
         AutopilotCommand::GetConfig(flags) => {
-            none(&flags.args)?;
+            reject_arguments(&flags.args)?;
             say(lines(&configuration(&Client::new(&flags.client)?)?))?;
         }
         AutopilotCommand::SetConfig(flags) => set(flags)?,
@@ -146,7 +146,7 @@ impl SetConfig {
 }
 
 fn set(flags: &SetConfig) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let changes = flags.changes()?;
     let client = Client::new(&flags.client)?;
     let mut wanted = configuration(&client)?;

@@ -11,7 +11,7 @@ use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
     format::{
-        go_json::{none, only},
+        arguments::{only, reject_arguments},
         output::{Format, indented, say},
     },
 };
@@ -102,7 +102,7 @@ pub(crate) struct MayStop {
 }
 
 pub(super) fn state(flags: &State) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let as_json = flags.format.json()?;
     let state: Value = Client::new(&flags.client)?
         .get("/v1/operator/autopilot/state", &[])

@@ -9,7 +9,8 @@ use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
     error::{CliError, Context},
     format::{
-        go_json::{key_value, none, null_is_empty},
+        arguments::{key_value, reject_arguments},
+        go_json::null_is_empty,
         output::{columns, pairs, say, write_out},
     },
 };
@@ -94,7 +95,7 @@ pub(crate) fn run(command: &CatalogCommand) -> Result<(), CliError> {
 }
 
 fn datacenters(flags: &CatalogDatacenters) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let names: Vec<String> = Client::new(&flags.client)?
         .get("/v1/catalog/datacenters", &[])
         .and_then(|reply| reply.json())
@@ -131,7 +132,7 @@ fn node_meta(wanted: &[String]) -> Result<Vec<String>, CliError> {
 }
 
 fn nodes(flags: &CatalogNodes) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let mut query = node_meta(&flags.node_meta)?;
     query.extend(flags.near.as_ref().map(|near| pair("near", near)));
     query.extend(flags.filter.as_ref().map(|filter| pair("filter", filter)));
@@ -192,7 +193,7 @@ struct OfNode {
 }
 
 fn services(flags: &CatalogServices) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let client = Client::new(&flags.client)?;
     let query = node_meta(&flags.node_meta)?;
     let services: BTreeMap<String, Vec<String>> = match &flags.node {

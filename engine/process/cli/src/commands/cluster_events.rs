@@ -8,7 +8,7 @@ use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{Format, columns, indented, say},
     },
 };
@@ -51,7 +51,7 @@ struct Event {
 }
 
 pub(crate) fn run(flags: &EventsFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let is_json = flags.format.json()?;
     let getting = "Error getting events";
     let body = Client::new(&flags.client)?

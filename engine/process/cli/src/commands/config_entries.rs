@@ -8,7 +8,7 @@ use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
     error::{CliError, Context},
     format::{
-        go_json::{none, only},
+        arguments::{only, reject_arguments},
         output::{indented, say},
     },
 };
@@ -146,7 +146,7 @@ fn given(flag: &str, text: &str) -> Result<(), CliError> {
 }
 
 fn list(flags: &ConfigList) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     given("kind", &flags.kind)?;
     let query: Vec<String> = flags
         .filter
@@ -171,7 +171,7 @@ fn path(kind: &str, name: &str) -> String {
 }
 
 fn read(flags: &ConfigRead) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     given("kind", &flags.kind)?;
     given("name", &flags.name)?;
     let body = Client::new(&flags.client)?
@@ -229,7 +229,7 @@ fn write(flags: &ConfigWrite) -> Result<(), CliError> {
 }
 
 fn delete(flags: &ConfigDelete) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     given("kind", &flags.kind)?;
     given("name", &flags.name)?;
     let query = match (flags.cas, flags.modify_index) {

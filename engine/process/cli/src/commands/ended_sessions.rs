@@ -12,8 +12,8 @@ use crate::{
     client::{Client, flags::ClientFlags, kv_path, kv_row::Row, pair, path_of},
     error::{CliError, Context},
     format::{
+        arguments::only,
         durations,
-        go_json::only,
         output::{Format, columns, indented, say},
     },
 };

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
     error::{CliError, Context},
-    format::{go_json::none, output::say},
+    format::{arguments::reject_arguments, output::say},
 };
 
 const NODE_CHECK: &str = "_node_maintenance";
@@ -61,7 +61,7 @@ struct Check {
 }
 
 pub(crate) fn run(flags: &MaintFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let wrong = |text: &str| Err(CliError(text.into()));
     match (flags.enable, flags.disable) {
         (true, true) => return wrong("Only one of -enable or -disable may be provided"),

@@ -10,7 +10,8 @@ use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
     format::{
-        go_json::{none, null_is_empty},
+        arguments::reject_arguments,
+        go_json::null_is_empty,
         output::{columns, pairs, write_out},
     },
 };
@@ -126,7 +127,7 @@ impl Member {
 }
 
 pub(crate) fn members(flags: &MembersFlags) -> Result<ExitCode, CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let status = regex::Regex::new(&flags.status)
         .map_err(|error| CliError(format!("Failed to compile status regexp: {error}")))?;
     let mut query: Vec<String> = Vec::new();
@@ -201,7 +202,7 @@ struct Itself {
 }
 
 pub(crate) fn info(flags: &InfoFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let itself: Itself = Client::new(&flags.client)?
         .get("/v1/agent/self", &[])
         .and_then(|reply| reply.json())

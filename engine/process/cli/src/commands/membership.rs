@@ -6,7 +6,7 @@ use crate::{
     client::{Client, flags::ClientFlags, path_of},
     error::{CliError, Context},
     format::{
-        go_json::{none, only},
+        arguments::{only, reject_arguments},
         output::say,
     },
 };
@@ -101,7 +101,7 @@ pub(crate) fn join(flags: &JoinFlags) -> Result<(), CliError> {
 }
 
 pub(crate) fn leave(flags: &LeaveFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     Client::new(&flags.client)?
         .put("/v1/agent/leave", &[], b"")
         .and_then(|reply| reply.success())

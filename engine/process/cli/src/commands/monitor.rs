@@ -15,7 +15,7 @@ use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{say, write_out},
     },
     process::{child, child::Event},
@@ -50,7 +50,7 @@ const ENDED: &str = "\nRemote side ended the monitor! This usually means that th
                      remote side has exited or crashed.";
 
 pub(crate) fn run(flags: &MonitorFlags) -> Result<ExitCode, CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let mut query = vec![pair("loglevel", &flags.log_level)];
     if flags.log_json {
         query.push("logjson".into());

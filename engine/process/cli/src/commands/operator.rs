@@ -8,7 +8,7 @@ use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{columns, say},
     },
 };
@@ -43,7 +43,7 @@ pub(crate) fn run(command: &RaftCommand) -> Result<(), CliError> {
 }
 
 fn remove_peer(flags: &RemovePeer) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let removing = "Error removing peer";
     let peer = match (&*flags.address, &*flags.id) {
         ("", "") => Err("an address or id is required for the peer to remove"),
@@ -60,7 +60,7 @@ fn remove_peer(flags: &RemovePeer) -> Result<(), CliError> {
 }
 
 fn transfer_leader(flags: &TransferLeader) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let query: Vec<String> = flags.id.iter().map(|id| pair("id", id)).collect();
     Client::new(&flags.client)?
         .post("/v1/operator/raft/transfer-leader", &query, b"")

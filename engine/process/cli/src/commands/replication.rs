@@ -7,7 +7,7 @@ use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{columns, say},
     },
 };
@@ -67,7 +67,7 @@ pub(crate) fn run(command: &ReplicationCommand) -> Result<(), CliError> {
 }
 
 fn status(flags: &ReplicationStatus) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let listing: Listing = Client::new(&flags.client)?
         .get("/v1/operator/replication", &[])
         .and_then(|reply| reply.json())
@@ -101,7 +101,7 @@ fn status(flags: &ReplicationStatus) -> Result<(), CliError> {
 }
 
 fn confirm(flags: &ReplicationConfirm) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let listing: Listing = Client::new(&flags.client)?
         .put(
             "/v1/operator/replication/confirm",

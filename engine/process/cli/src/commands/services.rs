@@ -15,7 +15,7 @@ use crate::{
     client::{Client, flags::ClientFlags, path_of},
     config,
     error::{CliError, Context},
-    format::{go_json::key_value, output::say},
+    format::{arguments::key_value, output::say},
 };
 
 /// Registers and deregisters services.

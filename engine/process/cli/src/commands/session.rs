@@ -9,7 +9,8 @@ use crate::{
     client::{Client, flags::ClientFlags, path_of},
     error::{CliError, Context},
     format::{
-        go_json::{none, null_is_empty, only},
+        arguments::{only, reject_arguments},
+        go_json::null_is_empty,
         output::{Format, columns, indented, say, write_out},
     },
 };
@@ -161,7 +162,7 @@ pub(crate) fn run(command: &SessionCommand) -> Result<(), CliError> {
 }
 
 fn list(flags: &SessionList) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let path = match &flags.node {
         Some(node) => path_of("/v1/session/node", node),
         None => "/v1/session/list".into(),
@@ -249,7 +250,7 @@ fn shown(row: &Row) -> String {
 }
 
 fn create(flags: &SessionCreate) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let mut body = Map::new();
     for (name, text) in [
         ("Name", &flags.name),

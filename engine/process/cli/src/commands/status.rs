@@ -10,7 +10,7 @@ use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{Format, columns, indented, say},
     },
     logging::print_error,
@@ -53,7 +53,7 @@ pub(crate) fn run(flags: &StatusFlags) -> ExitCode {
 }
 
 fn show(flags: &StatusFlags) -> Result<Verdict, CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let is_json = flags.format.json()?;
     let getting = "Error getting the status";
     let body = fetch(&Client::new(&flags.client)?.with_timeout(TIMEOUT)).context(getting)?;

@@ -9,7 +9,7 @@ use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{Format, columns, indented, say},
     },
 };
@@ -41,7 +41,7 @@ struct Listing {
 }
 
 pub(crate) fn run(flags: &TopFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let is_json = flags.format.json()?;
     let getting = "Error getting the heaviest clients";
     let body = Client::new(&flags.client)?

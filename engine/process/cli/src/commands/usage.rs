@@ -9,7 +9,7 @@ use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
     format::{
-        go_json::none,
+        arguments::reject_arguments,
         output::{columns_apart, say},
     },
 };
@@ -61,7 +61,7 @@ struct Counts {
 }
 
 pub(crate) fn run(UsageCommand::Instances(flags): &UsageCommand) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     if flags.billable && flags.connect {
         return Err(CliError(
             "Cannot specify both -billable and -connect flags".into(),

@@ -1,5 +1,6 @@
-//! Text input and output of commands: encodings, durations, columns and Go's JSON conventions.
+//! Text input and output of commands: arguments, encodings, durations, columns and Go's JSON conventions.
 
+pub(crate) mod arguments;
 pub(crate) mod durations;
 pub(crate) mod go_json;
 pub(crate) mod output;

@@ -215,7 +215,7 @@ impl EventLoop {
         match full {
             Some(batch) => self.send_calls(to, batch),
             None => {
-                self.calls.unsent.ring();
+                self.calls.unsent.notify();
                 self.ring().mark_busy();
             }
         }
@@ -225,16 +225,16 @@ impl EventLoop {
         (self.channels).send(to, CoreMessage::Calls(self.channels.index(), batch));
     }
 
-    /// Starts the tasks that send this executor's batches and take the other executors' messages. `rung` is the
+    /// Starts the tasks that send this executor's batches and take the other executors' messages. `woken` is the
     /// signal of its bell. Call it once every service is
     /// [provided](crate::transport::cross_core::CoreChannels::provide).
-    pub fn connect(self: &Rc<Self>, rung: Signal) {
+    pub fn connect(self: &Rc<Self>, woken: Signal) {
         self.channels.provide(self);
         let event_loop = Rc::clone(self);
         let send = async move {
             loop {
                 // A woken task runs after those that were ready before.
-                event_loop.calls.unsent.rung().await;
+                event_loop.calls.unsent.notified().await;
                 let caller = &event_loop.calls.caller;
                 while let Some((to, batch)) = caller.borrow_mut().batches.pop() {
                     event_loop.send_calls(to, batch);
@@ -242,10 +242,10 @@ impl EventLoop {
             }
         };
         curia_runtime::spawn_local(send).detach();
-        curia_runtime::spawn_local(Rc::clone(self).receive(rung)).detach();
+        curia_runtime::spawn_local(Rc::clone(self).receive(woken)).detach();
     }
 
-    async fn receive(self: Rc<Self>, rung: Signal) {
+    async fn receive(self: Rc<Self>, woken: Signal) {
         let mut dirty = Vec::new();
         loop {
             let mut taken = 0;
@@ -258,7 +258,7 @@ impl EventLoop {
                 .drain(..)
                 .for_each(|write_buffer| write_buffer.flush());
             match taken < RECEIVED_AT_ONCE {
-                true => rung.rung().await,
+                true => woken.notified().await,
                 false => let_others_run().await,
             }
         }

@@ -95,7 +95,7 @@ impl Attachment {
         self.silence.set(Duration::ZERO);
         self.send(Bytes::from_static(b"\n"));
         if self.is_review_wanted.take() || *self.standing.borrow() == Standing::Pending {
-            self.review_due.ring();
+            self.review_due.notify();
         }
     }
 

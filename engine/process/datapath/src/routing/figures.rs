@@ -9,8 +9,8 @@ use bytes::Bytes;
 use curia_gateway::ClusterView;
 use curia_membership::{
     status::{
-        Certificate, Figures, Observation, Refusals, Response, SAMPLE_INTERVAL, Sample,
-        quorum_round_trip_ms,
+        Certificate, Figures, KnownLeader, Observation, Refusals, Response, SAMPLE_INTERVAL,
+        Sample, quorum_round_trip_ms,
     },
     survey::Topic,
 };
@@ -84,7 +84,10 @@ impl Router {
         let leader = |shard| {
             let status = cache.status(shard);
             let leader = status.members.iter().find(|it| it.leader)?;
-            Some((status.term.0, leader.raft_id.0))
+            Some(KnownLeader {
+                term: status.term.0,
+                raft_id: leader.raft_id.0,
+            })
         };
         let age_ns = shards.clone().map(|it| self.ages().age_ns(it)).max();
         let recent = cache.recent();

@@ -252,7 +252,7 @@ impl Carrier {
         while let Some(mut frame) = next_limited(&mut input, &mut decoder).await? {
             count_and_yield(&mut taken, &frame).await;
             while self.is_share_used_up() {
-                self.flight_ended.rung().await;
+                self.flight_ended.notified().await;
             }
             self.to_server.room(frame.payload.len()).await;
             if frame.kind == FrameKind::Cancel {
@@ -282,7 +282,7 @@ impl Carrier {
         }
         if flight.is_write {
             while self.is_write_elsewhere.get() {
-                self.flight_ended.rung().await;
+                self.flight_ended.notified().await;
             }
             if self.upstream.replaces_silent_links() && self.link.is_in_doubt() {
                 Box::pin(self.link.resolve_doubt(self.upstream.hold())).await;
@@ -406,7 +406,7 @@ impl Carrier {
         if !flight.admitted.waits() {
             self.share
                 .update(|(count, sum)| (count - 1, sum - flight.bytes));
-            self.flight_ended.ring();
+            self.flight_ended.notify();
         }
         Some(flight)
     }

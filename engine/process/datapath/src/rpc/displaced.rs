@@ -54,7 +54,7 @@ impl Displaced {
     /// Passes each to `end`. Never returns.
     pub(super) async fn for_each<T>(&self, end: impl Fn(RequestId)) -> T {
         loop {
-            self.added.rung().await;
+            self.added.notified().await;
             self.ids.take().into_iter().for_each(&end);
         }
     }
@@ -63,6 +63,6 @@ impl Displaced {
 impl GiveWay for Displaced {
     fn give_way(&self, id: u64) {
         self.ids.borrow_mut().push(RequestId(id));
-        self.added.ring();
+        self.added.notify();
     }
 }

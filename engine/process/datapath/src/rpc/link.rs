@@ -36,5 +36,5 @@ pub(super) async fn displaced(account: Arc<Account>) {
     let signal = Rc::<Signal>::default();
     let owner = Owner::new(&signal, 0);
     let _holding = Holding::new(account, Use::Link, Rank::Session, CONNECTION_BYTES, owner);
-    signal.rung().await;
+    signal.notified().await;
 }

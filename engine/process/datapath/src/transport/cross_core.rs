@@ -332,8 +332,8 @@ mod tests {
     fn beside_another(first: fn(Rc<CoreChannels>) -> LocalFuture<'static, ()>) {
         let spawn = |ends: ChannelEnds| {
             let run = move || async move {
-                let rung = Signal::default();
-                reactor::start(ends.bell(), rung.clone()).unwrap();
+                let woken = Signal::default();
+                reactor::start(ends.bell(), woken.clone()).unwrap();
                 let channels = CoreChannels::new(ends);
                 let (counter, ended) = (Rc::new(Cell::new(0u32)), Rc::new(Latch::default()));
                 channels.provide(&counter);
@@ -344,7 +344,7 @@ mod tests {
                         while let Some(CoreMessage::Run(task)) = inbox.receive() {
                             task(&inbox);
                         }
-                        rung.rung().await;
+                        woken.notified().await;
                     }
                 });
                 match channels.index() {

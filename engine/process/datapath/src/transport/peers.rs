@@ -264,10 +264,10 @@ impl Peer {
     /// Dials the missing connections at once.
     fn redial(&self) {
         if self.write_buffer.borrow().is_none() {
-            self.redial[Purpose::Raft as usize].ring();
+            self.redial[Purpose::Raft as usize].notify();
         }
         if self.forwarder.write_buffer().is_none() {
-            self.redial[Purpose::Forwarding as usize].ring();
+            self.redial[Purpose::Forwarding as usize].notify();
         }
     }
 
@@ -295,7 +295,9 @@ async fn keep(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>, purpose: Purpo
                 Purpose::Forwarding => carry_requests(&peer, connection).await,
             }
         }
-        sleep(wait).or(peer.redial[purpose as usize].rung()).await;
+        sleep(wait)
+            .or(peer.redial[purpose as usize].notified())
+            .await;
         wait = (wait * 2).min(REDIAL_MAX);
     }
 }

@@ -43,7 +43,7 @@ impl Executor {
             let paths = self.watched_paths.borrow().clone();
             if paths.is_empty() {
                 (before, retry_in) = (None, None);
-                self.reconfigured.rung().await;
+                self.reconfigured.notified().await;
                 continue;
             }
             // Before the reload, so that a change during it causes another.

@@ -147,7 +147,7 @@ impl Claim {
             if attachment.standing.replace(standing.clone()) != standing || has_registered {
                 attachment.send(News::Standing(standing).line());
             }
-            attachment.review_due.rung().await;
+            attachment.review_due.notified().await;
         }
     }
 

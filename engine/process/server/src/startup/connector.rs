@@ -157,7 +157,7 @@ impl Connector {
         }
         let (own, theirs) = (self.search.known.borrow().own(), answer.incarnation);
         if own == Some(theirs) {
-            self.search_now.ring();
+            self.search_now.notify();
         } else {
             if let Some(own) = own {
                 log::warn!(target: "agent.client", "this agent moves from {own} to {theirs}, because it was told to join {}", answer.address);
@@ -166,7 +166,7 @@ impl Connector {
             // No request may reach the old cluster once the join has returned.
             self.install(None);
             self.spares.give_up();
-            self.start_over.ring();
+            self.start_over.notify();
             timer::timeout(STORE_TIMEOUT, self.store()).await;
         }
         let decided = async {
@@ -187,7 +187,7 @@ impl Connector {
     pub async fn run(&self) {
         let attached = async {
             loop {
-                self.start_over.rung().or(self.stay_attached()).await;
+                self.start_over.notified().or(self.stay_attached()).await;
             }
         };
         (self
@@ -224,7 +224,7 @@ impl Connector {
             self.install(None);
             self.warn_throttled(format!("not attached to a server: {problem}"));
             self.upstream.set_problem(problem);
-            timer::timeout(jittered(pause), self.search_now.rung()).await;
+            timer::timeout(jittered(pause), self.search_now.notified()).await;
             pause = (2 * pause).min(SEARCH_PAUSE_MAX);
         }
     }

@@ -109,7 +109,7 @@ impl SpareLinks {
             |spare: &&Rc<Spare>| spare.asked_at.get().is_none() && spare.link().is_some();
         for spare in spares.iter().filter(is_ready) {
             spare.note_asked();
-            spare.report_due.ring();
+            spare.report_due.notify();
         }
         let begun = Instant::now();
         while self.next_answer(spares.iter(), patience).await && begun.elapsed() < patience {}
@@ -215,7 +215,7 @@ impl SpareLinks {
             if is_over {
                 return;
             }
-            timer::timeout(HEARTBEAT_INTERVAL, spare.report_due.rung()).await;
+            timer::timeout(HEARTBEAT_INTERVAL, spare.report_due.notified()).await;
         }
     }
 

@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 
 use super::{
-    Figures, Observation, Problem, ServerRow, Status,
+    Figures, KnownLeader, Observation, Problem, ServerRow, Status,
     Verdict::{self, Critical},
     document::counted,
     server_rules::{self, DISK_REMEDY, MEMORY_REMEDY, SLOW_ROUND_TRIP_MS},
 };
+use crate::view::quorum;
 
 const QUORUM_REMEDY: &str = "Start the missing servers or repair the network, and do not restart those that run. \
                              Only if they are lost for good, use `curia operator raft recover`.";
@@ -102,7 +103,7 @@ fn round_trip_between(one: &Observation, other: &Observation) -> Option<f64> {
         .reduce(f64::min)
 }
 
-fn named_leader(figures: &Figures, shard: usize) -> Option<(u64, u64)> {
+fn named_leader(figures: &Figures, shard: usize) -> Option<KnownLeader> {
     *figures.leaders.get(shard)?
 }
 
@@ -118,8 +119,12 @@ impl<'a> Cluster<'a> {
         let reports = || members.iter().filter_map(Observation::figures);
         // The leader of the latest term, unless it says itself that it has stepped down.
         let leader = |shard| {
-            let (_, id) = reports().filter_map(|it| named_leader(it, shard)).max()?;
-            let agrees = |own: &Figures| named_leader(own, shard).is_some_and(|it| it.1 == id);
+            let id = reports()
+                .filter_map(|it| named_leader(it, shard))
+                .max()?
+                .raft_id;
+            let agrees =
+                |own: &Figures| named_leader(own, shard).is_some_and(|it| it.raft_id == id);
             members
                 .iter()
                 .find(|it| it.id == id && it.figures().is_none_or(agrees))
@@ -145,7 +150,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn quorum(&self) -> usize {
-        self.voters().count() / 2 + 1
+        quorum(self.voters().count())
     }
 
     fn no_quorum(&self) -> Option<Problem> {
@@ -265,7 +270,7 @@ impl<'a> Cluster<'a> {
         let state = match figures.map(|it| named_leader(it, 0)) {
             _ if !member.responds() => "unreachable",
             _ if self.leader().is_some_and(|it| it.id == member.id) => "leader",
-            Some(Some((_, id))) if id != member.id => "follower",
+            Some(Some(leader)) if leader.raft_id != member.id => "follower",
             Some(_) => "no-leader",
             None => "unknown",
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::Client;
 
@@ -59,14 +59,29 @@ impl Response<Bytes> {
     }
 }
 
+/// A shard's leader, ordered by term. It travels as the pair `[term, raft_id]`, which release 0.6 reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub struct KnownLeader {
+    /// The term in which it leads.
+    pub term: u64,
+    /// Its raft id.
+    pub raft_id: u64,
+}
+
+impl Serialize for KnownLeader {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (self.term, self.raft_id).serialize(to)
+    }
+}
+
 /// The figures of one server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
     /// Its version of curia.
     pub version: String,
-    /// By shard: the term and raft id of the leader that it knows.
-    pub leaders: Vec<Option<(u64, u64)>>,
+    /// By shard: the leader that it knows.
+    pub leaders: Vec<Option<KnownLeader>>,
     /// The highest age of a shard's state; `None` if one has not been current since the start.
     pub state_age_ms: Option<u64>,
     /// `None` without a recent write.

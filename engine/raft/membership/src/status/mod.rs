@@ -15,5 +15,7 @@ mod tests;
 
 pub use cluster_rules::{assess, quorum_round_trip_ms};
 pub use document::{Client, Problem, ServerRow, Status, Verdict, bytes_text, ms_text};
-pub use figures::{Certificate, ClientRate, Figures, Flush, Observation, Refusals, Response};
+pub use figures::{
+    Certificate, ClientRate, Figures, Flush, KnownLeader, Observation, Refusals, Response,
+};
 pub use recent::{LogWrites, Recent, SAMPLE_INTERVAL, Sample};

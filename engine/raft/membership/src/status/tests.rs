@@ -10,7 +10,13 @@ fn cluster(size: u64) -> Vec<Observation> {
         address: String::new(),
         is_voter: true,
         response: Response::Report(Box::new(Figures {
-            leaders: vec![Some((1, 0)); 2],
+            leaders: vec![
+                Some(KnownLeader {
+                    term: 1,
+                    raft_id: 0
+                });
+                2
+            ],
             state_age_ms: Some(BEHIND_MS - 1),
             flush: flush(SLOW_FLUSH_MS - 1.0, SAMPLES_MAX),
             round_trips_ms: (0..size)
@@ -152,7 +158,10 @@ fn without_a_leader_each_server_has_its_own_state() {
 #[test]
 fn the_leader_of_the_latest_term_counts_and_shows_that_there_is_a_quorum() {
     let mut members = cluster(5);
-    figures(&mut members[2]).leaders.fill(Some((2, 2)));
+    figures(&mut members[2]).leaders.fill(Some(KnownLeader {
+        term: 2,
+        raft_id: 2,
+    }));
     assert_eq!(assess("s1", &members, true).leader, "s2");
     for at in [0, 3, 4] {
         members[at].response = Response::Silent;
@@ -258,4 +267,17 @@ fn a_fast_probe_and_a_refusal_count_for_samples_max() {
     recent.record(sample(90.0));
     assert_eq!(recent.round_trips_ms(2)[&7], 80.0);
     assert_eq!(recent.refusals(refusals), Refusals::default());
+}
+
+#[test]
+fn a_known_leader_travels_as_a_pair() {
+    let leader = KnownLeader {
+        term: 7,
+        raft_id: 9,
+    };
+    assert_eq!(serde_json::to_string(&leader).unwrap(), "[7,9]");
+    assert_eq!(
+        serde_json::from_str::<KnownLeader>("[7,9]").unwrap(),
+        leader
+    );
 }

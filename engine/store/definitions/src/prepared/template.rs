@@ -44,9 +44,9 @@ enum Hole {
 /// Why a text of a template is refused.
 #[derive(Debug, PartialEq, Eq)]
 enum Fault {
-    /// It is not of the form.
+    /// The placeholder is malformed.
     Format(String),
-    /// It names what there is not.
+    /// The placeholder is unknown.
     Unknown(String),
 }
 

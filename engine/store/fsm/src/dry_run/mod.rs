@@ -29,7 +29,7 @@ use wire::{Index, KvVerb, TxnOp, TxnOps, TxnVerb};
 
 use crate::{
     catalog::{CatalogVerb, checks, delete_cas_holds, nodes, services},
-    sessions::{self, delays, locks, search},
+    sessions::{self, delays, expect_valid_query, locks},
     txn::{self, Row, TxnOutcome},
     txn_catalog::{self, KvOp, MixedOp},
 };
@@ -149,7 +149,7 @@ fn work_of(txn: &Txn<'_>, op: &MixedOp, unreleased: usize) -> usize {
     if let MixedOp::Kv(op) = op {
         for session in locks::ended(txn, unreleased) {
             let id = session.id.as_bytes();
-            search(tables.kvs.find(&KVS_SESSION, id, |_| add(LOCK_WORK)));
+            expect_valid_query(tables.kvs.find(&KVS_SESSION, id, |_| add(LOCK_WORK)));
         }
         if op.verb == DELETE_TREE {
             add(tables.kvs.view().count_prefix(&op.key));
@@ -159,7 +159,7 @@ fn work_of(txn: &Txn<'_>, op: &MixedOp, unreleased: usize) -> usize {
         add(RECORD_WORK * tables.services.view().count_prefix(key.as_bytes()));
         add(RECORD_WORK * tables.checks.view().count_prefix(key.as_bytes()));
         let query = [Arg::Text(node)];
-        search((tables.sessions).find(&SESSIONS_NODE, &query, |_| add(RECORD_WORK)));
+        expect_valid_query((tables.sessions).find(&SESSIONS_NODE, &query, |_| add(RECORD_WORK)));
     } else if let Some((node, may_end_sessions)) = writes_on(op) {
         let instances = tables.services.view().count_prefix(key_of(node).as_bytes());
         if instances > FEW_INSTANCES_MAX
@@ -169,7 +169,9 @@ fn work_of(txn: &Txn<'_>, op: &MixedOp, unreleased: usize) -> usize {
         }
         if may_end_sessions {
             let query = [Arg::Text(node)];
-            search((tables.sessions).find(&SESSIONS_NODE, &query, |_| add(RECORD_WORK)));
+            expect_valid_query(
+                (tables.sessions).find(&SESSIONS_NODE, &query, |_| add(RECORD_WORK)),
+            );
         }
     }
     work

@@ -9,7 +9,7 @@ use wire::Index;
 
 use crate::{
     prefix_part, rules,
-    sessions::{clock, found, search},
+    sessions::{clock, expect_valid_query, found},
 };
 
 /// Follows a raise from `level_before` at `index`.
@@ -27,7 +27,9 @@ pub(crate) fn after_raise(txn: &mut Txn<'_>, index: Index, level_before: u32) {
 
 /// Restarts every TTL, so that no session keeps a deadline of level 1.
 fn restart_ttls(txn: &mut Txn<'_>) {
-    let all = found(|each| search(txn.tables().sessions.find_prefix(&SESSIONS_TTL, &[], each)));
+    let all = found(|each| {
+        expect_valid_query(txn.tables().sessions.find_prefix(&SESSIONS_TTL, &[], each))
+    });
     for session in all {
         clock::restart(txn, &session);
     }

@@ -24,7 +24,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{delays, invalidate, keys_of, locks, put, search};
+use super::{delays, expect_valid_query, invalidate, keys_of, locks, put};
 use crate::{
     observers::Flush,
     rules,
@@ -63,7 +63,7 @@ pub fn next_end_ms(tables: &Tables) -> Option<u64> {
         return Some(0);
     }
     let mut next = NOT_BEGUN;
-    search(
+    expect_valid_query(
         tables
             .sessions
             .find_prefix(&SESSIONS_DEADLINE, &0, |session| {
@@ -71,7 +71,7 @@ pub fn next_end_ms(tables: &Tables) -> Option<u64> {
                 false
             }),
     );
-    search(
+    expect_valid_query(
         tables
             .lock_delays
             .find_prefix(&LOCK_DELAYS_UNTIL, &0, |delay| {
@@ -91,7 +91,7 @@ pub fn sessions_are_to_begin(tables: &Tables) -> bool {
 pub fn oldest_awaited_index(tables: &Tables) -> Option<u64> {
     let mut oldest = None;
     let sessions = &tables.sessions;
-    search(
+    expect_valid_query(
         sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |session| {
             oldest = session.awaited_index();
             false
@@ -103,7 +103,7 @@ pub fn oldest_awaited_index(tables: &Tables) -> Option<u64> {
 /// Whether any lock-delay has yet to start.
 pub fn delays_are_to_begin(tables: &Tables) -> bool {
     let mut any = false;
-    search(
+    expect_valid_query(
         tables
             .lock_delays
             .find_prefix(&LOCK_DELAYS_UNTIL, &NOT_BEGUN, |_| {
@@ -124,7 +124,7 @@ pub fn needs_lease_clock(tables: &Tables) -> bool {
 /// The shortest TTL of all sessions, ms; `None` where none has one.
 pub fn shortest_ttl_ms(tables: &Tables) -> Option<u64> {
     let mut shortest = None;
-    search(tables.sessions.find_prefix(&SESSIONS_TTL, &[], |session| {
+    expect_valid_query(tables.sessions.find_prefix(&SESSIONS_TTL, &[], |session| {
         shortest = Some(session.ttl_ms);
         false
     }));
@@ -167,7 +167,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick, flush: Flush<'_>
     locks::release_ended(txn, index, unreleased, flush);
     let over = first(EXPIRED_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;
-        search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &0, |row| {
+        expect_valid_query(delays.find_prefix(&LOCK_DELAYS_UNTIL, &0, |row| {
             row.until_ms <= now_ms && each(row)
         }));
     });
@@ -185,7 +185,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick, flush: Flush<'_>
 fn expired(tables: &Tables, now_ms: u64, locks_max: usize) -> Vec<RecordRow<Session>> {
     let mut locks = 0;
     first(EXPIRED_PER_TICK_MAX, |each| {
-        search(tables.sessions.find_prefix(&SESSIONS_DEADLINE, &0, |row| {
+        expect_valid_query(tables.sessions.find_prefix(&SESSIONS_DEADLINE, &0, |row| {
             row.deadline_ms().is_some_and(|at| at <= now_ms) && each(row) && {
                 locks += keys_of(tables, row).len();
                 locks < locks_max
@@ -198,7 +198,7 @@ fn expired(tables: &Tables, now_ms: u64, locks_max: usize) -> Vec<RecordRow<Sess
 pub(crate) fn pending_ttls(tables: &Tables, moved: u64) -> Vec<RecordRow<Session>> {
     first(BEGUN_PER_TICK_MAX, |each| {
         let sessions = &tables.sessions;
-        search(sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |row| {
+        expect_valid_query(sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |row| {
             row.awaited_index() <= Some(moved) && each(row)
         }));
     })
@@ -221,7 +221,7 @@ pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
 fn begin_delays(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
     let new = first(BEGUN_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;
-        search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &NOT_BEGUN, |row| {
+        expect_valid_query(delays.find_prefix(&LOCK_DELAYS_UNTIL, &NOT_BEGUN, |row| {
             match row.begins_after(moved) {
                 Some(_) => each(row),
                 None => true,

@@ -9,7 +9,7 @@ use curia_state::{
 };
 use wire::{Index, limits::NAME_BYTES_MAX};
 
-use super::{LOCK_DELAY_NS_MAX, search};
+use super::{LOCK_DELAY_NS_MAX, expect_valid_query};
 use crate::system::SessionOutbox;
 
 /// A cause, and the id of its check if it has one.
@@ -52,7 +52,7 @@ pub(crate) fn note(txn: &mut Txn<'_>, index: Index, session: &Session, why: Why<
     };
     let new = || without_keys(index, session, why);
     let mut end = (!needs_keys).then(new);
-    search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), |row| {
+    expect_valid_query(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), |row| {
         end.get_or_insert_with(new).add_key(row.key())
     }));
     if let Some(end) = end {

@@ -13,7 +13,7 @@ use curia_state::{
 };
 use wire::Index;
 
-use super::{found, search};
+use super::{expect_valid_query, found};
 use crate::{catalog::checks, rules};
 
 /// Whether a check prevents the creation of a session that is bound to it. A session check does not, because
@@ -75,5 +75,5 @@ impl FailedChecks {
 
 /// The checks that follow a session.
 pub(crate) fn following_checks(tables: &Tables, session: &Session) -> Vec<RecordRow<Check>> {
-    found(|each| search(tables.checks.find(&CHECKS_SESSION, session, each)))
+    found(|each| expect_valid_query(tables.checks.find(&CHECKS_SESSION, session, each)))
 }

@@ -12,7 +12,7 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef};
 
-use super::{delays::Delayer, found, search};
+use super::{delays::Delayer, expect_valid_query, found};
 use crate::{
     kv,
     lookahead::{GROUP_KEYS, prefetch},
@@ -21,7 +21,7 @@ use crate::{
 
 /// The keys that a session holds.
 pub(crate) fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
-    found(|each| search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each)))
+    found(|each| expect_valid_query(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each)))
 }
 
 /// The sessions that the changes from position `first` on have removed.

@@ -242,7 +242,7 @@ fn remove(txn: &mut Txn<'_>, index: Index, session: &RecordRow<Session>) {
     for bound in found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(&session.id)];
         let tables = txn.tables();
-        search(
+        expect_valid_query(
             tables
                 .session_checks
                 .find(&SESSION_CHECKS_SESSION, query, each),
@@ -261,7 +261,7 @@ fn remove(txn: &mut Txn<'_>, index: Index, session: &RecordRow<Session>) {
 fn queries_of(tables: &Tables, id: &str) -> Vec<RecordRow<PreparedQuery>> {
     found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(id)];
-        search(
+        expect_valid_query(
             tables
                 .prepared_queries
                 .find(&PREPARED_QUERIES_SESSION, query, each),
@@ -269,8 +269,8 @@ fn queries_of(tables: &Tables, id: &str) -> Vec<RecordRow<PreparedQuery>> {
     })
 }
 
-/// Unwraps a search result: every query in this module matches its index's type.
-pub(crate) fn search(found: Result<(), IndexError>) {
+/// Panics if a search has failed, which only a query of another type than its index can.
+pub(crate) fn expect_valid_query(found: Result<(), IndexError>) {
     found.expect("a query of its index's type");
 }
 
@@ -298,7 +298,7 @@ fn bound_to(tables: &Tables, node: &str, check: &str) -> Vec<RecordRow<SessionCh
     found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(node), Arg::Text(check)];
         let bindings = &tables.session_checks;
-        search(bindings.find(&SESSION_CHECKS_NODE_CHECK, query, each));
+        expect_valid_query(bindings.find(&SESSION_CHECKS_NODE_CHECK, query, each));
     })
 }
 
@@ -306,7 +306,7 @@ fn bound_to(tables: &Tables, node: &str, check: &str) -> Vec<RecordRow<SessionCh
 pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
     let mut sessions = found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(node)];
-        search(txn.tables().sessions.find(&SESSIONS_NODE, query, each));
+        expect_valid_query(txn.tables().sessions.find(&SESSIONS_NODE, query, each));
     });
     sessions.retain(|session| !rules::outlives_node(txn, session));
     let ids = sessions.iter().map(|session| &session.id);

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     client::{Client, pair},
     error::{CliError, Context},
-    format::go_json::key_value,
+    format::arguments::key_value,
 };
 
 /// Lists, reads, creates, updates and deletes binding rules, which give permissions to logins.

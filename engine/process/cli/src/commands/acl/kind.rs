@@ -12,7 +12,7 @@ use super::show::Shape;
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
     error::{CliError, Context},
-    format::{go_json::none, output::say},
+    format::{arguments::reject_arguments, output::say},
 };
 
 /// Client and output flags.
@@ -29,7 +29,7 @@ pub(super) struct Shown {
 impl Shown {
     /// The client, once it is clear that no argument is one too many.
     pub(super) fn client(&self) -> Result<Client, CliError> {
-        none(&self.args)?;
+        reject_arguments(&self.args)?;
         Client::new(&self.client)
     }
 
@@ -256,7 +256,7 @@ impl Kind {
         asked: &Asked,
         id: impl Fn(&Client) -> Result<String, CliError>,
     ) -> Result<(), CliError> {
-        none(&asked.args)?;
+        reject_arguments(&asked.args)?;
         let client = Client::new(&asked.client)?;
         let id = id(&client)?;
         let noun = self.noun;

@@ -17,7 +17,7 @@ use super::auth_method::required;
 use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
-    format::go_json::{key_value, none},
+    format::arguments::{key_value, reject_arguments},
 };
 
 /// Exchanges a JWT for an ACL token, and writes the token to a file.
@@ -66,7 +66,7 @@ struct Token {
 }
 
 pub(crate) fn login(flags: &LoginFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     if let Some(other) = flags
         .method_type
         .as_ref()
@@ -135,7 +135,7 @@ fn create_beside(sink: &str) -> io::Result<(String, File)> {
 }
 
 pub(crate) fn logout(flags: &LogoutFlags) -> Result<(), CliError> {
-    none(&flags.args)?;
+    reject_arguments(&flags.args)?;
     let reply = Client::new(&flags.client)?.post("/v1/acl/logout", &[], b"");
     (reply.and_then(|reply| reply.success()).map(drop)).context("Error destroying token")
 }

@@ -18,9 +18,8 @@ use crate::{
     observers::Flush,
     sessions::{
         delays::Delayer,
-        ends, found,
+        ends, expect_valid_query, found,
         locks::{release, release_all},
-        search,
     },
     system::{KnownSession, SessionCursor, SystemRow},
 };
@@ -46,7 +45,7 @@ pub fn known(tables: &Tables, id: &str) -> Option<Holder> {
 /// Every held key. Empty unless this shard [`follows`].
 pub(crate) fn held_keys(tables: &Tables) -> Vec<KvRow> {
     match follows(tables) {
-        true => found(|each| search(tables.kvs.find_prefix(&KVS_SESSION, b"", each))),
+        true => found(|each| expect_valid_query(tables.kvs.find_prefix(&KVS_SESSION, b"", each))),
         false => Vec::new(),
     }
 }
