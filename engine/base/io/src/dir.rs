@@ -13,10 +13,7 @@ use std::{
     fs,
     fs::{File, OpenOptions},
     io,
-    os::{
-        fd::AsRawFd,
-        unix::fs::{FileExt, OpenOptionsExt},
-    },
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -133,12 +130,12 @@ fn is_aligned(offset: u64, bytes: &[u8]) -> bool {
 
 /// [`Disk::drop_cached`] for an open file.
 pub(crate) fn drop_cached(file: &File) -> io::Result<()> {
-    // SAFETY: a descriptor that `file` owns, and no pointers.
-    let code = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-    match code {
-        0 => Ok(()),
-        errno => Err(io::Error::from_raw_os_error(errno)),
-    }
+    Ok(rustix::fs::fadvise(
+        file,
+        0,
+        None,
+        rustix::fs::Advice::DontNeed,
+    )?)
 }
 
 #[cfg(test)]

@@ -11,13 +11,15 @@
 use std::{
     cell::{Cell, RefCell},
     io,
-    os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+    os::fd::{AsRawFd, OwnedFd, RawFd},
     sync::mpsc::{Receiver, Sender, channel},
     task::{Poll, Waker},
     time::{Duration, Instant},
 };
 
 use ahash::AHashMap;
+use rustix::event::epoll;
+use slab::Slab;
 
 use crate::{Interest, event::Event};
 
@@ -46,6 +48,7 @@ pub(crate) struct Completion {
 pub(crate) struct Epoll {
     fd: OwnedFd,
     watches: RefCell<Watches>,
+    /// Not the type of rustix, with which a [`Ring`](crate::Ring) would not be `Send`.
     events: RefCell<Vec<libc::epoll_event>>,
     polled_at: Cell<Instant>,
     has_logged_refusal: Cell<bool>,
@@ -55,8 +58,7 @@ pub(crate) struct Epoll {
 
 #[derive(Default)]
 struct Watches {
-    slots: Vec<Option<Watch>>,
-    free: Vec<usize>,
+    slots: Slab<Watch>,
     /// The watches of each registered descriptor.
     by_fd: AHashMap<RawFd, Vec<usize>>,
 }
@@ -87,22 +89,16 @@ impl Watch {
 
 impl Watches {
     fn get(&mut self, id: usize) -> &mut Watch {
-        self.slots[id].as_mut().expect("a watch until its removal")
+        &mut self.slots[id]
     }
 }
 
 impl Epoll {
     /// An instance that also wakes when `log_event` is signalled.
     pub(crate) fn new(log_event: &Event) -> io::Result<Self> {
-        // SAFETY: no memory is involved; the result is checked.
-        let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
-        if fd < 0 {
-            return Err(io::Error::last_os_error());
-        }
         let (outbox, completions) = channel();
         let epoll = Self {
-            // SAFETY: the descriptor is new and has no other owner.
-            fd: unsafe { OwnedFd::from_raw_fd(fd) },
+            fd: epoll::create(epoll::CreateFlags::CLOEXEC)?,
             watches: RefCell::default(),
             events: RefCell::new(Vec::with_capacity(EVENTS_MAX)),
             polled_at: Cell::new(Instant::now()),
@@ -116,6 +112,7 @@ impl Epoll {
         Ok(epoll)
     }
 
+    /// rustix has no call for a raw descriptor, and that of a watch may be closed already.
     fn control(&self, op: i32, fd: RawFd, events: u32) -> io::Result<()> {
         let mut event = libc::epoll_event {
             events: events | libc::EPOLLET as u32,
@@ -168,11 +165,7 @@ impl Epoll {
 
     fn insert(&self, fd: RawFd, interest: Interest) -> usize {
         let mut watches = self.watches.borrow_mut();
-        let id = watches.free.pop().unwrap_or_else(|| {
-            watches.slots.push(None);
-            watches.slots.len() - 1
-        });
-        watches.slots[id] = Some(Watch {
+        let id = watches.slots.insert(Watch {
             fd,
             interest,
             state: State::Idle,
@@ -187,7 +180,7 @@ impl Epoll {
     fn register(&self, watches: &Watches, fd: RawFd) -> io::Result<()> {
         let of_fd = watches.by_fd[&fd].iter();
         let events = of_fd
-            .flat_map(|id| &watches.slots[*id])
+            .map(|id| &watches.slots[*id])
             .filter(|watch| watch.has_edges || matches!(watch.state, State::Armed(_)))
             .fold(URGENT, |events, watch| events | watch.events());
         match self.control(libc::EPOLL_CTL_MOD, fd, events) {
@@ -214,8 +207,7 @@ impl Epoll {
     /// Ends a watch, and with the last one of a descriptor its registration.
     pub(crate) fn remove(&self, id: usize) {
         let mut watches = self.watches.borrow_mut();
-        let watch = watches.slots[id].take().expect("it is removed once");
-        watches.free.push(id);
+        let watch = watches.slots.remove(id);
         let of_fd = watches.by_fd.entry(watch.fd).or_default();
         of_fd.retain(|other| *other != id);
         if of_fd.is_empty() {
@@ -262,7 +254,7 @@ impl Epoll {
         let Watches { slots, by_fd, .. } = &mut *self.watches.borrow_mut();
         for event in events.drain(..) {
             for id in by_fd.get(&(event.u64 as RawFd)).into_iter().flatten() {
-                let watch = slots[*id].as_mut().expect("a watch until its removal");
+                let watch = &mut slots[*id];
                 watch.may_read_short |= event.events & STOPS_READS != 0;
                 // An edge is remembered for a watch that will not have the kernel check again.
                 let listens = watch.has_edges || matches!(watch.state, State::Armed(_));

@@ -4,9 +4,18 @@
 //! executor awaits one read of it.
 
 use std::{
-    io,
-    os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+    io::{self, IoSliceMut},
+    os::fd::{AsFd, AsRawFd, OwnedFd, RawFd},
+    time::Duration,
 };
+
+use rustix::{
+    event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll},
+    io::{Errno, ReadWriteFlags, preadv2, read, write},
+};
+
+/// The offset with which `preadv2` reads at the current position.
+const CURRENT_OFFSET: u64 = u64::MAX;
 
 /// An eventfd. Blocking, so that a ring can await it.
 #[derive(Debug)]
@@ -15,18 +24,12 @@ pub struct Event {
 }
 
 impl Event {
-    /// A new one, silent.
+    /// Creates an event that is not signalled.
     ///
     /// # Errors
     /// When the process has no descriptor left.
     pub fn new() -> io::Result<Self> {
-        // SAFETY: no memory is involved; the result is checked.
-        let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
-        if fd < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the descriptor is new and has no other owner.
-        let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+        let fd = eventfd(0, EventfdFlags::CLOEXEC)?;
         Ok(Self { fd })
     }
 
@@ -46,52 +49,37 @@ impl Event {
 
     /// Signals the event, which wakes the waiting thread.
     pub fn ring(&self) {
-        let one = 1u64.to_ne_bytes();
-        // SAFETY: eight readable bytes. It can fail only when 2^64 - 2 rings are unread.
-        let _ = unsafe { libc::write(self.fd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+        // This fails only when 2^64 - 2 signals are unread.
+        let _ = write(&self.fd, &1u64.to_ne_bytes());
     }
 
     /// Silences it, if it was rung; never waits. No other thread may read the event meanwhile.
     pub fn silence(&self) {
         let mut count = [0u8; 8];
-        let part = libc::iovec {
-            iov_base: count.as_mut_ptr().cast(),
-            iov_len: count.len(),
-        };
-        // SAFETY: one range of eight writable bytes. `EAGAIN` means that the event was not signalled.
-        let read = unsafe {
-            libc::preadv2(
-                self.fd.as_raw_fd(),
-                &raw const part,
-                1,
-                -1,
-                libc::RWF_NOWAIT,
-            )
-        };
+        let parts = &mut [IoSliceMut::new(&mut count)];
+        let read = preadv2(&self.fd, parts, CURRENT_OFFSET, ReadWriteFlags::NOWAIT);
         // Before Linux 5.8, an eventfd refuses `RWF_NOWAIT`.
-        let is_refused = read < 0 && io::Error::last_os_error().kind() != io::ErrorKind::WouldBlock;
+        let is_refused = read.is_err_and(|error| error != Errno::AGAIN);
         if is_refused && self.is_rung() {
             self.wait();
         }
     }
 
     fn is_rung(&self) -> bool {
-        let mut poll = libc::pollfd {
-            fd: self.as_raw_fd(),
-            events: libc::POLLIN,
-            revents: 0,
-        };
-        // SAFETY: one pollfd, alive across the call.
-        unsafe { libc::poll(&raw mut poll, 1, 0) == 1 }
+        is_readable_within(&self.fd, Duration::ZERO)
     }
 
     /// Waits until it was rung, and silences it. Blocking.
     pub fn wait(&self) {
-        let mut count = [0u8; 8];
-        // SAFETY: eight writable bytes. An interrupted wait is a spurious wake-up, which every
-        // caller must stand anyway.
-        let _ = unsafe { libc::read(self.fd.as_raw_fd(), count.as_mut_ptr().cast(), count.len()) };
+        // An interrupted wait is a spurious wake-up, which every caller must tolerate anyway.
+        let _ = read(&self.fd, &mut [0u8; 8]);
     }
+}
+
+/// Waits until a read of `fd` would not block. Returns `false` after `timeout`, or at a signal.
+pub fn is_readable_within(fd: impl AsFd, timeout: Duration) -> bool {
+    let timeout = Timespec::try_from(timeout).ok();
+    poll(&mut [PollFd::new(&fd, PollFlags::IN)], timeout.as_ref()) == Ok(1)
 }
 
 impl AsRawFd for Event {

@@ -17,6 +17,7 @@ pub fn thread_cpu_ns() -> u64 {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
+/// Through the C library, which always finds the vDSO. Before Linux 6.4, rustix needs `/proc/self/auxv` for that.
 fn read(clock: libc::clockid_t) -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,

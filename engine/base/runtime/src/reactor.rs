@@ -35,7 +35,10 @@ use std::{
     time::Duration,
 };
 
-use curia_io::{Interest, Readiness, Ring, event::Event};
+use curia_io::{
+    Interest, Readiness, Ring,
+    event::{Event, is_readable_within},
+};
 use glommio::io::BufferedFile;
 
 use crate::{
@@ -297,15 +300,9 @@ fn signal_file(fd: OwnedFd) -> BufferedFile {
 /// When the kernel gives no ring, or the descriptor cannot be read.
 pub async fn signalled(event: OwnedFd) -> io::Result<()> {
     let mut readable = Readiness::new(ring()?, Interest::Read);
-    let mut asked = libc::pollfd {
-        fd: event.as_raw_fd(),
-        events: libc::POLLIN,
-        revents: 0,
-    };
     // Readiness is no promise, and the read must not block.
-    // SAFETY: one pollfd, alive across the call.
-    while unsafe { libc::poll(&raw mut asked, 1, 0) } != 1 {
-        readable.ready(asked.fd).await;
+    while !is_readable_within(&event, Duration::ZERO) {
+        readable.ready(event.as_raw_fd()).await;
     }
     drop(readable);
     File::from(event).read_exact(&mut [0; 8])

@@ -55,8 +55,7 @@ impl Watchdog {
             unsafe { (mem::zeroed(), mem::zeroed()) };
         event.sigev_notify = libc::SIGEV_THREAD_ID;
         event.sigev_signo = SIGNAL;
-        // SAFETY: no pointers are passed.
-        event.sigev_notify_thread_id = unsafe { libc::gettid() };
+        event.sigev_notify_thread_id = rustix::thread::gettid().as_raw_nonzero().get();
         // SAFETY: both point to locals of the types that are read and written.
         let made =
             unsafe { libc::timer_create(libc::CLOCK_MONOTONIC, &raw mut event, &raw mut timer) };

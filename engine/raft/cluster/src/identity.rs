@@ -8,9 +8,9 @@
 
 use std::{
     fs,
-    fs::File,
+    fs::{File, TryLockError},
     io,
-    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -320,16 +320,11 @@ pub fn take_lock(path: &Path) -> Result<File, IdentityError> {
         .mode(private::FILE_MODE)
         .open(path.join(LOCK_FILE))
         .map_err(io)?;
-    // SAFETY: flock on a descriptor that `lock` owns; it takes no pointers.
-    let taken = unsafe { libc::flock(lock.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
-    if taken == 0 {
-        return Ok(lock);
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(IdentityError::InUse(path.to_owned())),
+        Err(TryLockError::Error(error)) => Err(io(error)),
     }
-    let error = io::Error::last_os_error();
-    if error.kind() == io::ErrorKind::WouldBlock {
-        return Err(IdentityError::InUse(path.to_owned()));
-    }
-    Err(io(error))
 }
 
 fn refuse_foreign(path: &Path) -> Result<(), IdentityError> {

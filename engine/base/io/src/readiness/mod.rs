@@ -14,18 +14,17 @@ use std::{
 };
 
 use io_uring::{opcode, types};
+use slab::Slab;
 
 use crate::ring::{Owner, Ring};
 
 /// All watches of a ring.
 #[derive(Default)]
 pub(crate) struct Watches {
-    slots: Vec<Slot>,
-    free: Vec<usize>,
+    slots: Slab<Slot>,
 }
 
 enum Slot {
-    Free,
     Armed(Option<Waker>),
     Fired,
     /// The waiter was dropped; the kernel has not completed the poll yet.
@@ -34,22 +33,11 @@ enum Slot {
 
 impl Watches {
     fn keep(&mut self, waker: Waker) -> usize {
-        let slot = Slot::Armed(Some(waker));
-        match self.free.pop() {
-            Some(id) => {
-                self.slots[id] = slot;
-                id
-            }
-            None => {
-                self.slots.push(slot);
-                self.slots.len() - 1
-            }
-        }
+        self.slots.insert(Slot::Armed(Some(waker)))
     }
 
     fn release(&mut self, id: usize) {
-        self.slots[id] = Slot::Free;
-        self.free.push(id);
+        self.slots.remove(id);
     }
 
     /// Records a completed poll, and returns the task to wake.
@@ -61,7 +49,7 @@ impl Watches {
                 self.release(id);
                 None
             }
-            Slot::Free | Slot::Fired => unreachable!("a one-shot poll is answered once"),
+            Slot::Fired => unreachable!("a one-shot poll is answered once"),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use curia_budget::ClientId;
+use slab::Slab;
 
 use super::{Rank, Use};
 use crate::pacing::Account;
@@ -28,8 +29,7 @@ impl Table {
 
 #[derive(Default)]
 pub(super) struct Rows {
-    slots: Vec<Option<Row>>,
-    free: Vec<usize>,
+    slots: Slab<Row>,
     last_serial: u64,
     /// The slots and serials of the rows that are still to be ended.
     displaced: Vec<(usize, u64)>,
@@ -45,36 +45,30 @@ impl Rows {
         size: usize,
     ) -> usize {
         self.last_serial += 1;
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            self.slots.len() - 1
-        });
-        self.slots[slot] = Some(Row {
+        self.slots.insert(Row {
             account,
             serial: self.last_serial,
             size: size as u32,
             used,
             rank,
             is_displaced: false,
-        });
-        slot
+        })
     }
 
     pub(super) fn remove(&mut self, slot: usize) {
-        self.slots[slot] = None;
-        self.free.push(slot);
+        self.slots.remove(slot);
     }
 
     pub(super) fn get(&mut self, slot: usize) -> Option<&mut Row> {
-        self.slots[slot].as_mut()
+        self.slots.get_mut(slot)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.free.len() == self.slots.len()
+        self.slots.is_empty()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Row)> {
-        (self.slots.iter().enumerate()).filter_map(|(slot, row)| Some((slot, row.as_ref()?)))
+        self.slots.iter()
     }
 
     /// Marks a row to be ended, unless its client or rank has changed. Returns whether it is gone or marked.

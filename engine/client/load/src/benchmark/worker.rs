@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rustix::time::{ClockId, clock_gettime};
+
 use super::{Workload, key_set::Chooser};
 use crate::{Error, Flow, Load, Op, Outcome, Result, Rung, Until, Watch};
 
@@ -145,12 +147,7 @@ impl Worker<'_> {
 
 /// This thread's CPU time, plus its time in the run queue if the kernel reports that.
 fn runnable_time() -> Duration {
-    let mut cpu = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: the pointer is to a local.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut cpu) };
+    let cpu = clock_gettime(ClockId::ThreadCPUTime);
     let schedstat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let queued_ns = schedstat.split(' ').nth(1).and_then(|it| it.parse().ok());
     Duration::new(cpu.tv_sec as u64, cpu.tv_nsec as u32)

@@ -7,7 +7,7 @@
 use std::{
     io,
     mem::MaybeUninit,
-    os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+    os::fd::{AsRawFd, OwnedFd, RawFd},
     ptr,
     sync::{
         Arc,
@@ -15,6 +15,8 @@ use std::{
     },
     thread,
 };
+
+use rustix::event::{EventfdFlags, eventfd};
 
 /// The signals that are taken.
 const TAKEN: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
@@ -42,7 +44,10 @@ impl SignalFd {
         if blocked != 0 {
             return Err(io::Error::from_raw_os_error(blocked));
         }
-        let (eventfd, hangups) = (eventfd(0)?, eventfd(libc::EFD_NONBLOCK)?);
+        let (eventfd, hangups) = (
+            eventfd(0, EventfdFlags::CLOEXEC)?,
+            eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        );
         let last = Arc::new(AtomicI32::new(0));
         let (writer, noted) = (eventfd.try_clone()?, last.clone());
         let hangup_writer = hangups.try_clone()?;
@@ -108,16 +113,6 @@ pub(crate) fn unblock() {
     }
 }
 
-fn eventfd(flags: i32) -> io::Result<OwnedFd> {
-    // SAFETY: no pointers are passed.
-    let raw = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | flags) };
-    if raw < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: `raw` was just opened and has no other owner.
-    Ok(unsafe { OwnedFd::from_raw_fd(raw) })
-}
-
 fn wait(eventfd: &OwnedFd, hangups: &OwnedFd, last: &AtomicI32) {
     let set = signal_set();
     loop {
@@ -133,8 +128,7 @@ fn wait(eventfd: &OwnedFd, hangups: &OwnedFd, last: &AtomicI32) {
                 eventfd
             }
         };
-        let one = 1u64.to_ne_bytes();
-        // SAFETY: 8 bytes from a valid buffer, as an eventfd takes them.
-        unsafe { libc::write(target.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+        // This fails only when 2^64 - 2 signals are unread.
+        let _ = rustix::io::write(target, &1u64.to_ne_bytes());
     }
 }

@@ -3,15 +3,13 @@
 use std::{
     io,
     net::SocketAddr,
-    os::{
-        fd::{AsRawFd, OwnedFd},
-        unix::net::UnixStream,
-    },
+    os::{fd::OwnedFd, unix::net::UnixStream},
     time::Duration,
 };
 
 use curia_config::{AgentConfig, HttpAddress};
 use curia_http::{ListenError, bind_exclusive};
+use curia_io::event::is_readable_within;
 use socket2::{Domain, Socket, Type};
 
 use super::TARGET;
@@ -98,15 +96,4 @@ fn try_bind(address: SocketAddr) -> io::Result<()> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())
-}
-
-#[expect(unsafe_code, reason = "no executor runs yet")]
-fn is_readable_within(descriptor: &OwnedFd, pause: Duration) -> bool {
-    let mut asked = libc::pollfd {
-        fd: descriptor.as_raw_fd(),
-        events: libc::POLLIN,
-        revents: 0,
-    };
-    // SAFETY: one pollfd, alive across the call.
-    unsafe { libc::poll(&raw mut asked, 1, pause.as_millis() as i32) == 1 }
 }

@@ -37,8 +37,7 @@ use crate::{
 pub(crate) fn run(server: i32, address: &str) -> Result<ExitCode, CliError> {
     let cannot = |error: io::Error| CliError(format!("cannot start the watch: {error}"));
     signals::unblock();
-    // SAFETY: the name is a C string that lives on.
-    unsafe { libc::prctl(libc::PR_SET_NAME, c"curia-watch".as_ptr()) };
+    let _ = rustix::thread::set_name(c"curia-watch");
     set_parent_process_death_signal(Some(Signal::TERM)).map_err(|error| cannot(error.into()))?;
     if Pid::as_raw(getppid()) != server {
         // It was gone before its end could be heard of.
