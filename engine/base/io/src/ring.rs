@@ -18,7 +18,7 @@
 //! submissions are always handed to the kernel before a wait.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, RefCell, RefMut},
     io,
     os::fd::{AsRawFd, OwnedFd},
     rc::Rc,
@@ -71,8 +71,14 @@ impl Owner {
 
 /// The kernel's interface behind a [`Ring`].
 enum Backend {
-    IoUring(RefCell<IoUring>),
+    /// `None` once it is [closed](Ring::close).
+    IoUring(RefCell<Option<IoUring>>),
     Epoll(Epoll),
+}
+
+#[cold]
+fn closed() -> io::Error {
+    io::Error::other("the ring was closed when its executor ended")
 }
 
 /// An executor's ring. Used on the thread that made it, and dropped there.
@@ -120,7 +126,7 @@ impl Ring {
         let event = Event::new()?;
         uring.submitter().register_eventfd(event.as_raw_fd())?;
         Ok(Self::on(
-            Backend::IoUring(uring.into()),
+            Backend::IoUring(Some(uring).into()),
             event,
             lacks_single_issuer,
         ))
@@ -162,12 +168,26 @@ impl Ring {
         }
     }
 
+    /// The io_uring, unless this ring is closed or on epoll.
     #[inline]
-    fn uring(&self) -> &RefCell<IoUring> {
-        match &self.backend {
-            Backend::IoUring(uring) => uring,
-            Backend::Epoll(_) => unreachable!("nothing is submitted to a ring on epoll"),
+    fn uring(&self) -> Option<RefMut<'_, IoUring>> {
+        let Backend::IoUring(uring) = &self.backend else {
+            return None;
+        };
+        RefMut::filter_map(uring.borrow_mut(), Option::as_mut).ok()
+    }
+
+    /// Closes the io_uring, whatever still holds this ring. The kernel cancels its operations, and releases its
+    /// locked memory soon after. Later submissions and waits fail.
+    #[doc(hidden)]
+    pub fn close(&self) {
+        if let Backend::IoUring(uring) = &self.backend {
+            uring.take();
         }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.epoll().is_none() && self.uring().is_none()
     }
 
     /// Whether the kernel lacks single-issuer rings (Linux 6.0).
@@ -187,10 +207,9 @@ impl Ring {
 
     /// Sets whether completions leave the eventfd unsignalled. That saves time while the ring is polled anyway.
     pub fn set_eventfd_suppressed(&self, suppressed: bool) {
-        if self.epoll().is_some() {
+        let Some(mut uring) = self.uring() else {
             return;
-        }
-        let mut uring = self.uring().borrow_mut();
+        };
         let completions = uring.completion();
         if suppressed {
             completions.disable_eventfd();
@@ -203,8 +222,11 @@ impl Ring {
     }
 
     /// Runs registrations of files and buffers.
-    pub(crate) fn with_submitter<T>(&self, act: impl FnOnce(&Submitter<'_>) -> T) -> T {
-        act(&self.uring().borrow().submitter())
+    pub(crate) fn with_submitter<T>(
+        &self,
+        act: impl FnOnce(&Submitter<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        act(&self.uring().ok_or_else(closed)?.submitter())
     }
 
     /// Queues an operation, to be handed over with the next [`submit`](Self::submit) or
@@ -216,11 +238,11 @@ impl Ring {
     /// # Safety
     /// What the entry refers to stays valid until its completion.
     pub(crate) unsafe fn queue(&self, entry: &squeue::Entry) -> io::Result<()> {
-        if self.uring().borrow_mut().submission().is_full() {
+        if self.uring().ok_or_else(closed)?.submission().is_full() {
             self.submit();
         }
         // SAFETY: the caller's promise.
-        let pushed = unsafe { self.uring().borrow_mut().submission().push(entry) };
+        let pushed = unsafe { self.uring().ok_or_else(closed)?.submission().push(entry) };
         pushed.map_err(|_| io::Error::other("io_uring accepts no submissions"))?;
         self.mark_busy();
         Ok(())
@@ -230,10 +252,9 @@ impl Ring {
     /// stays queued for the next call; if that never succeeds the log's oldest write grows old, and
     /// the server steps down.
     pub fn submit(&self) {
-        if self.epoll().is_some() {
+        let Some(mut uring) = self.uring() else {
             return;
-        }
-        let mut uring = self.uring().borrow_mut();
+        };
         if !uring.submission().is_empty()
             && let Err(error) = uring.submit()
             && error.kind() != io::ErrorKind::Interrupted
@@ -255,7 +276,7 @@ impl Ring {
             self.submit();
         }
         let due = {
-            let mut uring = self.uring().borrow_mut();
+            let mut uring = self.uring().ok_or_else(closed)?;
             let submission = uring.submission();
             // A ring without the flag shows its completions as they come.
             submission.taskrun() || submission.cq_overflow()
@@ -263,7 +284,7 @@ impl Ring {
         if due {
             self.enter(0, None)?;
         }
-        Ok(self.route())
+        self.route()
     }
 
     /// Hands over what is queued and sleeps until something completes or `timeout` has passed.
@@ -277,7 +298,7 @@ impl Ring {
         }
         self.routed_at.set(None);
         self.enter(1, timeout)?;
-        Ok(self.route())
+        self.route()
     }
 
     fn enter(&self, want: usize, timeout: Option<Duration>) -> io::Result<()> {
@@ -286,12 +307,7 @@ impl Ring {
         if let Some(span) = &span {
             args = args.timespec(span);
         }
-        match self
-            .uring()
-            .borrow()
-            .submitter()
-            .submit_with_args(want, &args)
-        {
+        match self.with_submitter(|submitter| submitter.submit_with_args(want, &args)) {
             // Time is up; a signal; more completed than there is room for, which is taken next.
             Err(error)
                 if matches!(
@@ -306,13 +322,13 @@ impl Ring {
     }
 
     /// Sorts the completions by owner.
-    fn route(&self) -> usize {
+    fn route(&self) -> io::Result<usize> {
         let mut count = 0;
         let mut log_done = false;
         let now = Instant::now();
         let before = self.routed_at.replace(Some(now));
         let mut wakers = self.wakers.take();
-        for completion in self.uring().borrow_mut().completion() {
+        for completion in self.uring().ok_or_else(closed)?.completion() {
             count += 1;
             match Owner::of(completion.user_data()) {
                 (Owner::Log, id) => {
@@ -333,7 +349,7 @@ impl Ring {
             self.log_done_at.set(before.unwrap_or(now));
             self.wake_log();
         }
-        count
+        Ok(count)
     }
 
     /// As [`route`](Self::route), for the tasks that `collect` finds and for the results of the log's threads.

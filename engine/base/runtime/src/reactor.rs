@@ -71,9 +71,9 @@ thread_local! {
     static PROVIDED: RefCell<Option<Rc<Ring>>> = const { RefCell::new(None) };
 }
 
-/// Gives this thread's next [`start`] a ring, which the kernel then cannot refuse.
-pub(crate) fn provide(ring: Rc<Ring>) {
-    PROVIDED.set(Some(ring));
+/// Gives this thread's next [`start`] a ring, which the kernel then cannot refuse. `None` takes it back.
+pub(crate) fn provide(ring: Option<Rc<Ring>>) {
+    PROVIDED.set(ring);
 }
 
 /// The ring of the executor that this runs on; made, with its driver, at the first call.

@@ -179,24 +179,27 @@ mod tests {
         cell::Cell, os::unix::thread::JoinHandleExt, sync::atomic::AtomicBool, time::Instant,
     };
 
-    use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, timer::sleep};
+    use curia_testkit::skip::lacks_descriptors;
+    use glommio::{LocalExecutor, timer::sleep};
 
     use super::*;
-    use crate::test_executors::lacks_io_uring;
+    use crate::{
+        executor::{Options, rings::make as make_rings},
+        test_executors::lacks_io_uring,
+    };
 
     thread_local! {
         /// Signals that this thread took.
         static SIGNALS: Cell<u64> = const { Cell::new(0) };
     }
 
-    /// As servers make theirs, but for the preemption timer.
+    /// Without a watchdog, and otherwise as servers make theirs, but for the preemption timer.
     fn executor(preempt_after: Duration) -> LocalExecutor {
-        LocalExecutorBuilder::new(Placement::Unbound)
-            .io_memory(64 << 10)
-            .ring_depth(128)
-            .preempt_timer(preempt_after)
-            .make()
-            .unwrap()
+        let options = Options {
+            preempt_after,
+            ..Options::default()
+        };
+        make_rings(options).unwrap().0
     }
 
     /// From now on signals are counted, by a handler that otherwise does as little.
@@ -218,7 +221,9 @@ mod tests {
     /// would have hung without the watchdog.
     #[test]
     fn an_executor_whose_start_is_preempted_starts() {
-        if lacks_io_uring() {
+        /// Between two starts. The kernel releases the locked memory of closed rings some milliseconds later.
+        const RELEASE_PAUSE: Duration = Duration::from_millis(10);
+        if lacks_io_uring() || lacks_descriptors() {
             return;
         }
         count_signals();
@@ -226,13 +231,14 @@ mod tests {
         let mut rescued = 0;
         while rescued < 20 {
             let before = rescued;
-            for _ in 0..20 {
+            for _ in 0..8 {
                 let start = thread::spawn(move || {
                     let executor = executor(preempt_after);
                     let awake = Watchdog::new().unwrap();
                     executor.run(awake.watch(async { SIGNALS.get() }))
                 });
                 rescued += u64::from(start.join().unwrap() > 0);
+                thread::sleep(RELEASE_PAUSE);
             }
             // No shorter than it takes: with one that always fires before the first task nothing would
             // ever run, however often the executor looks round.

@@ -188,7 +188,7 @@ impl Drop for Readiness {
             .build()
             .user_data(Owner::Nobody.tag(0));
         // SAFETY: the entry refers to no memory.
-        if unsafe { self.ring.queue(&entry) }.is_err() {
+        if unsafe { self.ring.queue(&entry) }.is_err() && !self.ring.is_closed() {
             log::error!(target: "agent.io.watch", "io_uring accepts no submissions: a closed connection stays open");
         }
     }

@@ -7,7 +7,7 @@
 
 mod backend;
 pub(crate) mod fallback;
-mod rings;
+pub(crate) mod rings;
 #[cfg(test)]
 mod tests;
 
@@ -65,9 +65,20 @@ pub enum ExecutorError {
 pub struct Executor(Kind);
 
 enum Kind {
-    /// With the watchdog and the ring for its first run.
-    Glommio(Box<LocalExecutor>, Cell<Option<(Watchdog, Rc<Ring>)>>),
+    /// With the watchdog for its first run. The ring is last, because tasks may use it while they are dropped.
+    Glommio(Box<LocalExecutor>, Cell<Option<Watchdog>>, OwnedRing),
     Fallback(fallback::Executor),
+}
+
+/// Closes an executor's ring when it is dropped. glommio never drops the tasks that still wait when it ends. They
+/// would keep the ring, and its share of the user's locked memory.
+struct OwnedRing(Rc<Ring>);
+
+impl Drop for OwnedRing {
+    fn drop(&mut self) {
+        reactor::provide(None);
+        self.0.close();
+    }
 }
 
 impl Executor {
@@ -88,7 +99,8 @@ impl Executor {
         let watchdog = Watchdog::new().map_err(other)?;
         Ok(Self(Kind::Glommio(
             executor.into(),
-            Some((watchdog, ring)).into(),
+            Some(watchdog).into(),
+            OwnedRing(ring),
         )))
     }
 
@@ -97,9 +109,9 @@ impl Executor {
         // One copy of the code for both kinds, and none of a large future on the stack.
         let main: std::pin::Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(main);
         match &self.0 {
-            Kind::Glommio(executor, first_run) => match first_run.take() {
-                Some((watchdog, ring)) => {
-                    reactor::provide(ring);
+            Kind::Glommio(executor, first_run, OwnedRing(ring)) => match first_run.take() {
+                Some(watchdog) => {
+                    reactor::provide(Some(Rc::clone(ring)));
                     executor.run(watchdog.watch(main))
                 }
                 None => executor.run(main),

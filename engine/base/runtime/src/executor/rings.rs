@@ -37,9 +37,10 @@ const GLOMMIO_RING_DEPTH: usize = 64;
 const RESERVE_DIVISOR: u64 = 16;
 
 /// Makes all rings that this thread's executor needs. After a failure the thread is not pinned.
-pub(super) fn make(options: Options) -> io::Result<(LocalExecutor, Rc<Ring>)> {
+pub(crate) fn make(options: Options) -> io::Result<(LocalExecutor, Rc<Ring>)> {
     let before = sched_getaffinity(None);
-    // glommio pins it too, but too late to put our ring on the processor's NUMA node.
+    // glommio would pin it too late to put our ring on the processor's NUMA node, and panics without
+    // `/sys/devices/system`.
     if let Placement::Fixed(processor @ ..CpuSet::MAX_CPU) = options.placement {
         let mut only = CpuSet::new();
         only.set(processor);
@@ -73,7 +74,7 @@ fn make_within_limit(options: Options) -> io::Result<(LocalExecutor, Rc<Ring>)> 
 }
 
 fn make_glommio(options: Options) -> io::Result<LocalExecutor> {
-    LocalExecutorBuilder::new(options.placement)
+    LocalExecutorBuilder::new(Placement::Unbound)
         .name("curia")
         .io_memory(GLOMMIO_BUFFER_BYTES)
         .ring_depth(GLOMMIO_RING_DEPTH)
