@@ -95,13 +95,46 @@ pub enum Limit {
     Forwards,
 }
 
+/// The holdings among which a limit is shared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Process,
+    Executor,
+}
+
+/// How much a holding counts.
+#[derive(Clone, Copy)]
+pub(super) enum Unit {
+    /// One.
+    Count,
+    /// Its size.
+    Size,
+}
+
+/// How a limit is counted.
+pub(super) struct Rule {
+    /// The limit's name in the log.
+    pub(super) name: &'static str,
+    pub(super) scope: Scope,
+    pub(super) unit: Unit,
+    /// What counts towards the limit.
+    pub(super) uses: &'static [Use],
+}
+
 impl Limit {
-    /// Its name in the log, and what counts towards it.
-    pub(super) fn row(self) -> (&'static str, &'static [Use]) {
-        use Use::*;
+    pub(super) fn rule(self) -> Rule {
+        use {Scope::*, Unit::*, Use::*};
+        let rule = |name, scope, unit, uses: &'static [Use]| Rule {
+            name,
+            scope,
+            unit,
+            uses,
+        };
         match self {
-            Self::ConnectionMemory => (
+            Self::ConnectionMemory => rule(
                 "memory for connections",
+                Process,
+                Size,
                 &[
                     HttpConnection,
                     NativeConnection,
@@ -112,53 +145,37 @@ impl Limit {
                     Link,
                 ],
             ),
-            Self::RequestMemory => ("memory for requests", &[HttpRequest, NativeRequest]),
-            Self::Responses => ("memory for responses", &[Response]),
-            Self::Descriptors => (
+            Self::RequestMemory => rule(
+                "memory for requests",
+                Process,
+                Size,
+                &[HttpRequest, NativeRequest],
+            ),
+            Self::Responses => rule("memory for responses", Process, Count, &[Response]),
+            Self::Descriptors => rule(
                 "file descriptors",
+                Process,
+                Count,
                 &[HttpConnection, NativeConnection, DnsConnection, Link],
             ),
-            Self::HttpConnections => ("HTTP connections", &[HttpConnection]),
-            Self::HttpRequests => ("HTTP requests", &[HttpRequest]),
-            Self::HttpQueries => ("HTTP blocking queries", &[HttpQuery]),
-            Self::Watches => ("watches", &[Watch]),
-            Self::NativeConnections => ("native connections", &[NativeConnection]),
-            Self::NativeRequests => ("native requests", &[NativeRequest]),
-            Self::NativeQueries => ("native blocking queries", &[NativeQuery]),
-            Self::DnsConnections => ("DNS connections", &[DnsConnection]),
-            Self::DnsRequests => ("DNS requests", &[DnsRequest]),
-            Self::Recursions => ("DNS recursions", &[Recursion]),
-            Self::Links => ("links", &[Link]),
-            Self::Archives => ("snapshot saves and restores", &[Archive]),
-            Self::Logins => ("logins in progress", &[Login]),
-            Self::LoginRate => ("logins per second", &[RecentLogin]),
-            Self::Uncommitted => ("uncommitted commands", &[]),
-            Self::Forwards => ("forwarded requests", &[]),
+            Self::HttpConnections => rule("HTTP connections", Executor, Count, &[HttpConnection]),
+            Self::HttpRequests => rule("HTTP requests", Executor, Count, &[HttpRequest]),
+            Self::HttpQueries => rule("HTTP blocking queries", Executor, Count, &[HttpQuery]),
+            Self::Watches => rule("watches", Executor, Count, &[Watch]),
+            Self::NativeConnections => {
+                rule("native connections", Process, Count, &[NativeConnection])
+            }
+            Self::NativeRequests => rule("native requests", Process, Count, &[NativeRequest]),
+            Self::NativeQueries => rule("native blocking queries", Process, Count, &[NativeQuery]),
+            Self::DnsConnections => rule("DNS connections", Executor, Count, &[DnsConnection]),
+            Self::DnsRequests => rule("DNS requests", Executor, Size, &[DnsRequest]),
+            Self::Recursions => rule("DNS recursions", Executor, Count, &[Recursion]),
+            Self::Links => rule("links", Process, Count, &[Link]),
+            Self::Archives => rule("snapshot saves and restores", Executor, Count, &[Archive]),
+            Self::Logins => rule("logins in progress", Executor, Count, &[Login]),
+            Self::LoginRate => rule("logins per second", Executor, Count, &[RecentLogin]),
+            Self::Uncommitted => rule("uncommitted commands", Process, Count, &[]),
+            Self::Forwards => rule("forwarded requests", Process, Count, &[]),
         }
-    }
-
-    /// Whether a holding counts with its size, and not as one.
-    pub(super) fn counts_size(self) -> bool {
-        matches!(
-            self,
-            Self::ConnectionMemory | Self::RequestMemory | Self::DnsRequests
-        )
-    }
-
-    pub(super) fn is_per_executor(self) -> bool {
-        use Limit::*;
-        matches!(
-            self,
-            HttpConnections
-                | HttpRequests
-                | HttpQueries
-                | Watches
-                | DnsConnections
-                | DnsRequests
-                | Recursions
-                | Archives
-                | Logins
-                | LoginRate
-        )
     }
 }

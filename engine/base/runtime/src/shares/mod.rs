@@ -5,6 +5,8 @@
 //! heaviest client is admitted at once, and as much of that client's is *displaced*: its executor ends it soon after.
 //!
 //! Invariant: a limit is exceeded only by what is displaced and has not ended, which is less than one client held.
+//! A tally is reused for a moment, and takes a holding that has ended meanwhile for displaced. The excess is then at most
+//! twice what one client held.
 
 mod holding;
 mod limit;
@@ -21,6 +23,7 @@ use std::{
 
 use curia_budget::{Budget, ClientId, Kind};
 pub use holding::{GiveWay, Holding, Owner, start};
+use limit::Scope;
 pub use limit::{Limit, Rank, Use};
 use table::Table;
 use tally::Tally;
@@ -41,16 +44,26 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Connections that are closed for one that lacks descriptors. The kernel gives theirs to whoever comes next.
 const DESCRIPTORS_AT_ONCE: usize = 8;
 
+/// The tables that a tally covers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tallied {
+    Process,
+    /// With the id of its table.
+    Executor(u64),
+}
+
 struct Registry {
     tables: Vec<Weak<Table>>,
-    /// With the end of their use. The key of one executor's limit has the address of its table.
-    tallies: BTreeMap<(Limit, usize), (Instant, Tally)>,
+    last_table_id: u64,
+    /// With the end of their use.
+    tallies: BTreeMap<(Limit, Tallied), (Instant, Tally)>,
     throttles: BTreeMap<Limit, LogThrottle>,
 }
 
 fn registry() -> MutexGuard<'static, Registry> {
     static REGISTRY: Mutex<Registry> = Mutex::new(Registry {
         tables: Vec::new(),
+        last_table_id: 0,
         tallies: BTreeMap::new(),
         throttles: BTreeMap::new(),
     });
@@ -59,7 +72,8 @@ fn registry() -> MutexGuard<'static, Registry> {
 
 impl Registry {
     fn add_table(&mut self) -> Arc<Table> {
-        let table = Arc::default();
+        self.last_table_id += 1;
+        let table = Arc::new(Table::new(self.last_table_id));
         self.tables.retain(|it| it.strong_count() > 0);
         self.tables.push(Arc::downgrade(&table));
         table
@@ -74,12 +88,14 @@ impl Registry {
 
 /// Decides at a limit that is reached, and logs its heaviest client.
 fn decide<T>(limit: Limit, decision: impl FnOnce(&mut Tally) -> T) -> T {
-    let own = limit.is_per_executor().then(holding::own_table);
-    let key = (limit, own.as_ref().map_or(0, |it| Arc::as_ptr(it).addr()));
+    let own = (limit.rule().scope == Scope::Executor).then(holding::own_table);
+    let tallied = own
+        .as_ref()
+        .map_or(Tallied::Process, |table| Tallied::Executor(table.id));
     let mut guard = registry();
     let registry = &mut *guard;
     registry.drop_old_tallies();
-    let (_, tally) = registry.tallies.entry(key).or_insert_with(|| {
+    let (_, tally) = registry.tallies.entry((limit, tallied)).or_insert_with(|| {
         let begun = Instant::now();
         let all = || registry.tables.iter().filter_map(Weak::upgrade).collect();
         let tally = Tally::of(limit, own.map_or_else(all, |own| vec![own]));
@@ -100,7 +116,7 @@ pub fn log_giving_way(limit: Limit, client: &Arc<Account>) {
     log_client(limit, || Arc::clone(client));
 }
 
-/// The same for a client's id. Its address and token are known if it holds anything in this process.
+/// As [`log_giving_way`], for a client's id. Its address and token are known if it holds anything in this process.
 pub fn log_id_giving_way(limit: Limit, client: ClientId) {
     let find = |table: Arc<Table>| {
         let rows = table.lock();
@@ -118,7 +134,7 @@ fn log_client(limit: Limit, client: impl FnOnce() -> Arc<Account>) {
     let new = || LogThrottle::new(LOG_INTERVAL);
     let admitted = (registry().throttles.entry(limit).or_insert_with(new)).admit(Instant::now());
     if let Some(others) = admitted {
-        let name = limit.row().0;
+        let name = limit.rule().name;
         let client = client();
         log::warn!(
             target: "agent",

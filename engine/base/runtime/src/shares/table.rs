@@ -18,12 +18,20 @@ pub(super) struct Row {
     pub(super) is_displaced: bool,
 }
 
-#[derive(Default)]
-pub(super) struct Table(Mutex<Rows>);
+pub(super) struct Table {
+    /// Unique in the process.
+    pub(super) id: u64,
+    rows: Mutex<Rows>,
+}
 
 impl Table {
+    pub(super) fn new(id: u64) -> Self {
+        let rows = Mutex::default();
+        Self { id, rows }
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, Rows> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

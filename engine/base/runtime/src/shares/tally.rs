@@ -9,7 +9,11 @@ use std::{
 use ahash::AHashMap;
 use curia_budget::ClientId;
 
-use super::{Limit, Rank, table::Table};
+use super::{
+    Limit, Rank,
+    limit::{Rule, Unit},
+    table::Table,
+};
 use crate::pacing::Account;
 
 /// A holding that may give way. The least goes first.
@@ -39,7 +43,7 @@ impl Client {
     }
 }
 
-/// It includes the decisions that were made with it.
+/// Each client's use of one limit. `make_room` updates it, so it can be reused.
 pub(super) struct Tally {
     tables: Vec<Arc<Table>>,
     clients: AHashMap<ClientId, Client>,
@@ -52,13 +56,12 @@ impl Tally {
     pub(super) fn of(limit: Limit, tables: Vec<Arc<Table>>) -> Self {
         let mut clients = AHashMap::new();
         let mut displaced = 0;
-        let uses = limit.row().1;
+        let Rule { uses, unit, .. } = limit.rule();
         for (table, rows) in tables.iter().map(|it| it.lock()).enumerate() {
             for (slot, row) in rows.iter().filter(|(_, row)| uses.contains(&row.used)) {
-                let amount = if limit.counts_size() {
-                    row.size as usize
-                } else {
-                    1
+                let amount = match unit {
+                    Unit::Count => 1,
+                    Unit::Size => row.size as usize,
                 };
                 if row.is_displaced {
                     displaced += amount;
@@ -69,11 +72,12 @@ impl Tally {
                 client.amount += amount;
                 client.candidates.push(Reverse(Candidate {
                     rank: row.rank,
-                    // A new connection is about to be used. All else that is new is more likely part of the crowd.
+                    // Idle connections go oldest first, because a new one is about to be used. All else goes newest
+                    // first, because what is new is more likely part of the crowd.
                     order: if row.rank == Rank::Idle {
                         row.serial
                     } else {
-                        !row.serial
+                        u64::MAX - row.serial
                     },
                     serial: row.serial,
                     table,
@@ -149,8 +153,12 @@ impl Tally {
         let own = self.amount_of(newcomer);
         let next = self.clients[&heaviest].candidates.peek();
         let loss = wanted.max(next.map_or(most, |it| it.0.amount));
-        // The loser keeps at least what the newcomer then has, so two clients never displace each other in turn.
-        if most >= loss + own + wanted + self.displaced {
+        // The loser keeps at least what the newcomer then has, so two clients never displace each other in turn. The
+        // excess counts for the newcomer, which bounds it. With 10 and 8 connections, one moves, because 9 >= 9. With
+        // 10 and 9, or with one displaced connection that has not ended, none does.
+        let loser_keeps = most.saturating_sub(loss);
+        let newcomer_has = own + wanted + self.displaced;
+        if loser_keeps >= newcomer_has {
             return Some((heaviest, Rank::Session));
         }
         (rank >= Rank::Lock && own > self.displaced).then_some((newcomer, Rank::Ordinary))
@@ -165,5 +173,11 @@ impl Tally {
         self.by_amount.remove(&(client.amount, id));
         client.amount = change(client.amount);
         self.by_amount.insert((client.amount, id));
+        // An entry with another amount would have stayed.
+        assert_eq!(
+            self.by_amount.len(),
+            self.clients.len(),
+            "each client has one amount"
+        );
     }
 }

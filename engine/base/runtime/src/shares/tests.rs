@@ -2,6 +2,12 @@
 
 use std::{cell::RefCell, rc::Rc};
 
+use proptest::{
+    collection::vec,
+    prelude::*,
+    sample::{Index, select},
+};
+
 use super::*;
 
 /// Blocking queries by tag, which end when they give way.
@@ -103,4 +109,64 @@ fn only_a_limit_of_the_process_reaches_other_executors() {
     };
     assert_eq!(std::thread::spawn(elsewhere).join().unwrap(), [true, false]);
     assert!(holding::own_table().lock().pop_displaced().is_some());
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Arrive(u32, Rank),
+    End(Index),
+    EndDisplaced,
+    DropTally,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    // The first client is the heaviest.
+    let token = prop_oneof![2 => Just(1), 3 => 2..6u32];
+    let rank = select(&[Rank::Idle, Rank::Ordinary, Rank::Lock, Rank::Session]);
+    prop_oneof![
+        20 => (token, rank).prop_map(|(token, rank)| Step::Arrive(token, rank)),
+        6 => any::<Index>().prop_map(Step::End),
+        1 => Just(Step::EndDisplaced),
+        2 => Just(Step::DropTally),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_limit_is_exceeded_by_less_than_one_client_held(
+        limit in 1..40usize,
+        reuses_tallies: bool,
+        steps in vec(step(), 0..300),
+    ) {
+        let (queries, table) = (Rc::<Queries>::default(), holding::own_table());
+        let count = |counts: &dyn Fn(&table::Row) -> bool| table.lock().iter().filter(|(_, row)| counts(row)).count();
+        let (mut tally, mut most_held) = (None, 0);
+        for step in steps {
+            match step {
+                Step::Arrive(token, rank) => {
+                    let new = || Tally::of(Limit::HttpQueries, vec![table.clone()]);
+                    if count(&|_| true) < limit || tally.get_or_insert_with(new).make_room(&client(token), rank, 1) {
+                        queries.add(token, rank);
+                    }
+                    most_held = count(&|row| row.account.id() == client(token).id()).max(most_held);
+                }
+                Step::End(index) => {
+                    let mut all = queries.0.borrow_mut();
+                    let mut open = Vec::from_iter(all.iter_mut().filter(|it| it.is_some()));
+                    if !open.is_empty() {
+                        index.get_mut(&mut open).take();
+                    }
+                }
+                Step::EndDisplaced => holding::end_displaced(),
+                Step::DropTally => tally = None,
+            }
+            tally.take_if(|_| !reuses_tallies);
+            let (displaced, others) = (count(&|row| row.is_displaced), count(&|row| !row.is_displaced));
+            if reuses_tallies {
+                prop_assert!(displaced <= most_held && others <= limit + most_held);
+            } else {
+                prop_assert!(displaced < most_held.max(1) && others <= limit);
+            }
+        }
+    }
 }
