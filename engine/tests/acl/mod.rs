@@ -5,6 +5,7 @@ mod audit;
 mod audit_outcomes;
 mod endpoints;
 mod explain;
+mod initial_token;
 mod login;
 mod management;
 mod native;

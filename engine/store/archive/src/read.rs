@@ -20,6 +20,7 @@ use curia_acl::{Rules, Template};
 use curia_definitions::prepared::{Definition, template::check as check_template};
 use curia_fsm::{
     Feature,
+    acl::initial,
     catalog::{DIMENSIONS, cut_output},
     queries::QUERY_NAME_BYTES_MAX,
     restore::{stage, try_out},
@@ -232,6 +233,9 @@ pub fn convert_for(
                 found.last_index = found.last_index.max(index.value);
                 if index.key == BOOTSTRAPPED && index.value > 0 {
                     found.bootstrapped(index.value).map_err(wrong)?;
+                } else if initial::is_record(index.key.as_bytes()) {
+                    let record = IndexRow::new(index.key.as_bytes(), Index(index.value));
+                    found.row::<Indexes>(&record).map_err(wrong)?;
                 }
             }
             consul::ACL_BOOTSTRAP => {

@@ -10,7 +10,7 @@ use curia_state::{Tables, Txn};
 use wire::Index;
 
 use crate::{
-    acl::{BOOTSTRAPPED, bootstrapped_index},
+    acl::{BOOTSTRAPPED, bootstrapped_index, initial},
     replication::{self, Object, Replication, Source},
     rules,
 };
@@ -41,6 +41,8 @@ fn mark_bootstrapped(txn: &mut Txn<'_>, index: Index) {
 #[derive(Default)]
 pub(crate) struct Kept {
     bootstrapped: Option<Index>,
+    /// The records of deleted initial management tokens.
+    deletions: Vec<String>,
     source: Option<Source>,
     /// The ACL objects that are replicated from `source`.
     replicated: Vec<Object>,
@@ -53,6 +55,7 @@ impl Kept {
         let source = replication::source(tables);
         Self {
             bootstrapped: Some(bootstrapped_index(tables)).filter(|index| index.0 > 0),
+            deletions: initial::records(tables),
             replicated: match &source {
                 Some(source) if source.acls => global_acl_objects(tables),
                 _ => Vec::new(),
@@ -81,6 +84,9 @@ impl Kept {
                 }
             }
             txn.settle();
+        }
+        for name in self.deletions {
+            txn.touch_named(name, index);
         }
         if let Some(bootstrapped) = self.bootstrapped {
             mark_bootstrapped(txn, bootstrapped);

@@ -8,7 +8,9 @@ use wire::{Command, Index, RecordCommand};
 use crate::{
     Outcome, command,
     records::packed,
-    system::{ClientCaCertificate, ClientCaKey, Grace, LastRestore, RestoreGrace},
+    system::{
+        ClientCaCertificate, ClientCaKey, Grace, InitialManagement, LastRestore, RestoreGrace,
+    },
 };
 
 /// A command that only servers propose. It has no `Debug`, because it may hold a private key.
@@ -28,6 +30,11 @@ pub enum ClusterFact {
         restore: String,
         /// Seconds since 1970.
         until_s: u64,
+    },
+    /// A server has `acl.tokens.initial_management`; see [`crate::acl::initial`].
+    InitialManagement {
+        /// The digest of the secret.
+        digest: String,
     },
 }
 
@@ -51,6 +58,9 @@ impl ClusterFact {
             Self::RestoreGrace { restore, until_s } => {
                 let until_s = *until_s;
                 txn.try_set_system(RestoreGrace, &Grace { until_s, restore }, index)
+            }
+            Self::InitialManagement { digest } => {
+                txn.try_set_system(InitialManagement(digest), &(), index)
             }
         };
         match stored {

@@ -65,6 +65,17 @@ impl SystemRow for MigrationStandby<'_> {
     }
 }
 
+/// A server is or was configured with the initial management secret that has this digest.
+#[derive(Clone, Copy, Debug)]
+pub struct InitialManagement<'a>(pub &'a str);
+
+impl SystemRow for InitialManagement<'_> {
+    type Codec = IndexOnly;
+    fn key(self) -> Cow<'static, str> {
+        ["initial-management/", self.0].concat().into()
+    }
+}
+
 /// The message of the session outbox with this number.
 #[derive(Clone, Copy, Debug)]
 pub struct OutboxMessage(pub u64);

@@ -83,6 +83,7 @@ features! {
     EarlyReap = 7, "Early removal of tombstones when memory is short";
     OutlivingSessions = 7, "Sessions that outlive their node";
     AnyCheckStatus = 8, "Any status of a check in the catalog";
+    DeletedInitialToken = 9, "The record that the initial management token was deleted";
 }
 
 impl Feature {

@@ -27,6 +27,7 @@ mod config_entries;
 mod derived;
 mod filter;
 mod held;
+mod initial_token;
 mod key_ranges;
 mod keys;
 mod lookups;
@@ -46,6 +47,7 @@ pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
 pub use derived::Derived;
 pub use filter::{AclFilter, Filtered, sees_all, sees_none};
+pub use initial_token::{accessor_of, prepare_token_deletion};
 pub use keys::{
     Folders, Visibility, check_key, filter_rows, list_all, may_read_change, must_change, must_read,
     wrong_keys,

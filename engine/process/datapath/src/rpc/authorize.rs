@@ -156,7 +156,18 @@ impl NativeAuthorizer {
                     return Ok(Some(failed));
                 }
             }
-            LogCommand::Record(op) => auth::check_command(&self.router, &principal, &op).await?,
+            LogCommand::Record(op) => {
+                auth::check_command(&self.router, &principal, &op).await?;
+                if let RecordOp::AclTokenDelete(delete) = &op {
+                    // Boxed, so that it does not enlarge the futures of other writes.
+                    Box::pin(auth::prepare_token_deletion(
+                        &self.router,
+                        &self.router,
+                        &delete.ids,
+                    ))
+                    .await?;
+                }
+            }
             // `records::check_sent` has refused these already.
             _ => {
                 return Err(auth::forbidden(

@@ -1,7 +1,7 @@
 //! The leader task that creates the built-in ACL records and deletes expired tokens.
 //!
 //! With ACLs on, every cluster has the two built-in policies, the anonymous token and, if the
-//! configuration names a secret for it, the initial management token. Expired tokens are refused at once
+//! configuration names a secret for it, the initial management token, until that is deleted. Expired tokens are refused at once
 //! wherever they are presented; this task also deletes them. Everything goes through the log like any
 //! other write, so two overlapping leaders do no harm: a record that exists already is refused.
 
@@ -11,13 +11,14 @@ use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, builtin_policy};
 use curia_config::acl::AclOptions;
 use curia_datapath::routing::router::Router;
 use curia_fsm::{
-    acl::{Bootstrap, PolicySet, TokenDelete, TokenSet},
+    Feature,
+    acl::{Bootstrap, PolicySet, TokenDelete, TokenSet, initial},
     records::RecordOp,
     replication::Kind,
 };
 use curia_gateway::{
-    ClusterRequests, ServerRequests,
-    auth::{ask, initial_management, unix_time_ns},
+    ClusterRequests, ClusterView, ServerRequests,
+    auth::{accessor_of, ask, initial_management, unix_time_ns},
 };
 use curia_http::management_token;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
@@ -31,27 +32,41 @@ const INITIAL_POLL: Duration = Duration::from_millis(100);
 /// Polling interval afterwards. Consul also reaps tokens once a second.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Runs for ever, and works whenever `leads` is true.
+/// Runs for ever on every server, and writes the records whenever `leads` is true.
 pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() -> bool) {
+    let secret = initial_management(&options);
+    let (mut is_registered, mut has_warned) = (secret.is_empty(), secret.is_empty());
     loop {
-        let settled = leads() && initialize(&gateway, &options).await;
+        if !is_registered && Feature::DeletedInitialToken.is_on(gateway.feature_level()) {
+            let registered = gateway.record(initial::registration(secret).encode()).await;
+            is_registered = registered.is_ok();
+        }
+        let settled = leads() && initialize(&gateway, secret).await;
+        if settled && !has_warned {
+            has_warned = warn_if_deleted(&gateway, secret).await;
+        }
         sleep(if settled { POLL } else { INITIAL_POLL }).await;
     }
 }
 
 /// Writes the missing built-in records. Returns `true` if none was missing.
-async fn initialize(gateway: &Router, options: &AclOptions) -> bool {
+async fn initialize(gateway: &Router, secret: &str) -> bool {
     let initial = match gateway.access_state(Kind::Token).await {
         // Global tokens come from the primary datacenter.
         Ok(state) if state.is_replicated() => "",
-        Ok(_) => initial_management(options),
+        Ok(_) => secret,
         Err(_) => return false,
     };
     let question = RecordQuery::from(AclQuery::Duties {
         now_ns: unix_time_ns(),
         initial_management: initial.to_owned(),
     });
-    let Ok(duties) = ask::<_, Duties>(gateway, ReadMode::Stale, &question).await else {
+    let mut duties = ask::<_, Duties>(gateway, ReadMode::Stale, &question).await;
+    // A new leader may not have applied the token's creation and deletion yet.
+    if duties.as_ref().is_ok_and(|it| it.management) {
+        duties = ask(gateway, ReadMode::Consistent, &question).await;
+    }
+    let Ok(duties) = duties else {
         return false;
     };
     let mut settled = true;
@@ -64,6 +79,25 @@ async fn initialize(gateway: &Router, options: &AclOptions) -> bool {
         log_created(&op);
     }
     settled
+}
+
+/// Warns that the configured secret has no token although none is due. Returns whether it did.
+async fn warn_if_deleted(gateway: &Router, secret: &str) -> bool {
+    let is_primary =
+        (gateway.access_state(Kind::Token).await).is_ok_and(|state| !state.is_replicated());
+    let is_deleted = is_primary
+        && matches!(
+            accessor_of(gateway, ReadMode::Stale, secret).await,
+            Ok(None)
+        );
+    if is_deleted {
+        log::warn!(
+            target: "agent.acl",
+            "the token of acl.tokens.initial_management was deleted, and is not created again; remove that setting, \
+             or give it a new secret"
+        );
+    }
+    is_deleted
 }
 
 fn due(duties: &Duties, initial: &str) -> Vec<RecordOp> {

@@ -11,6 +11,7 @@
 //! not shown.
 
 mod hash;
+pub mod initial;
 mod links;
 mod policies;
 mod roles;

@@ -13,6 +13,7 @@ use wire::Index;
 
 use super::{
     BOOTSTRAPPED, Bootstrap, Done, TokenDelete, TokenSet, bootstrapped_index, hash, id_key,
+    initial,
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
@@ -149,7 +150,9 @@ pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &TokenDelete) -> 
         let Some(key) = id_key(id) else {
             return Err("Accessor ID is missing or an invalid UUID".to_owned());
         };
-        if txn.remove::<AclTokens>(key.as_bytes()) {
+        if let Some(held) = token(txn.tables(), id).cloned() {
+            txn.remove::<AclTokens>(key.as_bytes());
+            initial::note_deletion(txn, index, &held.secret_id);
             txn.touch::<AclTokens>(index);
             any = true;
         }

@@ -3,7 +3,7 @@
 use curia_state::{Feature, locality, records::AclToken};
 
 use super::LogCommand;
-use crate::{records::RecordOp, txn_catalog::MixedOp};
+use crate::{cluster_facts::ClusterFact, records::RecordOp, txn_catalog::MixedOp};
 
 impl LogCommand<'_> {
     /// The feature without which a leader does not propose this command; `None` if level 1 has it.
@@ -21,6 +21,7 @@ impl LogCommand<'_> {
             Self::RaiseIndex(_) => Some(Feature::Watermark),
             Self::Migration(_) => Some(Feature::Migration),
             Self::ReapEarly(_) => Some(Feature::EarlyReap),
+            Self::Fact(ClusterFact::InitialManagement { .. }) => Some(Feature::DeletedInitialToken),
             Self::Fact(_) => Some(Feature::ClusterFacts),
             Self::StagedRestore(_) => Some(Feature::StagedRestore),
         }

@@ -124,7 +124,9 @@ impl<'a> LogCommand<'a> {
             Some((MIGRATION, value)) => body(&value).map(Self::Migration),
             Some((REAP_EARLY, value)) => body(&value).map(Self::ReapEarly),
             // A fact has the name of its variant.
-            Some(("ClientCa" | "RestoreGrace", _)) => body(record).map(Self::Fact),
+            Some(("ClientCa" | "RestoreGrace" | "InitialManagement", _)) => {
+                body(record).map(Self::Fact)
+            }
             Some((name, _)) => Err(malformed(format!("{name:?} is not known to this build"))),
             None => Err(malformed(format!("{SYSTEM:?}: the body names no command"))),
         }

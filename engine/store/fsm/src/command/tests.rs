@@ -48,6 +48,11 @@ fn named_commands() -> Vec<(Bytes, Option<Feature>, bool)> {
         (rule.encode(), Some(Feature::AuthMethods), true),
         (ca.encode(), Some(Feature::ClusterFacts), true),
         (grace.encode(), Some(Feature::ClusterFacts), true),
+        (
+            crate::acl::initial::registration("secret").encode(),
+            Some(Feature::DeletedInitialToken),
+            true,
+        ),
         (load.encode(), Some(Feature::StagedRestore), true),
         (abort.encode(), None, true),
         (

@@ -93,6 +93,9 @@ impl Id {
             }
             Kind::Token => {
                 let held = acl::token(tables, id).filter(|held| !held.local).cloned();
+                if let Some(held) = &held {
+                    acl::initial::note_deletion(txn, index, &held.secret_id);
+                }
                 remove::<AclTokens>(txn, index, held);
             }
             Kind::ConfigEntry => {

@@ -8,6 +8,7 @@ mod replay_level_4;
 mod replay_level_6;
 mod replay_level_7;
 mod replay_level_8;
+mod replay_level_9;
 mod txns;
 
 use curia_state::{

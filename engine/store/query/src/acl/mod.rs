@@ -171,7 +171,7 @@ pub struct Duties {
     pub policies: Vec<String>,
     /// The anonymous token is missing.
     pub anonymous: bool,
-    /// The initial management token is missing.
+    /// The initial management token is missing, and was not deleted.
     pub management: bool,
     /// The reset index of the ACL bootstrap; 0 if there has been no token but the anonymous one.
     pub bootstrapped_index: u64,
@@ -411,7 +411,8 @@ fn duties(tables: &Tables, now_ns: u64, initial_management: &str) -> Duties {
         policies: missing,
         anonymous: acl::token(tables, ANONYMOUS_ACCESSOR).is_none(),
         management: !initial_management.is_empty()
-            && acl::token_by_secret(tables, initial_management).is_none(),
+            && acl::token_by_secret(tables, initial_management).is_none()
+            && !acl::initial::was_deleted(tables, initial_management),
         // Below `Feature::BootstrapRecord`, tokens that were replicated or restored have left no index.
         bootstrapped_index: match acl::bootstrapped_index(tables).0 {
             0 => access::has_issued_token(tables).into(),

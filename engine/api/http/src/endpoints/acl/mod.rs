@@ -24,7 +24,10 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Gateway,
-    auth::{Principal, ask, check_bootstrap, forbidden, hides_secrets, unix_time_ns},
+    auth::{
+        Principal, ask, check_bootstrap, forbidden, hides_secrets, prepare_token_deletion,
+        unix_time_ns,
+    },
 };
 use curia_query::{AclQuery, RecordQuery, acl::View};
 use curia_state::records::{AclToken, PolicyLink};
@@ -321,6 +324,8 @@ async fn tokens<G: Gateway>(
         Method::DELETE => {
             let ids = vec![id.to_owned()];
             principal.must_not_be(&ids)?;
+            let gateway = &call.context.gateway;
+            prepare_token_deletion(gateway, gateway.server()?, &ids).await?;
             let op = RecordOp::AclTokenDelete(TokenDelete { ids });
             deleted(&mut call, op, "Cannot find token to delete").await
         }

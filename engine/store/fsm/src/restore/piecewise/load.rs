@@ -3,7 +3,7 @@
 //! A piece may end within a row. Those bytes wait in the staged table `restore-pieces` for the next piece.
 
 use curia_state::{
-    IndexRow, KvRow, RecordRow, Store, Tables, Txn,
+    Feature, IndexRow, KvRow, RecordRow, Store, Tables, Txn,
     row::Row,
     schema::{
         AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
@@ -24,16 +24,18 @@ use crate::{
     sessions, usage,
 };
 
-/// Loads a piece. On an error the staged state is unchanged.
+/// Loads a piece at this feature level. On an error the staged state is unchanged.
 pub(super) fn piece(
     staged: &mut Store,
     live: &Tables,
+    level: u32,
     progress: &Progress,
     piece: &[u8],
 ) -> Result<(), String> {
     let mut loader = Loader {
         txn: staged.begin(),
         live,
+        level,
         progress,
         scratch: Vec::new(),
     };
@@ -60,6 +62,7 @@ pub(super) fn piece(
 struct Loader<'a> {
     txn: Txn<'a>,
     live: &'a Tables,
+    level: u32,
     progress: &'a Progress,
     scratch: Vec<u8>,
 }
@@ -89,7 +92,7 @@ impl Loader<'_> {
         let index = Index(self.progress.index);
         match table {
             Kvs::ID => self.key(bytes)?,
-            Indexes::ID => self.bootstrap_index(bytes)?,
+            Indexes::ID => self.index_row(bytes)?,
             Nodes::ID => {
                 let node = self.record::<Nodes, _>(bytes)?;
                 check_names(&[&node.node])?;
@@ -176,9 +179,15 @@ impl Loader<'_> {
         Ok(row)
     }
 
-    /// Loads the only row of the index table that is not derived: the index of the ACL bootstrap.
-    fn bootstrap_index(&mut self, bytes: &[u8]) -> Result<(), String> {
+    /// Loads a row of the index table that is not derived: the record of a deleted initial management token, or else
+    /// the index of the ACL bootstrap.
+    fn index_row(&mut self, bytes: &[u8]) -> Result<(), String> {
         let given = IndexRow::decode(bytes).map_err(|error| error.to_string())?;
+        if Feature::DeletedInitialToken.is_on(self.level) && acl::initial::is_record(given.key()) {
+            let name = String::from_utf8_lossy(given.key());
+            self.txn.touch_named(name, Index(self.progress.index));
+            return Ok(());
+        }
         let index = match acl::bootstrapped_index(self.live).0 {
             _ if self.progress.keeps_indexes => self.progress.kept(given.index().0)?,
             0 => self.progress.index,

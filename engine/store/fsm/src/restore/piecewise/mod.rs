@@ -151,7 +151,13 @@ impl Rehearsal {
             rows: 0,
             recheck_from: None,
         };
-        load::piece(&mut self.staged, &self.live, &progress, piece)?;
+        load::piece(
+            &mut self.staged,
+            &self.live,
+            crate::FEATURE_LEVEL,
+            &progress,
+            piece,
+        )?;
         Ok(self.staged.memory().live)
     }
 }
@@ -232,7 +238,7 @@ fn try_apply(
                 return Err(incomplete(&id));
             }
             if number > progress.pieces {
-                load::piece(store, live.tables(), progress, &bytes)?;
+                load::piece(store, live.tables(), live.feature_level(), progress, &bytes)?;
                 (progress.pieces, progress.rows) = (number, row_count(store.tables()));
                 progress.save(live);
             }

@@ -1,0 +1,60 @@
+//! Makes the deletion of the initial management token last, or refuses it.
+
+use curia_fsm::{Feature, acl::initial};
+use curia_query::{AclQuery, RecordQuery, acl::Resolved};
+use wire::{Failure, FailureKind, ReadMode};
+
+use super::{ready::initial_management, resolver::ask};
+use crate::{Cluster, ServerRequests};
+
+/// Whether a token has this secret, and then its accessor id.
+///
+/// # Errors
+/// If the read fails.
+pub async fn accessor_of<G: Cluster>(
+    gateway: &G,
+    mode: ReadMode,
+    secret: &str,
+) -> Result<Option<String>, Failure> {
+    let query = RecordQuery::from(AclQuery::Resolve {
+        secret: secret.to_owned(),
+        datacenter: String::new(),
+    });
+    let found: Option<Resolved> = ask(gateway, mode, &query).await?;
+    Ok(found.map(|token| token.accessor))
+}
+
+/// Precedes a client's deletion of the tokens with these accessor ids. If one has this server's configured secret, the
+/// secret is registered first: the server's own task may not have done that yet.
+///
+/// # Errors
+/// `Refused` below the feature level, where the leader would create the token again.
+pub async fn prepare_token_deletion<G: Cluster>(
+    gateway: &G,
+    server: &impl ServerRequests,
+    ids: &[String],
+) -> Result<(), Failure> {
+    let info = gateway.info();
+    let secret = initial_management(&info.acl);
+    if secret.is_empty() {
+        return Ok(());
+    }
+    let accessor = accessor_of(gateway, ReadMode::Default, secret).await?;
+    let Some(accessor) = accessor.filter(|it| ids.iter().any(|id| id.eq_ignore_ascii_case(it)))
+    else {
+        return Ok(());
+    };
+    if !Feature::DeletedInitialToken.is_on(gateway.feature_level()) {
+        let why = format!(
+            "token {accessor} has the secret of acl.tokens.initial_management, and below feature level {} the leader \
+             would create it again; finish the upgrade, or remove that setting from all servers and restart them. To \
+             revoke its rights at once, remove its policies",
+            Feature::DeletedInitialToken.level()
+        );
+        return Err(Failure::new(FailureKind::Refused, why));
+    }
+    server
+        .record(initial::registration(secret).encode())
+        .await
+        .map(drop)
+}
