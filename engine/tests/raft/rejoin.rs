@@ -1,6 +1,6 @@
 //! Tests of servers that are started again after `leave`.
 
-use std::fs;
+use std::{fs, thread, time::Duration};
 
 use curia_membership::leave::RETURN_WAIT_MAX;
 
@@ -63,6 +63,39 @@ fn a_rolling_upgrade_by_leave_never_has_fewer_than_two_voters() {
     group.wait_for_peers(&[0, 1, 2], &[]);
     group.wait_for_catalog(&[0, 1, 2]);
     written.check(&group);
+}
+
+#[test]
+fn a_sharded_cluster_returns_after_all_its_servers_have_left_together() {
+    let flags = [
+        "-shards=4",
+        "-set=leave_on_terminate=true",
+        "-set=autopilot.server_stabilization_time=1s",
+        "-set=performance.rpc_hold_timeout=2s",
+    ];
+    let mut group = Group::formed(3, &flags);
+    group.wait_until_healthy();
+    let keys = Vec::from_iter((0..16).map(|folder| format!("/v1/kv/k{folder}/x")));
+    for key in &keys {
+        group[0].put_through_elections(key, b"v");
+    }
+    for at in [group.followers(), vec![group.wait_for_leader()]].concat() {
+        group[at].signal(libc::SIGTERM);
+        thread::sleep(Duration::from_millis(15));
+    }
+    for server in &mut group.servers {
+        assert!(server.wait_for_exit().success());
+    }
+    let have_left = group
+        .servers
+        .iter()
+        .filter(|it| it.data.join("left.json").exists());
+    assert!(have_left.count() < 3);
+    group.start_all();
+    group.wait_for_peers(&[0, 1, 2], &[]);
+    for (server, key) in group.servers.iter().cycle().zip(&keys) {
+        assert_eq!(server.get_until_ok(&format!("{key}?raw")).text(), "v");
+    }
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub enum Change {
     },
     /// Makes a voter a non-voter.
     Demote(ServerId),
-    /// Makes an absent voter a non-voter that votes again when it returns.
+    /// Makes a voter that is absent, or about to be removed, a non-voter that votes again if it returns or stays.
     Suspend(ServerId),
     /// Removes a suspended member, whose claim to a vote passes to another non-voter.
     Replace {
@@ -108,10 +108,18 @@ impl Change {
                     next.superseded.push(*by);
                 }
                 next.members.retain(|member| member.raft_id != *id);
-                peers
-                    .member(*id)
-                    .into_iter()
-                    .for_each(|member| depart(&mut next, member));
+                // A suspended member counts as a former voter, unless another one gets its claim.
+                let has_claim = matches!(self, Self::Remove(_)) && peers.superseded.contains(id);
+                if let Some(member) = peers.member(*id) {
+                    let voter = member.voter || has_claim;
+                    depart(
+                        &mut next,
+                        &Member {
+                            voter,
+                            ..member.clone()
+                        },
+                    );
+                }
             }
             Self::Update { id, name, address } => edit(id, &|member| {
                 member.name.clone_from(name);

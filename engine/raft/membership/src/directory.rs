@@ -111,6 +111,13 @@ impl Directory {
         self.address_of(self.own).is_some()
     }
 
+    /// The first shard in which this server has a vote.
+    pub fn shard_with_vote(&self) -> Option<ShardId> {
+        let mut sets = (0..).map(ShardId).zip(&self.sets);
+        let votes = |set: &Option<PeerSet>| set.as_ref().is_some_and(|it| it.is_voter(self.own));
+        sets.find(|(_, set)| votes(set)).map(|(shard, _)| shard)
+    }
+
     /// Whether this server, at `own_address`, must search for the members at its `-retry-join` addresses.
     ///
     /// A leader of the system shard does not suffice: two followers that have moved cannot reach each other until

@@ -141,14 +141,28 @@ fn remove(view: &View, selector: &Selector) -> Result<Decision, String> {
     let found = view.servers.iter();
     let found = found.filter(|it| matches(selector, &it.member));
     match found.min_by_key(|it| !it.silent) {
-        Some(server) => {
-            let what = format!("remove server {}", server.member.name);
-            Ok(attempt(view, Change::Remove(server.id()), &what, true))
-        }
+        Some(server) => Ok(remove_member(view, server)),
         // A server that leaves repeats its request after an unknown outcome.
         None if matches!(selector, Selector::RaftId(_)) => Ok(done()),
         None => Err(not_found(selector)),
     }
+}
+
+/// A server that is told of its removal gives up its Raft id. So a running one first loses its vote in every shard,
+/// wherever that may need the vote: another shard commits the change later, and the last voter may lose the knowledge
+/// that it is committed. If all servers stop meanwhile, this one starts again as a member.
+fn remove_member(view: &View, server: &Server) -> Decision {
+    let (id, what) = (server.id(), format!("remove server {}", server.member.name));
+    let may_be_needed = view.peers.shards > 1 || view.voters().count() == 2;
+    if !server.silent && may_be_needed && Feature::SuspendedVoters.is_on(view.level) {
+        if server.member.voter {
+            return attempt(view, Change::Suspend(id), &what, false);
+        }
+        if view.lagging.contains(&id) {
+            return Decision::Wait(SHARDS_LAG);
+        }
+    }
+    attempt(view, Change::Remove(id), &what, true)
 }
 
 fn force_leave(view: &View, name: &str, prune: bool) -> Decision {

@@ -45,7 +45,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server that has handed over or left keeps running, so that requests under way are answered and
 /// native clients move on.
 const DRAIN: Duration = Duration::from_millis(250);
-/// How long a leaving server waits until all shards have removed it, at most.
+/// How long a leaving server waits until it is removed and has no vote in any shard, at most.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two questions to the leader while a leaving server waits for a returning one.
 const RETURN_POLL: Duration = Duration::from_millis(100);
@@ -260,26 +260,15 @@ impl Executor {
         }
         waited?;
         let peers = self.router.peer_set();
-        let deadline = Instant::now() + LEAVE_TIMEOUT;
-        let remove = Operation::Remove(Selector::RaftId(own.0));
         directory.set_leaving(true);
         // The client agents move first, because a removed server fails their requests.
         self.core_channels.run_on(0, |first: Rc<Self>| {
             first.router.client_agents().send_changes()
         });
         sleep(DRAIN).await;
-        while let Err(failure) = self.router.operate(remove.clone()).await {
-            if directory.is_removed() {
-                break;
-            }
-            if failure.kind != FailureKind::OutcomeUnknown || Instant::now() > deadline {
-                directory.set_leaving(false);
-                return Err(failure);
-            }
-        }
-        // Another shard may need this server's vote to commit its removal.
-        while directory.with(|it| it.is_listed()) && Instant::now() < deadline {
-            sleep(STOP_POLL).await;
+        if let Err(failure) = self.be_removed(rejoin).await {
+            directory.set_leaving(directory.is_removed());
+            return Err(failure);
         }
         let others = peers.members.into_iter().filter(|it| it.raft_id != own);
         let departure = Departure {
@@ -302,6 +291,39 @@ impl Executor {
             }
         };
         log::info!(target: "agent.server", "this server has left the cluster; {outlook}");
+        Ok(())
+    }
+
+    /// Asks for this server's removal. Succeeds once it may give up its Raft id, which no shard then needs for a quorum.
+    async fn be_removed(&self, is_stopping: bool) -> Result<(), Failure> {
+        let directory = &self.place.directory;
+        let remove = Operation::Remove(Selector::RaftId(self.place.identity.server_id().0));
+        let shard_with_vote = || directory.with(|it| it.shard_with_vote());
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
+        let mut may_be_removed = false;
+        while let Err(failure) = self.router.operate(remove.clone()).await {
+            if directory.is_removed() {
+                break;
+            }
+            let is_unknown = failure.kind == FailureKind::OutcomeUnknown;
+            may_be_removed |= is_unknown;
+            if !is_unknown || Instant::now() > deadline {
+                // The others may have stopped before they could answer. A new Raft id is right in either case.
+                let rejoins = is_stopping && may_be_removed && shard_with_vote().is_none();
+                return if rejoins { Ok(()) } else { Err(failure) };
+            }
+        }
+        // A leader of an earlier release answers before the other shards have followed.
+        while let Some(shard) = shard_with_vote() {
+            if Instant::now() > deadline {
+                let why = format!(
+                    "this server was removed, but keeps its Raft id and data because shard {shard} may need its vote; \
+                     run it until all shards serve, and then start it with an empty data directory to add it again"
+                );
+                return Err(Failure::new(FailureKind::Refused, why));
+            }
+            sleep(STOP_POLL).await;
+        }
         Ok(())
     }
 

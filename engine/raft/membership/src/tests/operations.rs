@@ -118,6 +118,13 @@ fn remove() {
         ("b: a leader; b; c stopping", quorum),
         ("x: a leader", "node \"x\" was not found in the Raft configuration"),
         ("c: a leader; b; c; set lagging=b", "wait"),
+        ("c: a leader; b; c; set level=7", "remove c"),
+        ("b: a leader; b; set level=7", "suspend b, remove b"),
+        ("c: a leader; b; c; set level=7 shards=4", "suspend c, remove c"),
+        ("a: a leader; b last=9; c last=8; set level=7 shards=4", "transfer b, suspend a, remove a"),
+        ("c: a leader; b; c; set level=7 shards=4 lagging=c", "suspend c, wait"),
+        ("c: a leader; b; c silent; set level=7 shards=4 lagging=c", "remove c"),
+        ("b: a leader; b; c silent; set level=7 shards=4", quorum),
         ("c: a leader; b; c silent; set level=1", "remove c"),
         ("c: a leader; b; c unreported; set level=1",
          "cannot remove server c: the peer set cannot change below feature level 2, which these servers have not reported: c"),
@@ -127,6 +134,13 @@ fn remove() {
     assert_eq!(outcome(Selector::RaftId(id("x").0)), "done");
     assert_eq!(outcome(Selector::NodeId(server("b").member.node_id.to_string())), "remove b");
     assert_eq!(outcome(Selector::Address("b:8300".to_owned())), "remove b");
+}
+
+#[test]
+fn a_voter_that_is_suspended_for_its_removal_departs_as_a_voter() {
+    let mut view = view("a leader; b; set level=7");
+    run(&mut view, &Operation::Remove(named("b")));
+    assert!(view.peers.departed[0].member.voter && view.peers.superseded.is_empty());
 }
 
 #[test]

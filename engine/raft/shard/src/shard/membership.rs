@@ -8,8 +8,8 @@ use bytes::Bytes;
 use curia_consensus::Replica;
 use curia_fsm::{autopilot::get as stored_config, records::RecordOp};
 use curia_membership::{
-    Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View, autopilot,
-    describe_changes,
+    Change, Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View,
+    autopilot, describe_changes,
     handover::{DiskWatch, faster_successor},
     reach::ReachWatch,
     recovery,
@@ -215,6 +215,12 @@ impl Shard {
                 None => None,
             };
             let fits = |step: &MembershipStep| match step {
+                // It would undo the suspension that precedes a removal.
+                MembershipStep::Change(Change::Promote { id, .. })
+                    if view.peers.superseded.contains(id) =>
+                {
+                    !self.membership.queue.iter().any(Queued::is_removal)
+                }
                 MembershipStep::Change(_) => true,
                 MembershipStep::Transfer(_) => now_ns >= self.membership.pause_until_ns,
                 MembershipStep::RaiseLevel(_) => !log_full,

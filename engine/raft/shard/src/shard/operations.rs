@@ -28,6 +28,12 @@ pub(super) struct Queued {
     obstacle: &'static str,
 }
 
+impl Queued {
+    pub(super) fn is_removal(&self) -> bool {
+        matches!(self.operation, Operation::Remove(_))
+    }
+}
+
 impl Shard {
     /// Takes an operation.
     pub(super) fn operate(
