@@ -41,7 +41,7 @@ use crate::{
             production::{Checked, Production, catalog, locks, tokens},
             rust_client::{self, Workload},
             schedule::{Done, Schedule, wait_for_service},
-            servers::Servers,
+            servers::{LEAVE_FLAG, Servers},
         },
     },
 };
@@ -195,7 +195,7 @@ pub fn run(options: &Options) -> Result<()> {
     report.setting("production", options.production.to_string());
     if let Some(previous) = &options.previous {
         report.setting("previous", Product::Curia(previous.clone()).version());
-        report.note("NOT TESTED with the previous release: wipe and grow-shrink, during which the feature level may rise, and crowd.");
+        report.note("NOT TESTED with the previous release: wipe, grow-shrink and shutdown-leaving, during which the feature level may rise, and crowd.");
     }
     let mut rows = Vec::new();
     let mut broken = None;
@@ -211,7 +211,12 @@ pub fn run(options: &Options) -> Result<()> {
         }
         let (mut faults, missing) = allowed(&options.faults, options.production, &place);
         if options.previous.is_some() {
-            faults.retain(|fault| !matches!(fault, Fault::Wipe | Fault::GrowShrink | Fault::Crowd));
+            faults.retain(|fault| {
+                !matches!(
+                    fault,
+                    Fault::Wipe | Fault::GrowShrink | Fault::ShutdownLeaving | Fault::Crowd
+                )
+            });
         }
         if size == VOTERS_MAX && faults.contains(&Fault::GrowShrink) {
             faults.retain(|fault| *fault != Fault::GrowShrink);
@@ -407,6 +412,9 @@ impl Run {
             format!("-executors={}", self.executors),
             format!("-shards={}", self.shards),
         ];
+        if self.faults.contains(&Fault::ShutdownLeaving) {
+            servers.flags.push(LEAVE_FLAG.into());
+        }
         let mut checked = self.rust_client.then(rust_client::Checked::default);
         (servers.flags).extend(checked.map(|_| rust_client::SERVER_FLAG.into()));
         if let Some(previous) = &self.previous {

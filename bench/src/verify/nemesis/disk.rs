@@ -152,11 +152,6 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether it can lose power.
-    pub fn can_lose_power(&self) -> bool {
-        self.recorder.is_some()
-    }
-
     /// Sets the stalls of a recording disk. Returns the number of those since the last call.
     pub fn set_stall(&self, stall: Option<Stall>) -> u64 {
         (self.recorder.as_ref()).map_or(0, |recorder| recorder.set_stall(stall))

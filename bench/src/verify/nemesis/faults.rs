@@ -11,6 +11,10 @@ pub enum Fault {
     Kill,
     /// SIGTERM to a set of servers, which must exit cleanly.
     Stop,
+    /// SIGTERM to all servers at once. The cluster must return when they start again.
+    Shutdown,
+    /// The same with a signal on which each server leaves the cluster.
+    ShutdownLeaving,
     /// SIGSTOP, and SIGCONT later.
     Pause,
     /// A partition in both directions, between two servers or between a minority and the rest.
@@ -122,7 +126,7 @@ impl Fault {
     pub fn is_membership(self) -> bool {
         matches!(
             self,
-            Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move
+            Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move | Self::ShutdownLeaving
         )
     }
 
@@ -135,6 +139,7 @@ impl Fault {
     pub fn need(self) -> Need {
         match self {
             Self::Kill | Self::Stop | Self::Pause | Self::Rot | Self::Crowd => Need::Nothing,
+            Self::Shutdown | Self::ShutdownLeaving => Need::Nothing,
             Self::Quota => Need::Quota,
             Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move => Need::Nothing,
             Self::Cut | Self::OneWay | Self::Flapping => Need::Network,
@@ -161,8 +166,8 @@ mod tests {
         let names: Vec<String> = Fault::all().iter().map(|fault| fault.name()).collect();
         assert_eq!(
             names.join(","),
-            "kill,stop,pause,cut,one-way,flapping,loss,delay,reset,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power,\
-             stall,quota,crowd,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
+            "kill,stop,shutdown,shutdown-leaving,pause,cut,one-way,flapping,loss,delay,reset,throttle,full,clock,wipe,transfer,\
+             grow-shrink,move,rot,power,stall,quota,crowd,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
         );
     }
 }

@@ -280,6 +280,7 @@ fn is_promise(text: &str) -> bool {
         "not in the peer set",
         "not in the cluster's peer set",
         "was removed from the cluster",
+        "has left its cluster",
         "repaired",
         "needs feature level",
         "No known Consul servers",

@@ -32,7 +32,7 @@ use super::{
     quota::Quota,
     random::Dice,
     recorder::{Loss, Stall},
-    servers::Servers,
+    servers::{LEAVE_SIGNAL, Servers},
 };
 use crate::{Context, Error, Result};
 
@@ -54,6 +54,8 @@ pub struct Done {
     pub transfers: u64,
     /// Servers that were removed from the peer set by leave, remove-peer or force-leave.
     pub removals: u64,
+    /// Servers that have left the cluster at a shutdown.
+    pub departures: u64,
     /// Single packets that the kernel dropped.
     pub packets_lost: u64,
     /// Sockets between a leader and its followers that were reset.
@@ -93,6 +95,7 @@ impl Done {
             (Fault::Full, self.out_of_space),
             (Fault::Rot, self.repairs),
             (Fault::Transfer, self.transfers),
+            (Fault::ShutdownLeaving, self.departures),
             (Fault::Quota, self.throttled_periods),
             (Fault::Crowd, self.crowd_served),
         ];
@@ -179,7 +182,11 @@ impl Schedule {
     fn combine(&mut self, fault: Fault) -> Vec<Fault> {
         let mut others = self.faults.clone();
         others.retain(|other| {
-            !other.is_membership() && !matches!(other, Fault::Kill | Fault::Stop | Fault::Rot)
+            !other.is_membership()
+                && !matches!(
+                    other,
+                    Fault::Kill | Fault::Stop | Fault::Shutdown | Fault::Rot
+                )
         });
         if !fault.is_membership() || others.is_empty() || self.dice.once_in(2) {
             return vec![fault];
@@ -260,6 +267,8 @@ impl Schedule {
                 }
                 self.rest(0, 1000);
             }
+            Fault::Shutdown => self.shut_down(servers, libc::SIGTERM)?,
+            Fault::ShutdownLeaving => self.shut_down(servers, LEAVE_SIGNAL)?,
             Fault::Cut => self.cut(servers, one, other)?,
             Fault::OneWay => self.cut_one_way(servers, one, other)?,
             Fault::Flapping => self.flap(servers, one, other)?,
@@ -304,6 +313,23 @@ impl Schedule {
         }
         self.done.count(fault);
         Ok(())
+    }
+
+    /// Signals all servers within some milliseconds, starts them again, and waits until all vote.
+    fn shut_down(&mut self, servers: &mut Servers, signal: i32) -> Result<()> {
+        let (count, first) = (servers.count(), self.dice.below(servers.count()));
+        for at in (first..count).chain(0..first) {
+            servers.at(at).agent.signal(signal);
+            self.rest(0, 20);
+        }
+        for at in 0..count {
+            servers.await_clean_exit(at, signal)?;
+            let has_left = servers.nodes()[at].data_dir.join("left.json").exists();
+            self.done.departures += u64::from(has_left);
+        }
+        self.rest(0, 1000);
+        (0..count).try_for_each(|at| servers.start(at))?;
+        membership::settle(servers)
     }
 
     /// Two servers, or one and all others, or of five two and the rest.

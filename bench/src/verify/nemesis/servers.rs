@@ -33,6 +33,10 @@ pub const SMALL_LIMITS: [&str; 7] = [
     "-set=autopilot.server_stabilization_time=300ms",
     "-log-level=info",
 ];
+/// With this flag, a server leaves its cluster on [`LEAVE_SIGNAL`], and still only stops on SIGTERM.
+pub const LEAVE_FLAG: &str = "-set=skip_leave_on_interrupt=false";
+/// See [`LEAVE_FLAG`].
+pub const LEAVE_SIGNAL: i32 = libc::SIGINT;
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Lines of a log that a failure shows.
 const LOG_LINES: usize = 12;
@@ -300,16 +304,21 @@ impl Servers {
 
     /// SIGTERM, and a violation unless the server exits cleanly.
     pub fn stop(&mut self, position: usize) -> Result<()> {
+        self.all[position].agent.signal(libc::SIGTERM);
+        self.await_clean_exit(position, libc::SIGTERM)
+    }
+
+    /// A violation unless a server that has been sent `signal` exits cleanly.
+    pub fn await_clean_exit(&mut self, position: usize, signal: i32) -> Result<()> {
         let agent = &mut self.all[position].agent;
-        agent.signal(libc::SIGTERM);
         let status = agent.wait_for_exit()?;
         // A server that has just been started does not handle the signal yet.
-        if status.success() || status.signal() == Some(libc::SIGTERM) {
+        if status.success() || status.signal() == Some(signal) {
             return Ok(());
         }
         let log = agent.log_tail(LOG_LINES);
         Err(Error::Violation(format!(
-            "SIGTERM ended a server with {status}\n{log}"
+            "signal {signal} ended a server with {status}\n{log}"
         )))
     }
 
