@@ -25,7 +25,9 @@ use wire::{FailureKind, Hello, Index, Query, QueryBody, ReadMode, Role, ServerId
 
 use crate::cluster::{
     acl::{ROOT, configured},
-    group::Group,
+    check,
+    group::{Group, STEADY},
+    wait_for,
 };
 
 fn greeter() -> Greeter {
@@ -130,6 +132,50 @@ fn a_report_names_the_leader_of_each_shard() {
         assert_eq!(report.leaders, vec![address.to_string(); 4]);
         assert_eq!(report.clients, Some(0));
     });
+}
+
+#[test]
+fn a_server_that_catches_up_is_not_fit_for_clients() {
+    let flags = [
+        STEADY,
+        "-set=log.transfer_mb_per_second=1",
+        "-set=raft_snapshot_threshold=20",
+        "-set=raft_snapshot_interval=50ms",
+        "-set=raft_trailing_logs=0",
+    ];
+    let mut group = Group::formed(3, &flags);
+    let (behind, other) = (group.followers()[0], group.followers()[1]);
+    group[behind].kill();
+    // The snapshot has the first 20 of these at least, and takes 5 s or more.
+    for number in 0..24 {
+        group[other].put_through_elections(&format!("/v1/kv/{number}"), &vec![number; 256 << 10]);
+    }
+    let leader = group.wait_for_leader();
+    wait_for("a snapshot", || {
+        check(
+            group[leader]
+                .snapshots()
+                .iter()
+                .any(|it| it.ends_with(".image")),
+            String::new,
+        )
+    });
+    group[behind].start();
+    let server = &group[behind];
+    wait_for("a fit server", || {
+        let report = curia_runtime::executor::block_on(async {
+            let (link, _) = dial(&greeter(), server.server_address(), LinkDetails::default())
+                .await
+                .ok()?;
+            serde_json::from_str::<ServerReport>(
+                &send(&link, Method::POST, "/link/report", "").await.1,
+            )
+            .ok()
+        });
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        check(report.is_some_and(|it| it.is_fit), String::new)
+    });
+    assert_eq!(server.get_any("/v1/kv/23?stale").status, 200);
 }
 
 #[test]

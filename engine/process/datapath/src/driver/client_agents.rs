@@ -28,7 +28,7 @@ use curia_runtime::{
     log_throttle::{LogThrottle, left_out},
     timer::{self, sleep},
 };
-use curia_shard::Request;
+use curia_shard::{OLD_AFTER_NS, Request};
 use futures_channel::{mpsc, oneshot};
 use futures_lite::future::zip;
 use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
@@ -238,9 +238,12 @@ impl ClientAgents {
         self.live_clients.set(Some(counted));
         self.send_changes();
         let news = self.last_news.borrow();
+        // With an old state, a server would deny in `stale` reads what the client has already seen.
+        let is_current =
+            |shard| self.event_loop.status_cache.ages().age_ns(ShardId(shard)) < OLD_AFTER_NS;
         ServerReport {
             leaders: news.leaders(),
-            is_fit: news.reaches_leader && !news.is_stopping,
+            is_fit: news.reaches_leader && !news.is_stopping && (0..self.shards()).all(is_current),
             clients: Some(self.attachments.borrow().len() as u32),
             all_clients: counted.1,
         }

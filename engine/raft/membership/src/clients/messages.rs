@@ -83,7 +83,7 @@ impl ClusterNews {
 pub struct ServerReport {
     /// As [`ClusterNews::leaders`].
     pub leaders: Vec<String>,
-    /// Whether it would keep a client: it reaches the leader, and is not stopping.
+    /// Whether a client may move to it: it reaches the leader, has caught up, and is not stopping.
     pub is_fit: bool,
     /// The number of its clients, if it is known.
     pub clients: Option<u32>,
