@@ -18,6 +18,8 @@ use curia_io::{Dir, private, random::random_u64, replace_file};
 use serde::{Deserialize, Serialize};
 use wire::{NodeId, ServerId, Uuid};
 
+use crate::entries::{self, Entry};
+
 /// Version of `identity.json` and of everything else in the directory.
 pub const DIRECTORY_FORMAT: u32 = 1;
 const IDENTITY_FILE: &str = "identity.json";
@@ -54,10 +56,8 @@ pub enum IdentityError {
         /// What is wrong.
         why: String,
     },
-    /// Files of something else.
-    #[error(
-        "data directory {0} is not empty and has no {IDENTITY_FILE}: it is not curia's; choose another -data-dir"
-    )]
+    /// A directory without an identity has this entry: another store's data, or curia's.
+    #[error("{0}: {why}", why = why_foreign(.0))]
     Foreign(PathBuf),
     /// Started with other settings than it was made with.
     #[error(
@@ -74,13 +74,40 @@ pub enum IdentityError {
         wanted: String,
     },
     /// The operating system refused.
-    #[error("{path}: {error}; check -data-dir, its owner and its permissions")]
+    #[error("{path}: {error}; {remedy}", remedy = io_remedy(.error))]
     Io {
         /// Where.
         path: PathBuf,
         /// What.
         error: io::Error,
     },
+}
+
+fn why_foreign(entry: &Path) -> String {
+    match Entry::of(entry) {
+        Entry::OtherStore(store) => format!(
+            "the directory has data of {store}, which curia cannot open; choose another -data-dir"
+        ),
+        Entry::UnfinishedImport => {
+            "`curia import-agent` was interrupted here; run it again".to_owned()
+        }
+        _ => format!(
+            "curia keeps its data under this name, but the directory has no {IDENTITY_FILE}; restore that file from a \
+             backup of this directory, move the entry away if it is not curia's, or choose another -data-dir"
+        ),
+    }
+}
+
+fn io_remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "free space on that disk, or choose a -data-dir on another"
+        }
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "mount that file system writable, or choose another -data-dir"
+        }
+        _ => "check -data-dir, its owner and its permissions",
+    }
 }
 
 /// Id and salt of one executor's log.
@@ -124,7 +151,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens, or makes, the directory, takes its lock and restricts it to its owner.
+    /// Opens, or makes, the directory, takes its lock and restricts its data to their owner.
     ///
     /// `node_id`: wanted node id, `None` to keep or draw one. `logs`: number of logs for a new directory.
     pub fn open(
@@ -177,7 +204,17 @@ impl DataDir {
     }
 
     fn restrict(&self) {
-        private::restrict(&self.path);
+        let found = entries::list(&self.path).unwrap_or_default();
+        if found.iter().any(|(_, kind)| *kind == Entry::Unrelated) {
+            // Others use the directory, and keep their access to it.
+            let own = found
+                .iter()
+                .filter(|(_, kind)| matches!(kind, Entry::Preparation | Entry::Data));
+            own.filter(|(path, _)| !path.is_symlink())
+                .for_each(|(path, _)| private::restrict(path));
+        } else {
+            private::restrict(&self.path);
+        }
         // These may be links to other disks.
         private::restrict(&self.images_path());
         for log in 0..self.identity.logs.len() {
@@ -336,24 +373,15 @@ fn refuse_foreign(path: &Path) -> Result<(), IdentityError> {
     if path.join("standby.json").exists() {
         return Ok(());
     }
-    for entry in fs::read_dir(path).map_err(io)? {
-        let name = entry.map_err(io)?.file_name();
-        // The last three are what `curia import-agent` writes. A directory of Consul's own also has `serf`.
-        let ours = [
-            LOCK_FILE,
-            NODE_ID_FILE,
-            "lost+found",
-            "services",
-            "checks",
-            "acl-tokens.json",
-        ]
-        .iter()
-        .any(|ours| name == *ours);
-        if !ours && !name.to_string_lossy().ends_with(".tmp") {
-            return Err(IdentityError::Foreign(path.to_owned()));
-        }
-    }
-    Ok(())
+    let is_foreign = |kind: &Entry| {
+        matches!(
+            kind,
+            Entry::Data | Entry::OtherStore(_) | Entry::UnfinishedImport
+        )
+    };
+    let mut found = entries::list(path).map_err(io)?.into_iter();
+    let foreign = found.find(|(_, kind)| is_foreign(kind));
+    foreign.map_or(Ok(()), |(entry, _)| Err(IdentityError::Foreign(entry)))
 }
 
 fn new_identity(
@@ -508,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_byte_a_newer_format_and_foreign_files_are_refused_by_name() {
+    fn a_flipped_byte_and_a_newer_format_are_refused_by_name() {
         let dir = tempfile::tempdir().unwrap();
         drop(DataDir::open(dir.path(), None, "dc1", 1).unwrap());
         let file = dir.path().join(IDENTITY_FILE);
@@ -548,13 +576,71 @@ mod tests {
             DataDir::open(dir.path(), None, "dc1", 1),
             Err(IdentityError::Newer { found: 9, .. })
         ));
+    }
 
-        let other = tempfile::tempdir().unwrap();
-        fs::write(other.path().join("precious.db"), b"x").unwrap();
-        assert!(matches!(
-            DataDir::open(other.path(), None, "dc1", 1),
-            Err(IdentityError::Foreign(_))
-        ));
+    #[test]
+    fn the_data_of_another_store_or_without_an_identity_is_refused() {
+        for (entry, why) in [
+            ("serf", "data of Consul"),
+            ("raft", "data of Consul"),
+            ("member", "data of etcd"),
+            ("log-12", "has no identity.json"),
+            ("images", "has no identity.json"),
+            ("import-unfinished", "run it again"),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir(dir.path().join(entry)).unwrap();
+            let text = DataDir::open(dir.path(), None, "dc1", 1)
+                .unwrap_err()
+                .to_string();
+            assert!(
+                text.contains(&format!("/{entry}: ")) && text.contains(why),
+                "{text}"
+            );
+            assert!(!dir.path().join(IDENTITY_FILE).exists());
+        }
+    }
+
+    #[test]
+    fn other_files_keep_their_modes_and_that_of_the_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let mode = |name: &str| {
+            fs::metadata(dir.path().join(name))
+                .unwrap()
+                .permissions()
+                .mode()
+                & 0o777
+        };
+        let open_up = |name: &str| {
+            fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap()
+        };
+        fs::create_dir(dir.path().join("certs")).unwrap();
+        let others = ["certs/ca.pem", ".gitkeep", "log-2027.txt", "notes.tmp"];
+        for name in others {
+            fs::write(dir.path().join(name), b"x").unwrap();
+        }
+        drop(DataDir::open(dir.path(), None, "dc1", 1).unwrap());
+        fs::create_dir(log_path(dir.path(), 0)).unwrap();
+        others
+            .into_iter()
+            .chain(["", "certs", "log-0", IDENTITY_FILE])
+            .for_each(open_up);
+        drop(DataDir::open(dir.path(), None, "dc1", 1).unwrap());
+        assert_eq!(others.map(mode), [0o755; 4]);
+        assert_eq!(
+            ["", "certs", "log-0", IDENTITY_FILE].map(mode),
+            [0o755, 0o755, 0o700, 0o700]
+        );
+    }
+
+    #[test]
+    fn a_full_disk_has_its_own_remedy() {
+        let (path, error) = (PathBuf::new(), io::ErrorKind::StorageFull.into());
+        assert!(
+            IdentityError::Io { path, error }
+                .to_string()
+                .contains("free space")
+        );
     }
 
     #[test]
@@ -587,7 +673,7 @@ mod tests {
     fn a_linked_log_is_restricted_and_a_foreign_directory_is_not() {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        fs::write(other.path().join("file"), b"x").unwrap();
+        fs::write(other.path().join("serf"), b"x").unwrap();
         fs::set_permissions(other.path(), fs::Permissions::from_mode(0o755)).unwrap();
         assert!(DataDir::open(other.path(), None, "dc1", 1).is_err());
         assert_eq!(mode(other.path()), 0o755);

@@ -2,12 +2,13 @@
 //!
 //! [`identity`] records which server and cluster a data directory belongs to. [`bootstrap`] decides when
 //! empty servers form one cluster. [`departure`] records that a server has left its cluster, and
-//! [`fork`] that its log has forked.
+//! [`fork`] that its log has forked. [`entries`] tells our files from those of others.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod bootstrap;
 pub mod departure;
+pub mod entries;
 pub mod fork;
 pub mod identity;
 mod released_names;

@@ -32,10 +32,10 @@ use std::{
     time::Duration,
 };
 
+use curia_cluster::entries::{self, Entry};
 use curia_config::{AgentConfig, DataDir, changes::Source, standby::StandbyOptions};
 use curia_io::{Dir, Interest, Readiness, private, replace_file};
 use curia_migration::standby::{RECORD_FILE, Record, Stand};
-use curia_registry::consul_dir::entries;
 use curia_runtime::{
     accept::{Acceptor, accept_clients},
     latch::Latch,
@@ -123,10 +123,15 @@ pub(crate) fn record(config: &AgentConfig, data_dir: &Path) -> Result<Option<Rec
     }
 }
 
-fn is_empty(data_dir: &Path) -> Result<bool, String> {
+/// Whether the directory has nothing of curia or of another store.
+fn is_empty(data_dir: &Path) -> Result<bool, StartError> {
     let unfinished = format!("{RECORD_FILE}.tmp");
-    let is_harmless = |it: &PathBuf| it.ends_with("lost+found") || it.ends_with(&unfinished);
-    Ok(entries(data_dir)?.iter().all(is_harmless))
+    let is_harmless = |(path, kind): &(PathBuf, Entry)| {
+        matches!(kind, Entry::Unrelated | Entry::LostAndFound) || path.ends_with(&unfinished)
+    };
+    let found =
+        entries::list(data_dir).context(format_args!("-data-dir: {}", data_dir.display()))?;
+    Ok(found.iter().all(is_harmless))
 }
 
 fn store(data_dir: &Path, record: &Record) -> io::Result<()> {

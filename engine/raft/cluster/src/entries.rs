@@ -1,0 +1,74 @@
+//! Tells the entries of a data directory apart.
+//!
+//! As in Consul, the directory may also hold an operator's files, such as certificates or a log. They are never read,
+//! changed or removed.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+/// Whose an entry of a data directory is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// Ours, and valid without an identity: the lock, and what `curia import-agent` writes.
+    Preparation,
+    /// Ours, and written only after the identity.
+    Data,
+    /// The data of this other store.
+    OtherStore(&'static str),
+    /// The marker of an interrupted `curia import-agent`.
+    UnfinishedImport,
+    /// `lost+found`, which belongs to the file system.
+    LostAndFound,
+    /// Somebody else's.
+    Unrelated,
+}
+
+impl Entry {
+    /// The kind of the entry at `path`, by its name.
+    pub fn of(path: &Path) -> Self {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_log = |name: &str| {
+            name.strip_prefix("log-")
+                .is_some_and(|it| it.parse::<u16>().is_ok())
+        };
+        match &*name {
+            "lock" | "node-id" | "services" | "checks" | "acl-tokens.json" => Self::Preparation,
+            "identity.json" | "images" | "events.json" | "left.json" | "forked" | "wan.json"
+            | "known-servers" | "standby.json" | "had-cluster-key" | "memory-only-warns"
+            | "watches.sock" => Self::Data,
+            name if is_log(name) => Self::Data,
+            // An operator creates `raft` in our directory too, but only for the recovery of an existing server.
+            "serf" | "raft" => Self::OtherStore("Consul"),
+            "member" => Self::OtherStore("etcd"),
+            "version-2" => Self::OtherStore("ZooKeeper"),
+            "import-unfinished" => Self::UnfinishedImport,
+            "lost+found" => Self::LostAndFound,
+            name => match name.strip_suffix(".tmp").map(|it| Self::of(Path::new(it))) {
+                // An interrupted write, which the next one replaces.
+                Some(Self::Preparation | Self::Data) => Self::Preparation,
+                _ => Self::Unrelated,
+            },
+        }
+    }
+}
+
+/// The entries of a directory with their kinds, in the order of their names; none if it does not exist.
+///
+/// # Errors
+/// What the file system reports.
+pub fn list(data_dir: &Path) -> io::Result<Vec<(PathBuf, Entry)>> {
+    let mut paths = match fs::read_dir(data_dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        entries => entries?
+            .map(|it| Ok(it?.path()))
+            .collect::<io::Result<_>>()?,
+    };
+    paths.sort_unstable();
+    let with_kind = |path: PathBuf| {
+        let kind = Entry::of(&path);
+        (path, kind)
+    };
+    Ok(paths.into_iter().map(with_kind).collect())
+}
