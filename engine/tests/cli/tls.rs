@@ -134,6 +134,10 @@ fn keys_that_leave_nothing_open_are_accepted_with_a_warning() {
         (json!({"enable_agent_tls_for_checks": true}), "no effect"),
         (json!({"enable_agent_tls_for_checks": "yes"}), "is ignored"),
         (json!({"verify_incoming_https": true}), "is not served"),
+        (
+            json!({"auto_encrypt": {"allow_tls": true}}),
+            "has no certificate",
+        ),
     ] {
         let warnings = parse(&config).unwrap().warnings;
         assert!(
@@ -228,10 +232,6 @@ fn protection_that_would_have_no_effect_is_refused_by_name() {
         (
             json!({"encrypt": [keygen()]}),
             "encrypt: must be text, not the given value (hidden)",
-        ),
-        (
-            json!({"auto_encrypt": {"allow_tls": true}}),
-            "auto_encrypt.allow_tls: a server needs a certificate of its own",
         ),
         (
             json!({"auto_config": {"enabled": true}}),

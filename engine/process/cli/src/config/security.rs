@@ -238,6 +238,12 @@ fn read_auto_encrypt(layer: &Layer, is_server: bool, settings: &mut Settings, ou
             .warnings
             .extend(other.map(|origin| format!("{origin}: {hint}")));
     };
+    if is_server && settings.rpc.identity.is_none() {
+        // Nothing is exposed: a client agent that asks for a certificate is refused.
+        return out.warnings.push(format!(
+            "{origin}: has no effect, because this server has no certificate of its own: set cert_file and key_file"
+        ));
+    }
     if is_server {
         let lifetime = super::check::duration(
             layer.number("auto_encrypt.cert_ttl"),
@@ -245,11 +251,6 @@ fn read_auto_encrypt(layer: &Layer, is_server: bool, settings: &mut Settings, ou
             CERT_TTL_MIN,
         );
         settings.auto_encrypt = AutoEncrypt::Issues(out.or(lifetime, CERT_TTL_MIN));
-        if settings.rpc.identity.is_none() && out.errors.is_empty() {
-            out.error(format!(
-                "{origin}: a server needs a certificate of its own: set cert_file and key_file"
-            ));
-        }
         if !layer.is_on("acl.enabled") && !settings.requires_key() {
             out.warnings.push(format!(
                 "{origin}: anyone who reaches the server port gets a client agent's certificate: enable ACLs, or set encrypt"
