@@ -42,6 +42,34 @@ fn dev_serves_stops_on_either_signal_and_leaves_nothing_behind() {
     }
 }
 
+#[test]
+fn dev_joins_another_as_a_client_agent() {
+    let group = Group::empty();
+    let mut first = dev(&group);
+    first.start();
+    first.put_until_true("/v1/kv/shared", "1");
+    let ip = group.ip(1);
+    let flags = format!(
+        "-dev -server -node=second -bind={ip} -client={ip} -join={}",
+        first.ip
+    );
+    let mut second = Server::new(
+        group.home(),
+        "second",
+        ip,
+        flags.split(' ').map(Into::into).collect(),
+    );
+    second.start();
+    assert_eq!(second.get_until_ok("/v1/kv/shared?raw").body, b"1");
+    second.wait_for_log("joins as a client agent");
+    wait_for("the second node", || {
+        let nodes = first.document("/v1/catalog/nodes")?.to_string();
+        check(nodes.contains("second"), || nodes.clone())
+    });
+    let peers = second.get_ok("/v1/status/peers").json();
+    assert_eq!(peers.as_array().unwrap().len(), 1);
+}
+
 /// A killed process's io_uring holds the listening socket for a few more milliseconds. An immediate
 /// restart must not fail with "in use by another process".
 #[test]

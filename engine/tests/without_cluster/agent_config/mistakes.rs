@@ -38,12 +38,8 @@ fn every_mistake_is_reported_with_its_cause_and_remedy() {
             "-dev and -bootstrap-expect exclude each other: -dev is a cluster of one server",
         ),
         (
-            &["-dev", "-retry-join=a"],
-            "-dev and -retry-join exclude each other: -dev is a cluster of one server and joins no other",
-        ),
-        (
-            &["-dev", "-server=false"],
-            "-dev runs a server, but -server is false: remove one of them",
+            &["-dev", "-retry-join=a", "-bootstrap"],
+            "-bootstrap needs a server, and with -dev an agent that joins others is a client agent: remove one of them",
         ),
         (
             &["-dev", "-bind=host"],

@@ -33,7 +33,7 @@ use super::{
     ConfigError,
     addresses::{
         advertise, check_https_port, check_overlap, gossip_port, http_addresses, ip, port,
-        retry_join, to_join, unix_sockets, without_gossip,
+        retry_join, unix_sockets, without_gossip,
     },
     definitions::{Findings, check_meta, definitions},
     entries::entries,
@@ -108,7 +108,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let role = check_role(layer, all_read);
     let role_known = role.is_ok();
     out.or(role, ());
-    let bootstrap = bootstrap(layer, dev, &mut out.warnings);
+    let bootstrap = bootstrap(layer, dev && !is_client(layer), &mut out.warnings);
     let mut bootstrap = out.or(bootstrap, BootstrapMode::Alone);
     let server_port = server_port(layer, bootstrap, all_read);
     let server_port = out.or(server_port, 8300);
@@ -292,18 +292,11 @@ fn wan_advertise(layer: &Layer) -> Result<Option<IpAddr>, ConfigError> {
 
 /// What kind of agent this is, and what that excludes.
 fn check_role(layer: &Layer, all_read: bool) -> Result<(), ConfigError> {
-    let dev = layer.dev;
-    if let Some(server) = layer.flag("server").filter(|server| dev && !server.value) {
-        return err(format!(
-            "-dev runs a server, but {} is false: remove one of them",
-            server.origin
-        ));
-    }
     // `server` may be in a file that could not be read.
     if is_client(layer) && all_read {
         return check_client(layer);
     }
-    if !dev {
+    if !layer.dev {
         return Ok(());
     }
     if let Some(expect) = layer
@@ -313,12 +306,6 @@ fn check_role(layer: &Layer, all_read: bool) -> Result<(), ConfigError> {
         return err(format!(
             "-dev and {} exclude each other: -dev is a cluster of one server",
             expect.origin
-        ));
-    }
-    if let Some(join) = to_join(layer).next() {
-        return err(format!(
-            "-dev and {} exclude each other: -dev is a cluster of one server and joins no other",
-            join.origin
         ));
     }
     Ok(())

@@ -292,7 +292,7 @@ pub(crate) fn keys_help() -> String {
 #[command(verbatim_doc_comment, after_long_help = keys_help())]
 pub(crate) struct AgentFlags {
     /// Development mode: runs a single server on 127.0.0.1 that is ready immediately. Its data is kept
-    /// in a temporary directory and deleted on exit.
+    /// in a temporary directory and deleted on exit. With -join or -retry-join, it is a client agent.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) dev: Option<bool>,
     /// Runs as a server. Without this flag and without -dev, the agent is a client that forwards requests to

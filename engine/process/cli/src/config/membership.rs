@@ -8,6 +8,7 @@ use curia_config::{AgentConfig, BootstrapMode, DataDir, MembershipOptions, acl::
 
 use super::{
     ConfigError,
+    addresses::to_join,
     layer::{Layer, Sourced},
 };
 
@@ -26,9 +27,14 @@ const SERVER_NUMBERS: [&str; 8] = [
     "raft_trailing_logs",
 ];
 
-/// Whether the configuration is that of a client agent.
+/// Whether the configuration is that of a client agent. With `-dev` nothing is kept, so an agent that joins others must
+/// never vote.
 pub(super) fn is_client(layer: &Layer) -> bool {
-    !layer.dev && !layer.is_on("server")
+    let server = layer.flag("server").map(|it| it.value);
+    if layer.dev {
+        return server == Some(false) || to_join(layer).next().is_some();
+    }
+    server != Some(true)
 }
 
 /// Refuses the keys that show that a server was meant.
@@ -37,6 +43,9 @@ pub(super) fn check_client(layer: &Layer) -> Result<(), ConfigError> {
     let expect = layer.number("bootstrap_expect").filter(|it| it.value != 0);
     let expect = expect.map(|it| it.origin);
     match on("bootstrap").or(expect).or(on("read_replica")) {
+        Some(origin) if layer.dev => Err(ConfigError(format!(
+            "{origin} needs a server, and with -dev an agent that joins others is a client agent: remove one of them"
+        ))),
         Some(origin) => Err(ConfigError(format!(
             "{origin} needs a server, and this is a client agent: add -server (server = true), or remove it"
         ))),
@@ -70,6 +79,9 @@ pub(super) fn membership(
 ) -> MembershipOptions {
     let is_client = is_client(layer);
     if is_client {
+        warnings.extend(layer.flag("server").filter(|it| it.value).map(|it| {
+            format!("{}: has no effect: with -dev nothing is kept, so this agent joins as a client agent", it.origin)
+        }));
         let given = SERVER_NUMBERS.iter().filter_map(|key| layer.number(key));
         warnings.extend(given.map(|it| format!("{}: has no effect on a client agent", it.origin)));
     }
