@@ -2,6 +2,8 @@
 //!
 //! Editors and shells, especially on Windows, write UTF-8 with a byte-order mark, or UTF-16 with one. The
 //! mark selects the encoding. A file without one must be UTF-8; otherwise the error gives the remedy.
+//!
+//! In a file whose lines end in CR alone, those become LF. Otherwise its first comment would hide all that follows.
 
 /// Reads the bytes of a text file.
 ///
@@ -14,6 +16,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
         bytes => utf8(bytes)?,
     };
+    let text = with_line_feeds(text);
     match text.find('\0') {
         None => Ok(text),
         Some(at) => Err(format!(
@@ -21,6 +24,15 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
             line_of(text.as_bytes(), at)
         )),
     }
+}
+
+/// Replaces each CR that stands alone, if there are at least as many as LFs: a tool may have added a last LF.
+fn with_line_feeds(text: String) -> String {
+    let alone = text.matches('\r').count() - text.matches("\r\n").count();
+    if alone == 0 || alone < text.matches('\n').count() {
+        return text;
+    }
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 fn utf8(bytes: &[u8]) -> Result<String, String> {
@@ -69,6 +81,18 @@ mod tests {
             assert_eq!(decode(bytes).as_deref(), Ok(text));
         }
         assert_eq!(decode(b""), Ok(String::new()));
+    }
+
+    #[test]
+    fn lines_may_end_in_cr_alone() {
+        for (file, text) in [
+            ("# a\racl {}\r", "# a\nacl {}\n"),
+            ("# a\racl {}\r\n", "# a\nacl {}\n"),
+            ("a\r\nb\r\n", "a\r\nb\r\n"),
+            ("a = \"\r\"\nb\n", "a = \"\r\"\nb\n"),
+        ] {
+            assert_eq!(decode(file.as_bytes()).as_deref(), Ok(text));
+        }
     }
 
     #[test]
