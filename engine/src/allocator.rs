@@ -32,7 +32,7 @@ unsafe extern "C" {
 /// Makes memory writable only when it is used. `RLIMIT_DATA` counts all that is writable, which by default is twice
 /// as much. Call it before the first allocation.
 pub fn commit_on_demand() {
-    // From `mi_option_t`, which keeps its numbers.
+    // From `mi_option_t` of mimalloc 3, which a test requires.
     const ARENA_EAGER_COMMIT: c_int = 4;
     const PAGE_COMMIT_ON_DEMAND: c_int = 40;
     mi_option_set(ARENA_EAGER_COMMIT, 0);
@@ -125,5 +125,20 @@ unsafe impl GlobalAlloc for Mimalloc {
                 mi_free(block.cast());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    // SAFETY: this is the signature in `mimalloc.h`.
+    unsafe extern "C" {
+        safe fn mi_version() -> std::ffi::c_int;
+    }
+
+    /// Options are set by their numbers, and `page_commit_on_demand` exists only in version 3.
+    #[test]
+    fn mimalloc_has_the_major_version_whose_options_are_set() {
+        let version = mi_version();
+        assert!(version.to_string().starts_with('3'), "{version}");
     }
 }

@@ -120,7 +120,7 @@ impl World {
                     let starting = server.starting.take().expect("it is starting");
                     return self.open(at, starting.startup, shards);
                 }
-                Err(why) => return self.start_failed(at, &why),
+                Err(why) => return self.start_failed(at, &why.to_string()),
             }
         }
         self.observe_repair(at)?;
@@ -166,7 +166,7 @@ impl World {
         if !starting.is_whole()
             && let Err(why) = starting.startup.round_over(disks)
         {
-            return self.start_failed(at, &why);
+            return self.start_failed(at, &why.to_string());
         }
         self.narrate(|| format!("server {at} is under repair: {}", self.describe_repair(at)));
         self.advance(at)
@@ -203,7 +203,7 @@ impl World {
         let (whole, mut effects) = (starting.whole(), Effects::default());
         let useful = match starting.startup.take(clock_ns, event, disks, &mut effects) {
             Ok(useful) => useful,
-            Err(why) => return self.start_failed(at, &why),
+            Err(why) => return self.start_failed(at, &why.to_string()),
         };
         if let Some((shard, last)) = whole
             && starting.startup.log().last_index(shard) < last

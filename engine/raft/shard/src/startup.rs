@@ -16,7 +16,7 @@ use crate::{
     open::stored_peer_set,
     open_shards,
     repair::{
-        adopt_snapshot, damaged, note_repaired,
+        RepairError, adopt, damaged, note_repaired,
         requester::{PeerResponse, RepairRequest, ShardRepair},
         responder::{RepairResponder, Verified},
     },
@@ -144,7 +144,7 @@ impl Startup {
         now_ns: u64,
         disks: Disks<'_>,
         effects: &mut Effects,
-    ) -> Result<Progress, String> {
+    ) -> Result<Progress, RepairError> {
         loop {
             let log = &self.log;
             if let Some((shard, _)) = self.repair.take_if(|(_, repair)| repair.is_whole(log)) {
@@ -166,7 +166,7 @@ impl Startup {
     }
 
     /// Opens the shards. `None` if a snapshot is lost: another one was adopted, or its repair has begun.
-    fn open(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<Option<OpenedShard>, String> {
+    fn open(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<Option<OpenedShard>, RepairError> {
         let (settings, log, recovered) = (&self.settings, &mut self.log, &mut self.recovered);
         let error = match open_shards(
             settings,
@@ -184,11 +184,13 @@ impl Startup {
         let lost = error
             .lost_snapshot()
             .filter(|shard| self.replaced.insert(*shard));
-        let shard = lost.ok_or_else(|| error.to_string())?;
+        let Some(shard) = lost else {
+            return Err(error.into());
+        };
         log::error!(target: "agent.server.log", "{error}");
-        if !adopt_snapshot(shard, settings.cluster_id, log, recovered, disks.snapshots)? {
+        if !adopt(shard, settings.cluster_id, log, recovered, disks.snapshots)? {
             if is_alone(recovered, &self.joined) {
-                return Err(error.to_string());
+                return Err(error.into());
             }
             self.begin_repair(shard, true);
         }
@@ -243,7 +245,7 @@ impl Startup {
         event: Event,
         disks: Disks<'_>,
         effects: &mut Effects,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, RepairError> {
         let Some((repaired, repair)) = &mut self.repair else {
             return Ok(false);
         };
@@ -275,14 +277,20 @@ impl Startup {
             } if shard == repaired => {
                 let is_newer =
                     peers.is_some_and(|peers| repair.take_peers(log, from, &peers, chunk.leader));
-                is_newer || repair.take(log, disks.snapshots, from, PeerResponse::Entries(chunk))?
+                is_newer
+                    || repair.take_response(
+                        log,
+                        disks.snapshots,
+                        from,
+                        PeerResponse::Entries(chunk),
+                    )?
             }
             Event::SnapshotChunk {
                 from,
                 shard,
                 chunk,
                 bytes,
-            } if shard == repaired => repair.take(
+            } if shard == repaired => repair.take_response(
                 log,
                 disks.snapshots,
                 from,
@@ -322,7 +330,7 @@ impl Startup {
     ///
     /// # Errors
     /// Why the server cannot start.
-    pub fn round_over(&mut self, disks: Disks<'_>) -> Result<(), String> {
+    pub fn round_over(&mut self, disks: Disks<'_>) -> Result<(), RepairError> {
         let Some((_, repair)) = &mut self.repair else {
             return Ok(());
         };
@@ -330,12 +338,11 @@ impl Startup {
         if self.silent_rounds.is_multiple_of(LOGGED_EVERY_ROUNDS) {
             log::warn!(target: "agent.server.log", "still repairing: {}", repair.describe(&self.log));
         }
-        repair.round_over(disks.snapshots)
+        repair.end_round(disks.snapshots)
     }
 
-    fn flush(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<(), String> {
-        let flushed = self.log.flush_blocking(disks.log, now_ns);
-        flushed.map_err(|error| error.to_string())
+    fn flush(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<(), RepairError> {
+        Ok(self.log.flush_blocking(disks.log, now_ns)?)
     }
 }
 

@@ -25,14 +25,14 @@ use curia_runtime::{latch::Latch, timer};
 use curia_shard::{
     Core, CoreConfig, Effects, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
     bootstrap_log,
-    repair::REFUSAL,
+    repair::{REFUSAL, RepairError},
     startup::{self, Disks, Progress, Startup},
 };
 use curia_state::{locality, records::catalog::SILENCE_NS_MAX};
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use wire::{PeerSet, ServerId, ShardId};
 
-use super::error::{Context, StartError};
+use super::error::{Cause, Context, StartError};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.
 const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);
@@ -288,7 +288,7 @@ async fn open(
     startup: &mut Startup,
     disks: Disks<'_>,
     reach: &RepairTransport<'_>,
-) -> Result<OpenedShard, String> {
+) -> Result<OpenedShard, Cause> {
     let event_loop = reach.event_loop;
     let (mut effects, mut events, mut kept) = (Effects::default(), Vec::new(), Vec::new());
     let opened = loop {
@@ -296,7 +296,7 @@ async fn open(
             Progress::Opened(opened) => break opened,
             Progress::Repaired(_) => continue,
             Progress::Waiting if reach.stopping.is_set() => {
-                return Err("stopped while the log was being repaired".to_owned());
+                return Err("stopped while the log was being repaired".into());
             }
             Progress::Waiting => {}
         }
@@ -322,7 +322,7 @@ async fn open(
                     }
                 }
             }
-            Ok::<bool, String>(true)
+            Ok::<bool, RepairError>(true)
         };
         let answered = timer::timeout(REPAIR_ROUND, answered).await;
         if !answered.unwrap_or(Ok(false))? {

@@ -1,5 +1,6 @@
 //! Finds the shards of a recovered log that need repair, and repairs what needs no peer.
 
+mod error;
 pub mod requester;
 pub mod responder;
 mod snapshot;
@@ -10,6 +11,7 @@ mod votes;
 use curia_fault::mutant;
 use curia_io::Disk;
 use curia_wal::{Log, Recovered};
+pub use error::RepairError;
 use wire::{ClusterId, ShardId};
 
 /// The error message for clients of a server under repair.
@@ -37,6 +39,17 @@ pub fn adopt_snapshot(
     recovered: &mut Recovered,
     snapshots: &dyn Disk,
 ) -> Result<bool, String> {
+    adopt(shard, cluster, log, recovered, snapshots).map_err(|error| error.to_string())
+}
+
+/// [`adopt_snapshot`], whose signature is released, with a typed error.
+pub(crate) fn adopt(
+    shard: ShardId,
+    cluster: ClusterId,
+    log: &mut Log,
+    recovered: &mut Recovered,
+    snapshots: &dyn Disk,
+) -> Result<bool, RepairError> {
     let adopted = snapshot::adopt(shard, cluster, log, snapshots)?;
     note_repaired(shard, log, recovered);
     Ok(adopted)

@@ -26,6 +26,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
 };
 
 use bytes::Bytes;
@@ -40,7 +41,7 @@ use wire::{
 };
 
 use super::{
-    snapshot,
+    RepairError, snapshot,
     snapshot::{Progress, Pull},
     votes::{AnswerEffect, Voters},
 };
@@ -262,6 +263,18 @@ impl ShardRepair {
         from: ServerId,
         response: PeerResponse,
     ) -> Result<bool, String> {
+        self.take_response(log, snapshots, from, response)
+            .map_err(|error| error.to_string())
+    }
+
+    /// [`Self::take`], whose signature is released, with a typed error.
+    pub(crate) fn take_response(
+        &mut self,
+        log: &mut Log,
+        snapshots: &dyn Disk,
+        from: ServerId,
+        response: PeerResponse,
+    ) -> Result<bool, RepairError> {
         // Several peers were asked. A leader's late answer for a gap could be mistaken for part of its tail.
         if self.is_whole(log) && !mutant!(LateAnswerTaken) {
             return Ok(false);
@@ -284,6 +297,11 @@ impl ShardRepair {
 
     /// Ends a round without a useful answer: no peer has the entries, so an offered snapshot is pulled.
     pub fn round_over(&mut self, snapshots: &dyn Disk) -> Result<(), String> {
+        self.end_round(snapshots).map_err(|error| error.to_string())
+    }
+
+    /// [`Self::round_over`], whose signature is released, with a typed error.
+    pub(crate) fn end_round(&mut self, snapshots: &dyn Disk) -> Result<(), RepairError> {
         self.silent_rounds += 1;
         if self.pull.is_some() && self.silent_rounds >= SILENT_ROUNDS_MAX {
             self.give_up("the peer stopped sending it");
@@ -442,7 +460,7 @@ impl ShardRepair {
         from: ServerId,
         chunk: &SnapshotChunk,
         bytes: &Bytes,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, RepairError> {
         let Some(pull) = &mut self.pull else {
             return Ok(false);
         };
@@ -459,12 +477,12 @@ impl ShardRepair {
                 self.restart_tail(log);
             }
             // The next request brings another offer.
-            Err(why) => self.give_up(&why),
+            Err(why) => self.give_up(why),
         }
         Ok(true)
     }
 
-    fn give_up(&mut self, why: &str) {
+    fn give_up(&mut self, why: impl Display) {
         (self.silent_rounds, self.resting) = (0, true);
         if let Some(pull) = self.pull.take() {
             let failures = self.failures.entry((pull.from, pull.name.index));

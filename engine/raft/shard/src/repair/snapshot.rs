@@ -19,6 +19,7 @@ use curia_snapshot::{
 use curia_wal::{Checkpoint, HardState, Log};
 use wire::{ClusterId, Index, PeerSet, ServerId, ShardId, SnapshotChunk, SnapshotFetch, limits};
 
+use super::RepairError;
 use crate::open::stored_peer_set;
 
 /// A snapshot that is being pulled.
@@ -50,10 +51,10 @@ impl Pull {
         name: SnapshotName,
         cluster: ClusterId,
         disk: &dyn Disk,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RepairError> {
         // Pieces are written in place: the tail of an earlier, longer attempt must not remain.
         disk.remove(&name.temporary_name())
-            .map_err(|error| format!("{}: {error}", name.temporary_name()))?;
+            .map_err(RepairError::io(name.temporary_name()))?;
         Ok(Self {
             from,
             name,
@@ -80,23 +81,21 @@ impl Pull {
         from: ServerId,
         chunk: &SnapshotChunk,
         bytes: &Bytes,
-    ) -> Result<Progress, String> {
+    ) -> Result<Progress, RepairError> {
         let asked = (self.from, self.name.index, self.name.term, self.offset);
         if (from, chunk.index, chunk.term, chunk.offset) != asked {
             return Ok(Progress::None);
         }
         if chunk.missing {
-            return Err("the peer no longer has it".to_owned());
+            return Err(RepairError::FetchGone);
         }
         if chunk.check(bytes).is_err() {
             return Ok(Progress::None);
         }
         let file = self.name.temporary_name();
-        self.loader
-            .push(bytes)
-            .map_err(|error| format!("it is damaged: {error}"))?;
+        self.loader.push(bytes)?;
         disk.write_at(&file, self.offset, bytes)
-            .map_err(|error| format!("{file}: {error}"))?;
+            .map_err(RepairError::io(&file))?;
         self.offset += bytes.len() as u64;
         if self.offset < chunk.total {
             return Ok(Progress::Piece);
@@ -104,19 +103,17 @@ impl Pull {
         let meta = self.verify()?;
         disk.sync(&file)
             .and_then(|()| disk.rename(&file, &self.name.file_name()))
-            .map_err(|error| format!("{file}: {error}"))?;
+            .map_err(RepairError::io(&file))?;
         Ok(Progress::Whole(meta))
     }
 
-    fn verify(&mut self) -> Result<SnapshotMeta, String> {
+    fn verify(&mut self) -> Result<SnapshotMeta, RepairError> {
         let loader = std::mem::take(&mut self.loader);
-        let (_, meta) = loader
-            .finish()
-            .map_err(|error| format!("it is damaged: {error}"))?;
+        let (_, meta) = loader.finish()?;
         let name = self.name;
         let wanted = (self.cluster, name.shard, name.index, name.term);
         if (meta.cluster_id, meta.shard, meta.index, meta.term) != wanted {
-            return Err("it is not the one that was asked for".to_owned());
+            return Err(RepairError::FetchMismatched);
         }
         Ok(meta)
     }
@@ -130,8 +127,8 @@ pub(crate) fn adopt(
     cluster: ClusterId,
     log: &mut Log,
     disk: &dyn Disk,
-) -> Result<bool, String> {
-    let snapshots = stored::list(disk, shard).map_err(|error| format!("snapshots: {error}"))?;
+) -> Result<bool, RepairError> {
+    let snapshots = stored::list(disk, shard).map_err(RepairError::io("snapshots"))?;
     let newer = |name: &SnapshotName| name.index >= log.first_index(shard);
     let names: Vec<SnapshotName> = snapshots.iter().rev().map(|(name, _)| *name).collect();
     for name in names.into_iter().take_while(newer) {
@@ -141,8 +138,9 @@ pub(crate) fn adopt(
                 return Ok(true);
             }
             Ok(_) => {}
-            Err(StoredError::Refused(error)) => {
-                return Err(format!("snapshot {}: {error}", name.file_name()));
+            Err(StoredError::Refused(source)) => {
+                let file = format!("snapshot {}", name.file_name());
+                return Err(RepairError::Io { file, source });
             }
             Err(error) => {
                 log::warn!(target: "agent.server.log", "snapshot {}: {error}", name.file_name());
@@ -154,17 +152,23 @@ pub(crate) fn adopt(
 
 /// Makes the log begin after a snapshot that is durable under its final name. Later entries stay if they
 /// belong to the snapshot's history.
-pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Result<(), String> {
+pub(crate) fn install(
+    shard: ShardId,
+    log: &mut Log,
+    meta: SnapshotMeta,
+) -> Result<(), RepairError> {
     let state = log.hard_state(shard);
-    let known = log.term(shard, meta.index);
-    if meta.index <= state.commit && known.is_some_and(|term| term != meta.term) {
-        return Err(format!(
-            "shard {shard}: entry {} is committed here with term {} and in a snapshot with term {}: these \
-             are two histories, and this server cannot tell which is damaged; set its data directory aside",
-            meta.index,
-            known.unwrap_or_default(),
-            meta.term
-        ));
+    let (index, theirs) = (meta.index, meta.term);
+    if let Some(own) = log
+        .term(shard, index)
+        .filter(|own| index <= state.commit && *own != theirs)
+    {
+        return Err(RepairError::Forked {
+            shard,
+            index,
+            own,
+            theirs,
+        });
     }
     if meta.index >= log.first_index(shard) {
         let hard_state = HardState {
