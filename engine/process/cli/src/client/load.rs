@@ -1,13 +1,18 @@
 //! Gives the load generator the address and the credentials that a command uses.
 
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::{
+    net::{SocketAddr, TcpStream, ToSocketAddrs},
+    sync::Arc,
+};
 
 use curia_load::benchmark::Agent;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use url::{Position, Url};
 
 use super::{
-    Address, CONNECT_TIMEOUT, Client, PATH, credentials, env_or_empty, flags::TlsFlags, tls,
+    Address, CONNECT_TIMEOUT, Client, PATH, credentials, env_or_empty,
+    flags::{ClientFlags, TlsFlags},
+    tls,
 };
 use crate::error::{CliError, Context};
 
@@ -49,6 +54,18 @@ impl Client {
             .context(self.address.name())?;
         let open = addresses.find(|it| TcpStream::connect_timeout(it, CONNECT_TIMEOUT).is_ok());
         open.ok_or_else(|| self.unreachable("it accepts no further connection"))
+    }
+}
+
+/// The number of shards, which the native protocol tells without a token.
+pub(crate) fn shards(agent: &Arc<Agent>, flags: &ClientFlags) -> Result<u16, String> {
+    let hello = agent.hello().map_err(|error| error.to_string())?;
+    match flags.datacenter.as_deref() {
+        Some(other) if !other.is_empty() && other != hello.datacenter => Err(format!(
+            "the native protocol reaches only the agent's datacenter {:?}",
+            hello.datacenter
+        )),
+        _ => Ok(hello.shards.max(1)),
     }
 }
 

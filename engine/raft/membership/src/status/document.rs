@@ -159,9 +159,13 @@ pub fn ms_text(ms: f64) -> String {
 
 /// A size, in MiB or GiB.
 pub fn bytes_text(bytes: u64) -> String {
-    match bytes as f64 / f64::from(1 << 20) {
-        mib @ ..1024.0 => format!("{mib:.1} MiB"),
-        mib => format!("{:.1} GiB", mib / 1024.0),
+    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+    match (bytes.max(1).ilog(1024) as usize).min(UNITS.len()) {
+        0 => format!("{bytes} B"),
+        power => {
+            let number = bytes as f64 / (1u64 << (10 * power)) as f64;
+            format!("{number:.1} {}", UNITS[power - 1])
+        }
     }
 }
 

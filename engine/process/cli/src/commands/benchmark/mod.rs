@@ -18,15 +18,15 @@ use curia_load::{
     Op,
     benchmark::{Agent, Benchmark, Control, Measurement, Protocol, Workload},
 };
+use curia_membership::status::bytes_text;
 pub(crate) use flags::BenchmarkFlags;
-use indicatif::HumanBytes;
 use keys::Keys;
 use progress::{Phase, note};
 use report::Report;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::{
-    client::{Client, flags::ClientFlags},
+    client::{Client, flags::ClientFlags, load},
     error::{CliError, Context},
     format::{
         durations,
@@ -63,7 +63,7 @@ impl<'a> Plan<'a> {
     fn new(flags: &'a BenchmarkFlags, client: Client) -> Result<Self, CliError> {
         let workload = flags.workload()?;
         let agent = Arc::new(client.load_agent(&flags.client.tls)?);
-        let shards = match (shards(&agent, &flags.client), workload.protocol) {
+        let shards = match (load::shards(&agent, &flags.client), workload.protocol) {
             (Ok(shards), _) => shards,
             (Err(why), Protocol::Native) => {
                 return Err(CliError(format!("{why}. Use -protocol=http")));
@@ -132,7 +132,7 @@ impl<'a> Plan<'a> {
             self.agent.address,
             durations::print(self.flags.duration),
             self.keys.count,
-            HumanBytes(self.keys.bytes()),
+            bytes_text(self.keys.bytes()),
             self.keys.prefixes.join(", ")
         ));
         note(
@@ -198,18 +198,6 @@ impl<'a> Plan<'a> {
             (false, 0) => Ok(()),
             (false, _) => Err(CliError(format!("{failed} of {requests} requests failed"))),
         }
-    }
-}
-
-/// The number of shards, which the native protocol tells without a token.
-fn shards(agent: &Arc<Agent>, flags: &ClientFlags) -> Result<u16, String> {
-    let hello = agent.hello().map_err(|error| error.to_string())?;
-    match flags.datacenter.as_deref() {
-        Some(other) if !other.is_empty() && other != hello.datacenter => Err(format!(
-            "the native protocol reaches only the agent's datacenter {:?}",
-            hello.datacenter
-        )),
-        _ => Ok(hello.shards.max(1)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Refuses a large set of keys unless every server is known to have ample room for it.
 
+use curia_membership::status::bytes_text;
 use curia_membership::survey::Resources;
-use indicatif::HumanBytes;
 use serde::Deserialize;
 
 use crate::{
@@ -41,7 +41,7 @@ pub(super) fn check(client: &Client, bytes: u64) -> Result<(), CliError> {
         Err(CliError(format!(
             "a set of {} needs {} free on every server, but {obstacle}. Lower -keys or -value-bytes; a set of up \
              to {} is always accepted",
-            HumanBytes(bytes), HumanBytes(needed), HumanBytes(UNCHECKED_BYTES_MAX)
+            bytes_text(bytes), bytes_text(needed), bytes_text(UNCHECKED_BYTES_MAX)
         )))
     })
 }
@@ -66,7 +66,7 @@ fn obstacle(listing: &Listing, needed_bytes: u64) -> Option<String> {
                 Some(free) if free < needed_bytes => {
                     return Some(format!(
                         "server {name:?} has {} of free {what}",
-                        HumanBytes(free)
+                        bytes_text(free)
                     ));
                 }
                 Some(_) => {}

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
+use curia_membership::status::bytes_text;
 use serde::Deserialize;
 
 use super::inspect::{self, Prefix, UNEXPECTED};
@@ -84,23 +85,12 @@ fn table(usage: &Usage) -> String {
             (None, Some(count)) => format!("({count} other folders)"),
             (None, None) => "(keys in no folder)".to_owned(),
         };
-        rows.push(vec![memory(part.bytes), part.keys.to_string(), name]);
+        rows.push(vec![bytes_text(part.bytes), part.keys.to_string(), name]);
     }
     rows.push(vec![
-        memory(usage.bytes),
+        bytes_text(usage.bytes),
         usage.keys.to_string(),
         "(total)".to_owned(),
     ]);
     columns(&rows)
-}
-
-fn memory(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    match (bytes.max(1).ilog(1024) as usize).min(UNITS.len()) {
-        0 => format!("{bytes} B"),
-        power => {
-            let number = bytes as f64 / (1u64 << (10 * power)) as f64;
-            format!("{number:.1} {}", UNITS[power - 1])
-        }
-    }
 }

@@ -92,7 +92,15 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
     let mut done = write::Done::default();
     if !flags.dry_run && plan.counts.create + plan.counts.overwrite > 0 {
         let writes = plan.writes(&source, &progress)?;
-        write::all(&client, &prefix, writes, &progress, &mut done).context(format_args!(
+        write::all(
+            &client,
+            &flags.client,
+            &prefix,
+            writes,
+            &progress,
+            &mut done,
+        )
+        .context(format_args!(
             "Error! The restore has stopped with {done}, and can be run again"
         ))?;
     }

@@ -5,7 +5,7 @@
 use std::{
     collections::BTreeMap,
     fmt, mem,
-    sync::{Mutex, OnceLock},
+    sync::{Arc, Mutex, OnceLock},
     thread,
 };
 
@@ -22,7 +22,7 @@ use super::{
     report_failure, with_retries,
 };
 use crate::{
-    client::Client,
+    client::{Client, flags::ClientFlags, load},
     commands::snapshot::progress::Progress,
     error::{CliError, Context},
 };
@@ -57,13 +57,14 @@ impl fmt::Display for Done {
 /// Sends all writes, and counts them in `done`. It stops at an error that is not about one key.
 pub(super) fn all(
     client: &Client,
+    flags: &ClientFlags,
     prefix: &str,
     writes: impl Iterator<Item = Result<Write, CliError>> + Send,
     progress: &Progress,
     done: &mut Done,
 ) -> Result<(), CliError> {
     let shards = match spans_shards(prefix.as_bytes(), SHARDS_MAX as u16) {
-        true => count_shards(client)?,
+        true => count_shards(client, flags)?,
         false => 1,
     };
     let batches = Mutex::new(Batches {
@@ -94,9 +95,16 @@ pub(super) fn all(
     error.into_inner().map_or(Ok(()), Err)
 }
 
-/// The number of shards, which no route tells a token for keys. It is the least number for which the cluster accepts
-/// a read of keys that would share a shard. A wrong result costs only speed.
-fn count_shards(client: &Client) -> Result<u16, CliError> {
+/// The number of shards. A wrong result costs only speed.
+fn count_shards(client: &Client, flags: &ClientFlags) -> Result<u16, CliError> {
+    let agent = client.load_agent(&flags.tls).ok().map(Arc::new);
+    let told = agent.and_then(|agent| load::shards(&agent, flags).ok());
+    told.map_or_else(|| guess_shards(client), Ok)
+}
+
+/// For another datacenter, or behind a proxy that passes no native protocol: the least number of shards for which the
+/// cluster accepts a read of keys that would share one.
+fn guess_shards(client: &Client) -> Result<u16, CliError> {
     for shards in 1..=SHARDS_MAX as u16 {
         let ops = probe(shards).map(|key| json!({"KV": {"Verb": "get-or-empty", "Key": key}}));
         let body = Value::from_iter(ops).to_string();
