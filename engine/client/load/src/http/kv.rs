@@ -25,7 +25,8 @@ impl Dialect for KvDialect {
 
     fn classify(&self, op: Op, response: &Response) -> Verdict {
         match (op, response.status) {
-            (Op::Put, 200) if response.body == b"true" => Verdict::Done,
+            // With `-dev`, an answer ends with a newline.
+            (Op::Put, 200) if response.body.trim_ascii_end() == b"true" => Verdict::Done,
             (Op::Get, 200) if !response.body.is_empty() => Verdict::Done,
             (_, 429) => Verdict::Refused,
             (_, status) => {
@@ -135,10 +136,12 @@ mod tests {
             close: false,
             index: 0,
         };
-        assert_eq!(
-            KvDialect.classify(Op::Put, &answer(200, b"true")),
-            Verdict::Done
-        );
+        for body in [&b"true"[..], b"true\n"] {
+            assert_eq!(
+                KvDialect.classify(Op::Put, &answer(200, body)),
+                Verdict::Done
+            );
+        }
         for (status, body) in [
             (200, &b"false"[..]),
             (200, b""),
