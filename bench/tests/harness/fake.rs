@@ -27,7 +27,7 @@ use wire::{
     QueryBody, Reply, ReplyBody, limits,
 };
 
-/// Environment variable with the arguments that `curia` was called with.
+/// Environment variable with the arguments that `curia` was called with, one on each line.
 pub const ARGUMENTS: &str = "FAKE_ARGUMENTS";
 /// Set: acknowledges writes without a quorum.
 pub const ACKS_ALONE: &str = "FAKE_ACKS_ALONE";
@@ -49,12 +49,12 @@ fn serve() {
         return;
     };
     let mut flags: HashMap<String, String> = arguments
-        .split_whitespace()
+        .lines()
         .filter_map(|flag| flag.trim_start_matches('-').split_once('='))
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
     let seeds = arguments
-        .split_whitespace()
+        .lines()
         .filter_map(|flag| flag.strip_prefix("-retry-join="));
     let seeds = Vec::from_iter(seeds.map(|ip| format!("{ip}:{SERVER_PORT}")));
     flags.insert("retry-join".into(), seeds.join(","));

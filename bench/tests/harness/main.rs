@@ -21,11 +21,11 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let dir = tempfile::TempDir::with_prefix_in("bench ", env!("CARGO_TARGET_TMPDIR")).unwrap();
         let script = dir.path().join("fake-curia");
         let own = std::env::current_exe().unwrap();
         let text = format!(
-            "#!/bin/sh\n{}=\"$*\" exec '{}' --exact fake::serve --nocapture\n",
+            "#!/bin/sh\n{}=$(printf '%s\\n' \"$@\") exec '{}' --exact fake::serve --nocapture\n",
             fake::ARGUMENTS,
             own.display()
         );

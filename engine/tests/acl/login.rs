@@ -16,7 +16,7 @@ use curia_login::{
 use serde_json::{Value, json};
 
 use crate::{
-    cli_support::Dev,
+    cli_support::{Dev, finish},
     cluster::{
         acl::{ROOT, delete, get, policy, post, put},
         check,
@@ -430,7 +430,9 @@ fn the_commands_manage_methods_and_log_in_and_out() {
         serde_json::from_str(&dev.run(&["acl", "bootstrap", "-format=json"]).out).unwrap();
     let root = format!("-token={}", root["SecretID"].as_str().unwrap());
     let run = |words: &str| {
-        let done = dev.run(&Vec::from_iter(words.split(' ')));
+        let mut command = dev.command(&Vec::from_iter(words.split(' ')));
+        command.current_dir(dev.dir());
+        let done = finish(command, "");
         assert_eq!(done.code, Some(0), "{words}: {}", done.err);
         done.out
     };
@@ -460,14 +462,11 @@ fn the_commands_manage_methods_and_log_in_and_out() {
     let (jwt, sink) = (dev.dir().join("jwt"), dev.dir().join("sink"));
     std::fs::write(&jwt, TestSigner::new(1).sign(&claims()) + "\n").unwrap();
     let mode = || sink.metadata().unwrap().permissions().mode() & 0o777;
-    let (jwt, sink) = (jwt.display(), sink.display());
-    run(&format!(
-        "login -method=m -bearer-token-file={jwt} -token-sink-file={sink} -meta=a=b"
-    ));
+    run("login -method=m -bearer-token-file=jwt -token-sink-file=sink -meta=a=b");
     assert_eq!(mode(), 0o600);
-    assert!(run(&format!("acl token read -self -token-file={sink}")).contains("Name: web"));
-    run(&format!("logout -token-file={sink}"));
-    let again = dev.run(&["logout", &format!("-token-file={sink}")]);
+    assert!(run("acl token read -self -token-file=sink").contains("Name: web"));
+    run("logout -token-file=sink");
+    let again = dev.run(&["logout", &format!("-token-file={}", sink.display())]);
     assert!(again.err.contains("403 (ACL not found)"), "{}", again.err);
     run(&format!("acl binding-rule delete {root} -id={id}"));
     run(&format!("acl auth-method delete {root} -name=m"));

@@ -11,6 +11,7 @@ use std::{
 use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 
+use crate::cli_support::quoted;
 use crate::{
     cluster::{acl::configured, check, group::Group, server::Server, wait_for},
     tls_support::certified,
@@ -41,7 +42,7 @@ fn scripts_run_only_where_they_are_enabled() {
     let server = &group[0];
     server.wait_for_log("can run programs on this machine");
     let pid_file = group.home().join("pid");
-    let slow = format!("sleep 600 & echo $! >>{}; wait", pid_file.display());
+    let slow = format!("sleep 600 & echo $! >>{}; wait", quoted(&pid_file));
     let sh = |script: &str| json!({"Args": ["sh", "-c", script]});
     let cases = [
         (

@@ -19,7 +19,9 @@ fn status_with(server: &Server, path: &str, token: &str) -> u16 {
 fn secrets_are_read_again_and_reach_no_log_route_or_child() {
     let mut group = Group::empty();
     let home = group.home().to_owned();
-    let (recovery, report) = (home.join("recovery"), home.join("report"));
+    // `exec=` takes no path with a space, as the group's has.
+    let programs = tempfile::tempdir().unwrap();
+    let (recovery, report) = (home.join("recovery"), programs.path().join("report"));
     fs::write(
         &report,
         "#!/bin/sh\nenv >\"$0-$1.part\" && mv \"$0-$1.part\" \"$0-$1\"\n",
@@ -59,7 +61,8 @@ fn secrets_are_read_again_and_reach_no_log_route_or_child() {
     let mut seen = String::new();
     for child in ["check", "watch", "join"] {
         let environment = wait_for(child, || {
-            fs::read_to_string(home.join(format!("report-{child}"))).map_err(|why| why.to_string())
+            fs::read_to_string(programs.path().join(format!("report-{child}")))
+                .map_err(|why| why.to_string())
         });
         assert!(environment.contains("OTHER=kept"), "{child}");
         seen += &environment;

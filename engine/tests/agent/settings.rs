@@ -13,7 +13,7 @@ use std::{
 use serde_json::json;
 
 use crate::{
-    cli_support::{curia, finish},
+    cli_support::{curia, finish, quoted},
     cluster::{
         group::Group,
         pki::{Authority, merged},
@@ -28,10 +28,12 @@ const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
 #[test]
 fn servers_and_a_client_join_by_a_program_that_fails_at_first() {
     let mut group = Group::empty();
-    let (script, list) = (group.home().join("addresses"), group.home().join("list"));
+    // `exec=` takes no path with a space, as the group's has.
+    let folder = tempfile::tempdir().unwrap();
+    let (script, list) = (folder.path().join("addresses"), group.home().join("list"));
     let text = format!(
         "#!/bin/sh\necho \"bad $1\" >&2\nexec cat {}\n",
-        list.display()
+        quoted(&list)
     );
     fs::write(&script, text).unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();

@@ -53,7 +53,7 @@ fn start_with(dir: &Path, args: &[&str], prepare: impl FnOnce(&mut Command)) -> 
 }
 
 fn dir() -> TempDir {
-    TempDir::with_prefix_in("starts-", env!("CARGO_TARGET_TMPDIR")).unwrap()
+    TempDir::with_prefix_in("starts ", env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
 fn write(dir: &Path, name: &str, text: impl ToString) -> PathBuf {

@@ -14,7 +14,7 @@ use std::{
 use serde_json::json;
 
 use crate::{
-    cli_support::{curia, finish},
+    cli_support::{curia, finish, quoted},
     cluster::{
         acl::{self, ROOT},
         check,
@@ -338,7 +338,7 @@ fn the_verdict_names_late_writes_and_a_machine_that_has_died() {
         new.put(route, report.to_string().as_bytes()).unwrap();
     };
     confirm();
-    let program = curia(&[]).get_program().display().to_string();
+    let program = quoted(curia(&[]).get_program());
     // It stops nothing.
     let fence = |key| format!("-fence={program} kv put -http-addr={address} {key} 1");
     let (is_done, text) = thread::scope(|scope| {

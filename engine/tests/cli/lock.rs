@@ -3,7 +3,7 @@
 use std::os::unix::process::ExitStatusExt;
 
 use crate::{
-    cli_support::{Dev, Running, read},
+    cli_support::{Dev, Running, quoted, read},
     cluster::{check, wait_for},
     tls_support::{certified, proxy},
 };
@@ -12,7 +12,7 @@ use crate::{
 fn holder(dev: &Dev, name: &str, flags: &[&str], prefix: &str) -> Running {
     let script = format!(
         "{curia} kv put runs/{name} yes; while ! {curia} kv get stop/{name} >/dev/null 2>&1; do sleep 0.05; done",
-        curia = env!("CARGO_BIN_EXE_curia"),
+        curia = quoted(env!("CARGO_BIN_EXE_curia")),
     );
     let mut args = vec!["lock", "-verbose"];
     args.extend(flags);
@@ -87,7 +87,7 @@ fn a_command_runs_with_the_lock_and_leaves_nothing_behind() {
 #[test]
 fn each_holder_gets_a_greater_fencing_token() {
     let dev = Dev::start();
-    let curia = env!("CARGO_BIN_EXE_curia");
+    let curia = quoted(env!("CARGO_BIN_EXE_curia"));
     let script = format!("echo $CURIA_LOCK_FENCING_TOKEN; {curia} kv get -detailed p/.lock");
     let token = || {
         let out = dev.run(&["lock", "p", &script]).out;
@@ -212,11 +212,12 @@ fn a_lost_lock_ends_the_child_and_all_it_started() {
     let dev = Dev::start();
     let reported = dev.dir().join("told");
     // A grandchild that takes its time to tidy up after the shell that started it is gone.
-    let script = format!(
-        "sh -c 'trap \"echo tidied > {reported}; exit\" TERM; {curia} kv put runs/it yes; while :; do sleep 0.05; done' & wait",
-        reported = reported.display(),
-        curia = env!("CARGO_BIN_EXE_curia"),
+    let grandchild = format!(
+        "tidy() {{ echo tidied > {reported}; exit; }}; trap tidy TERM; {curia} kv put runs/it yes; while :; do sleep 0.05; done",
+        reported = quoted(&reported),
+        curia = quoted(env!("CARGO_BIN_EXE_curia")),
     );
+    let script = format!("sh -c {} & wait", quoted(grandchild));
     let mut lock = dev.start_command("lock", &["lock", "-verbose", "p", &script]);
     holds(&dev, "it");
     let [session] = &sessions(&dev, 1)[..] else {
@@ -238,7 +239,7 @@ fn a_child_that_does_not_listen_is_killed() {
     let dev = Dev::start();
     let script = format!(
         "trap '' TERM; {curia} kv put runs/deaf yes; while :; do sleep 0.05; done",
-        curia = env!("CARGO_BIN_EXE_curia"),
+        curia = quoted(env!("CARGO_BIN_EXE_curia")),
     );
     let mut lock = dev.start_command("lock", &["lock", "-verbose", "p", &script]);
     holds(&dev, "deaf");
@@ -254,7 +255,7 @@ fn signals_reach_the_child_and_the_lock_is_released() {
     let dev = Dev::start();
     let script = format!(
         "trap 'echo hup' USR1; trap 'echo term; exit' TERM; {curia} kv put runs/it yes; while :; do sleep 0.05; done",
-        curia = env!("CARGO_BIN_EXE_curia"),
+        curia = quoted(env!("CARGO_BIN_EXE_curia")),
     );
     let mut lock = dev.start_command("lock", &["lock", "p", &script]);
     holds(&dev, "it");
@@ -291,9 +292,9 @@ fn a_holder_that_is_killed_loses_the_lock_after_ttl_and_lock_delay() {
     let dev = Dev::start();
     let reported = dev.dir().join("told");
     let script = format!(
-        "trap 'echo orphaned > {reported}; exit' TERM; {curia} kv put runs/first yes; while :; do sleep 0.05; done",
-        reported = reported.display(),
-        curia = env!("CARGO_BIN_EXE_curia"),
+        "report() {{ echo orphaned > {reported}; exit; }}; trap report TERM; {curia} kv put runs/first yes; while :; do sleep 0.05; done",
+        reported = quoted(&reported),
+        curia = quoted(env!("CARGO_BIN_EXE_curia")),
     );
     let mut first = dev.start_command("first", &["lock", "p", &script]);
     holds(&dev, "first");

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    cli_support::{Dev, curia, finish, read},
+    cli_support::{Dev, curia, finish, quoted, read},
     cluster::{check, wait_for},
 };
 
@@ -596,7 +596,7 @@ fn events_are_fired_and_watched() {
     let id = fired.out.strip_prefix("Event ID: ").unwrap().trim();
     assert_eq!(id.len(), 36, "{fired:?}");
     let log = dev.dir().join("events");
-    let script = format!("cat >> {}", log.display());
+    let script = format!("cat >> {}", quoted(&log));
     let _watch = dev.start_command("watch", &["watch", "-type=event", "-name=deploy", &script]);
     let lines = |number: usize| {
         wait_for("handled events", || {
@@ -646,7 +646,7 @@ fn events_are_fired_and_watched() {
 fn a_change_of_a_service_runs_the_command() {
     let dev = Dev::start();
     let log = dev.dir().join("services");
-    let script = format!("cat >> {}", log.display());
+    let script = format!("cat >> {}", quoted(&log));
     let _watch = dev.start_command(
         "watch",
         &["watch", "-type=agent_service", "-service=web", &script],

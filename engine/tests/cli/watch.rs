@@ -1,7 +1,7 @@
 //! Tests of `curia watch` against a real server: what handlers receive, and when.
 
 use crate::{
-    cli_support::{Dev, read},
+    cli_support::{Dev, quoted, read},
     cluster::{check, wait_for},
 };
 
@@ -35,7 +35,7 @@ fn without_a_command_it_prints_and_ends() {
 fn a_change_runs_the_command_once() {
     let dev = Dev::start();
     let log = dev.dir().join("handled");
-    let script = format!("(echo \"at $CONSUL_INDEX\"; cat) >> {}", log.display());
+    let script = format!("(echo \"at $CONSUL_INDEX\"; cat) >> {}", quoted(&log));
     let mut watch = dev.start_command("watch", &["watch", "-type=key", "-key=k", &script]);
     let runs = |number: usize| {
         wait_for("runs of the handler", || {
@@ -68,7 +68,7 @@ fn a_change_runs_the_command_once() {
 fn a_prefix_is_watched_whole() {
     let dev = Dev::start();
     let log = dev.dir().join("handled");
-    let script = format!("cat >> {}", log.display());
+    let script = format!("cat >> {}", quoted(&log));
     let _watch = dev.start_command(
         "watch",
         &["watch", "-type=keyprefix", "-prefix=dir/", &script],
@@ -137,7 +137,7 @@ fn a_handler_receives_signals_and_may_ignore_its_input() {
 fn a_watch_outlives_its_server() {
     let mut dev = Dev::start();
     let log = dev.dir().join("handled");
-    let script = format!("cat >> {}", log.display());
+    let script = format!("cat >> {}", quoted(&log));
     let watch = dev.start_command("watch", &["watch", "-type=key", "-key=k", &script]);
     wait_for("the first run", || {
         check(!read(&log).is_empty(), String::new)

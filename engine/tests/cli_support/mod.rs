@@ -136,6 +136,14 @@ impl Dev {
     }
 }
 
+/// A path as one word of a shell script.
+pub fn quoted(path: impl AsRef<Path>) -> String {
+    format!(
+        "'{}'",
+        path.as_ref().display().to_string().replace('\'', r"'\''")
+    )
+}
+
 /// The binary without what the environment says.
 pub fn curia(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_curia"));

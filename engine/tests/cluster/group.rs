@@ -45,7 +45,8 @@ impl Group {
             pid as u8,
             1 + block as u8 * ADDRESSES_PER_TEST,
         );
-        let home = TempDir::with_prefix_in("cluster-", env!("CARGO_TARGET_TMPDIR"))
+        // With a space, so that a test that does not quote its paths fails in any checkout.
+        let home = TempDir::with_prefix_in("cluster ", env!("CARGO_TARGET_TMPDIR"))
             .expect("a directory on the disk");
         Self {
             servers: Vec::new(),

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{config, connect, connect_with, next, patient, run, soon};
 use crate::{
-    cli_support::Dev,
+    cli_support::{Dev, quoted},
     cluster::{check, group::Group, network::Network, server::Server, wait_for},
 };
 
@@ -252,7 +252,7 @@ fn the_client_and_the_command_exclude_each_other() {
         let first = lock.fencing_token();
         lock.unlock().await.unwrap();
 
-        let curia = env!("CARGO_BIN_EXE_curia");
+        let curia = quoted(env!("CARGO_BIN_EXE_curia"));
         let script = format!(
             "{curia} kv put token $CURIA_LOCK_FENCING_TOKEN; sleep 0.3; {curia} kv put done yes"
         );

@@ -33,7 +33,7 @@ fn own() -> Vec<Row> {
         row("GET", "/v1/agent/self", "/v1/agent/self")
             .gives(200, "\"NodeName\":\"s1\"")
             .reads(AGENT, OF_AGENT),
-        // Without auto_encrypt; `cluster_auto_encrypt` has the other case.
+        // Without auto_encrypt; `tls/auto_encrypt.rs` has the other case.
         row(
             "GET",
             "/v1/agent/connect/ca/roots",
@@ -46,7 +46,7 @@ fn own() -> Vec<Row> {
         row("GET", "/v1/agent/metrics", "/v1/agent/metrics")
             .gives(200, "\"Gauges\"")
             .reads(AGENT, OF_AGENT),
-        // Without an end: `cluster_agent` reads them.
+        // Without an end: `agent/metrics.rs` and `agent/monitor.rs` read them.
         row(
             "GET",
             "/v1/agent/metrics/stream",

@@ -1,4 +1,4 @@
-//! Table rows for prepared queries, each with a unique name. `cluster_queries` covers unnamed queries.
+//! Table rows for prepared queries, each with a unique name. `catalog/prepared_queries.rs` covers unnamed queries.
 
 use super::{
     super::row::{Ask, Row, put, row},
