@@ -2,6 +2,7 @@
 
 mod acl;
 mod benchmark;
+mod every_command;
 mod lock;
 mod recover;
 mod reload;

@@ -71,3 +71,6 @@ pub const NATIVE_UPGRADE: &str = "curia-native";
 /// As the only check of a session with a TTL, it keeps the session when its node is removed. No such check is
 /// registered. A name among the checks needs no new field, so snapshot archives keep it.
 pub const OUTLIVES_NODE: &str = "curia:outlives-node";
+
+/// Consul's body of the 401 of an ACL route while ACLs are off.
+pub const ACL_DISABLED: &str = "ACL support disabled";

@@ -424,7 +424,15 @@ impl Reply {
             ),
             None => String::from_utf8_lossy(&self.body).trim_end().to_owned(),
         };
-        CliError(format!("Unexpected response code: {} ({why})", self.status))
+        let remedy = if self.status == 401 && why == wire::texts::ACL_DISABLED {
+            "\nThis command needs ACLs: start the agents with acl.enabled, as in `curia agent -dev -set=acl.enabled=true`"
+        } else {
+            ""
+        };
+        CliError(format!(
+            "Unexpected response code: {} ({why}){remedy}",
+            self.status
+        ))
     }
 
     /// The document of a success.

@@ -50,7 +50,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     if call.context.acl_resolver.is_none() {
         return Err(HttpError::new(
             StatusCode::UNAUTHORIZED,
-            "ACL support disabled",
+            wire::texts::ACL_DISABLED,
         ));
     }
     let (kind, argument) = rest.split_once('/').unwrap_or((rest, ""));

@@ -246,7 +246,7 @@ async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 /// Sets one of the agent's own tokens.
 async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     if !call.context.info.acl.enabled {
-        let text = "ACL support disabled";
+        let text = wire::texts::ACL_DISABLED;
         return Err(HttpError::new(StatusCode::UNAUTHORIZED, text));
     }
     let update: Value = call.json().await?;
