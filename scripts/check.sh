@@ -3,19 +3,22 @@
 # of nemesis. scripts/check-long and scripts/check-outside are its further stages, and scripts/campaign has the long runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/stages
+. scripts/lib/stages
 
 need_tools
-scripts/need shellcheck shellcheck --version
+scripts/lib/need shellcheck shellcheck --version
 
 step format cargo fmt --all -- --check
 step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --check
-step shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,check-build,stages,toolchain,quick,campaign} \
-  scripts/{lint-rustc,lint-rustdoc,lint-python,package,test-package,track,build-release,build-pgo,record-data} \
-  scripts/{check-outside,apt-suite,test-rustc,test-arm64,test-guests,test-openapi} scripts/guests/{checks,kernel,systemd,slow-check} scripts/manual/incidents \
-  scripts/{check-advisories,install-seaweedfs,test-ui,test-move,test-manual,test-examples,test-fallback} scripts/packaging/{postinst,prerm,postrm}
-step ruff scripts/lint-python scripts/test-migrate
-step mypy scripts/lint-python --types scripts/public-api scripts/manual/delay-packets
+# These have a `$` in single quotes on purpose.
+quoting=(scripts/conformance scripts/lib/need)
+mapfile -t shell_scripts < <(git ls-files -z .ci scripts \
+  | xargs -0 awk 'FNR == 1 && /^#!.*[ \/](ba)?sh$|^# shellcheck shell=/ { print FILENAME }' \
+  | grep -vxF "$(printf '%s\n' "${quoting[@]}")")
+step shellcheck shellcheck -x "${shell_scripts[@]}"
+step shellcheck-quoting shellcheck -x --exclude=SC2016 "${quoting[@]}"
+step ruff scripts/lib/lint-python scripts/test-migrate
+step mypy scripts/lib/lint-python --types scripts/public-api scripts/manual/delay-packets
 step lint-openapi scripts/test-openapi --lint
 step install-seaweedfs scripts/install-seaweedfs
 background lint-ui scripts/test-ui --lint
@@ -26,7 +29,7 @@ when_idle simulator "$bench" simulate --seeds 30 --operations 1000 --jobs 1
 step tests noting_skips scripts/tests
 # The benchmarks and the tests of third-party clients are linted, and not run.
 background lint-rest cargo test --locked --workspace --all-targets --test clients --no-run --quiet
-step rustdoc env RUSTDOC="$PWD/scripts/lint-rustdoc" cargo test --locked --workspace --doc --quiet
+step rustdoc env RUSTDOC="$PWD/scripts/lib/lint-rustdoc" cargo test --locked --workspace --doc --quiet
 step public-api scripts/public-api "$CARGO_TARGET_DIR/doc"
 # Without the faults that damage or unplug disks, which the campaign has.
 step nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
