@@ -55,6 +55,16 @@ fn release_0_5_with_four_shards_opens() {
     opens("0.5", 4);
 }
 
+#[test]
+fn release_0_6_opens() {
+    opens("0.6", 1);
+}
+
+#[test]
+fn release_0_6_with_four_shards_opens() {
+    opens("0.6", 4);
+}
+
 fn opens(release: &str, shards: usize) {
     let mut group = Group::empty();
     let home = group.home().to_owned();
