@@ -130,7 +130,11 @@ impl Rules {
             let why = format!("{} bytes, at most {RULES_BYTES_MAX}", text.len());
             return Err(RulesError { why, line: None });
         }
-        let members = hcl::parse_with_position(text).map_err(|error| RulesError {
+        let members = match origin {
+            Origin::New => hcl::parse_with_position(text),
+            Origin::Stored => hcl::parse_stored(text),
+        };
+        let members = members.map_err(|error| RulesError {
             why: error.text,
             line: Some(error.at.line),
         })?;

@@ -14,6 +14,7 @@ use std::fmt;
 
 #[doc(hidden)]
 pub use position::{Position, SyntaxError, line_of_member};
+use reader::AfterCr;
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, SeqAccess, Visitor},
@@ -64,8 +65,18 @@ pub fn parse(text: &str) -> Result<Vec<(String, Node)>, String> {
 /// As [`parse`], with a typed error.
 #[doc(hidden)]
 pub fn parse_with_position(text: &str) -> Result<Vec<(String, Node)>, SyntaxError> {
+    parse_as(text, AfterCr::Refused)
+}
+
+/// As [`parse_with_position`], for a stored text that must keep its meaning: a comment also hides what follows a CR.
+#[doc(hidden)]
+pub fn parse_stored(text: &str) -> Result<Vec<(String, Node)>, SyntaxError> {
+    parse_as(text, AfterCr::Ignored)
+}
+
+fn parse_as(text: &str, after_cr: AfterCr) -> Result<Vec<(String, Node)>, SyntaxError> {
     if !is_json(text) {
-        return reader::parse(text, None);
+        return reader::parse(text, after_cr, None);
     }
     let wrong = |text, line, column| SyntaxError {
         text,

@@ -56,7 +56,11 @@ pub fn line_of_member(text: &str, path: &[usize]) -> Option<usize> {
     let mut offsets = Vec::new();
     match is_json(text) {
         true => find_json_keys(text, &mut offsets),
-        false => drop(reader::parse(text, Some(&mut offsets))),
+        false => drop(reader::parse(
+            text,
+            reader::AfterCr::Ignored,
+            Some(&mut offsets),
+        )),
     }
     Some(Position::of(text, *offsets.get(keys.checked_sub(1)?)?).line)
 }

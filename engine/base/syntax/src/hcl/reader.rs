@@ -28,15 +28,24 @@ use crate::hints;
 /// the parser, and another when the tree is dropped.
 const NESTING_MAX: usize = 64;
 
+/// What becomes of text that follows a CR in a comment. Editors show it as a line of its own, and HCL ignores it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AfterCr {
+    Refused,
+    Ignored,
+}
+
 /// Reads a whole text, and appends the offset of each key to `key_offsets`.
 pub(super) fn parse(
     text: &str,
+    after_cr: AfterCr,
     key_offsets: Option<&mut Vec<usize>>,
 ) -> Result<Vec<(String, Node)>, SyntaxError> {
     let mut reader = Reader {
         text,
         at: 0,
         nesting: 0,
+        after_cr,
         key_offsets,
     };
     reader.document().map_err(|why| SyntaxError {
@@ -50,6 +59,7 @@ struct Reader<'a> {
     /// Offset of the next byte, always between two characters.
     at: usize,
     nesting: usize,
+    after_cr: AfterCr,
     key_offsets: Option<&'a mut Vec<usize>>,
 }
 
@@ -288,7 +298,13 @@ impl Reader<'_> {
             self.at += blank;
             let rest = &rest[blank..];
             if rest.starts_with('#') || rest.starts_with("//") {
-                self.at += rest.find('\n').unwrap_or(rest.len());
+                let comment = &rest[..rest.find('\n').unwrap_or(rest.len())];
+                if self.after_cr == AfterCr::Refused && comment.trim_end().contains('\r') {
+                    return Err(self.wrong(
+                        "this comment ends in CR alone, and would hide the next line: save the text with LF or CRLF",
+                    ));
+                }
+                self.at += comment.len();
             } else if let Some(comment) = rest.strip_prefix("/*") {
                 match comment.find("*/") {
                     Some(end) => self.at += 2 + end + 2,
@@ -378,6 +394,17 @@ mod tests {
 
     fn text(text: &str) -> Node {
         Node::Text(text.into())
+    }
+
+    #[test]
+    fn a_comment_hides_no_line_that_follows_a_cr() {
+        let hiding = "b = 1\n# why\ra = true\r";
+        assert!(parse(hiding).unwrap_err().contains("ends in CR alone"));
+        assert_eq!(crate::hcl::parse_stored(hiding).unwrap().len(), 1);
+        assert_eq!(
+            parse("# why\r\r\na = true // end\r"),
+            Ok(one(Node::Flag(true)))
+        );
     }
 
     #[test]
