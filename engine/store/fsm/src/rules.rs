@@ -130,6 +130,12 @@ pub(crate) fn note_tokens(txn: &mut Txn<'_>, index: Index) {
     }
 }
 
+pub(crate) fn note_deleted_token(txn: &mut Txn<'_>, index: Index, token: &AclToken) {
+    if txn.has(Feature::DeletedInitialToken) {
+        acl::initial::note_deletion(txn, index, token);
+    }
+}
+
 pub(crate) fn secondary_may_bootstrap(txn: &Txn<'_>, token: &AclToken) -> bool {
     txn.has(Feature::LocalBootstrap) && token.local
 }

@@ -115,9 +115,8 @@ fn due(duties: &Duties, initial: &str) -> Vec<RecordOp> {
         ops.push(RecordOp::AclPolicySet(PolicySet { policies, create }));
     }
     if duties.management {
-        let description = "Initial Management Token";
         // Without a random number, the next poll tries again.
-        let Ok(token) = management_token(initial.to_owned(), description) else {
+        let Ok(token) = management_token(initial.to_owned(), initial::DESCRIPTION) else {
             return ops;
         };
         ops.push(match duties.bootstrapped_index {

@@ -13,7 +13,6 @@ use wire::Index;
 
 use super::{
     BOOTSTRAPPED, Bootstrap, Done, TokenDelete, TokenSet, bootstrapped_index, hash, id_key,
-    initial,
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
@@ -152,7 +151,7 @@ pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &TokenDelete) -> 
         };
         if let Some(held) = token(txn.tables(), id).cloned() {
             txn.remove::<AclTokens>(key.as_bytes());
-            initial::note_deletion(txn, index, &held.secret_id);
+            rules::note_deleted_token(txn, index, &held);
             txn.touch::<AclTokens>(index);
             any = true;
         }

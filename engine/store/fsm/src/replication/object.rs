@@ -94,7 +94,7 @@ impl Id {
             Kind::Token => {
                 let held = acl::token(tables, id).filter(|held| !held.local).cloned();
                 if let Some(held) = &held {
-                    acl::initial::note_deletion(txn, index, &held.secret_id);
+                    crate::rules::note_deleted_token(txn, index, held);
                 }
                 remove::<AclTokens>(txn, index, held);
             }

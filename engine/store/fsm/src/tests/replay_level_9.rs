@@ -18,8 +18,9 @@ use crate::{
     watermark::IndexRaise,
 };
 
-fn create_and_delete(logs: &mut Logs, secret: &str) {
+fn create_and_delete(logs: &mut Logs, secret: &str, description: &str) {
     let token = AclToken {
+        description: description.into(),
         accessor_id: uuid(1),
         secret_id: secret.into(),
         ..AclToken::default()
@@ -45,8 +46,8 @@ fn commands_at_level_9_keep_their_bytes_and_outcomes() {
     logs.begin("only the deletion of a configured secret is recorded");
     logs.ok(raise(9));
     logs.ok(initial::registration("first").encode());
-    create_and_delete(&mut logs, "first");
-    create_and_delete(&mut logs, "other");
+    create_and_delete(&mut logs, "first", "");
+    create_and_delete(&mut logs, "other", "");
     assert_eq!(deleted(&logs), [true, false, false]);
     let mut archive = Vec::new();
     for name in initial::records(logs.tables()) {
@@ -58,16 +59,21 @@ fn commands_at_level_9_keep_their_bytes_and_outcomes() {
     for secret in ["second", "other"] {
         logs.ok(initial::registration(secret).encode());
     }
-    create_and_delete(&mut logs, "second");
+    create_and_delete(&mut logs, "second", "");
     logs.restore(archive.clone());
     assert_eq!(deleted(&logs), [true, true, false]);
-    create_and_delete(&mut logs, "other");
+    create_and_delete(&mut logs, "other", "");
     assert_eq!(deleted(&logs), [true; 3]);
 
-    logs.begin("below the level, a restore drops the records");
+    logs.begin("below the level nothing is recorded, and from it on the description suffices");
     logs.ok(raise(8));
     logs.restore(archive);
+    create_and_delete(&mut logs, "first", initial::DESCRIPTION);
     assert_eq!(deleted(&logs), [false; 3]);
+    logs.ok(raise(9));
+    create_and_delete(&mut logs, "first", initial::DESCRIPTION);
+    create_and_delete(&mut logs, "second", "Master Token");
+    assert_eq!(deleted(&logs), [true, true, false]);
     check_golden(&logs, "level-9.txt");
 }
 
