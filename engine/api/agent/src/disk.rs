@@ -115,7 +115,7 @@ pub(crate) fn read(
             log::error!(target: "agent", "{why}; what it holds is not registered");
         }
         for path in files {
-            if path.extension().is_some_and(|end| end == &UNFINISHED[1..]) {
+            if is_unfinished(&path) {
                 // Its write was not answered.
                 if let Err(error) = fs::remove_file(&path) {
                     log::warn!(target: "agent", "{}: cannot be removed: {error}", path.display());
@@ -139,6 +139,16 @@ pub(crate) fn read(
             }
         }
     }
+}
+
+/// Whether a file is the unfinished write of a registration, whose name is a hash. Any other is an operator's.
+fn is_unfinished(path: &Path) -> bool {
+    let hash = path
+        .file_name()
+        .and_then(|name| name.to_str()?.strip_suffix(UNFINISHED));
+    hash.is_some_and(|it| {
+        it.len() == u128::BITS as usize / 4 && it.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// Files of a folder in the order of their names, none of one that is not there; and what could not
@@ -202,7 +212,10 @@ mod tests {
         let mut local = registered();
         assert!(write(dir.path(), local.take_dirty(0, 1000)).why.is_none());
         fs::write(dir.path().join("services/garbage"), "{").unwrap();
-        fs::write(dir.path().join("services/half.tmp"), "{").unwrap();
+        let half = dir.path().join(format!("services/{:032x}.tmp", 1));
+        let notes = dir.path().join("services/notes.tmp");
+        fs::write(&half, "{").unwrap();
+        fs::write(&notes, "{").unwrap();
         let huge = vec![b' '; FILE_BYTES_MAX as usize + 1];
         fs::write(dir.path().join("checks/huge"), huge).unwrap();
         let mut again = Local::new("n1");
@@ -210,7 +223,7 @@ mod tests {
         assert_eq!(again.services(), local.services());
         assert_eq!(again.checks().keys().collect::<Vec<_>>(), ["service:web"]);
         assert!(dir.path().join("services/garbage").exists());
-        assert!(!dir.path().join("services/half.tmp").exists());
+        assert!(!half.exists() && notes.exists());
         local.deregister_service("web").unwrap();
         assert!(write(dir.path(), local.take_dirty(0, 1000)).why.is_none());
         let mut again = Local::new("n1");

@@ -26,7 +26,7 @@ pub enum Entry {
 }
 
 impl Entry {
-    /// The kind of the entry at `path`, by its name.
+    /// The kind of the entry at `path`.
     pub fn of(path: &Path) -> Self {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_log = |name: &str| {
@@ -39,13 +39,20 @@ impl Entry {
             | "known-servers" | "standby.json" | "had-cluster-key" | "memory-only-warns"
             | "watches.sock" => Self::Data,
             name if is_log(name) => Self::Data,
-            // An operator creates `raft` in our directory too, but only for the recovery of an existing server.
-            "serf" | "raft" => Self::OtherStore("Consul"),
-            "member" => Self::OtherStore("etcd"),
-            "version-2" => Self::OtherStore("ZooKeeper"),
+            "serf" if path.is_dir() => Self::OtherStore("Consul"),
+            "raft" if path.join("raft.db").exists() || path.join("wal").exists() => {
+                Self::OtherStore("Consul")
+            }
+            // It takes the `peers.json` of an outage recovery.
+            "raft" => Self::Data,
+            "member" if path.join("wal").exists() => Self::OtherStore("etcd"),
+            "version-2" if path.is_dir() => Self::OtherStore("ZooKeeper"),
             "import-unfinished" => Self::UnfinishedImport,
             "lost+found" => Self::LostAndFound,
-            name => match name.strip_suffix(".tmp").map(|it| Self::of(Path::new(it))) {
+            name => match name
+                .strip_suffix(".tmp")
+                .map(|it| Self::of(&path.with_file_name(it)))
+            {
                 // An interrupted write, which the next one replaces.
                 Some(Self::Preparation | Self::Data) => Self::Preparation,
                 _ => Self::Unrelated,

@@ -582,14 +582,16 @@ mod tests {
     fn the_data_of_another_store_or_without_an_identity_is_refused() {
         for (entry, why) in [
             ("serf", "data of Consul"),
-            ("raft", "data of Consul"),
-            ("member", "data of etcd"),
+            ("raft/wal", "data of Consul"),
+            ("member/wal", "data of etcd"),
+            ("raft", "has no identity.json"),
             ("log-12", "has no identity.json"),
             ("images", "has no identity.json"),
             ("import-unfinished", "run it again"),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            fs::create_dir(dir.path().join(entry)).unwrap();
+            fs::create_dir_all(dir.path().join(entry)).unwrap();
+            let entry = entry.trim_end_matches("/wal");
             let text = DataDir::open(dir.path(), None, "dc1", 1)
                 .unwrap_err()
                 .to_string();
@@ -615,7 +617,13 @@ mod tests {
             fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap()
         };
         fs::create_dir(dir.path().join("certs")).unwrap();
-        let others = ["certs/ca.pem", ".gitkeep", "log-2027.txt", "notes.tmp"];
+        let others = [
+            "certs/ca.pem",
+            ".gitkeep",
+            "log-2027.txt",
+            "member",
+            "notes.tmp",
+        ];
         for name in others {
             fs::write(dir.path().join(name), b"x").unwrap();
         }
@@ -626,7 +634,7 @@ mod tests {
             .chain(["", "certs", "log-0", IDENTITY_FILE])
             .for_each(open_up);
         drop(DataDir::open(dir.path(), None, "dc1", 1).unwrap());
-        assert_eq!(others.map(mode), [0o755; 4]);
+        assert_eq!(others.map(mode), [0o755; 5]);
         assert_eq!(
             ["", "certs", "log-0", IDENTITY_FILE].map(mode),
             [0o755, 0o755, 0o700, 0o700]
@@ -673,7 +681,7 @@ mod tests {
     fn a_linked_log_is_restricted_and_a_foreign_directory_is_not() {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        fs::write(other.path().join("serf"), b"x").unwrap();
+        fs::create_dir(other.path().join("serf")).unwrap();
         fs::set_permissions(other.path(), fs::Permissions::from_mode(0o755)).unwrap();
         assert!(DataDir::open(other.path(), None, "dc1", 1).is_err());
         assert_eq!(mode(other.path()), 0o755);
