@@ -83,6 +83,12 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), StartError> {
     for warning in &config.warnings {
         log::warn!(target: "agent", "{warning}");
     }
+    if env!("CURIA_OPT_LEVEL") == "0" {
+        log::warn!(
+            target: "agent",
+            "this build is not optimised, and is unfit for measurements and production; build with --release"
+        );
+    }
     abort_on_panic();
     if !config.is_client {
         allocator::start_purging()

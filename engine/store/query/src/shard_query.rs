@@ -46,8 +46,8 @@ pub enum ShardQuery {
 }
 
 impl ShardQuery {
-    /// Decodes a query, with the errors of [`RecordQuery::decode`].
-    #[inline]
+    /// Decodes a query, with the errors of [`RecordQuery::decode`]. Inlined, it would compile all decoders again.
+    #[inline(never)]
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let (family, body) = QueryFamily::split(bytes);
         let query = match family {
