@@ -347,6 +347,7 @@ fn the_top_level_is_what_it_should_be() {
         ".ci",
         ".github",
         ".cargo",
+        ".config",
         "rust-toolchain.toml",
         "rustfmt.toml",
         "clippy.toml",
