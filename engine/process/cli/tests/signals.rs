@@ -8,6 +8,14 @@ use std::{fs::File, io::Read, thread};
 use curia_cli::process::signals::SignalFd;
 
 fn main() {
+    // nextest first asks for the list of tests, and for that of the ignored ones.
+    let has_flag = |flag: &str| std::env::args().any(|it| it == flag);
+    if has_flag("--list") {
+        if !has_flag("--ignored") {
+            println!("signals: test");
+        }
+        return;
+    }
     let signals = SignalFd::new().unwrap();
     let mut reader = File::from(signals.reader().unwrap());
     assert_eq!(signals.last(), None);
