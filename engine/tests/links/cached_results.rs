@@ -1,8 +1,18 @@
-//! A random test that cached results, deltas on links and DNS answers equal what the catalog holds.
+//! A seeded test that a client agent's lists and DNS answers, and a server's cached results, equal what the catalog holds.
+//!
+//! Each run draws a seed and prints it. `SEED=n` repeats its actions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, thread,
+    time::SystemTime,
+};
 
-use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
+use proptest::{
+    prelude::*,
+    strategy::ValueTree,
+    test_runner::{RngSeed, TestRunner},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -10,10 +20,11 @@ use crate::{
         acl::{self, ROOT},
         check,
         dns::{Transport, lookup},
+        group::Group,
         server::Server,
         wait_for,
     },
-    links::client_agents::client,
+    links::client_agents::{client, server_of},
 };
 
 const WEB: &str = "/v1/health/service/web";
@@ -32,6 +43,10 @@ enum Action {
     Save,
     Restore,
     Evict,
+    /// The token is deleted, and another takes its place.
+    Revoke,
+    /// The agent's server is restarted.
+    Move,
 }
 
 fn action() -> impl Strategy<Value = Action> {
@@ -43,6 +58,8 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(Action::Save),
         1 => Just(Action::Restore),
         1 => Just(Action::Evict),
+        1 => Just(Action::Revoke),
+        1 => Just(Action::Move),
     ]
 }
 
@@ -51,6 +68,7 @@ fn action() -> impl Strategy<Value = Action> {
 struct Model {
     statuses: BTreeMap<u8, &'static str>,
     denied: BTreeSet<u8>,
+    token: String,
 }
 
 impl Model {
@@ -79,7 +97,63 @@ fn register(server: &Server, node: u8, status: &str) {
     let service = json!({"Service": "web", "Port": 80});
     let body =
         json!({"Node": name(node), "Address": address(node), "Service": service, "Check": check});
-    server.put_ok(&acl::with("/v1/catalog/register", ROOT), body.to_string());
+    write(server, "/v1/catalog/register", body);
+}
+
+/// Repeats a write, because a server may have just restarted.
+fn write(server: &Server, path: &str, body: Value) {
+    server.put_until_ok(&acl::with(path, ROOT), body.to_string());
+}
+
+fn actions() -> Vec<Action> {
+    let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
+    let seed = env::var("SEED").map_or_else(|_| now(), |seed| seed.parse().unwrap());
+    println!("SEED={seed}");
+    let mut runner = TestRunner::new(ProptestConfig {
+        rng_seed: RngSeed::Fixed(seed),
+        ..ProptestConfig::default()
+    });
+    let drawn = prop::collection::vec(action(), 40).new_tree(&mut runner);
+    let mut actions = drawn.unwrap().current();
+    actions.extend([
+        Action::Evict,
+        Action::Deregister(0),
+        Action::Revoke,
+        Action::Move,
+        Action::Restore,
+    ]);
+    actions
+}
+
+/// Each node in a list, with the status of its instance.
+fn statuses(list: &Value) -> Vec<(Value, Value)> {
+    let row = |row: &Value| {
+        (
+            row["Node"]["Node"].clone(),
+            row["Checks"][0]["Status"].clone(),
+        )
+    };
+    Vec::from_iter(list.as_array().into_iter().flatten().map(row))
+}
+
+/// Waits until every server has what the model has, in a result that no cache has seen. Returns its text and index.
+fn wait_for_model(group: &Group, model: &Model, number: usize) -> (String, u64) {
+    let visible = model
+        .visible()
+        .map(|(node, status)| (json!(name(node)), json!(status)));
+    let (expected, path) = (Vec::from_iter(visible), uncached(number));
+    wait_for("the model's state on all servers", || {
+        let fresh = acl::get(&group[group.leader()?], &path, &model.token);
+        check(
+            fresh.status == 200 && statuses(&fresh.json()) == expected,
+            || fresh.text(),
+        )?;
+        for server in &group.servers {
+            let own = acl::get(server, &format!("{path}&stale"), &model.token);
+            check(own.body == fresh.body, || own.text())?;
+        }
+        Ok((fresh.text(), fresh.index()))
+    })
 }
 
 /// The same list under a query that no cache has seen.
@@ -88,18 +162,20 @@ fn uncached(number: usize) -> String {
 }
 
 #[test]
-fn cached_results_equal_uncached_ones_through_changes_of_policies_evictions_and_restores() {
-    let group = acl::guarded_with(1, json!({}), &[MEMORY]);
-    let server = &group[0];
-    let policy = acl::policy(server, "web", &rules(&BTreeSet::new()));
+fn a_client_agent_answers_as_a_server_through_changes_evictions_revocations_restores_and_moves() {
+    let mut group = acl::guarded_with(3, json!({}), &[MEMORY]);
+    let policy = acl::policy(&group[0], "web", &rules(&BTreeSet::new()));
     // DNS has the anonymous token.
     let links = json!({"Policies": [{"ID": policy}]});
-    server.put_ok(
-        &acl::with("/v1/acl/token/00000000-0000-0000-0000-000000000002", ROOT),
-        links.to_string(),
+    write(
+        &group[0],
+        "/v1/acl/token/00000000-0000-0000-0000-000000000002",
+        links.clone(),
     );
-    let token = acl::token(server, links)["SecretID"].take();
-    let token = token.as_str().unwrap();
+    let new_token = |server: &Server| {
+        let token = acl::token(server, links.clone());
+        token["SecretID"].as_str().unwrap().to_owned()
+    };
     let agent = client(
         &group,
         4,
@@ -108,86 +184,102 @@ fn cached_results_equal_uncached_ones_through_changes_of_policies_evictions_and_
         &[&format!("-set=acl.tokens.agent={ROOT}"), MEMORY],
     );
 
-    let mut model = Model::default();
+    let mut model = Model {
+        token: new_token(&group[0]),
+        ..Model::default()
+    };
     for node in 0..NODES {
-        register(server, node, "passing");
+        register(&group[0], node, "passing");
         model.statuses.insert(node, "passing");
     }
-    let save = |model: &Model| (acl::get(server, "/v1/snapshot", ROOT).body, model.clone());
-    let mut saved = save(&model);
-    let drawn = prop::collection::vec(action(), 40).new_tree(&mut TestRunner::default());
-    let mut actions = drawn.unwrap().current();
-    actions.extend([Action::Evict, Action::Deregister(0), Action::Restore]);
+    let save = |server: &Server, model: &Model| {
+        (
+            server.get_until_ok(&acl::with("/v1/snapshot", ROOT)).body,
+            model.clone(),
+        )
+    };
+    let mut saved = save(&group[0], &model);
     let mut numbers = 0..;
+    let mut last = wait_for_model(&group, &model, numbers.next().unwrap());
+    let actions = actions();
     for (step, action) in actions.iter().enumerate() {
+        let so_far = &actions[..=step];
+        let (server, token) = (&group[0], model.token.clone());
+        // The blocking query holds the former list. A change of the catalog alone gives it one possible result.
+        let blocking = acl::with(&format!("{WEB}?index={}&wait=60s", last.1), &token);
+        let is_change = match action {
+            Action::Register(node, status) => model.statuses.get(node) != Some(status),
+            Action::Deregister(node) => model.statuses.contains_key(node),
+            _ => false,
+        };
+        let http = agent.http();
+        let watcher = is_change.then(|| thread::spawn(move || http.get(&blocking).unwrap().text()));
         match action {
             Action::Register(node, status) => {
                 register(server, *node, status);
                 model.statuses.insert(*node, status);
             }
             Action::Deregister(node) => {
-                server.put_ok(
-                    &acl::with("/v1/catalog/deregister", ROOT),
-                    json!({"Node": name(*node)}).to_string(),
+                write(
+                    server,
+                    "/v1/catalog/deregister",
+                    json!({"Node": name(*node)}),
                 );
                 model.statuses.remove(node);
             }
             Action::Deny(nodes) => {
                 let body = json!({"Name": "web", "Rules": rules(nodes)});
-                server.put_ok(
-                    &acl::with(&format!("/v1/acl/policy/{policy}"), ROOT),
-                    body.to_string(),
-                );
+                write(server, &format!("/v1/acl/policy/{policy}"), body);
                 model.denied.clone_from(nodes);
             }
-            Action::Save => saved = save(&model),
+            Action::Save => saved = save(server, &model),
             Action::Restore => {
                 server.put_ok(&acl::with("/v1/snapshot", ROOT), &saved.0);
                 model = saved.1.clone();
             }
             Action::Evict => {
+                // A repeated list is in use, and takes the room of the others.
                 for number in numbers.by_ref().take(EVICTING_LISTS) {
-                    assert_eq!(acl::get(&agent, &uncached(number), token).status, 200);
+                    agent
+                        .get_until_ok(&acl::with(&format!("{}&index=0", uncached(number)), &token));
                 }
             }
+            Action::Revoke => {
+                let path = format!("/v1/acl/token/{}", acl::accessor(server, &token));
+                assert!(acl::delete(server, &path, ROOT).is_true());
+                model.token = new_token(server);
+            }
+            Action::Move => {
+                let at = server_of(&group, &agent);
+                group[at].kill();
+                wait_for("another server", || {
+                    check(server_of(&group, &agent) != at, String::new)
+                });
+                group[at].start();
+                group[at].get_until_ok(&acl::with("/v1/catalog/nodes", ROOT));
+            }
         }
-        let so_far = &actions[..=step];
-        let fresh = acl::get(server, &uncached(numbers.next().unwrap()), token);
-        let row = |row: &Value| {
-            (
-                row["Node"]["Node"].clone(),
-                row["Checks"][0]["Status"].clone(),
-            )
-        };
-        let expected = model
-            .visible()
-            .map(|(node, status)| (json!(name(node)), json!(status)));
-        assert!(
-            fresh
-                .json()
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(row)
-                .eq(expected),
-            "{so_far:?}"
-        );
+        last = wait_for_model(&group, &model, numbers.next().unwrap());
+        if let Some(watcher) = watcher {
+            assert_eq!(watcher.join().unwrap(), last.0, "{so_far:?}");
+        }
         // A restore may close the link, and only a read with a result is compared.
-        let through_agent = wait_for("a link", || {
-            let answer = acl::get(&agent, WEB, token);
-            check(answer.status == 200, || answer.text()).map(|()| answer)
-        });
-        assert_eq!(through_agent.text(), fresh.text(), "{so_far:?}");
-        for (asked, path) in [(server, WEB), (&agent, &format!("{WEB}?cached"))] {
+        let through_agent = agent.get_until_ok(&acl::with(WEB, &model.token));
+        assert_eq!(through_agent.text(), last.0, "{so_far:?}");
+        let cached = format!("{WEB}?cached");
+        for (asked, path) in [(&group[0], WEB), (&agent, &cached)] {
             assert_eq!(
-                acl::get(asked, path, token).text(),
-                fresh.text(),
+                acl::get(asked, path, &model.token).text(),
+                last.0,
                 "{so_far:?}"
             );
+            if token != model.token {
+                assert_eq!(acl::get(asked, path, &token).status, 403, "{so_far:?}");
+            }
         }
         let healthy = model.visible().filter(|(_, status)| *status != "critical");
         let addresses = Vec::from_iter(healthy.map(|(node, _)| address(node)));
-        for asked in [server, &agent] {
+        for asked in [&group[0], &agent] {
             let (_, found) = lookup(asked, "web.service.consul.", Transport::Tcp).unwrap();
             assert_eq!(found, addresses, "{so_far:?}");
         }

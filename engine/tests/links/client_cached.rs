@@ -1,4 +1,4 @@
-//! Tests `?cached` reads on client agents that have lost all servers.
+//! Tests `?cached` reads and DNS lookups on client agents that have lost all servers.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,15 @@ use crate::{
     cluster::{
         acl::{self, ROOT},
         check,
+        dns::{Transport, lookup},
+        group::Group,
         server::Server,
         wait_for,
     },
-    links::client_agents::{client, wait_until},
+    links::{
+        client_agents::{client, wait_until},
+        client_costs,
+    },
 };
 
 const WEB: &str = "/v1/health/service/web?cached";
@@ -144,4 +149,36 @@ fn a_client_without_acls_keeps_results_until_any_acl_change() {
     group[0].kill();
     assert_eq!(acl::get(&a, WEB, &deleted).status, 500);
     assert_eq!(acl::get(&b, WEB, &kept).status, 200);
+}
+
+#[test]
+fn results_beyond_the_limit_of_unused_lists_outlast_the_servers() {
+    let mut group = Group::formed(1, &["-log-level=info"]);
+    let a = client(&group, 4, "a", 0, &[HOLD, "-set=dns_config.use_cache=true"]);
+    client_costs::register(&group[0]);
+    let known = Vec::from_iter((0..client_costs::SERVICES).map(|at| {
+        let list = a
+            .get_until_ok(&format!("/v1/health/service/s{at}?cached"))
+            .body;
+        let name = format!("s{at}.service.consul.");
+        (list, lookup(&a, &name, Transport::Tcp).unwrap().1)
+    }));
+    assert!(
+        known
+            .iter()
+            .all(|(_, addresses)| addresses.len() == client_costs::NODES)
+    );
+    assert!(known.iter().map(|(list, _)| list.len()).sum::<usize>() > 32 << 20);
+    group[0].kill();
+    // Each read waits a moment for a server.
+    std::thread::scope(|scope| {
+        for (at, (list, addresses)) in known.iter().enumerate() {
+            let a = &a;
+            scope.spawn(move || {
+                assert!(a.get_ok(&format!("/v1/health/service/s{at}?cached")).body == *list);
+                let name = format!("s{at}.service.dc1.consul.");
+                assert_eq!(lookup(a, &name, Transport::Tcp).unwrap().1, *addresses);
+            });
+        }
+    });
 }

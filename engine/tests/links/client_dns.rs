@@ -38,5 +38,5 @@ fn after_a_change_a_lookup_fetches_only_the_changed_instance() {
         assert_eq!(addresses(), ["10.0.0.1", "10.0.0.2"]);
     }
     let change = sent() - before;
-    assert!((1..whole / 50).contains(&change), "{change} of {whole}");
+    assert!((1..whole / 500).contains(&change), "{change} of {whole}");
 }

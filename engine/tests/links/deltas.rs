@@ -56,7 +56,7 @@ fn an_agent_gets_only_the_changed_rows_whatever_happens_to_the_list_and_the_toke
         let through_agent = acl::get(&agent, &format!("{WEB}{query}"), &token);
         let direct = acl::get(server, WEB, &token);
         assert_eq!(through_agent.text(), direct.text());
-        assert_eq!(through_agent.header("x-curia-delta"), "");
+        assert_eq!(through_agent.header("x-curia-list"), "");
         direct
     };
     let accessor = acl::accessor(server, &token);

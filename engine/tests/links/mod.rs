@@ -4,6 +4,7 @@ mod cached_results;
 mod client_access;
 pub mod client_agents;
 mod client_cached;
+mod client_costs;
 mod client_dns;
 mod client_identity;
 mod client_kv;

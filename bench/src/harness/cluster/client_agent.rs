@@ -73,6 +73,15 @@ impl ClientAgent {
 
     /// The servers that the client has connections to.
     fn servers(&self) -> Result<BTreeSet<Ipv4Addr>> {
+        Ok(self
+            .links()?
+            .into_iter()
+            .map(|(server, _)| server)
+            .collect())
+    }
+
+    /// Its connections to server ports: the server, and its own port.
+    pub(crate) fn links(&self) -> Result<BTreeSet<(Ipv4Addr, u16)>> {
         const ESTABLISHED: &str = "01";
         let table = fs::read_to_string("/proc/net/tcp").context(|| "read /proc/net/tcp".into())?;
         let address = |text: &str| {
@@ -82,9 +91,10 @@ impl ClientAgent {
         };
         let server = |line: &str| {
             let mut fields = line.split_whitespace().skip(1);
-            let ((own, _), (ip, port)) = (address(fields.next()?)?, address(fields.next()?)?);
+            let ((own, own_port), (ip, port)) =
+                (address(fields.next()?)?, address(fields.next()?)?);
             (own == self.node.ip && port == SERVER_PORT && fields.next()? == ESTABLISHED)
-                .then_some(ip)
+                .then_some((ip, own_port))
         };
         Ok(table.lines().filter_map(server).collect())
     }

@@ -60,7 +60,7 @@ const NOTES: [&str; 3] = [
      renewed every 15 s, and a check changes every 100 s. Then a tenth of the nodes fail.",
     "Latency counts from when a request was due. All DNS lookups and half of the watchers go through the \
      product's own client agents, if there are any, and other requests directly to all servers. Read modes are the \
-     defaults. Memory and cores are those of the servers alone. The clusters run one after the other.",
+     defaults. Memory and cores are those of the servers, unless the client agents are named. The clusters run one after the other.",
     "The phase `cold` has the first lookup of each service at each agent that gets lookups, at the fleet's rate. \
      The watchers are blocked meanwhile, and nothing else is sent. The clock starts when all threads \
      are connected.",
@@ -95,12 +95,11 @@ pub fn run(options: &Options) -> Result<()> {
         cluster.start_all(&options.flags)?;
         let home = Scratch::create(place.data_dir, "clients", place.keep_data)?;
         let agents = start_agents(&mut cluster, options.agents, &home)?;
-        let addresses = Vec::from_iter(agents.iter().map(|agent| agent.node.at(HTTP_PORT)));
         let population = Population {
             nodes: nodes as usize,
         };
         let (phase, mut progress) = (Duration::from_secs(options.seconds), Progress::new());
-        let measured = fleet::measure(&mut cluster, &addresses, population, phase, &mut progress);
+        let measured = fleet::measure(&mut cluster, &agents, population, phase, &mut progress);
         progress.clear();
         let measured = measured.map_err(|why| cluster.failure(&why.to_string()))?;
         add(&mut report, &title, &tag, &measured);
@@ -154,12 +153,18 @@ fn add(report: &mut Report, title: &str, tag: &str, measured: &Measured) {
         resident_bytes_max,
         cores,
         steady_cores,
+        agent_cores: [agents_steady, agents_later],
+        agent_bytes_max,
+        lost_links,
     } = measured;
     let title = format!(
-        "{title}: {elections} elections, at most {} MiB per server, {cores:.2} cores in all, {steady_cores:.2} before the failure",
-        resident_bytes_max >> 20
+        "{title}: {elections} elections, at most {} MiB per server, {cores:.2} cores in all, {steady_cores:.2} before the failure; \
+         client agents: {lost_links} lost their links, at most {} MiB each, {agents_steady:.2} cores before the failure and {agents_later:.2} after it",
+        resident_bytes_max >> 20,
+        agent_bytes_max >> 20
     );
-    report.raw(&json!({"run": tag, "elections": elections, "resident_bytes_max": resident_bytes_max, "cores": cores, "steady_cores": steady_cores}));
+    report.raw(&json!({"run": tag, "elections": elections, "resident_bytes_max": resident_bytes_max, "cores": cores, "steady_cores": steady_cores,
+        "agent_cores": [agents_steady, agents_later], "agent_bytes_max": agent_bytes_max, "lost_links": lost_links}));
     let columns = [
         "phase", "request", "done", "failed", "p50 ms", "p99 ms", "max ms",
     ];

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_harness::{PATIENCE, acl::ROOT, poll};
+use curia_harness::{HTTP_PORT, PATIENCE, acl::ROOT, poll};
 use serde_json::{Value, json};
 
 use self::{
@@ -21,7 +21,12 @@ use self::{
 };
 use crate::{
     Error, Result,
-    harness::{cluster::Cluster, command::Progress, http::Api, process},
+    harness::{
+        cluster::{Cluster, client_agent::ClientAgent},
+        command::Progress,
+        http::Api,
+        process,
+    },
     measure::{
         load::Outcome,
         start::{Participant, barrier},
@@ -58,6 +63,12 @@ pub struct Measured {
     pub cores: f64,
     /// The same before the mass failure.
     pub steady_cores: f64,
+    /// The cores that all client agents together used, before and from the mass failure.
+    pub agent_cores: [f64; 2],
+    /// The most resident memory that a client agent has had.
+    pub agent_bytes_max: u64,
+    /// The client agents that ended without the link that they had when the load began.
+    pub lost_links: usize,
 }
 
 /// The flag that turns ACLs on, in a spelling that both products accept.
@@ -67,15 +78,16 @@ pub fn acl_flag() -> String {
 }
 
 /// Creates the fleet in a cluster with [`acl_flag`], and runs both phases, each for `phase`. All DNS lookups
-/// and half of the watchers go through the client agents at `agents`, if there are any.
-pub fn measure(
+/// and half of the watchers go through the client agents, if there are any.
+pub(crate) fn measure(
     cluster: &mut Cluster,
-    agents: &[SocketAddr],
+    client_agents: &[ClientAgent],
     population: Population,
     phase: Duration,
     progress: &mut Progress,
 ) -> Result<Measured> {
     let (servers, name) = (cluster.http_addresses(), cluster.product().name());
+    let agents = &Vec::from_iter(client_agents.iter().map(|it| it.node.at(HTTP_PORT)))[..];
     let leader = servers[cluster.wait_ready()?];
     let first_term = poll(PATIENCE, || term(&servers))?;
     progress.say(format!("{name}: register {} nodes", population.nodes));
@@ -117,6 +129,8 @@ pub fn measure(
         phase,
         changes: Default::default(),
     };
+    let links = || Result::<Vec<_>>::from_iter(client_agents.iter().map(ClientAgent::links));
+    let first_links = links()?;
     let mut requests = Vec::new();
     let mut deliveries = Vec::new();
     let (failure, [steady, later]) = thread::scope(|scope| {
@@ -131,8 +145,8 @@ pub fn measure(
         });
         let failure = barrier.start(own) + phase;
         let end = failure + phase;
-        let usage = usage_until(cluster, failure)
-            .and_then(|steady| Ok([steady, usage_until(cluster, end)?]));
+        let usage = usage_until(cluster, client_agents, failure)
+            .and_then(|steady| Ok([steady, usage_until(cluster, client_agents, end)?]));
         for (kind, thread) in senders {
             requests.push((kind, by_phase(join(thread)?, failure)));
         }
@@ -149,13 +163,23 @@ pub fn measure(
     );
     requests.push(("change to last watcher", by_phase(deliveries, failure)));
     let elections = poll(PATIENCE, || term(&traffic.servers))? - first_term;
+    let mut agent_bytes_max = 0;
+    for agent in client_agents {
+        agent_bytes_max = process::peak_resident_bytes(agent.pid())?.max(agent_bytes_max);
+    }
+    let links = first_links.into_iter().zip(links()?);
     Ok(Measured {
         first_lookups,
         requests,
         elections,
-        resident_bytes_max: steady.0.max(later.0),
-        cores: steady.1.midpoint(later.1),
-        steady_cores: steady.1,
+        resident_bytes_max: steady.resident_bytes_max.max(later.resident_bytes_max),
+        cores: steady.cores.midpoint(later.cores),
+        steady_cores: steady.cores,
+        agent_cores: [steady.agent_cores, later.agent_cores],
+        agent_bytes_max,
+        lost_links: links
+            .filter(|(first, last)| first.is_disjoint(last))
+            .count(),
     })
 }
 
@@ -191,17 +215,35 @@ fn term(servers: &[SocketAddr]) -> Result<u64> {
     })
 }
 
-/// The most resident bytes of a server, and the cores that all of them use.
-fn usage_until(cluster: &Cluster, end: Instant) -> Result<(u64, f64)> {
-    let (start, cpu_ns, mut bytes_max) = (Instant::now(), cluster.cpu_ns()?, 0);
+/// What the agents use in one phase.
+struct Usage {
+    /// Of any server.
+    resident_bytes_max: u64,
+    /// Of all servers.
+    cores: f64,
+    agent_cores: f64,
+}
+
+fn usage_until(cluster: &Cluster, agents: &[ClientAgent], end: Instant) -> Result<Usage> {
+    let of_agents = || {
+        agents
+            .iter()
+            .map(|it| process::cpu_ns(it.pid()))
+            .sum::<Result<u64>>()
+    };
+    let (start, before_ns, mut bytes_max) = (Instant::now(), [cluster.cpu_ns()?, of_agents()?], 0);
     while Instant::now() < end {
         for pid in cluster.pids() {
             bytes_max = process::resident_bytes(pid)?.max(bytes_max);
         }
         thread::sleep(Duration::from_millis(100));
     }
-    let cpu = Duration::from_nanos(cluster.cpu_ns()? - cpu_ns);
-    Ok((bytes_max, cpu.div_duration_f64(start.elapsed())))
+    let cores = |ns| Duration::from_nanos(ns).div_duration_f64(start.elapsed());
+    Ok(Usage {
+        resident_bytes_max: bytes_max,
+        cores: cores(cluster.cpu_ns()? - before_ns[0]),
+        agent_cores: cores(of_agents()? - before_ns[1]),
+    })
 }
 
 fn sample(due: Instant, result: Result<()>) -> Sample {

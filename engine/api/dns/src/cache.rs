@@ -1,8 +1,5 @@
 //! Caches answers, so that an unchanged catalog result is parsed and encoded only once.
 //!
-//! With `use_cache`, the latest entry about a service or node is also found by that subject, and has the text of its
-//! result. So it answers other types and spellings of the name while no server does.
-//!
 //! Invariant: an entry is used only with the token that it was read with, and not after the agent has seen that token
 //! deleted or its rules changed. Unless `use_cache` is set, the catalog is
 //! still read for each lookup, and the entry is used only if the token sees the same result.
@@ -14,8 +11,7 @@ use std::{
 };
 
 use ahash::AHashMap;
-use bytes::Bytes;
-use curia_budget::{Budget, Charge, Kind, Lru};
+use curia_budget::{Budget, Kind, Lru};
 use curia_gateway::auth::Principal;
 use curia_runtime::latch::Latch;
 use hickory_proto::{
@@ -25,7 +21,6 @@ use hickory_proto::{
 
 use crate::{
     answer::{Answer, rc_bytes},
-    catalog::Subject,
     instances::{Members, members_bytes},
 };
 
@@ -35,12 +30,10 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const UNUSED_MAX: Duration = curia_budget::IDLE_MAX;
 /// The same with `use_cache`, where an entry has to last until an outage.
 pub(crate) const FALLBACK_UNUSED_MAX: Duration = curia_budget::OUTAGE_IDLE_MAX;
-/// One text takes at most the cache's room divided by this.
-const TEXT_DIVISOR: usize = 4;
-/// How the key of a subject begins. No label has this length.
-const SUBJECT_PREFIX: [u8; 3] = [u8::MAX; 3];
+/// Time after which an unused entry stays only while the cache has less than [`Budget::unused_bytes_max`].
+const IN_USE_MAX: Duration = Duration::from_secs(120);
 
-/// A question's type and its name in lower case, or a subject.
+/// A question's type and its name in lower case.
 pub(crate) type Key = Rc<[u8]>;
 
 pub(crate) fn key(name: &Name, kind: RecordType) -> Key {
@@ -51,12 +44,6 @@ pub(crate) fn key(name: &Name, kind: RecordType) -> Key {
         key.extend(label.iter().map(u8::to_ascii_lowercase));
     }
     key.into()
-}
-
-/// The key of the latest entry about `subject`. `datacenter` is `None` for this one.
-pub(crate) fn subject_key(subject: Subject<'_>, datacenter: Option<&str>) -> Key {
-    let text = format!("{subject:?}{datacenter:?}");
-    [&SUBJECT_PREFIX, text.as_bytes()].concat().into()
 }
 
 /// An answer and what it was made from.
@@ -70,10 +57,6 @@ pub(crate) struct Entry {
     pub(crate) principal: RefCell<Option<Principal>>,
     /// When the last read with this result started.
     pub(crate) read_at: Cell<Instant>,
-    /// With `use_cache`: the result, from [`Cache::keep_text`].
-    pub(crate) text: Option<Bytes>,
-    /// Set by [`Cache::put`]. An entry counts once, under however many keys.
-    pub(crate) charge: Option<Charge>,
 }
 
 impl Entry {
@@ -152,44 +135,25 @@ impl Cache {
         self.entries.borrow_mut().clear();
     }
 
-    /// Replaces the entries of `keys`. An empty result is not kept: it is cheap, and anyone can ask for countless names.
-    pub(crate) fn put<'k>(&self, keys: impl Iterator<Item = &'k Key>, mut entry: Entry) {
+    /// Replaces an entry. An empty result is not kept: it is cheap, and anyone can ask for countless names.
+    pub(crate) fn put(&self, key: &Key, entry: Entry) {
         if entry.answer.code == ResponseCode::NXDomain && entry.members.is_empty() {
-            return keys.for_each(|key| self.remove(key));
+            return self.remove(key);
         }
-        entry.charge = Some(
-            self.entries
-                .borrow()
-                .budget()
-                .charge(Kind::Dns, entry.bytes()),
-        );
-        let entry = Rc::new(entry);
-        keys.for_each(|key| self.insert(key, &entry));
-    }
-
-    /// Makes an entry that was [put](Self::put) that of `key` too.
-    pub(crate) fn insert(&self, key: &Key, entry: &Rc<Entry>) {
-        let value = (Rc::clone(entry), self.clock.get());
-        (self.entries.borrow_mut()).insert(key.clone(), value, rc_bytes(key.len()));
-    }
-
-    /// A charged copy of a result, unless it would evict too much else. The original may be part of a larger buffer.
-    pub(crate) fn keep_text(&self, text: &[u8]) -> Option<Bytes> {
-        let budget = self.entries.borrow().budget().clone();
-        let room =
-            (budget.used_bytes(Kind::Dns)).saturating_add_signed(budget.room_bytes(Kind::Dns));
-        let charge =
-            (text.len() <= room / TEXT_DIVISOR).then(|| budget.charge(Kind::Dns, text.len()))?;
-        Some(charge.attach(Bytes::copy_from_slice(text)))
+        let bytes = entry.bytes() + rc_bytes(key.len());
+        let value = (Rc::new(entry), self.clock.get());
+        self.entries.borrow_mut().insert(key.clone(), value, bytes);
     }
 
     /// Lets [`SWEEP_INTERVAL`] pass, and removes the entries that have been unused for longer than `unused_max`.
     pub(crate) fn sweep(&self, unused_max: Duration) {
         self.clock.update(|now| now + SWEEP_INTERVAL);
         let mut entries = self.entries.borrow_mut();
-        while (entries.oldest())
-            .is_some_and(|(_, (_, used_at))| self.clock.get() - *used_at > unused_max)
-        {
+        let budget = entries.budget().clone();
+        let is_full = || budget.used_bytes(Kind::Dns) > budget.unused_bytes_max(Kind::Dns);
+        while entries.oldest().is_some_and(|(_, (_, used_at))| {
+            self.clock.get() - *used_at > if is_full() { IN_USE_MAX } else { unused_max }
+        }) {
             entries.pop();
         }
         entries.trim();
@@ -201,35 +165,43 @@ mod tests {
     use super::*;
     use crate::answer::{Encoded, Group};
 
-    #[test]
-    fn an_entry_is_charged_once_with_its_capacities_until_it_expires() {
-        let budget = Budget::new(16 << 20);
-        let cache = Cache::new(&budget);
-        let text = vec![0; budget.room_bytes(Kind::Dns) as usize / TEXT_DIVISOR + 1];
-        assert_eq!(cache.keep_text(&text), None);
-        let mut group = Group::default();
-        group.authorities.reserve_exact(1000);
-        let entry = Entry {
-            answer: Rc::new(Answer::of(vec![group])),
-            digest: None,
-            members: Members::default(),
-            token: String::new(),
-            principal: RefCell::default(),
-            read_at: Cell::new(Instant::now()),
-            text: cache.keep_text(&text[1..]),
-            charge: None,
-        };
-        let keys = [RecordType::A, RecordType::SRV].map(|kind| key(&Name::root(), kind));
-        cache.put(keys.iter(), entry);
-        let least = text.len() + 1000 * size_of::<Encoded>();
-        assert!((least..least + 2048).contains(&budget.used_bytes(Kind::Dns)));
+    const ENTRY_BYTES: usize = 1000 * size_of::<Encoded>();
 
-        for _ in 0..=UNUSED_MAX.as_secs() / SWEEP_INTERVAL.as_secs() {
-            assert!(cache.get(&keys[0], "").is_some());
-            cache.sweep(UNUSED_MAX);
+    /// A cache with an entry for each of two keys.
+    fn filled(budget: &Budget) -> (Cache, [Key; 2]) {
+        let cache = Cache::new(budget);
+        let keys = [RecordType::A, RecordType::SRV].map(|kind| key(&Name::root(), kind));
+        for key in &keys {
+            let mut group = Group::default();
+            group.authorities.reserve_exact(1000);
+            let entry = Entry {
+                answer: Rc::new(Answer::of(vec![group])),
+                digest: None,
+                members: Members::default(),
+                token: String::new(),
+                principal: RefCell::default(),
+                read_at: Cell::new(Instant::now()),
+            };
+            cache.put(key, entry);
         }
-        assert_eq!(keys.map(|key| cache.get(&key, "").is_some()), [true, false]);
-        cache.sweep(Duration::ZERO);
-        assert_eq!(budget.used_bytes(Kind::Dns), 0);
+        (cache, keys)
+    }
+
+    #[test]
+    fn an_entry_is_charged_with_its_capacities_until_it_expires() {
+        for (unused_bytes_max, kept_for) in [(16 << 20, UNUSED_MAX), (0, IN_USE_MAX)] {
+            let budget = Budget::new(16 << 20);
+            budget.limit_caches(unused_bytes_max);
+            let (cache, keys) = filled(&budget);
+            assert!(
+                (ENTRY_BYTES..ENTRY_BYTES + 2048).contains(&(budget.used_bytes(Kind::Dns) / 2))
+            );
+            for _ in 0..=kept_for.as_secs() / SWEEP_INTERVAL.as_secs() {
+                assert!(cache.get(&keys[0], "").is_some());
+                assert_eq!(cache.entries.borrow().len(), 2);
+                cache.sweep(UNUSED_MAX);
+            }
+            assert_eq!(keys.map(|key| cache.get(&key, "").is_some()), [true, false]);
+        }
     }
 }

@@ -12,13 +12,15 @@ use curia_gateway::{
     json_elements::Elements,
     json_stream::JsonStream,
 };
-use curia_link::{LinkBody, X_CURIA_VERSION};
+use curia_link::{
+    LinkBody, X_CURIA_VERSION,
+    lists::{Content, List},
+};
 use curia_query::{
     catalog::address_filter,
     shared::{Version, digest},
 };
 use curia_syntax::go_compat::is_print;
-use futures_lite::stream;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use wire::{Failure, FailureKind, limits::DOCUMENT_BYTES_MAX, texts};
@@ -68,7 +70,7 @@ pub struct Read<'a> {
     pub token: &'a str,
     /// Whether any server may answer, and not only the leader.
     pub stale: bool,
-    /// The digest of a result that the caller has. If the new one has the same, its text may be left out.
+    /// The digest of a result that the caller has. If a prepared query's new one has the same, its text may be left out.
     pub known: Option<u128>,
 }
 
@@ -127,6 +129,14 @@ pub enum ReadError {
 }
 
 impl Subject<'_> {
+    /// The same with instances of any tags. Answers select those of a tag themselves.
+    pub(crate) fn untagged(mut self) -> Self {
+        if let Self::Instances { tag, .. } = &mut self {
+            *tag = None;
+        }
+        self
+    }
+
     /// The filter expression of the read; empty for none.
     pub(crate) fn filter(&self) -> String {
         match self {
@@ -203,18 +213,10 @@ impl Document {
         let last_contact = response.headers().get("x-consul-lastcontact");
         let last_contact_ms = last_contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
         let version = response.headers().get(X_CURIA_VERSION);
-        let next_piece = |mut body: LinkBody| async move {
-            let piece = body.next().await;
-            let piece = piece.map_err(|broken| Failure::new(FailureKind::Internal, broken.0))?;
-            Ok(piece.map(|piece| (piece, body)))
-        };
         Ok(Self {
             version: version.and_then(|text| Version::parse(text.to_str().ok()?)),
             last_contact: Duration::from_millis(last_contact_ms.unwrap_or(0)),
-            text: match response.body().is_complete() {
-                true => body.into(),
-                false => JsonStream::made(stream::try_unfold(response.into_body(), next_piece)),
-            },
+            text: response.into_body().into(),
         })
     }
 
@@ -225,6 +227,18 @@ impl Document {
             text,
             version,
             last_contact,
+        }
+    }
+
+    /// A result that the table of lists has.
+    pub(crate) fn of_list(list: &List, last_contact: Duration) -> Self {
+        match list.content() {
+            Content::Text(text) => Self::of_text(text.clone(), last_contact),
+            Content::Rows(listing) => Self {
+                text: listing.clone().into(),
+                version: Some(listing.version()),
+                last_contact,
+            },
         }
     }
 

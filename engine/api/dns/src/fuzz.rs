@@ -24,6 +24,7 @@ pub fn respond(catalog: Box<dyn Catalog>, message: &[u8], is_tcp: bool) -> Optio
     };
     let sources = Sources {
         catalog,
+        lists: Default::default(),
         tokens: Tokens::of(Default::default()),
         datacenter: "dc1".into(),
         meter: Meter::default(),

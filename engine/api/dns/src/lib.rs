@@ -8,6 +8,7 @@
 //! resolver         a question -> its answer
 //!   route          what a name asks for
 //!   cache          answers, valid while their catalog result is unchanged
+//!   outage         the results that `use_cache` keeps for an outage
 //!   instances      a list of instances -> an answer, reusing the rows of the last one
 //!   records        catalog results -> records
 //!   answer         encoded records, in the groups that are shuffled and dropped together
@@ -33,6 +34,7 @@ mod datagrams;
 pub mod fuzz;
 mod groups;
 mod instances;
+mod outage;
 mod records;
 mod recursor;
 mod relay;

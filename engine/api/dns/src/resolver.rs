@@ -12,9 +12,10 @@ use std::{
 use curia_acl::ANONYMOUS_SECRET;
 use curia_config::dns::DnsOptions;
 use curia_gateway::{
-    auth::{Principal, unix_time_ns},
+    auth::unix_time_ns,
     metrics::{Counted, Meter, Timed},
 };
+use curia_link::lists::{Interface, Lists};
 use curia_registry::tokens::{Tokens, View};
 use curia_runtime::{
     log_throttle::{LogThrottle, left_out},
@@ -29,9 +30,10 @@ use serde::de::IgnoredAny;
 
 use crate::{
     answer::{Answer, Encoded, Group},
-    cache::{Cache, Entry, FALLBACK_UNUSED_MAX, Key, UNUSED_MAX, subject_key},
+    cache::{Cache, Entry, FALLBACK_UNUSED_MAX, Key, UNUSED_MAX},
     catalog::{Catalog, Document, Read, ReadError, Subject},
     instances::{Members, of_execution, of_service},
+    outage::{Fetched, Slot},
     records::{Records, host_name},
     recursor::Recursors,
     request::{Request, Transport},
@@ -58,6 +60,8 @@ const WARNINGS_PAUSE: Duration = Duration::from_secs(10);
 pub struct Sources {
     /// The catalog.
     pub catalog: Box<dyn Catalog>,
+    /// The table that has the results for an outage.
+    pub lists: Rc<Lists>,
     /// The agent's tokens. Lookups use `dns`, else `default`, else the anonymous token.
     pub tokens: Arc<Tokens>,
     /// The agent's datacenter.
@@ -192,26 +196,6 @@ struct Resolution<'a> {
     settings: &'a Settings,
     token: &'a str,
     client: IpAddr,
-}
-
-/// A result of the catalog, with the parts of an [`Entry`] that its read decides.
-struct Fetched {
-    document: Document,
-    digest: Option<u128>,
-    principal: Option<Principal>,
-    read_at: Instant,
-}
-
-impl Fetched {
-    /// The result that an entry was made from, if it has that.
-    fn kept_in(entry: &Entry) -> Option<Self> {
-        Some(Self {
-            document: Document::of_text(entry.text.clone()?, Duration::ZERO),
-            digest: entry.digest,
-            principal: entry.principal.borrow().clone(),
-            read_at: entry.read_at.get(),
-        })
-    }
 }
 
 type Found = Result<Rc<Answer>, ReadError>;
@@ -366,118 +350,96 @@ impl Resolution<'_> {
         let entry = cache.get(&key, self.token);
         // The order of a prepared query may depend on the client, and its rows on its own token.
         let use_cache = options.use_cache && !matches!(subject, Subject::Query { .. });
-        let age = |entry: &Entry| started.saturating_duration_since(entry.read_at.get());
-        let is_reusable = |entry: &Rc<Entry>| {
-            let is_young = options.cache_max_age.is_none_or(|max| age(entry) < max);
-            use_cache && is_young && entry.is_permitted()
+        let age = |read_at| started.saturating_duration_since(read_at);
+        let is_young = |read_at| options.cache_max_age.is_none_or(|max| age(read_at) < max);
+        let reusable = || {
+            let is_reusable = |it: &&Rc<Entry>| is_young(it.read_at.get()) && it.is_permitted();
+            entry.as_ref().filter(|_| use_cache).filter(is_reusable)
         };
-        if let Some(entry) = entry
-            .as_ref()
-            .filter(|it| is_reusable(it) && age(it) < CACHE_REFRESH)
-        {
+        if let Some(entry) = reusable().filter(|it| age(it.read_at.get()) < CACHE_REFRESH) {
             return Ok(Rc::clone(&entry.answer));
         }
-        let datacenter =
-            (question.datacenter.as_deref()).filter(|it| *it != self.resolver.sources.datacenter);
-        let of_subject = use_cache.then(|| subject_key(subject, datacenter));
-        let fallback = || {
-            let related = self.related(of_subject.as_ref()?, subject, datacenter);
-            let usable = related.chain(entry.clone()).filter(is_reusable);
-            usable.max_by_key(|it| it.read_at.get())
-        };
+        let sources = &self.resolver.sources;
+        let datacenter = (question.datacenter.as_deref()).filter(|it| *it != sources.datacenter);
+        let slot = use_cache.then(|| Slot {
+            lists: &sources.lists,
+            token: self.token,
+            // One result serves all tags. From another datacenter, that could be far more than is needed.
+            subject: datacenter.map_or(subject.untagged(), |_| subject),
+            datacenter,
+        });
+        let kept = || slot.as_ref()?.get().filter(|it| is_young(it.read_at));
         let late = async {
-            match fallback().is_some() {
-                true => sleep(CACHE_REFRESH).await,
-                false => std::future::pending().await,
-            };
+            if reusable().is_none() && kept().is_none() {
+                std::future::pending::<()>().await;
+            }
+            sleep(CACHE_REFRESH).await;
             Err(ReadError::Failed("the read is late".to_owned()))
         };
         let reading = async {
-            let principal = match use_cache {
-                true => self.resolver.sources.catalog.principal(self.token).await,
-                false => None,
+            let (principal, subject) = match &slot {
+                Some(slot) => (sources.catalog.principal(self.token).await, slot.subject),
+                None => (None, subject),
             };
             let known = entry.as_ref().and_then(|entry| entry.digest);
-            let document = self.read(subject, datacenter, known).await?;
             Ok(Fetched {
-                digest: document.digest(),
-                document,
+                document: self.read(subject, datacenter, known).await?,
                 principal,
                 read_at: started,
             })
         };
         let fetched = match reading.or(late).await {
-            Ok(fetched) => fetched,
-            Err(error) => {
-                let Some(last) = fallback().filter(|_| matches!(error, ReadError::Failed(_)))
-                else {
-                    of_subject
-                        .iter()
-                        .chain([&key])
-                        .for_each(|key| cache.remove(key));
-                    return Err(error);
-                };
-                if entry.as_ref().is_some_and(|own| Rc::ptr_eq(own, &last)) {
-                    return Ok(Rc::clone(&last.answer));
+            Ok(mut fetched) => {
+                if let Some(slot) = &slot {
+                    Box::pin(slot.set(&mut fetched)).await;
                 }
-                Fetched::kept_in(&last).ok_or(error)?
+                fetched
             }
+            Err(error) => match (&error, kept(), reusable()) {
+                (ReadError::Failed(_), Some(kept), own)
+                    if own.is_none_or(|it| it.read_at.get() < kept.read_at) =>
+                {
+                    kept
+                }
+                (ReadError::Failed(_), _, Some(own)) => return Ok(Rc::clone(&own.answer)),
+                _ => {
+                    slot.iter().for_each(Slot::clear);
+                    cache.remove(&key);
+                    return Err(error);
+                }
+            },
         };
-        if let Some(entry) = entry.filter(|it| it.digest.is_some() && it.digest == fetched.digest) {
+        let digest = fetched.document.digest();
+        if let Some(entry) = entry.filter(|it| digest.is_some() && it.digest == digest) {
             entry.read_at.set(fetched.read_at);
             entry.principal.replace(fetched.principal);
-            of_subject.iter().for_each(|key| cache.insert(key, &entry));
             return Ok(Rc::clone(&entry.answer));
         }
-        Box::pin(self.replace(question, subject, fetched, &key, of_subject)).await
+        Box::pin(self.replace(question, subject, fetched, digest, &key)).await
     }
 
-    /// The entries with a text from which any question about `subject` can be answered.
-    fn related(
-        &self,
-        key: &Key,
-        mut subject: Subject<'_>,
-        datacenter: Option<&str>,
-    ) -> impl Iterator<Item = Rc<Entry>> + use<> {
-        let has_tag = match &mut subject {
-            Subject::Instances { tag, .. } => tag.take().is_some(),
-            _ => false,
-        };
-        let untagged = has_tag.then(|| subject_key(subject, datacenter));
-        let entries =
-            [untagged.as_ref(), Some(key)].map(|key| self.settings.cache.get(key?, self.token));
-        entries.into_iter().flatten().filter(|it| it.text.is_some())
-    }
-
-    /// Makes the entry for a new result. `of_subject` is its second key with `use_cache`.
+    /// Makes the entry for a new result.
     async fn replace(
         &self,
         question: &Question,
         subject: Subject<'_>,
         fetched: Fetched,
+        digest: Option<u128>,
         key: &Key,
-        of_subject: Option<Key>,
     ) -> Found {
         let cache = &self.settings.cache;
-        let Fetched {
-            document, digest, ..
-        } = fetched;
-        let is_same = |entry: &Rc<Entry>| digest.is_some() && entry.digest == digest;
         // A result that is still arriving must not hold up other lookups.
         let _building = match digest {
             Some(_) => Some(cache.build(key).await),
             None => None,
         };
         let last = cache.get(key, self.token);
-        if let Some(entry) = last.as_ref().filter(|it| is_same(it)) {
+        if let Some(entry) = (last.as_ref()).filter(|it| digest.is_some() && it.digest == digest) {
             return Ok(Rc::clone(&entry.answer));
         }
-        let text = of_subject.as_ref().and_then(|key| {
-            let same = cache.get(key, self.token).filter(is_same);
-            (same.and_then(|it| it.text.clone()))
-                .or_else(|| cache.keep_text(document.text.as_whole()?))
-        });
-        let (answer, members) = self.build(question, subject, document, last).await?;
+        let (answer, members) = self
+            .build(question, subject, fetched.document, last)
+            .await?;
         let answer = Rc::new(answer);
         let entry = Entry {
             answer: Rc::clone(&answer),
@@ -486,10 +448,8 @@ impl Resolution<'_> {
             token: self.token.to_owned(),
             principal: RefCell::new(fetched.principal),
             read_at: Cell::new(fetched.read_at),
-            text,
-            charge: None,
         };
-        cache.put(of_subject.iter().chain([key]), entry);
+        cache.put(key, entry);
         Ok(answer)
     }
 
@@ -540,6 +500,7 @@ impl Resolution<'_> {
         let forget = |error: &ReadError| {
             if tests_token && matches!(error, ReadError::Denied(_)) {
                 self.settings.cache.clear();
+                sources.lists.outage.clear(Interface::Dns);
             }
         };
         let document = sources.catalog.read(read).await.inspect_err(forget)?;

@@ -5,7 +5,7 @@ use std::{net::IpAddr, rc::Rc, time::Duration};
 use bytes::Bytes;
 use curia_gateway::{
     AnswerBody, Cluster,
-    auth::{AclFilter, AclResolver, Derived, Principal, executed, sees_all, sees_none},
+    auth::{AclFilter, AclResolver, EndpointsFilter, Principal, executed, sees_all, sees_none},
 };
 use curia_io::random::random_u64;
 use curia_link::wan::Wan;
@@ -14,16 +14,12 @@ use curia_query::{
     CatalogQuery, PreparedQueryRead, RecordQuery,
     catalog::{About, EndpointsQuery, Instances, Narrow},
     prepared::Execution,
-    shared::Selection,
 };
 use wire::{
     Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait, limits::DOCUMENT_BYTES_MAX,
 };
 
 use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
-
-/// Endpoints from which those that the token may read are kept between lookups.
-const SELECTED_ROWS_MIN: usize = 256;
 
 /// The catalog as a server reads it.
 pub struct ServerCatalog<G> {
@@ -33,7 +29,7 @@ pub struct ServerCatalog<G> {
     wan: Rc<Wan>,
     node: String,
     datacenter: String,
-    selections: Derived<Selection>,
+    endpoints_filter: EndpointsFilter,
 }
 
 impl<G: Cluster> ServerCatalog<G> {
@@ -46,7 +42,7 @@ impl<G: Cluster> ServerCatalog<G> {
             wan,
             node: info.node_name,
             datacenter: info.datacenter,
-            selections: Derived::default(),
+            endpoints_filter: EndpointsFilter::default(),
         }
     }
 
@@ -126,33 +122,11 @@ impl<G: Cluster> ServerCatalog<G> {
             Err(failure) if failure.kind == FailureKind::Invalid => return Ok(None),
             document => document?,
         };
-        let question = RecordQuery::Catalog(query.health());
-        if sees_none(principal, &question) {
-            document.text = Bytes::from_static(b"[]").into();
-            return Ok(Some(document));
-        }
-        let sees_all = sees_all(principal, &question);
-        let filter = AclFilter::CheckedServices;
-        if !filter.hides_nothing(principal, sees_all) {
-            let Some(listing) = document.text.listing().await else {
-                return Ok(document
-                    .text
-                    .as_whole()
-                    .is_some_and(|it| *it == "[]")
-                    .then_some(document));
-            };
-            if listing.len() >= SELECTED_ROWS_MIN {
-                let select = async |it: &mut Selection| filter.select(principal, it, listing).await;
-                let selecting =
-                    self.selections
-                        .update(principal, query.encode(), Selection::bytes, select);
-                if Box::pin(selecting).await.is_some() {
-                    return Ok(Some(with_version(document).await?));
-                }
-            }
-            let filtering = filter.apply_acls_to_stream(principal, document.text, false);
-            (document.text, _) = Box::pin(filtering).await?;
-        }
+        let visible = self.endpoints_filter.apply(principal, query, document.text);
+        let Some(text) = visible.await? else {
+            return Ok(None);
+        };
+        document.text = text;
         Ok(Some(with_version(document).await?))
     }
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use curia_config::dns::DnsOptions;
+use curia_link::lists::Lists;
 use curia_query::shared::Version;
 use curia_registry::tokens::Tokens;
 use curia_runtime::timer::sleep;
@@ -48,6 +49,7 @@ struct Fake {
     error: Rc<RefCell<Option<ReadError>>>,
     last_contact: Rc<Cell<Duration>>,
     reads: Rc<RefCell<Vec<String>>>,
+    lists: Rc<Lists>,
 }
 
 impl Catalog for Fake {
@@ -93,6 +95,7 @@ impl Fake {
             error: Rc::default(),
             last_contact: Rc::default(),
             reads: Rc::default(),
+            lists: Rc::default(),
         }
     }
 
@@ -106,6 +109,7 @@ impl Fake {
     fn sources(&self) -> Sources {
         Sources {
             catalog: Box::new(self.clone()),
+            lists: Rc::clone(&self.lists),
             tokens: Tokens::of(Default::default()),
             datacenter: "dc1".into(),
             meter: Default::default(),
@@ -391,6 +395,26 @@ fn in_an_outage_the_latest_result_of_a_service_answers_every_question_about_it()
 }
 
 #[test]
+fn an_outage_needs_no_cached_answer_and_other_tags_keep_no_further_result() {
+    on_executor(async || {
+        let fake = Fake::with_instances(2);
+        let resolver = fake.resolver(|it| it.use_cache = true);
+        ask(&resolver, "unknown.web.service.consul.", RecordType::A).await;
+        assert_eq!(fake.reads.take(), ["/v1/health/service/web?stale="]);
+        fake.error
+            .replace(Some(ReadError::Failed("no server".into())));
+        let without_answers = fake.resolver(|it| it.use_cache = true);
+        assert_eq!(
+            ask(&without_answers, WEB, RecordType::A)
+                .await
+                .answers
+                .len(),
+            2
+        );
+    });
+}
+
+#[test]
 fn an_unused_answer_expires_only_while_the_catalog_is_reachable() {
     on_executor(async || {
         let fake = Fake::with_instances(1);
@@ -404,7 +428,11 @@ fn an_unused_answer_expires_only_while_the_catalog_is_reachable() {
             (None, sweeps_max + 1, ResponseCode::ServFail),
         ] {
             fake.error.replace(error);
-            (0..sweeps).for_each(|_| resolver.sweep());
+            for _ in 0..sweeps {
+                resolver.sweep();
+                let of_lists = SWEEP_INTERVAL.as_secs() / curia_budget::SWEEP_INTERVAL.as_secs();
+                (0..of_lists).for_each(|_| fake.lists.sweep(fake.is_reachable(), |_| false));
+            }
             fake.error.replace(outage.clone());
             assert_eq!(ask(&resolver, WEB, RecordType::A).await.response_code, code);
         }

@@ -6,9 +6,10 @@
 use std::mem;
 
 use bytes::Bytes;
+use curia_budget::Budget;
 use curia_query::{
     TooLong,
-    shared::{ARRAY, Listing, Row, RowsBuilder},
+    shared::{ARRAY, Listing, RowsBuilder},
 };
 use curia_runtime::pacing::wait_for_slice;
 use futures_lite::stream;
@@ -37,6 +38,8 @@ pub struct Elements {
     depth: usize,
     in_string: bool,
     is_escaped: bool,
+    /// Where each element of the last scan ends in `read`.
+    ends: Vec<usize>,
 }
 
 fn malformed(why: impl std::fmt::Display) -> Failure {
@@ -56,7 +59,20 @@ impl Elements {
             depth: 0,
             in_string: false,
             is_escaped: false,
+            ends: Vec::new(),
         }
+    }
+
+    /// The elements of the list that begins after so many bytes.
+    pub async fn after(mut from: JsonStream, head_bytes: usize) -> Result<Self, Failure> {
+        let head = match head_bytes {
+            0 => Bytes::new(),
+            _ => Bytes::copy_from_slice(&from.piece(head_bytes).await?.0),
+        };
+        Ok(Self {
+            head,
+            ..Self::of(from)
+        })
     }
 
     /// The elements of the first list that is the value of a key `name`. The inner error is a document without one.
@@ -160,12 +176,7 @@ impl Elements {
         while let Some(some) = self.next().await? {
             for element in serde_json::from_slice::<Vec<&RawValue>>(&some).map_err(malformed)? {
                 if keeps(element).map_err(malformed)? {
-                    let (node, service, text) = ("", "", element.get().as_bytes());
-                    rows.push(Row {
-                        node,
-                        service,
-                        text,
-                    });
+                    rows.push_text(element.get().as_bytes());
                 }
             }
             if rows.count_bytes() > RESULT_BYTES_MAX {
@@ -175,6 +186,35 @@ impl Elements {
                 return Err(Failure::new(FailureKind::TooLarge, why));
             }
         }
+        self.with_rows(rows).await
+    }
+
+    /// The document with its elements as rows without names, in chunks of `chunk_bytes_max`. Fails if the list is longer
+    /// than `text_bytes`.
+    pub async fn into_rows(
+        mut self,
+        text_bytes: usize,
+        chunk_bytes_max: usize,
+        budget: &Budget,
+    ) -> Result<Listing, Failure> {
+        let mut some = self.next().await?;
+        let rows = RowsBuilder::counted([self.open, self.close()], budget);
+        let mut rows = rows.in_chunks_of(chunk_bytes_max).of_length(text_bytes);
+        while let Some(text) = some {
+            let mut start = 1;
+            for end in &self.ends {
+                rows.push_text(&text[start..*end]);
+                start = end + 1;
+            }
+            if rows.text_bytes() > text_bytes {
+                return Err(malformed("it is longer than announced"));
+            }
+            some = self.next().await?;
+        }
+        self.with_rows(rows).await
+    }
+
+    async fn with_rows(mut self, mut rows: RowsBuilder) -> Result<Listing, Failure> {
         let mut listing = Listing::from(rows.finish());
         listing.head = mem::take(&mut self.head);
         listing.tail = self.tail().await?;
@@ -192,7 +232,8 @@ impl Elements {
 
     /// Moves a slice of the list to `read`. Returns where the last whole element ends there, or 0.
     fn scan(&mut self) -> usize {
-        let (mut end, mut length) = (0, self.came.len().min(SLICE_BYTES));
+        let mut length = self.came.len().min(SLICE_BYTES);
+        self.ends.clear();
         for (at, byte) in self.came[..length].iter().copied().enumerate() {
             if self.in_string {
                 self.in_string = self.is_escaped || byte != b'"';
@@ -205,16 +246,17 @@ impl Elements {
                 b']' | b'}' => {
                     self.depth -= 1;
                     if self.depth == 0 {
-                        (end, length) = (self.read.len() + at, at + 1);
+                        self.ends.push(self.read.len() + at);
+                        length = at + 1;
                         break;
                     }
                 }
-                b',' if self.depth == 1 => end = self.read.len() + at,
+                b',' if self.depth == 1 => self.ends.push(self.read.len() + at),
                 _ => {}
             }
         }
         self.read.extend_from_slice(&self.came.split_to(length));
-        end
+        self.ends.last().copied().unwrap_or(0)
     }
 }
 

@@ -19,7 +19,7 @@ use curia_gateway::{
     audit::{AuditLog, Audited, Auditor},
     route_table::ROUTES,
 };
-use curia_link::{Forwarder, Links, LocalFuture, wan::Wan};
+use curia_link::{Links, LocalFuture, lists::Lists, wan::Wan};
 use curia_runtime::pacing::{self, Work};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
 use wire::{Command, Failure};
@@ -125,7 +125,9 @@ impl<G: Gateway> HttpService<G> {
             load,
             stopping: Rc::default(),
             gzip: Gzip::default(),
+            lists: Rc::default(),
             sent_lists: Default::default(),
+            endpoints_filter: Default::default(),
             sender: Default::default(),
             uses_only_hyper: Cell::new(false),
             verifier: crate::handler::verifier::Verifier::new(),
@@ -155,13 +157,19 @@ impl<G: Gateway> HttpService<G> {
     /// # Panics
     /// If it is called twice.
     pub fn forward_to(&self, servers: Rc<dyn Links>) {
-        let is_first = (self.0.upstream.set(forward::Destination::upstream(servers))).is_ok();
+        let upstream = forward::Destination::upstream(servers, self.lists());
+        let is_first = self.0.upstream.set(upstream).is_ok();
         assert!(is_first, "the upstream is set once");
     }
 
-    /// The way to the servers of [`Self::forward_to`] for other protocols; `None` on a server.
-    pub fn forwarder(&self) -> Option<Forwarder> {
-        Some(self.0.upstream.get()?.forwarder(self.0.info.hold))
+    /// The servers of [`Self::forward_to`]; `None` on a server.
+    pub fn upstream(&self) -> Option<Rc<dyn Links>> {
+        Some(Rc::clone(&self.0.upstream.get()?.links))
+    }
+
+    /// Its table of lists, which DNS uses too.
+    pub fn lists(&self) -> Rc<Lists> {
+        Rc::clone(&self.0.lists)
     }
 
     /// Lets this service of a server forward requests to other datacenters.

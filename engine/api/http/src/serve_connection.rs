@@ -17,7 +17,7 @@ use std::{
     time::Instant,
 };
 
-use curia_budget::{Budget, Kind};
+use curia_budget::{Budget, ClientId, Kind};
 use curia_config::http_limits::{
     BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX,
 };
@@ -84,7 +84,14 @@ enum Input {
 }
 
 /// A connection that counts for its client, and is not served yet.
-pub struct Accepted(Rc<Connection>, Descriptor);
+pub struct Accepted(Rc<Connection>, Descriptor, ClientId);
+
+impl Accepted {
+    /// Its client, by its address alone.
+    pub fn client(&self) -> ClientId {
+        self.2
+    }
+}
 
 impl<G: Gateway> HttpService<G> {
     /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
@@ -106,8 +113,10 @@ impl<G: Gateway> HttpService<G> {
 
     fn counted(&self, connection: Connection, descriptor: Descriptor) -> Accepted {
         let connection = Rc::new(connection);
-        connection.hold(self.0.meter.account("", connection.client_ip()));
-        Accepted(connection, descriptor)
+        let account = self.0.meter.account("", connection.client_ip());
+        let client = account.id();
+        connection.hold(account);
+        Accepted(connection, descriptor, client)
     }
 
     /// The rest of [`Self::serve_connection`].

@@ -10,9 +10,11 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use futures_lite::{AsyncRead, Stream, StreamExt};
+use curia_gateway::json_stream::JsonStream;
+use futures_lite::{AsyncRead, Stream, StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body, Frame, SizeHint};
+use wire::{Failure, FailureKind};
 
 /// Why a body ended early.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -103,6 +105,20 @@ impl LinkBody {
     }
 }
 
+impl From<LinkBody> for JsonStream {
+    fn from(body: LinkBody) -> Self {
+        let next_piece = |mut body: LinkBody| async move {
+            let piece = body.next().await;
+            let piece = piece.map_err(|broken| Failure::new(FailureKind::Internal, broken.0))?;
+            Ok(piece.map(|piece| (piece, body)))
+        };
+        match body.complete() {
+            Some(text) => text.into(),
+            None => Self::made(stream::try_unfold(body, next_piece)),
+        }
+    }
+}
+
 impl AsyncRead for LinkBody {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -158,7 +174,7 @@ impl Body for LinkBody {
 
 #[cfg(test)]
 mod tests {
-    use futures_lite::{future::block_on, stream};
+    use futures_lite::future::block_on;
     use http_body_util::Full;
 
     use super::*;

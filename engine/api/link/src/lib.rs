@@ -10,6 +10,7 @@
 //! - [`call`] does that for an internal route, which exists only on links ([`LinkRoutes`]).
 //! - [`relay`] does it for a request that this process has received, whose client may be slow to read.
 //! - [`relay_kv`] does that for a single-key request, which crosses the link as a command or query.
+//! - [`lists`] does it for a list of the catalog, of which only the changes cross the link.
 //!
 //! Invariant: a write is sent again only after [`LinkError::NotActedOn`], or a refusal that precedes its only command.
 //!
@@ -21,6 +22,7 @@ mod handler;
 mod hyper_io;
 mod io;
 mod kv;
+pub mod lists;
 mod receiver;
 mod request;
 mod reset;
@@ -41,10 +43,10 @@ pub use hyper_io::{ByteStream, HyperIo};
 pub use io::{STREAM_WINDOW_BYTES, STREAMS_MAX};
 pub use kv::{KvOp, KvOutcome, KvRequest, KvResult, KvWrite};
 pub use receiver::serve;
+pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange, relay, relay_kv};
 pub use request::{
-    BUFFERED_BYTES_MAX, Forwarder, LinkRequest, Links, LocalFuture, exchange, relay, relay_kv,
+    X_CONSUL_TOKEN, X_CURIA_APPLICATION, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VERSION,
 };
-pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, X_CURIA_VERSION};
 pub use reset::stream_reset;
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, check_rules, open};
 pub use routes::{ROUTES_PREFIX, internal_response};

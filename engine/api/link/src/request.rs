@@ -25,9 +25,12 @@ use super::{
 pub const X_CONSUL_TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
 /// In a request: the node of the agent that received it.
 pub const X_CURIA_NODE: HeaderName = HeaderName::from_static("x-curia-node");
+/// In a request: a number from 1 to 255 that stands for the address of the application, unless that is 127.0.0.1 or
+/// ::1. It only decides places within the caller's own share.
+pub const X_CURIA_APPLICATION: HeaderName = HeaderName::from_static("x-curia-application");
 /// In a response: the server is stopping, and the request had no effect.
 pub const X_CURIA_NOT_ACTED_ON: HeaderName = HeaderName::from_static("x-curia-not-acted-on");
-/// In a request for instances: the [version](curia_query::shared::Version) that the caller has, or 0. In its
+/// In a request for a prepared query, or in an older agent's for instances: the [version](curia_query::shared::Version) that the caller has, or 0. In its
 /// response: that of the result, if it has one. Older servers ignore it.
 pub const X_CURIA_VERSION: HeaderName = HeaderName::from_static("x-curia-version");
 /// In the response of an internal route: the number of its failure's kind.
@@ -50,10 +53,6 @@ const LINK_FAILURE_LAG: Duration = Duration::from_millis(100);
 
 /// A boxed future of one executor.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
-
-/// Sends a request to a client agent's servers as its HTTP service does, so that a known list comes as a delta.
-pub type Forwarder =
-    Box<dyn Fn(LinkRequest) -> LocalFuture<'static, Result<Response<LinkBody>, LinkError>>>;
 
 /// The links to a set of servers, any of which can answer a request.
 pub trait Links {

@@ -5,9 +5,10 @@
 
 use std::{cell::Cell, future::poll_fn, mem, pin::pin};
 
+use curia_budget::ClientId;
 use curia_runtime::{
     notify::Signal,
-    pacing::{self, Work},
+    pacing::{Paced, Work},
 };
 use hyper::rt::Executor;
 
@@ -55,6 +56,9 @@ impl<F: Future + 'static> Executor<F> for StreamSpawner {
                 _ => polled,
             }
         });
-        pacing::spawn(Work::Link, until_reset);
+        // A crowd of new streams must not delay the tasks that read and write the links.
+        let new_streams = ClientId::new(0, 1, 0);
+        let task = Paced::new(Work::Link, until_reset).for_client(new_streams);
+        curia_runtime::spawn_local(task).detach();
     }
 }

@@ -9,7 +9,8 @@
 //! 2. All kinds together stay within the budget. Caches do not count against other kinds, because they are evicted.
 //! 3. It always has its share of an eighth of the budget, so that a server works while it holds two states.
 //!
-//! Beyond that, connections may [borrow](Budget::lend) memory that the state does not use yet.
+//! Beyond that, connections may [borrow](Budget::lend) memory that the state does not use yet. Results that are kept for
+//! an outage are [protected](Protection): they count like a kind of their own that is no cache.
 //!
 //! Time is divided between clients by a [`FairQueue`].
 //!
@@ -33,6 +34,8 @@ pub use lru::{IDLE_MAX, Lru, OUTAGE_IDLE_MAX, RECENT_ENTRIES_MAX, SWEEP_INTERVAL
 const UNLIMITED_BYTES: usize = 1 << 56;
 /// Each kind has its share of this fraction of the budget, whatever the others take.
 const GUARANTEED_DIVISOR: usize = 8;
+/// Protected memory may take the budget divided by this.
+const PROTECTED_DIVISOR: usize = 2;
 /// [`Charge::follow`] counts less than this too much, bytes.
 const STEP_BYTES: usize = 16 * 1024;
 /// Shortest buffer that [`Budget::hold`] counts, bytes. The charge of its connection covers a shorter one.
@@ -135,8 +138,10 @@ pub struct Budget(Arc<Counters>);
 #[derive(Debug)]
 struct Counters {
     bytes: AtomicUsize,
-    /// The caches have their shares of at most this.
+    /// See [`Budget::limit_caches`].
     caches_bytes: AtomicUsize,
+    /// The sum of all [`Protection`]s.
+    protected_bytes: AtomicUsize,
     /// What connections may take beyond their share, and beyond the budget.
     lent_bytes: AtomicUsize,
     /// What they have borrowed and must free.
@@ -157,6 +162,7 @@ impl Budget {
         Self(Arc::new(Counters {
             bytes: bytes.min(UNLIMITED_BYTES).into(),
             caches_bytes: UNLIMITED_BYTES.into(),
+            protected_bytes: 0.into(),
             lent_bytes: 0.into(),
             recalled_bytes: 0.into(),
             used: Default::default(),
@@ -174,9 +180,24 @@ impl Budget {
         self.0.bytes.store(bytes.min(UNLIMITED_BYTES), Relaxed);
     }
 
-    /// Gives the caches no more than they would have of a budget of `bytes`.
+    /// Gives compressed responses, and the [entries that nobody uses](Self::unused_bytes_max), no more than they would
+    /// have of a budget of `bytes`.
     pub fn limit_caches(&self, bytes: usize) {
         self.0.caches_bytes.store(bytes, Relaxed);
+    }
+
+    /// What a cache may keep of entries that nobody uses.
+    pub fn unused_bytes_max(&self, kind: Kind) -> usize {
+        let bytes = self.0.bytes.load(Relaxed);
+        bytes.min(self.0.caches_bytes.load(Relaxed)) / kind.divisor()
+    }
+
+    /// A protection of nothing.
+    pub fn protection(&self) -> Protection {
+        Protection {
+            budget: self.clone(),
+            bytes: 0,
+        }
     }
 
     /// Lets connections take `bytes` from outside the budget. If that is less than they have borrowed, the difference is
@@ -210,7 +231,8 @@ impl Budget {
     /// The sum of the charges that no eviction frees.
     pub fn pinned_bytes(&self) -> usize {
         let kinds = Kind::ALL.into_iter().filter(|kind| !kind.is_cache());
-        kinds.map(|kind| self.used_bytes(kind)).sum()
+        let charged: usize = kinds.map(|kind| self.used_bytes(kind)).sum();
+        charged + self.0.protected_bytes.load(Relaxed)
     }
 
     /// How much more a kind may take. It is negative by as much as the kind should free.
@@ -221,11 +243,14 @@ impl Budget {
             false => self.pinned_bytes(),
         };
         let left = |most: usize, used: usize| most as isize - used as isize;
-        let divided = match kind.is_cache() {
-            true => bytes.min(self.0.caches_bytes.load(Relaxed)),
-            false => bytes,
+        let (share, own) = match kind {
+            Kind::Compression => (self.unused_bytes_max(kind), own),
+            Kind::Views => {
+                let protected = self.0.protected_bytes.load(Relaxed);
+                (bytes / kind.divisor(), own.saturating_sub(protected))
+            }
+            _ => (bytes / kind.divisor(), own),
         };
-        let share = divided / kind.divisor();
         let lent = self.0.lent_bytes.load(Relaxed);
         let room = match kind {
             Kind::Connections => left(share + lent, own).min(left(bytes + lent, all)),
@@ -269,6 +294,34 @@ impl Budget {
             ..HELD_BYTES_MIN => buffer,
             bytes => self.charge(kind, bytes).attach(buffer),
         }
+    }
+}
+
+/// Marks memory that is charged as [`Kind::Views`] as not to be evicted, until it is dropped. That memory leaves the
+/// share of its kind free, and takes room from all kinds.
+#[derive(Debug)]
+pub struct Protection {
+    budget: Budget,
+    bytes: usize,
+}
+
+impl Protection {
+    /// The most that should be protected.
+    pub fn bytes_max(&self) -> usize {
+        self.budget.0.bytes.load(Relaxed) / PROTECTED_DIVISOR
+    }
+
+    /// Changes what it protects.
+    pub fn set(&mut self, bytes: usize) {
+        let protected = &self.budget.0.protected_bytes;
+        protected.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Protection {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 

@@ -24,7 +24,8 @@ pub struct Lru<K, V> {
     /// The keys, by the number of their last use.
     by_use: BTreeMap<u64, K>,
     uses: u64,
-    len_max: usize,
+    /// `None` if its owner decides on evictions.
+    len_max: Option<usize>,
     charge: Charge,
 }
 
@@ -43,7 +44,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
             entries: BTreeMap::new(),
             by_use: BTreeMap::new(),
             uses: 0,
-            len_max: usize::MAX,
+            len_max: Some(usize::MAX),
             charge: budget.charge(kind, 0),
         }
     }
@@ -52,7 +53,15 @@ impl<K: Ord + Clone, V> Lru<K, V> {
     /// the budget, so it has at most [`RECENT_ENTRIES_MAX`].
     pub fn bounded(budget: &Budget, kind: Kind) -> Self {
         Self {
-            len_max: RECENT_ENTRIES_MAX,
+            len_max: Some(RECENT_ENTRIES_MAX),
+            ..Self::new(budget, kind)
+        }
+    }
+
+    /// An empty map that is never [trimmed](Self::trim). Its owner evicts, by [`Self::pop`].
+    pub fn untrimmed(budget: &Budget, kind: Kind) -> Self {
+        Self {
+            len_max: None,
             ..Self::new(budget, kind)
         }
     }
@@ -140,7 +149,8 @@ impl<K: Ord + Clone, V> Lru<K, V> {
 
     /// Evicts entries until its kind has room. Call it at intervals too: other kinds may have grown.
     pub fn trim(&mut self) {
-        while (self.len() > self.len_max || !self.charge.has_room()) && self.pop().is_some() {}
+        let Some(len_max) = self.len_max else { return };
+        while (self.len() > len_max || !self.charge.has_room()) && self.pop().is_some() {}
     }
 
     /// At each [`SWEEP_INTERVAL`]: drops the entries that have been idle for [`IDLE_MAX`], and trims the map.
@@ -149,7 +159,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
     }
 
     /// As [`Self::sweep`]. `keeps` decides on each entry, by the time since its last use.
-    pub fn sweep_by(&mut self, keeps: impl Fn(&K, &V, Duration) -> bool) {
+    pub fn sweep_by(&mut self, mut keeps: impl FnMut(&K, &V, Duration) -> bool) {
         self.entries.retain(|key, entry| {
             entry.idle_sweeps += 1;
             let stays = keeps(key, &entry.value, SWEEP_INTERVAL * entry.idle_sweeps);

@@ -74,11 +74,28 @@ fn a_followed_figure_is_never_counted_too_low() {
 }
 
 #[test]
-fn a_limit_of_the_caches_leaves_the_other_kinds_their_room() {
+fn a_limit_of_the_caches_leaves_entries_in_use_and_the_other_kinds_their_room() {
     let budget = Budget::new(1024 * KIB);
     budget.limit_caches(64 * KIB);
-    assert_eq!(budget.room_bytes(Kind::Views), 32 * KIB as isize);
-    assert_eq!(budget.room_bytes(Kind::Connections), 512 * KIB as isize);
+    assert_eq!(budget.unused_bytes_max(Kind::Views), 32 * KIB);
+    assert_eq!(budget.room_bytes(Kind::Compression), 4 * KIB as isize);
+    for kind in [Kind::Views, Kind::Connections] {
+        assert_eq!(budget.room_bytes(kind), 512 * KIB as isize);
+    }
+}
+
+#[test]
+fn protected_memory_leaves_its_share_free_and_takes_room_from_all_kinds() {
+    let budget = Budget::new(1024 * KIB);
+    let _views = budget.charge(Kind::Views, 500 * KIB);
+    let _requests = budget.charge(Kind::Requests, 100 * KIB);
+    let rooms = || [Kind::Views, Kind::Connections].map(|it| budget.room_bytes(it) as usize / KIB);
+    let mut protection = budget.protection();
+    assert_eq!(protection.bytes_max(), 512 * KIB);
+    protection.set(500 * KIB);
+    assert_eq!(rooms(), [424, 424]);
+    drop(protection);
+    assert_eq!(rooms(), [12, 512]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Counts the bytes that the process has allocated, to show what the state and the budget have not counted.
 //!
-//! Each thread draws on the shared counter in steps, so an allocation costs a subtraction and a branch.
+//! Each thread adds to the shared counters in steps, so an allocation costs a subtraction and a branch.
 
 use std::{
     alloc::{GlobalAlloc, Layout},
@@ -8,17 +8,20 @@ use std::{
     sync::atomic::{AtomicIsize, Ordering::Relaxed},
 };
 
-/// The most by which one thread makes the counter too high, bytes.
+/// The most by which one thread makes the live bytes too high, bytes.
 const CREDIT_BYTES_MAX: isize = 128 * 1024;
 
-/// The live bytes, and the credit of all threads.
-static COUNTED: AtomicIsize = AtomicIsize::new(0);
+/// All bytes that were allocated, and the credit of all threads.
+static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
+/// All bytes that were freed, but for the last step of each thread.
+static FREED: AtomicIsize = AtomicIsize::new(0);
 
-/// What a thread has added to [`COUNTED`] and not allocated.
+/// What a thread may allocate and free before it writes to the shared counters.
 struct Credit {
-    bytes: Cell<isize>,
-    /// 0 before the thread's first allocation, and while it ends.
-    bytes_max: Cell<isize>,
+    to_allocate: Cell<isize>,
+    to_free: Cell<isize>,
+    /// What each began with: 0 before the thread's first allocation, and while it ends.
+    step_bytes: Cell<isize>,
 }
 
 /// Returns the credit of a thread that ends.
@@ -31,43 +34,45 @@ impl Drop for Exit {
 }
 
 thread_local! {
-    static CREDIT: Credit = const { Credit { bytes: Cell::new(0), bytes_max: Cell::new(0) } };
+    static CREDIT: Credit = const {
+        Credit { to_allocate: Cell::new(0), to_free: Cell::new(0), step_bytes: Cell::new(0) }
+    };
     // Apart from the credit, because a destructor adds a check to each access.
     static EXIT: Exit = const { Exit };
 }
 
 impl Credit {
-    fn reset(&self, bytes_max: isize) {
-        self.bytes_max.set(bytes_max);
-        COUNTED.fetch_add(bytes_max / 2 - self.bytes.replace(bytes_max / 2), Relaxed);
+    fn reset(&self, step_bytes: isize) {
+        ALLOCATED.fetch_add(step_bytes - self.to_allocate.replace(step_bytes), Relaxed);
+        let freed = self.step_bytes.replace(step_bytes) - self.to_free.replace(step_bytes);
+        FREED.fetch_add(freed, Relaxed);
     }
 }
 
 #[cold]
 #[inline(never)]
 fn settle() {
-    let bytes_max = EXIT.try_with(|_| CREDIT_BYTES_MAX).unwrap_or(0);
-    CREDIT.with(|credit| credit.reset(bytes_max));
+    let step_bytes = EXIT.try_with(|_| CREDIT_BYTES_MAX / 2).unwrap_or(0);
+    CREDIT.with(|credit| credit.reset(step_bytes));
+}
+
+/// Returns whether the credit is used up.
+#[inline(always)]
+fn draw(credit: &Cell<isize>, bytes: usize) -> bool {
+    credit.update(|left| left.wrapping_sub_unsigned(bytes));
+    credit.get() < 0
 }
 
 /// Counts an allocation. Returns whether the thread must [`settle`].
 #[inline(always)]
 fn take(bytes: usize) -> bool {
-    CREDIT.with(|credit| {
-        let left = credit.bytes.get().wrapping_sub_unsigned(bytes);
-        credit.bytes.set(left);
-        left < 0
-    })
+    CREDIT.with(|credit| draw(&credit.to_allocate, bytes))
 }
 
 /// The same for a block that is freed.
 #[inline(always)]
 fn give(bytes: usize) -> bool {
-    CREDIT.with(|credit| {
-        let left = credit.bytes.get().wrapping_add_unsigned(bytes);
-        credit.bytes.set(left);
-        left > credit.bytes_max.get()
-    })
+    CREDIT.with(|credit| draw(&credit.to_free, bytes))
 }
 
 /// Settles before `then`, out of line, so that the usual path saves no registers.
@@ -85,7 +90,13 @@ fn counted<T>(must_settle: bool, then: impl FnOnce() -> T) -> T {
 
 /// The requested sizes of all live blocks; 0 unless the global allocator is [`Counting`].
 pub fn allocated_bytes() -> u64 {
-    COUNTED.load(Relaxed).max(0) as u64
+    let freed = FREED.load(Relaxed);
+    ALLOCATED.load(Relaxed).wrapping_sub(freed).max(0) as u64
+}
+
+/// The same for all blocks since the start, whether or not they were freed.
+pub fn total_allocated_bytes() -> u64 {
+    ALLOCATED.load(Relaxed) as u64
 }
 
 /// An allocator whose blocks are counted. So is a failed allocation, which ends the process.
@@ -146,5 +157,6 @@ mod tests {
         let free = || (0..999).for_each(|_| counted(give(1000), || ()));
         std::thread::spawn(free).join().unwrap();
         assert_eq!(allocated_bytes(), 1000);
+        assert_eq!(total_allocated_bytes(), 1_000_000);
     }
 }

@@ -95,6 +95,25 @@ impl Core {
         self.budget = TurnBudget::new(units_max);
     }
 
+    /// Stops rendering the results of the woken lists and watches that a turn has left over, until
+    /// [`Self::resume_results`]. Returns false, and holds nothing back, if there are none. Reads of one key go on.
+    pub fn hold_results(&mut self) -> bool {
+        let mut is_holding = false;
+        for member in self.members.values_mut() {
+            let ready = member.ready_reads();
+            ready.is_holding = ready.has_blocking_reads();
+            is_holding |= ready.is_holding;
+        }
+        is_holding
+    }
+
+    /// Ends [`Self::hold_results`]. A turn must follow.
+    pub fn resume_results(&mut self) {
+        for member in self.members.values_mut() {
+            member.ready_reads().is_holding = false;
+        }
+    }
+
     /// Starts the background scrub.
     pub fn start_scrub(&mut self, config: ScrubConfig) {
         self.scrubber = Some(Scrubber::new(config, self.now_ns));

@@ -51,7 +51,7 @@ use min_index::EarlyReads;
 pub(crate) use min_index::MIN_INDEX_TIMEOUT_NS;
 #[cfg(test)]
 pub(crate) use ready::LONG_READS_QUEUED_MAX;
-use ready::ReadyReads;
+pub(crate) use ready::ReadyReads;
 use wire::{
     Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ServerId, ShardId, Wait,
     WatchFrom, WireError,

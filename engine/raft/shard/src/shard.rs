@@ -191,6 +191,10 @@ impl Shard {
         &self.blocking_queries
     }
 
+    pub(crate) fn ready_reads(&mut self) -> &mut crate::reads::ReadyReads {
+        &mut self.reads.ready
+    }
+
     /// The recent changes, for watches.
     pub fn history(&self) -> &History {
         &self.history

@@ -8,6 +8,7 @@
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
 //! watches          what a watch may see, and when that has changed
 //! derived          what is kept of a shared result for one token
+//! endpoints        the endpoints of a service that a token may read
 //! config_entries   the permission that a config entry requires
 //! agent_sync       the agent's anti-entropy writes to the catalog
 //! state            the states of a datacenter and of a client agent
@@ -25,6 +26,7 @@ mod bootstrap;
 mod commands;
 mod config_entries;
 mod derived;
+mod endpoints;
 mod filter;
 mod held;
 mod initial_token;
@@ -46,6 +48,7 @@ pub use bootstrap::check_bootstrap;
 pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
 pub use derived::Derived;
+pub use endpoints::EndpointsFilter;
 pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use initial_token::{accessor_of, prepare_token_deletion};
 pub use keys::{

@@ -10,9 +10,10 @@ use curia_fsm::{
     records::RecordOp,
 };
 use curia_gateway::Gateway;
+use curia_link::lists::X_CURIA_ENDPOINTS;
 use curia_query::{
     CatalogQuery, RecordQuery,
-    catalog::{About, Instances, Narrow},
+    catalog::{About, EndpointsQuery, Instances, Narrow},
 };
 use curia_state::{
     locality,
@@ -34,7 +35,6 @@ use crate::{
         cached,
         cached::Cache,
         call::{Call, Outcome, decode},
-        deltas::Offer,
         versions::Versioned,
     },
     request::reads::ReadOptions,
@@ -158,10 +158,18 @@ async fn ask<G: Gateway>(call: &mut Call<'_, G>, about: About) -> Outcome<G> {
     };
     let asked = ReadOptions::parse(&call.params)?;
     let is_cached = call.params.cached && has_cache(&question.about);
+    let takes_endpoints = call.connection.origin().is_some()
+        && call.parts.headers.contains_key(X_CURIA_ENDPOINTS)
+        && !asked.waits();
+    let endpoints = match takes_endpoints.then(|| EndpointsQuery::of(&question)) {
+        Some(Some(query)) => Box::pin(call.ask_endpoints(asked, query)).await?,
+        _ => None,
+    };
     let question = RecordQuery::Catalog(question);
-    let (meta, mut text, asked, cache) = match is_cached {
-        true => Box::pin(cached::ask(call, asked, question)).await?,
-        false => {
+    let (meta, mut text, asked, cache) = match endpoints {
+        Some((meta, text)) => (meta, text, asked, Cache::Unasked),
+        None if is_cached => Box::pin(cached::ask(call, asked, question)).await?,
+        None => {
             let (meta, text) = call.ask_list(asked, question).await?;
             (meta, text, asked, Cache::Unasked)
         }
@@ -175,14 +183,14 @@ async fn ask<G: Gateway>(call: &mut Call<'_, G>, about: About) -> Outcome<G> {
         && call.params.get("near").is_none()
         && call.context.style(call.params.pretty) == Style::Compact;
     let listing = listing.filter(|_| takes_deltas);
-    let offer = listing.and_then(|it| call.context.sent_lists.offer(&call.parts.headers, it));
-    let mut reply = match offer.as_ref().and_then(Offer::as_delta) {
-        Some(delta) => delta,
+    let (path, headers) = (call.parts.uri.path(), &call.parts.headers);
+    let offer = listing.and_then(|it| call.context.sent_lists.offer(path, headers, it));
+    let (header, delta) = offer.map(|it| (it.header, it.delta)).unzip();
+    let mut reply = match delta.flatten() {
+        Some(delta) => Reply::json(Content::Whole(delta)),
         None => call.versioned(text, version).await?,
     };
-    if let Some(offer) = offer {
-        reply = offer.add_header(reply);
-    }
+    reply.headers.extend(header);
     let reply = reply.meta(meta).level(asked.mode()).filtered(is_filtered);
     Ok(cache.add_headers(reply))
 }

@@ -10,17 +10,14 @@ use std::{
 };
 
 use curia_gateway::{Gateway, auth::ask};
+use curia_link::X_CURIA_APPLICATION;
 use curia_query::{AclQuery, RecordQuery, acl::Resolved, shared::digest};
 use curia_runtime::{pacing::Account, timer::sleep};
-use http::{HeaderName, HeaderValue, request::Parts};
+use http::{HeaderValue, request::Parts};
 use wire::ReadMode;
 
 use super::{context::Context, outgoing_token::must_stay_local};
 use crate::{auth, connection::socket::Connection, request::params::Params};
-
-/// In a request on a link: a number from 1 to 255 that stands for the address of the application, unless that is
-/// 127.0.0.1 or ::1. It only decides places within the caller's own share.
-pub(super) const X_CURIA_APPLICATION: HeaderName = HeaderName::from_static("x-curia-application");
 
 /// References to an account, about two for each connection or request, from which a client agent looks up its accessor.
 const NAMED_REFERENCES_MIN: usize = 8;

@@ -13,10 +13,10 @@ use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, Written, audit::Object, auth::sees_all,
     json_stream::JsonStream, metrics::Timed,
 };
-use curia_query::{RecordQuery, shared::Listing};
+use curia_query::{RecordQuery, catalog::EndpointsQuery, shared::Listing};
 use curia_runtime::timer::sleep;
 use futures_lite::FutureExt;
-use http::Method;
+use http::{Method, StatusCode};
 use wire::{FailureKind, QueryBody};
 
 pub(crate) use super::request::Outcome;
@@ -253,6 +253,27 @@ impl<G: Gateway> Call<'_, G> {
                 "internal error: no document for a question",
             )),
         }
+    }
+
+    /// The endpoints of a service that the caller may read, without a wait. `None` if it has to get the health result.
+    pub(crate) async fn ask_endpoints(
+        &mut self,
+        asked: ReadOptions,
+        query: EndpointsQuery,
+    ) -> Result<Option<(Meta, JsonStream)>, HttpError> {
+        self.acquire(false)?;
+        let (context, body) = (self.context, QueryBody::Record(query.encode()));
+        let answer = match reads::read(&context.gateway, self.connection, asked, &body).await {
+            // A leader of release 0.4 does not know the query.
+            Err(error) if error.status == StatusCode::BAD_REQUEST => return Ok(None),
+            answer => answer?,
+        };
+        let (meta, principal) = (Meta::of(&answer), self.principal().await?);
+        let AnswerBody::Document(text) = answer.body else {
+            return Ok(None);
+        };
+        let visible = context.endpoints_filter.apply(&principal, &query, text);
+        Ok(visible.await?.map(|text| (meta, text)))
     }
 
     /// Commits and applies a command. `prefix` precedes the reason of a refusal; Consul's endpoints differ in it.

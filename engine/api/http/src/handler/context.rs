@@ -7,12 +7,17 @@ use std::{
 };
 
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
-use curia_gateway::{AnswerBody, Gateway, ServerInfo, audit::Auditor, metrics::Meter};
-use curia_link::wan::Wan;
+use curia_gateway::{
+    AnswerBody, Gateway, ServerInfo, audit::Auditor, auth::EndpointsFilter, metrics::Meter,
+};
+use curia_link::{
+    lists::{Lists, SentLists},
+    wan::Wan,
+};
 use http::{Method, StatusCode, request::Parts};
 use wire::{QueryBody, ReadMode};
 
-use super::{deltas::SentLists, forward::Destination, native::NativeService};
+use super::{forward::Destination, native::NativeService};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
@@ -43,7 +48,10 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) auditor: OnceCell<Rc<Auditor>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
+    /// Shared with DNS. A server has only the results that DNS keeps for an outage in it.
+    pub(crate) lists: Rc<Lists>,
     pub(crate) sent_lists: SentLists,
+    pub(crate) endpoints_filter: EndpointsFilter,
     pub(crate) sender: Sender,
     /// Set by tests only.
     pub(crate) uses_only_hyper: Cell<bool>,

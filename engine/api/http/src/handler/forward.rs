@@ -12,8 +12,9 @@ use bytes::Bytes;
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{
-    Answer, Broken, Forwarder, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links,
-    X_CONSUL_TOKEN,
+    Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
+    X_CURIA_APPLICATION,
+    lists::{Lists, X_CURIA_LIST},
 };
 use curia_membership::clients::Standing;
 use futures_channel::mpsc;
@@ -24,14 +25,14 @@ use http::{
 use wire::KvRow;
 
 use super::{
-    account::{X_CURIA_APPLICATION, application_at},
+    account::application_at,
     audit,
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
-    last_results::{CachedRead, LastResults},
+    fallbacks::{self, CachedRead},
     outgoing_token::{OutgoingToken, must_stay_local},
     request::{Outcome, Request},
-    shared_queries::SharedQueries,
+    shared_queries::{SharedQueries, relay_with},
 };
 use crate::{
     auth,
@@ -67,10 +68,10 @@ const FORWARDED_HEADERS: [&str; 7] = [
 
 /// The servers to which requests are forwarded.
 pub(crate) struct Destination {
-    links: Rc<dyn Links>,
+    pub(crate) links: Rc<dyn Links>,
     shared: SharedQueries,
     /// `None` for another datacenter.
-    pub(super) last_results: Option<Rc<LastResults>>,
+    lists: Option<Rc<Lists>>,
 }
 
 impl Destination {
@@ -78,14 +79,14 @@ impl Destination {
         Self {
             links,
             shared: SharedQueries::default(),
-            last_results: None,
+            lists: None,
         }
     }
 
     /// The servers of a client agent.
-    pub(crate) fn upstream(links: Rc<dyn Links>) -> Self {
+    pub(crate) fn upstream(links: Rc<dyn Links>, lists: Rc<Lists>) -> Self {
         Self {
-            last_results: Some(Rc::default()),
+            lists: Some(lists),
             ..Self::new(links)
         }
     }
@@ -96,19 +97,7 @@ impl Destination {
         request: &LinkRequest,
         hold: Duration,
     ) -> Result<Response<LinkBody>, LinkError> {
-        LastResults::relay(self.last_results.as_deref(), &*self.links, request, hold).await
-    }
-
-    /// Sends requests with the lists that this destination keeps.
-    pub(crate) fn forwarder(&self, hold: Duration) -> Forwarder {
-        let destination = Rc::new(Self {
-            last_results: self.last_results.clone(),
-            ..Self::new(Rc::clone(&self.links))
-        });
-        Box::new(move |request| {
-            let destination = Rc::clone(&destination);
-            Box::pin(async move { destination.relay(&request, hold).await })
-        })
+        relay_with(self.lists.as_deref(), &*self.links, request, hold).await
     }
 
     /// Whether a request for `/v1/agent/members` is forwarded. A client agent answers it itself if it has no server,
@@ -177,6 +166,7 @@ pub(crate) async fn relay<G: Gateway>(
 fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
     let (mut head, body) = response.into_parts();
     head.headers.remove(header::CONTENT_LENGTH);
+    head.headers.remove(X_CURIA_LIST);
     Reply {
         status: head.status,
         common: Default::default(),
@@ -258,15 +248,12 @@ impl Relay<'_> {
             Kind::Read => received.acquire_for(Demand::Request(0))?,
         }
 
-        let (last_results, hold) = (self.destination.last_results.as_deref(), self.info.hold);
-        let is_cached = params.cached && request.is_read && !params.watch;
-        let answer = if let Some(last_results) = last_results.filter(|_| is_cached) {
-            Answer::Response(
-                Box::pin(self.read_cached(context, last_results, &request, &params)).await?,
-            )
+        let (lists, hold) = (self.destination.lists.as_deref(), self.info.hold);
+        let answer = if lists.is_some() && params.cached && request.is_read && !params.watch {
+            Answer::Response(Box::pin(self.read_cached(context, &request, &params)).await?)
         } else if request.wait_until.is_some() {
             Answer::Response(Box::pin(self.wait(&request, &params, hold)).await?)
-        } else if LastResults::takes_delta(&request) {
+        } else if Lists::may_have(&request) {
             Answer::Response(Box::pin(self.destination.relay(&request, hold)).await?)
         } else {
             let command = op.and_then(|op| kv_request(op, parts, &params, &request));
@@ -275,10 +262,10 @@ impl Relay<'_> {
         };
 
         if let Answer::Response(response) = &answer
-            && let Some(last_results) = last_results
+            && let Some(lists) = lists
             && context.acl_resolver.is_none()
         {
-            last_results.note_response(&request, response.status());
+            fallbacks::note_response(lists, &request, response.status());
         }
         Ok(answer)
     }
@@ -287,7 +274,6 @@ impl Relay<'_> {
     async fn read_cached<G: Gateway>(
         &self,
         context: &Context<G>,
-        last_results: &LastResults,
         request: &LinkRequest,
         params: &Params<'_>,
     ) -> Result<Response<LinkBody>, HttpError> {
@@ -302,7 +288,7 @@ impl Relay<'_> {
             Some(_) => Box::pin(self.wait(request, params, hold)).await,
             None => self.destination.relay(request, hold).await,
         };
-        last_results.read(context, read, forward).await
+        fallbacks::read(context, read, forward).await
     }
 
     /// The request that is sent, without its body.
@@ -353,7 +339,7 @@ impl Relay<'_> {
         let Destination {
             links,
             shared,
-            last_results,
+            lists,
         } = self.destination;
         let has_mode = |mode| params.freshness().is_ok_and(|it| it.mode == mode);
         let is_stale = has_mode(wire::ReadMode::Stale);
@@ -362,11 +348,7 @@ impl Relay<'_> {
             // A lock's monitor should not wait for a second request.
             Some(match is_consistent {
                 true => self.destination.relay(request, hold).await,
-                false => {
-                    shared
-                        .exchange(links, last_results, request, hold, is_stale)
-                        .await
-                }
+                false => shared.exchange(links, lists, request, hold, is_stale).await,
             })
         };
         let gone = async {

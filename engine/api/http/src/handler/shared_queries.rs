@@ -18,7 +18,10 @@ use std::{
 };
 
 use ahash::AHashMap;
-use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, relay};
+use curia_link::{
+    BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, X_CURIA_APPLICATION, lists::Lists,
+    relay,
+};
 use curia_runtime::{
     latch::Latch,
     owned_task::OwnedTask,
@@ -26,7 +29,6 @@ use curia_runtime::{
 };
 use http::{HeaderMap, HeaderName, Response, StatusCode};
 
-use super::{account::X_CURIA_APPLICATION, last_results::LastResults};
 use crate::response::head::INDEX;
 
 /// In a request for keys: the index of the result that the caller has. Servers before release 0.6 ignore it.
@@ -68,7 +70,7 @@ struct SharedOutcome {
 /// The request of a flight, and where it goes.
 struct Forwarded {
     links: Rc<dyn Links>,
-    lists: Option<Rc<LastResults>>,
+    lists: Option<Rc<Lists>>,
     request: LinkRequest,
     hold: Duration,
     is_stale: bool,
@@ -79,7 +81,7 @@ impl SharedQueries {
     pub(crate) async fn exchange(
         &self,
         links: &Rc<dyn Links>,
-        lists: &Option<Rc<LastResults>>,
+        lists: &Option<Rc<Lists>>,
         request: &LinkRequest,
         hold: Duration,
         is_stale: bool,
@@ -148,7 +150,7 @@ impl Forwarded {
     }
 
     fn send(&self) -> impl Future<Output = Outcome> {
-        LastResults::relay(
+        relay_with(
             self.lists.as_deref(),
             &*self.links,
             &self.request,
@@ -169,6 +171,19 @@ impl Forwarded {
             Ok(second) if second.status() == StatusCode::NOT_MODIFIED => Some(Ok(first)),
             second => buffered(second).await,
         }
+    }
+}
+
+/// As [`relay`], through a client agent's table of lists if there is one.
+pub(super) async fn relay_with(
+    lists: Option<&Lists>,
+    links: &dyn Links,
+    request: &LinkRequest,
+    hold: Duration,
+) -> Outcome {
+    match lists {
+        Some(lists) => lists.relay(links, request, hold).await,
+        None => relay(links, request, hold).await,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{rc::Weak, time::Instant};
 
 use curia_budget::SWEEP_INTERVAL;
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, auth::AccessState};
 use curia_runtime::timer::sleep;
 
 use super::context::Context;
@@ -19,9 +19,12 @@ pub(crate) async fn sweep_caches<G: Gateway>(context: Weak<Context<G>>) {
         context.gzip.sweep();
         context.sent_lists.sweep();
         curia_link::sweep_sent_bodies();
-        if let Some(results) = (context.upstream.get()).and_then(|it| it.last_results.as_ref()) {
-            results.sweep(&context);
-        }
+        let state = context.gateway.client_state();
+        let has_server = state.is_none_or(|it| it == AccessState::ClientAttached);
+        let resolver = context.acl_resolver.as_ref();
+        (context.lists).sweep(has_server, |token| {
+            resolver.is_some_and(|it| it.is_unknown(token))
+        });
         if let Some(auditor) = context.auditor.get() {
             auditor.sweep();
         }

@@ -35,7 +35,7 @@ pub use account::{
     Account, Totals, Uncounted, Watcher, account, client, count_received, count_request,
     count_sent, identify, is_identified, set_account,
 };
-use curia_budget::Place;
+use curia_budget::{ClientId, Place};
 pub use long_rounds::{describe_shard_work, longest_round};
 use pin_project_lite::pin_project;
 use queue::Queue;
@@ -158,6 +158,11 @@ pub fn current() -> Option<Work> {
     PACER.with(|pacer| pacer.current.get())
 }
 
+/// Whether tasks of this kind wait for their share.
+pub fn has_waiting(work: Work) -> bool {
+    PACER.with(|pacer| pacer.queues.borrow()[work as usize].has_waiting())
+}
+
 /// Changes the kind of the running task, if it is paced. Returns whether that is a change.
 pub fn set(work: Work) -> bool {
     let changes = current().is_some_and(|current| current != work);
@@ -231,6 +236,8 @@ struct TaskState {
     /// In the queue of its kind, while the task waits.
     place: Option<Place>,
     account: Option<Arc<Account>>,
+    /// Its client while it has no account.
+    client: ClientId,
     skips_queue: bool,
 }
 
@@ -241,9 +248,16 @@ impl<F> Paced<F> {
             work,
             place: None,
             account: with_account(Arc::clone),
+            client: ClientId::default(),
             skips_queue: false,
         };
         Self { state, task }
+    }
+
+    /// Lets it wait in the turn of `client` until it has an account, and not among the agent's own tasks.
+    pub fn for_client(mut self, client: ClientId) -> Self {
+        self.state.client = client;
+        self
     }
 
     /// Makes the first poll part of the spawning task's poll, so that what the two do stays in order.
@@ -270,7 +284,7 @@ impl TaskState {
                 return true;
             };
             ring.mark_busy();
-            let client = self.account.as_ref().map(|it| it.id()).unwrap_or_default();
+            let client = self.account.as_ref().map_or(self.client, |it| it.id());
             self.place = Some(with_queue(work, |queue| queue.join(client, waker.clone())));
         }
         false

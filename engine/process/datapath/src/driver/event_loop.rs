@@ -29,8 +29,8 @@ use futures_lite::future::yield_now;
 use wire::{ServerId, ShardId};
 
 use super::{
-    calls::Calls, leader_changes::LeaderChanges, mailbox::Mailbox, raft_frames::RaftFrames,
-    status::StatusCache,
+    backpressure::Backpressure, calls::Calls, leader_changes::LeaderChanges, mailbox::Mailbox,
+    raft_frames::RaftFrames, status::StatusCache,
 };
 use crate::transport::{cross_core::CoreChannels, greeter::SharedDirectory, peers::PeerPool};
 
@@ -271,6 +271,7 @@ async fn turns(
     let mut raft_frames = RaftFrames::default();
     let mut events = Vec::new();
     let mut effects = Effects::default();
+    let mut backpressure = Backpressure::default();
     let mut stopping = false;
     event_loop.post(Event::Wake);
     let result = loop {
@@ -289,6 +290,7 @@ async fn turns(
         };
         let turn = ShardTurn::begin();
         stopping |= events.iter().any(|event| matches!(event, Event::Shutdown));
+        backpressure.before_turn(&mut core);
         let now_ns = boottime_ns();
         core.turn_with(now_ns, &mut events, &mut effects, |effects| {
             raft_frames.send(&event_loop.peers, effects);
@@ -316,6 +318,7 @@ async fn turns(
         describe_shard_work(boottime_ns() - now_ns, heaviest);
         drop(turn);
         if std::mem::take(&mut effects.again) {
+            backpressure.after_full_turn(&mut core, &event_loop);
             event_loop.post(Event::Wake);
             // This turn's answers leave, and completions arrive, before the next.
             curia_runtime::reactor::let_others_run().await;

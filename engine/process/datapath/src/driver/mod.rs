@@ -1,6 +1,7 @@
 //! Drives an executor's sans-io core: the event loop, its mailbox, devices and cached status.
 
 pub mod ages;
+mod backpressure;
 mod backup_gauge;
 pub mod calls;
 pub mod client_agents;

@@ -9,7 +9,7 @@ use curia_http::HttpService;
 use curia_link::LocalFuture;
 use curia_runtime::{
     fd_limit::Descriptor,
-    pacing::{self, Work},
+    pacing::{self, Paced, Work},
     stream::{Detached, Stream},
 };
 use curia_state::prefetch::prefetch;
@@ -25,7 +25,8 @@ pub fn spawn_connection(
 ) {
     let service = service.clone();
     let accepted = service.accept(stream, descriptor);
-    pacing::spawn(Work::KeyRequest, async move {
+    let client = accepted.client();
+    let task = async move {
         // The future is created inside the task, because a captured one would be stored twice.
         let mut serving = pin!(service.serve_accepted(accepted));
         let served = poll_fn(|cx| {
@@ -36,7 +37,8 @@ pub fn spawn_connection(
         if let Some(connection) = served.await {
             on_shed(connection);
         }
-    });
+    };
+    curia_runtime::spawn_local(Paced::new(Work::KeyRequest, task).for_client(client)).detach();
 }
 
 /// Starts the task of a connection that a standby in this process relays for `client`.

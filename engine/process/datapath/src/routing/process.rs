@@ -69,6 +69,8 @@ impl Process {
         let counted = state + used.iter().map(|(_, bytes)| *bytes as f64).sum::<f64>();
         metrics.insert("curia.memory.allocated_bytes".into(), allocated);
         metrics.insert("curia.memory.uncounted_bytes".into(), allocated - counted);
+        let total = curia_runtime::heap::total_allocated_bytes() as f64;
+        metrics.insert("curia.memory.total_allocated_bytes".into(), total);
         metrics
     }
 }

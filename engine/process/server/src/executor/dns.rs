@@ -13,6 +13,7 @@ use std::{
 use curia_config::{AgentConfig, dns::DNS_PORT};
 use curia_datapath::routing::any_router::AnyRouter;
 use curia_dns::{Catalog, ClientCatalog, DnsService, Listener, ServerCatalog, Sources};
+use curia_gateway::ClusterView;
 use curia_http::bind_after_others;
 
 use super::Executor;
@@ -67,7 +68,9 @@ impl Executor {
             AnyRouter::Client(router) => Box::new(ClientCatalog {
                 gateway: router.clone(),
                 acl_resolver: self.service.acl_resolver(),
-                servers: self.service.forwarder().expect("a client agent forwards"),
+                servers: self.service.upstream().expect("a client agent forwards"),
+                hold: self.gateway.info().hold,
+                lists: self.service.lists(),
                 node: config.node_name.clone(),
             }),
             AnyRouter::Server(router) => {
@@ -77,6 +80,7 @@ impl Executor {
         };
         let sources = Sources {
             catalog,
+            lists: self.service.lists(),
             tokens: Arc::clone(&self.place.tokens),
             datacenter: config.datacenter.clone(),
             meter: self.event_loop.status_cache.meter().clone(),

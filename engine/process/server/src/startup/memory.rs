@@ -31,9 +31,9 @@ const EXECUTORS_DIVISOR: u64 = 16;
 const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
 /// The most that a client agent has as its budget without `limits.memory_mb`, bytes. Nearly all of it is for the
-/// connections and requests of the moment.
+/// connections and requests of the moment, the lists in use and the results for an outage.
 const CLIENT_BUDGET_BYTES_MAX: usize = 512 << 20;
-/// The part of that which its caches divide, bytes. They stay full, on a machine that belongs to applications.
+/// The part of that which its caches divide for unused entries, bytes. They stay full, on a machine that belongs to applications.
 const CLIENT_CACHES_BYTES_MAX: usize = 64 << 20;
 
 /// The huge pages that [`EXECUTOR_BYTES`] allows for. On arm64 with pages of 16 or 64 KiB, they have 32 or 512 MiB.

@@ -38,6 +38,8 @@ pub struct ReadyReads {
     /// By [`WorkKind`].
     queues: [FairQueue<Queued>; WorkKind::BlockingRead as usize + 1],
     len: usize,
+    /// Whether the queued [`WorkKind::BlockingRead`]s wait, because earlier results are not sent yet.
+    pub is_holding: bool,
 }
 
 impl ReadyReads {
@@ -121,7 +123,8 @@ impl ReadyReads {
         blocking_queries: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
-        for queue in &mut self.queues {
+        let served = WorkKind::BlockingRead as usize + usize::from(!self.is_holding);
+        for queue in &mut self.queues[..served] {
             while (queue.iter().next())
                 .is_some_and(|(_, next)| effects.work.grants(next.asked.kind))
                 && let Some(Queued { asked, proof, .. }) = queue.pop()
@@ -138,6 +141,11 @@ impl ReadyReads {
                 self.len -= 1;
             }
         }
+    }
+
+    /// Whether a [`WorkKind::BlockingRead`] is queued.
+    pub fn has_blocking_reads(&self) -> bool {
+        !self.queues[WorkKind::BlockingRead as usize].is_empty()
     }
 
     /// The last entry that may be applied before the next queued read of keys is answered.

@@ -196,3 +196,36 @@ fn a_queued_read_can_be_cancelled() {
         (0, 0)
     );
 }
+
+#[test]
+fn held_results_include_later_changes_and_delay_no_monitor_of_a_lock() {
+    let (mut world, leader, index) = stepwise();
+    let list = Request::Read(Query {
+        body: QueryBody::KvList {
+            prefix: "k".into(),
+            start_after: Bytes::new(),
+            limit: 0,
+        },
+        ..get("", ReadMode::Default, index, 60_000)
+    });
+    let lists = world.crowd(leader, 20, &list);
+    world.steps(100);
+    assert!(!world.nodes[leader].core.as_mut().unwrap().hold_results());
+    world.ask(leader, set("k", b"2"));
+    while !world.nodes[leader].core.as_mut().unwrap().hold_results() {
+        world.step();
+    }
+    let held = Vec::from_iter(lists.into_iter().filter(|it| !world.is_answered(*it)));
+    let second = world.written(leader, "k", b"3");
+    let monitor = world.ask(leader, key(second, 60_000));
+    world.steps(100);
+    let third = world.written(leader, "k", b"4");
+    assert_eq!(index_and_value(world.answer(monitor)).0, third);
+    assert!(held.len() > 10 && !held.iter().any(|it| world.is_answered(*it)));
+
+    world.nodes[leader].core.as_mut().unwrap().resume_results();
+    for ticket in held {
+        let answer = world.answer(ticket);
+        assert!(matches!(answer, Ok(Reply::Read(read)) if read.index.0 == third));
+    }
+}

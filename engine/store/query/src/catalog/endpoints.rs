@@ -30,6 +30,18 @@ pub struct EndpointsQuery {
 }
 
 impl EndpointsQuery {
+    /// The inverse of [`Self::health`]; `None` for any other query.
+    pub fn of(query: &CatalogQuery) -> Option<Self> {
+        let About::Health(instances) = &query.about else {
+            return None;
+        };
+        let endpoints = Self {
+            service: instances.service.clone(),
+            connect: instances.connect,
+        };
+        (endpoints.health() == *query).then_some(endpoints)
+    }
+
     /// The body of a record query.
     pub fn encode(&self) -> Bytes {
         QueryFamily::Endpoints.tagged(&packed(self))

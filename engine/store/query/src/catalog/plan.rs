@@ -17,12 +17,10 @@ use crate::{
     RecordQuery, append,
     list::{Enclosed, Made},
     prepared::ServiceQuery,
-    shared::CHUNK_BYTES_MAX,
+    shared::{CHUNK_BYTES_MAX, ENDPOINTS_CHUNK_BYTES_MAX},
 };
 
-/// Most text in a chunk of a service's endpoints, bytes: a few hundred rows.
-const ENDPOINTS_CHUNK_BYTES_MAX: usize = 32 * 1024;
-/// The same for the inventory.
+/// Most text in a chunk of the inventory, bytes.
 const INVENTORY_CHUNK_BYTES_MAX: usize = 128 * 1024;
 
 /// The plan of a query, or its complete result if that has no list.

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use curia_budget::{Budget, Charge, Kind};
 
-use super::{CHUNK_BYTES_MAX, Chunk, Ends, Row, SharedRows, next_id};
+use super::{CHUNK_BYTES_MAX, Chunk, Ends, Row, SharedRows, digest, next_id};
 use crate::work;
 
 /// The memory of a chunk beside its rows: itself, the owner of its text, and its place in a list; bytes.
@@ -24,6 +24,8 @@ pub struct RowsBuilder {
     text: Vec<u8>,
     names: String,
     ends: Vec<Ends>,
+    /// The digests that its rows had in the chunks that they were copied from; 0 for the others.
+    digests: Vec<u128>,
     /// For the open chunk, as of the last call of [`Self::count_bytes`].
     charge: Charge,
 }
@@ -34,7 +36,8 @@ impl RowsBuilder {
         Self::counted(brackets, Budget::process())
     }
 
-    pub(crate) fn counted(brackets: [u8; 2], budget: &Budget) -> Self {
+    /// The same on another budget.
+    pub fn counted(brackets: [u8; 2], budget: &Budget) -> Self {
         Self {
             brackets,
             chunk_bytes_max: CHUNK_BYTES_MAX,
@@ -42,6 +45,7 @@ impl RowsBuilder {
             text: Vec::new(),
             names: String::new(),
             ends: Vec::new(),
+            digests: Vec::new(),
             charge: budget.charge(Kind::Views, 0),
         }
     }
@@ -52,9 +56,22 @@ impl RowsBuilder {
         self
     }
 
+    /// The same for a list whose text will have exactly this length. If that is one chunk, it is built in place.
+    pub fn of_length(mut self, text_bytes: usize) -> Self {
+        self.text
+            .reserve_exact(text_bytes.min(self.chunk_bytes_max));
+        self
+    }
+
     /// The number of rows so far.
     pub fn rows(&self) -> usize {
         self.sealed_rows() + self.ends.len()
+    }
+
+    /// The length of their text without the closing bracket, bytes.
+    pub fn text_bytes(&self) -> usize {
+        let sealed = self.chunks.iter().map(|(_, chunk)| chunk.text.len() - 1);
+        self.text.len() + sealed.sum::<usize>()
     }
 
     /// Counts its memory so far, bytes.
@@ -69,6 +86,7 @@ impl RowsBuilder {
         if self.text.len() + row.text.len() + 2 > self.chunk_bytes_max {
             self.seal();
         }
+        self.digests.push(0);
         self.text.push(self.separator());
         self.text.extend_from_slice(row.text);
         self.names.push_str(row.node);
@@ -101,16 +119,33 @@ impl RowsBuilder {
         SharedRows::new(self.brackets, mem::take(&mut self.chunks))
     }
 
+    /// Appends a row without names.
+    pub fn push_text(&mut self, text: &[u8]) {
+        self.push(Row {
+            node: "",
+            service: "",
+            text,
+        });
+    }
+
     fn copy(&mut self, chunk: &Chunk, rows: Range<usize>) {
-        if self.ends.is_empty() {
-            // The new chunk is usually the old one with a small change.
+        // The new chunk is usually the old one with a small change.
+        if self.text.capacity() == 0 {
             self.text.reserve(chunk.text.len() + chunk.text.len() / 8);
+        }
+        if self.ends.is_empty() {
             self.names.reserve(chunk.names.len());
             self.ends.reserve(chunk.ends.len());
         }
         let bytes = chunk.text.len() * rows.len() / chunk.ends.len();
         work::copied(rows.len(), bytes);
-        rows.for_each(|at| self.push(chunk.row(at)));
+        let known = chunk.digests.get();
+        for at in rows {
+            self.push(chunk.row(at));
+            if let Some((known, last)) = known.zip(self.digests.last_mut()) {
+                *last = known[at];
+            }
+        }
     }
 
     fn separator(&self) -> u8 {
@@ -134,7 +169,11 @@ impl RowsBuilder {
             self.text.push(self.brackets[1]);
             let charge = |bytes| self.charge.budget().charge(Kind::Views, bytes);
             // A copy, because shrinking a buffer seldom frees any of it.
-            let text = Bytes::copy_from_slice(&self.text);
+            let text = if self.text.len() < self.text.capacity() {
+                Bytes::copy_from_slice(&self.text)
+            } else {
+                mem::take(&mut self.text).into()
+            };
             self.text.clear();
             let chunk = Chunk {
                 id: next_id(),
@@ -147,6 +186,15 @@ impl RowsBuilder {
                 digests: OnceLock::new(),
                 digest: OnceLock::new(),
             };
+            if self.digests.iter().any(|known| *known != 0) {
+                let of_row = |(known, row): (&u128, Row<'_>)| match *known {
+                    0 => digest(row.text),
+                    known => known,
+                };
+                let all = self.digests.iter().zip(chunk.rows()).map(of_row);
+                chunk.digests.get_or_init(|| all.collect());
+            }
+            self.digests.clear();
             self.add(Arc::new(chunk));
         }
     }

@@ -10,7 +10,7 @@ use curia_budget::Kind;
 use wire::limits::REPLY_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Row, SharedRows, SharedText, digest};
+use super::{Row, SharedRows, SharedText, chained, digest};
 use crate::work;
 
 /// Text that is copied for one piece of a long selection, bytes; its last row may go beyond.
@@ -111,6 +111,11 @@ impl Listing {
         )
     }
 
+    /// Its rows, unless it has only some of them or another order.
+    pub(super) fn unranked_rows(&self) -> Option<&SharedRows> {
+        self.picks.is_none().then_some(&self.rows)
+    }
+
     pub(super) fn all_rows(&mut self) -> Option<&mut SharedRows> {
         self.picks.is_none().then_some(&mut self.rows)
     }
@@ -154,6 +159,33 @@ impl Listing {
         Version { digest: sum, tiers }
     }
 
+    /// A digest of its text before any shuffle. Unlike its [version](Self::version), it depends on the order of the rows.
+    pub fn ordered_digest(&self) -> u128 {
+        let of_rows = match self.picks {
+            None => self.rows.ordered_digest(),
+            Some(_) => (0..self.len())
+                .map(|at| self.row_digest(at))
+                .fold(0, chained),
+        };
+        let around = [&self.head[..], &self.brackets(), &self.tail];
+        around.into_iter().map(digest).fold(of_rows, chained)
+    }
+
+    /// Calls `visit` with the digest and the length of each row's text, before any shuffle.
+    pub(super) fn visit_rows(&self, mut visit: impl FnMut(u128, usize)) {
+        if self.picks.is_some() {
+            return (0..self.len())
+                .for_each(|at| visit(self.row_digest(at), self.row(at).text.len()));
+        }
+        for chunk in self.rows.chunks() {
+            let mut start = 1;
+            for (digest, ends) in chunk.digests().iter().zip(&chunk.ends) {
+                visit(*digest, ends.text - start);
+                start = ends.text + 1;
+            }
+        }
+    }
+
     /// Its text, if that is a single buffer which all readers share.
     pub fn shared_text(&self) -> Option<SharedText> {
         let is_complete = self.is_bare() && self.picks.is_none() && self.seed.is_none();
@@ -161,6 +193,12 @@ impl Listing {
             [(_, chunk)] if is_complete => Some(SharedText(Arc::clone(chunk))),
             _ => None,
         }
+    }
+
+    /// The memory that it holds, with all rows that it selects from; bytes.
+    pub fn bytes(&self) -> usize {
+        let picks = self.picks.as_deref().map_or(0, size_of_val);
+        self.head.len() + self.rows.bytes() + picks + self.tail.len()
     }
 
     /// The length of its text, bytes.

@@ -12,6 +12,7 @@ mod listing;
 mod selection;
 #[cfg(test)]
 mod tests;
+mod text_delta;
 
 use std::{
     fmt,
@@ -35,6 +36,8 @@ pub(crate) const CHUNK_BYTES_MAX: usize = match cfg!(test) {
     true => 2048,
     false => wire::limits::REPLY_BYTES_MAX,
 };
+/// The same for a service's endpoints: a few hundred rows. They are not sent as they are, and a change costs its chunk.
+pub const ENDPOINTS_CHUNK_BYTES_MAX: usize = 32 * 1024;
 /// The brackets of a JSON array.
 pub const ARRAY: [u8; 2] = *b"[]";
 /// The brackets of a JSON object, whose rows are its members.
@@ -149,6 +152,7 @@ struct Chunks {
     chunks: Vec<(usize, Arc<Chunk>)>,
     len: usize,
     digest: OnceLock<u128>,
+    ordered_digest: OnceLock<u128>,
 }
 
 impl fmt::Debug for SharedRows {
@@ -167,6 +171,7 @@ impl SharedRows {
                 .map_or(0, |(first, chunk)| first + chunk.ends.len()),
             chunks,
             digest: OnceLock::new(),
+            ordered_digest: OnceLock::new(),
         }))
     }
 
@@ -217,4 +222,17 @@ impl SharedRows {
         let all = self.chunks().map(Chunk::digest);
         *(self.0.digest).get_or_init(|| all.fold(0, u128::wrapping_add))
     }
+
+    /// The digest of its rows in their order.
+    fn ordered_digest(&self) -> u128 {
+        let all = self.chunks().flat_map(Chunk::digests).copied();
+        *(self.0.ordered_digest).get_or_init(|| all.fold(0, chained))
+    }
+}
+
+/// The digest of a sequence, from that of its start and that of its last item.
+fn chained(start: u128, last: u128) -> u128 {
+    /// The multiplier of PCG's generators with 128 bits.
+    const ODD: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
+    (start.rotate_left(64) ^ last).wrapping_mul(ODD)
 }
