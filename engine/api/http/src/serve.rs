@@ -344,7 +344,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     }
     // A body that was refused for its length is not read.
     keeps_alive &= !reply.ends_connection();
-    let compresses = gzip::is_wanted(&reply, &parts.headers);
+    let compresses = gzip::is_wanted(&reply, connection, &parts.headers);
     // One boxed future: a reply that is kept across two would enlarge every task.
     if compresses || keeps_alive && !body.is_over() {
         let finish = async {

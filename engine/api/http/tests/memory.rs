@@ -25,10 +25,12 @@ fn connections_cost_what_is_promised() {
     server.put("/v1/kv/k", vec![b'x'; 256]);
     idle(&server, 256, "identity");
     // The compressor is the executor's, not the connection's.
+    server.state().has_remote_clients = true;
     server
         .client()
         .request("GET", "/v1/agent/self", &[("Accept-Encoding", "gzip")], b"");
     idle(&server, 2000, "gzip");
+    server.state().has_remote_clients = false;
     idle(&server, 500_000, "identity");
     parked(&server);
     listing(&server);

@@ -41,6 +41,8 @@ pub struct State {
     pub has_client_agent: bool,
     /// Whether connections are paced as in an agent, which gives each request its client.
     pub is_paced: bool,
+    /// Whether new connections seem to come from another machine.
+    pub has_remote_clients: bool,
     pub rows: BTreeMap<Vec<u8>, KvRow>,
     pub index: u64,
     /// Last index that changed anything, deletions included.
@@ -127,6 +129,7 @@ impl Default for State {
             uses_only_hyper: false,
             has_client_agent: false,
             is_paced: false,
+            has_remote_clients: false,
             rows: BTreeMap::new(),
             index: 10,
             table_index: 0,

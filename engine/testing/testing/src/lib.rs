@@ -109,6 +109,13 @@ impl Server {
                 let is_paced = state.lock().unwrap().is_paced;
                 let serving = async move {
                     let mut connection = Detached::from(socket);
+                    if state.lock().unwrap().has_remote_clients {
+                        let client = Some(([192, 0, 2, 1], 1).into());
+                        service
+                            .serve_relayed(connection.attach().unwrap(), client)
+                            .await;
+                        return;
+                    }
                     while let Some(shed) =
                         service.serve_connection(connection.attach().unwrap()).await
                     {

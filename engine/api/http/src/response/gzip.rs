@@ -1,8 +1,9 @@
 //! Compresses responses with gzip.
 //!
-//! As in Consul, this applies to clients that accept gzip and to bodies of at least [`GZIP_BYTES_MIN`]. Only
-//! bodies of known length are compressed: a streamed listing, a watch or the log would need its own compressor
-//! for as long as its client reads, and there may be thousands of them.
+//! This applies to clients on other machines that accept gzip, and to bodies of at least [`GZIP_BYTES_MIN`] whose start
+//! repeats itself. On loopback, and for ciphertext, compression costs both sides more than it saves. Only bodies of
+//! known length are compressed: a streamed listing, a watch or the log would need its own compressor for as long as its
+//! client reads, and there may be thousands of them.
 //!
 //! Each executor has one compressor (about 300 KiB, allocated on first use). It compresses one slice at a
 //! time and yields in between. A response is sent uncompressed if the compressor is busy with a long one, or
@@ -19,11 +20,14 @@ use flate2::{Compress, CompressError, Compression, Crc, FlushCompress, Status};
 use http::{HeaderMap, HeaderValue, header};
 
 use super::reply::{Content, Reply};
+use crate::connection::socket::Connection;
 
 /// Shortest body that is compressed, bytes, as in Consul.
 pub const GZIP_BYTES_MIN: usize = 1400;
 /// Bytes that are compressed between two yields, which takes under a millisecond.
 const SLICE_BYTES: usize = 32 * 1024;
+/// The start of a body by which it is judged, bytes.
+const SAMPLE_BYTES: usize = 2048;
 /// RFC 1952: deflate, no name, no time, fastest, made on Unix.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
 
@@ -60,14 +64,40 @@ impl Drop for Borrowed<'_> {
     }
 }
 
+/// Whether a client gets compressed responses.
+pub(crate) fn is_for(connection: &Connection, asked: &HeaderMap) -> bool {
+    connection.client_ip().is_some_and(|ip| !ip.is_loopback()) && is_accepted(asked)
+}
+
 /// Whether a response qualifies for compression.
-pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bool {
-    let is_long = match &reply.content {
-        Content::Whole(body) => body.len() >= GZIP_BYTES_MIN,
-        Content::Shared(shared) => shared.text().len() >= GZIP_BYTES_MIN,
-        content => matches!(content, Content::Deferred(_)),
-    };
-    is_long && is_accepted(asked)
+pub(crate) fn is_wanted<R: RowStream>(
+    reply: &Reply<R>,
+    connection: &Connection,
+    asked: &HeaderMap,
+) -> bool {
+    let qualifies = |bytes| bytes >= GZIP_BYTES_MIN && is_for(connection, asked);
+    match &reply.content {
+        Content::Whole(body) => qualifies(body.len()) && is_repetitive(body),
+        Content::Shared(shared) => qualifies(shared.text().len()),
+        Content::Deferred(text) => {
+            qualifies(text.len()) && is_repetitive(&text.start(SAMPLE_BYTES))
+        }
+        _ => false,
+    }
+}
+
+/// Whether at least one in 32 sequences of four bytes at the start of `body` has occurred before. Deflate saves little
+/// on other bodies. Text and its Base64 are far above this bound, and random bytes and their Base64 far below.
+fn is_repetitive(body: &[u8]) -> bool {
+    let sample = &body[..body.len().min(SAMPLE_BYTES)];
+    let mut seen = [0_u32; 1024];
+    let repeats = sample.array_windows().filter(|window| {
+        let sequence = u32::from_le_bytes(**window);
+        // Fibonacci hashing.
+        let slot = (sequence.wrapping_mul(0x9e37_79b1) >> 22) as usize;
+        std::mem::replace(&mut seen[slot], sequence) == sequence
+    });
+    repeats.count() >= sample.len() / 32
 }
 
 /// Whether compressing a reply costs no more than a few requests for a key.
@@ -212,6 +242,19 @@ mod tests {
             assert_eq!(is_accepted(&headers), accepted, "{asked}");
         }
         assert!(!is_accepted(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn text_is_repetitive_and_ciphertext_is_not_also_in_base64() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let ciphertext = Vec::from_iter((0..SAMPLE_BYTES).map(|_| random.u8(..)));
+        let prose = include_bytes!("mod.rs");
+        for (value, repeats) in [(&ciphertext[..], false), (prose, true)] {
+            let mut base64 = Vec::new();
+            crate::response::json::base64(&mut base64, value);
+            assert_eq!(is_repetitive(value), repeats);
+            assert_eq!(is_repetitive(&base64), repeats);
+        }
     }
 
     #[test]

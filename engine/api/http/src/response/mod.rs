@@ -10,6 +10,7 @@
 //! | a value or a KV transaction that a follower has forwarded | one copy there, which equal results share |
 //! | a KV listing through a follower or another executor | three pieces of 128 KiB, each ending with a whole row |
 //! | a page of a KV listing, or a compressed response | its text, of up to 1 MiB and one row |
+//! | a KV listing for a client that gets gzip | 256 KiB and one row, if the memory budget has room |
 //! | key names | 256 KiB; with `?limit`, the page |
 //! | a list of records that is not shared with the catalog cache | 256 KiB |
 //! | such a list through a follower or another executor, with an ACL filter, or over the native protocol | 1 MiB |

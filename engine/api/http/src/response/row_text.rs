@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_budget::Charge;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::RowBatch;
 
@@ -29,6 +30,8 @@ pub(crate) struct RowText {
     pub(crate) tail: Vec<u8>,
     /// A piece was just handed out, so other tasks run before the next.
     must_yield: bool,
+    /// Counts a text that is longer than a piece, until its last piece is taken.
+    pub(crate) charge: Option<Rc<Charge>>,
 }
 
 #[derive(Clone)]
@@ -111,6 +114,18 @@ impl RowText {
         self.take(ANSWER_PIECE_BYTES)
     }
 
+    /// About the first `bytes`, which stay in the queue.
+    pub(crate) fn start(&self, bytes: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(bytes);
+        for part in &self.parts {
+            if out.len() >= bytes || !part.clone().render(bytes - out.len(), &mut out) {
+                return out;
+            }
+        }
+        out.extend(self.tail.iter().take(bytes.saturating_sub(out.len())));
+        out
+    }
+
     /// All of the text.
     pub(crate) fn whole(mut self) -> Bytes {
         self.take(self.len())
@@ -129,6 +144,7 @@ impl RowText {
     /// Takes about `bytes`.
     fn take(&mut self, bytes: usize) -> Bytes {
         if self.is_rendered() {
+            self.charge = None;
             return mem::take(&mut self.tail).into();
         }
         // Base64 and the end of a row may go a little beyond.
@@ -142,6 +158,7 @@ impl RowText {
         }
         self.parts_bytes -= out.len();
         if self.is_rendered() {
+            self.charge = None;
             out.append(&mut self.tail);
         }
         out.into()
@@ -221,6 +238,8 @@ mod tests {
             }
             assert!(text.tail.len() < 1024);
             assert!(text.clone().whole() == expected);
+            let start = text.start(2048);
+            assert!((2048..2052).contains(&start.len()) && expected.starts_with(&start));
             assert!(pieces(text) == expected);
         }
         assert!(pieces(RowText::raw(batch.clone(), 2)) == batch[2].value);

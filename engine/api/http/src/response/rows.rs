@@ -14,12 +14,13 @@ use std::{
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
+use curia_budget::{Budget, Kind};
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::{RowBatch, RowStream};
 use curia_runtime::reactor::let_others_run;
 use wire::Failure;
 
-use super::{json::Style, row_text::RowText};
+use super::{json::Style, reply::WHOLE_BYTES_MAX, row_text::RowText};
 use crate::auth::Principal;
 
 /// The error of a listing or watch whose response had begun. The connection is closed.
@@ -105,8 +106,25 @@ impl<R: RowStream> Listing<R> {
 
     /// Writes rows until a piece is full or the stream ends; returns whether it has ended.
     pub(crate) async fn gather(&mut self) -> Result<bool, Failure> {
+        self.gather_up_to(ANSWER_PIECE_BYTES).await
+    }
+
+    /// As [`Self::gather`], and goes on up to [`WHOLE_BYTES_MAX`] if the memory budget has room. Only a listing that is
+    /// complete before its response starts can be compressed.
+    pub(crate) async fn gather_whole(&mut self) -> Result<bool, Failure> {
+        if self.gather().await? {
+            return Ok(true);
+        }
+        let Some(charge) = Budget::process().try_charge(Kind::Responses, WHOLE_BYTES_MAX) else {
+            return Ok(false);
+        };
+        self.out.charge = Some(Rc::new(charge));
+        self.gather_up_to(WHOLE_BYTES_MAX).await
+    }
+
+    async fn gather_up_to(&mut self, bytes_max: usize) -> Result<bool, Failure> {
         loop {
-            if self.write_batch() {
+            if self.write_batch(bytes_max) {
                 return Ok(false);
             }
             match self.stream.next_batch().await {
@@ -119,13 +137,13 @@ impl<R: RowStream> Listing<R> {
         }
     }
 
-    /// Writes what is left of the current batch; returns whether the piece is full.
-    fn write_batch(&mut self) -> bool {
+    /// Writes what is left of the current batch; returns whether the text has reached `bytes_max`.
+    fn write_batch(&mut self, bytes_max: usize) -> bool {
         let Some((batch, at)) = &mut self.batch else {
             return false;
         };
         while let Some(next) = self.seen.next(&**batch, *at) {
-            if self.out.len() >= ANSWER_PIECE_BYTES {
+            if self.out.len() >= bytes_max {
                 return true;
             }
             self.out.push_row(self.style, batch, next, self.empty);

@@ -5,6 +5,10 @@ use std::io::Read;
 use curia_http::GZIP_BYTES_MIN;
 use curia_testing::{Client, Response, Server};
 
+fn with_remote_clients() -> Server {
+    Server::with(Default::default(), |state| state.has_remote_clients = true)
+}
+
 /// An answer for a client that takes gzip, unpacked, and whether it came compressed.
 fn get(client: &mut Client, target: &str) -> (Response, bool) {
     let asked = [("Accept-Encoding", "gzip, deflate")];
@@ -21,7 +25,7 @@ fn get(client: &mut Client, target: &str) -> (Response, bool) {
 
 #[test]
 fn gzip_bytes_min_is_reached_and_others_see_no_difference() {
-    let server = Server::start();
+    let server = with_remote_clients();
     let mut client = server.client();
     client.put("/v1/kv/short", vec![b'x'; GZIP_BYTES_MIN - 1]);
     client.put("/v1/kv/long", vec![b'x'; GZIP_BYTES_MIN]);
@@ -48,7 +52,7 @@ fn gzip_bytes_min_is_reached_and_others_see_no_difference() {
 /// busy.
 #[test]
 fn long_answers_are_whole_however_many_want_them() {
-    let server = Server::start();
+    let server = with_remote_clients();
     let mut client = server.client();
     for at in 0..3_000 {
         client.put(
@@ -74,22 +78,56 @@ fn long_answers_are_whole_however_many_want_them() {
 }
 
 #[test]
-fn what_does_not_get_shorter_and_what_is_streamed_leave_as_they_are() {
+fn a_client_on_loopback_gets_nothing_compressed() {
     let server = Server::start();
     let mut client = server.client();
-    let mut seed = 1u64;
-    let noise: Vec<u8> = (0..20_000)
-        .map(|_| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (seed >> 56) as u8
-        })
-        .collect();
-    for at in 0..4 {
-        client.put(&format!("/v1/kv/noise/{at}"), &noise);
+    client.put("/v1/kv/long", vec![b'x'; 100_000]);
+    for target in ["/v1/kv/long", "/v1/kv/?recurse", "/v1/agent/self"] {
+        let (answer, is_compressed) = get(&mut client, target);
+        assert!(
+            answer.body.len() > GZIP_BYTES_MIN && !is_compressed,
+            "{target}"
+        );
     }
-    let (raw, is_pressed) = get(&mut client, "/v1/kv/noise/0?raw");
-    assert!(!is_pressed && raw.body == noise);
-    let (listing, is_pressed) = get(&mut client, "/v1/kv/noise/?recurse");
-    assert_eq!(listing.header("Transfer-Encoding"), Some("chunked"));
-    assert!(!is_pressed && listing.json().as_array().unwrap().len() == 4);
+}
+
+#[test]
+fn ciphertext_is_not_compressed() {
+    let server = with_remote_clients();
+    let mut client = server.client();
+    let mut random = fastrand::Rng::with_seed(1);
+    for bytes in [4_000, 100_000] {
+        client.put(
+            "/v1/kv/a",
+            Vec::from_iter((0..bytes).map(|_| random.u8(..))),
+        );
+        for target in ["/v1/kv/a?raw", "/v1/kv/a", "/v1/kv/?recurse"] {
+            let (answer, is_compressed) = get(&mut client, target);
+            assert!(
+                answer.body == server.get(target).body && !is_compressed,
+                "{target}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_listing_is_compressed_up_to_256_kib_and_streamed_beyond() {
+    let server = with_remote_clients();
+    let mut client = server.client();
+    // The longer values are rendered as they are sent.
+    for (prefix, value_bytes) in [("short", 300), ("long", 3000)] {
+        let target = format!("/v1/kv/{prefix}/?recurse");
+        let mut keys = 0;
+        for (listing_bytes, is_whole) in [(240 << 10, true), (280 << 10, false)] {
+            while server.get(&target).body.len() < listing_bytes {
+                client.put(&format!("/v1/kv/{prefix}/{keys}"), vec![b'x'; value_bytes]);
+                keys += 1;
+            }
+            let (answer, is_compressed) = get(&mut client, &target);
+            assert!(answer.body == server.get(&target).body, "{prefix}");
+            assert_eq!(is_compressed, is_whole, "{prefix}");
+            assert_eq!(answer.header("Transfer-Encoding").is_none(), is_whole);
+        }
+    }
 }

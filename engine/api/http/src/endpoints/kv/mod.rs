@@ -45,6 +45,7 @@ use crate::{
         reads::ReadOptions,
     },
     response::{
+        gzip,
         json::Style,
         kv_result,
         reply::{Content, Meta, Reply},
@@ -185,7 +186,7 @@ async fn get<G: Gateway>(
             ))
             .await?
         }
-        AnswerBody::Rows(stream) => rows(context, params, &page, stream, &principal, hides).await?,
+        AnswerBody::Rows(stream) => rows(request, params, &page, stream, &principal, hides).await?,
         AnswerBody::Status(_)
         | AnswerBody::Txn(_)
         | AnswerBody::Document(_)
@@ -198,7 +199,7 @@ async fn get<G: Gateway>(
 
 /// Responds with the rows that the caller may read. `hides`: some rows may be hidden from it.
 async fn rows<G: Gateway>(
-    context: &Context<G>,
+    request: &Request<'_, G>,
     params: &Params<'_>,
     page: &Page,
     mut stream: G::Rows,
@@ -206,7 +207,7 @@ async fn rows<G: Gateway>(
     hides: bool,
 ) -> Outcome<G> {
     let seen = RowFilter::new(principal, hides);
-    let style = context.style(params.pretty);
+    let style = request.context.style(params.pretty);
     let Some((first, at)) = next_with_rows(&mut stream, &seen).await? else {
         let nothing = match page.is_continuation() {
             true => {
@@ -226,7 +227,12 @@ async fn rows<G: Gateway>(
         return Ok(one_row(first, at, params.raw, style));
     }
     let mut listing = Listing::new(stream, first, style, seen.clone());
-    let content = match listing.gather().await? {
+    let is_whole = if gzip::is_for(request.connection, &request.parts.headers) {
+        Box::pin(listing.gather_whole()).await?
+    } else {
+        listing.gather().await?
+    };
+    let content = match is_whole {
         true => listing.into_text().into(),
         // The remaining rows are not known yet, so the header says in advance that some may be left out.
         false => {
