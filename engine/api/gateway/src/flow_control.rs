@@ -18,9 +18,11 @@ use std::{
 };
 
 use ahash::AHashMap;
+use curia_budget::Charge;
+use curia_state::KvRow;
 use futures_channel::mpsc;
 use futures_lite::StreamExt;
-use wire::{Query, QueryBody, Reply, WatchFrom, limits};
+use wire::{Query, QueryBody, Reply, ReplyBody, WatchFrom, limits};
 
 /// Whether the answer to a query may have many pieces, and so needs a window.
 pub fn may_be_long(query: &Query) -> bool {
@@ -170,12 +172,50 @@ pub trait Producer {
     fn credit(self: Rc<Self>, question: u64, pieces: usize);
 }
 
+/// Rows of this server's state that another executor holds.
+#[derive(Debug)]
+pub struct SharedRows {
+    /// The rows.
+    pub rows: Vec<KvRow>,
+    /// Counts them, because they outlive their replacement in the state.
+    pub charge: Charge,
+}
+
+/// One piece of an answer.
+#[derive(Debug)]
+pub struct Piece {
+    /// The reply, whose body has no rows if they are shared.
+    pub reply: Reply,
+    /// The rows of a listing from another executor.
+    pub shared: Option<Box<SharedRows>>,
+}
+
+impl From<Reply> for Piece {
+    fn from(reply: Reply) -> Self {
+        Self {
+            reply,
+            shared: None,
+        }
+    }
+}
+
+impl Piece {
+    /// The reply, with copies of the shared rows.
+    fn into_reply(mut self) -> Reply {
+        if let Some(shared) = self.shared {
+            let copies = shared.rows.iter().map(|row| row.as_ref().to_row());
+            self.reply.body = ReplyBody::Rows(copies.collect());
+        }
+        self.reply
+    }
+}
+
 /// The sender of an answer's arriving pieces. Dropping it ends the answer.
-pub type Arrivals = mpsc::Sender<Reply>;
+pub type Arrivals = mpsc::Sender<Piece>;
 
 /// The consumer's end of an answer that is produced elsewhere.
 pub struct ReplyStream {
-    arrived: mpsc::Receiver<Reply>,
+    arrived: mpsc::Receiver<Piece>,
     maker: Rc<dyn Producer>,
     question: u64,
     /// The last piece was taken, or no more will come.
@@ -198,9 +238,14 @@ impl ReplyStream {
 
     /// The next piece, for which credit is returned; `None` if the answer broke off.
     pub async fn next(&mut self) -> Option<Reply> {
+        self.next_piece().await.map(Piece::into_reply)
+    }
+
+    /// As [`Self::next`], without copying shared rows.
+    pub async fn next_piece(&mut self) -> Option<Piece> {
         let piece = self.arrived.next().await;
         match &piece {
-            Some(piece) if piece.more => Rc::clone(&self.maker).credit(self.question, 1),
+            Some(piece) if piece.reply.more => Rc::clone(&self.maker).credit(self.question, 1),
             _ => self.over = true,
         }
         piece
@@ -218,7 +263,7 @@ impl Drop for ReplyStream {
 #[cfg(test)]
 mod tests {
     use futures_lite::future::{block_on, poll_once};
-    use wire::{Index, ReplyBody};
+    use wire::Index;
 
     use super::*;
 
@@ -300,7 +345,7 @@ mod tests {
         }
     }
 
-    fn piece(more: bool) -> Reply {
+    fn piece(more: bool) -> Piece {
         Reply {
             index: Index(1),
             known_leader: true,
@@ -309,6 +354,7 @@ mod tests {
             filtered: false,
             body: ReplyBody::Rows(Vec::new()),
         }
+        .into()
     }
 
     #[test]

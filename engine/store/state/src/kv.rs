@@ -102,6 +102,10 @@ fn kv_tables_index(tables: &Tables) -> Index {
         .max(INDEX_MIN)
 }
 
+fn at_most(left: u64, count: usize) -> usize {
+    left.min(count as u64) as usize
+}
+
 /// Rows at one point in time; may be held across awaits while writes continue.
 #[derive(Debug)]
 pub struct KvList {
@@ -124,6 +128,11 @@ impl KvList {
             if rows == rows_max || bytes >= bytes_max {
                 return true;
             }
+            let wanted = at_most(self.left, rows_max - rows);
+            self.cursor
+                .peek(wanted)
+                .iter()
+                .for_each(KvRow::prefetch_start);
             let left = &mut self.left;
             let more = self.cursor.scan(|row| {
                 out.push(row.clone());
@@ -160,6 +169,9 @@ impl KvKeys {
     ///
     /// A group of keys that share a name costs one search, however many they are.
     pub fn next_keys(&mut self, keys_max: usize, out: &mut Vec<Bytes>) -> bool {
+        if self.separator.is_empty() {
+            return self.next_whole_keys(keys_max, out);
+        }
         for _ in 0..keys_max {
             if self.left == 0 {
                 break;
@@ -176,6 +188,21 @@ impl KvKeys {
             let name = Bytes::copy_from_slice(&row.key()[..end]);
             self.skip_group(&name);
             out.push(name);
+        }
+        self.left > 0
+    }
+
+    /// As [`Self::next_keys`] without a separator, a leaf at a time.
+    fn next_whole_keys(&mut self, mut keys_max: usize, out: &mut Vec<Bytes>) -> bool {
+        while self.left > 0 && keys_max > 0 {
+            let rows = self.cursor.take(at_most(self.left, keys_max));
+            rows.iter().for_each(KvRow::prefetch_start);
+            out.extend(rows.iter().map(|row| Bytes::copy_from_slice(row.key())));
+            keys_max -= rows.len();
+            self.left = match rows.len() {
+                0 => 0,
+                count => self.left - count as u64,
+            };
         }
         self.left > 0
     }

@@ -235,7 +235,7 @@ impl KvRow {
         );
     }
 
-    /// Prefetches what a write reads of the row that it replaces.
+    /// Prefetches what a write reads of the row that it replaces, which includes the reference count and the key.
     #[inline]
     pub(crate) fn prefetch_start(&self) {
         let start = self.0.as_ptr().wrapping_sub(RC_HEADER_BYTES);

@@ -167,9 +167,13 @@ pub(crate) fn base64(out: &mut Vec<u8>, value: &[u8]) {
 /// Writes a string in quotes, escaped as Go does. Bytes that are not UTF-8 become U+FFFD each.
 pub(crate) fn string(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
-    let needs_no_escape =
-        |b: &u8| matches!(b, b' '..=b'~') && !matches!(b, b'"' | b'\\' | b'<' | b'>' | b'&');
-    if text.iter().all(needs_no_escape) {
+    let is_plain = |byte: u8| {
+        let is_special =
+            (byte == b'"') | (byte == b'\\') | (byte == b'<') | (byte == b'>') | (byte == b'&');
+        (b' '..=b'~').contains(&byte) & !is_special
+    };
+    // A search that stops early would not be vectorized.
+    if text.iter().fold(true, |all, byte| all & is_plain(*byte)) {
         out.extend_from_slice(text);
     } else {
         for chunk in text.utf8_chunks() {

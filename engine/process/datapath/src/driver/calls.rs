@@ -17,7 +17,7 @@ use ahash::AHashMap;
 use curia_budget::ClientId;
 use curia_gateway::{
     Answer, GotKey,
-    flow_control::{Arrivals, Producer, ReplyStream, Windows},
+    flow_control::{Arrivals, Piece, Producer, ReplyStream, Windows},
 };
 use curia_runtime::{
     notify::Signal,
@@ -302,7 +302,7 @@ impl EventLoop {
         self: &Rc<Self>,
         from: u16,
         id: CallId,
-        piece: wire::Reply,
+        piece: Piece,
         dirty: &mut Vec<Rc<WriteBuffer>>,
     ) {
         let responder = self.calls.caller.borrow_mut().answered(id);
@@ -314,7 +314,7 @@ impl EventLoop {
         });
         // The pieces of a cancelled answer are dropped.
         if let Some((_, arrivals)) = streams.get_mut(&id) {
-            let more = piece.more;
+            let more = piece.reply.more;
             let sent = arrivals.try_send(piece);
             debug_assert!(sent.is_ok(), "a producer keeps to its window");
             if !more {

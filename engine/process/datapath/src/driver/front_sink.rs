@@ -3,13 +3,17 @@
 use std::{mem, rc::Rc, time::Duration};
 
 use curia_budget::{Budget, ClientId, HELD_BYTES_MIN, Kind};
-use curia_gateway::flow_control::Window;
+use curia_gateway::flow_control::{Piece, SharedRows, Window};
 use curia_runtime::{reactor::let_others_run, sync::Semaphore, timer::sleep};
 use curia_shard::crossing::CallId;
+use curia_state::KvRow;
 use wire::{Reply, ReplyBody};
 
 use crate::{
-    reply::forwarded::{ReplySink, may_exceed_share},
+    reply::{
+        forwarded::{ReplySink, may_exceed_share},
+        rows::Batch,
+    },
     transport::cross_core::{CoreChannels, CoreMessage},
 };
 
@@ -47,11 +51,28 @@ impl ReplySink for FrontSink {
 
     async fn reply(&self, mut reply: Reply) -> bool {
         charge(&mut reply.body);
+        self.send(reply.into()).await
+    }
+
+    async fn reply_with_rows(&self, mut reply: Reply, batch: Batch) -> bool {
+        let Batch::Local(rows) = batch else {
+            reply.body = ReplyBody::Rows(batch.into_wire());
+            return self.reply(reply).await;
+        };
+        let bytes = rows.iter().map(KvRow::bytes).sum::<usize>() + size_of_val(&*rows);
+        let charge = Budget::process().charge(Kind::Forwarded, bytes);
+        let shared = Some(Box::new(SharedRows { rows, charge }));
+        self.send(Piece { reply, shared }).await
+    }
+}
+
+impl FrontSink {
+    async fn send(&self, piece: Piece) -> bool {
         if !self.window.take().await {
             return false;
         }
-        let more = reply.more;
-        let piece = CoreMessage::Piece(self.channels.index(), self.id, Box::new(reply));
+        let more = piece.reply.more;
+        let piece = CoreMessage::Piece(self.channels.index(), self.id, Box::new(piece));
         self.channels.send(self.front, piece);
         if more {
             let_others_run().await;

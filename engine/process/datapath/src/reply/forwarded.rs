@@ -9,7 +9,7 @@ use bytes::Bytes;
 use curia_budget::{Budget, ClientId, Kind};
 use curia_gateway::{
     Answer, AnswerBody, RowBatch, RowStream, Written,
-    flow_control::ReplyStream,
+    flow_control::{Piece, ReplyStream},
     json_stream::JsonStream,
     key_stream::{self, KeyStream},
     txn_answer::TxnAnswer,
@@ -20,7 +20,7 @@ use curia_runtime::{
 };
 use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 
-use super::rows::{PIECE_BYTES, Rows};
+use super::rows::{Batch, PIECE_BYTES, Rows};
 
 /// How often to check whether an answer's requester is still there.
 const WANTED_POLL: Duration = Duration::from_millis(100);
@@ -46,6 +46,12 @@ pub trait ReplySink {
 
     /// Sends a piece; a long one follows [`Self::ready`]. Returns `false` if the requester has gone.
     fn reply(&self, reply: WireReply) -> impl Future<Output = bool>;
+
+    /// As [`Self::reply`], with `batch` as the body.
+    fn reply_with_rows(&self, reply: WireReply, batch: Batch) -> impl Future<Output = bool> {
+        let body = ReplyBody::Rows(batch.into_wire());
+        self.reply(WireReply { body, ..reply })
+    }
 }
 
 /// The outcome of one attempt.
@@ -128,14 +134,18 @@ pub(crate) fn unexpected_reply() -> Failure {
     )
 }
 
-async fn remote_answer(first: WireReply, mut pieces: ReplyStream) -> Attempt<Answer<Rows>> {
+async fn remote_answer(first: Piece, mut pieces: ReplyStream) -> Attempt<Answer<Rows>> {
+    let Piece {
+        reply: first,
+        shared,
+    } = first;
     let (index, known_leader, last_contact_ms) =
         (first.index, first.known_leader, first.last_contact_ms);
     let body = match first.body {
         ReplyBody::Rows(rows) => {
             let rest = first.more.then_some(pieces);
             AnswerBody::Rows(Rows::Remote {
-                first: Some(rows),
+                first: Some(shared.map_or(Batch::Remote(rows), Batch::Shared)),
                 rest,
             })
         }
@@ -197,9 +207,9 @@ pub(crate) async fn written(mut pieces: ReplyStream) -> Attempt<WriteResult> {
 
 /// The answer to a read that was sent elsewhere.
 pub(crate) async fn rows_read(mut pieces: ReplyStream, waits_here: bool) -> Attempt<Answer<Rows>> {
-    match pieces.next().await {
+    match pieces.next_piece().await {
         None => Attempt::Again,
-        Some(first) => match first.body {
+        Some(first) => match first.reply.body {
             ReplyBody::Failed(failure) => refused_read(failure, waits_here),
             _ => remote_answer(first, pieces).await,
         },
@@ -265,16 +275,15 @@ async fn next_piece(text: &mut JsonStream, mut bytes_max: usize) -> Result<(Byte
 
 /// Sends an answer in pieces, no faster than the sink takes them, until the requester has gone.
 pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
-    let send = |more, body| {
-        sink.reply(WireReply {
-            index: answer.index,
-            known_leader: answer.known_leader,
-            last_contact_ms: answer.last_contact_ms,
-            more,
-            filtered: false,
-            body,
-        })
+    let piece = |more, body| WireReply {
+        index: answer.index,
+        known_leader: answer.known_leader,
+        last_contact_ms: answer.last_contact_ms,
+        more,
+        filtered: false,
+        body,
     };
+    let send = |more, body| sink.reply(piece(more, body));
     if sink.is_overloaded() && is_copy(&answer.body) {
         send(false, ReplyBody::Failed(busy(UNREAD.to_owned()))).await;
         return;
@@ -345,9 +354,8 @@ pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
                 Some(Err(failure)) => break ReplyBody::Failed(failure),
                 None => break ReplyBody::Rows(Vec::new()),
             };
-            if !sink.ready(batch.bytes()).await
-                || !send(true, ReplyBody::Rows(batch.into_wire())).await
-            {
+            let reply = piece(true, ReplyBody::Rows(Vec::new()));
+            if !sink.ready(batch.bytes()).await || !sink.reply_with_rows(reply, batch).await {
                 return;
             }
         },

@@ -2,11 +2,15 @@
 //!
 //! The reader cannot tell them apart, and never holds more than one piece of each shard in memory.
 
-use curia_gateway::{RowBatch, RowStream, flow_control::ReplyStream, open_views::OpenView};
+use curia_gateway::{
+    RowBatch, RowStream,
+    flow_control::{Piece, ReplyStream, SharedRows},
+    open_views::OpenView,
+};
 use curia_query::spanning::Merge;
 use curia_runtime::reactor::let_others_run;
 use curia_state::{KvList, KvRow};
-use wire::{Failure, FailureKind, KvRow as WireRow, KvRowRef, Reply as WireReply, ReplyBody};
+use wire::{Failure, FailureKind, KvRow as WireRow, KvRowRef, ReplyBody};
 
 /// The rows of an answer.
 pub enum Rows {
@@ -14,10 +18,10 @@ pub enum Rows {
     Few(Vec<KvRow>),
     /// A cursor over this server's state.
     List(OpenView<KvList>),
-    /// Pieces from the leader.
+    /// Pieces from the leader or from another executor.
     Remote {
         /// The first piece.
-        first: Option<Vec<WireRow>>,
+        first: Option<Batch>,
         /// The remaining pieces; `None` at the end.
         rest: Option<ReplyStream>,
     },
@@ -66,6 +70,8 @@ impl Merged {
 pub enum Batch {
     /// From this server's state.
     Local(Vec<KvRow>),
+    /// From this server's state on another executor.
+    Shared(Box<SharedRows>),
     /// From the leader, or from a merge.
     Remote(Vec<WireRow>),
 }
@@ -74,7 +80,7 @@ impl Batch {
     pub(crate) fn into_wire(self) -> Vec<WireRow> {
         match self {
             Self::Remote(rows) => rows,
-            Self::Local(rows) => rows.iter().map(|row| row.as_ref().to_row()).collect(),
+            _ => (0..self.len()).map(|at| self.row(at).to_row()).collect(),
         }
     }
 }
@@ -95,40 +101,29 @@ impl RowStream for Rows {
                 (!rows.is_empty()).then_some(Ok(Batch::Local(rows)))
             }
             Self::Merged(merged) => Box::pin(merged.next_batch()).await.transpose(),
-            Self::Remote { first, rest } => {
-                if let Some(rows) = first.take().filter(|rows| !rows.is_empty()) {
-                    return Some(Ok(Batch::Remote(rows)));
+            Self::Remote { first, rest } => loop {
+                if let Some(batch) = first.take().filter(|batch| batch.len() > 0) {
+                    return Some(Ok(batch));
                 }
-                loop {
-                    let piece = rest.as_mut()?.next().await;
-                    match piece {
-                        Some(WireReply {
-                            body: ReplyBody::Rows(rows),
-                            more,
-                            ..
-                        }) => {
+                let piece = rest.as_mut()?.next_piece().await;
+                let failure =
+                    match piece.map(|Piece { reply, shared }| (reply.body, reply.more, shared)) {
+                        Some((ReplyBody::Rows(rows), more, shared)) => {
+                            *first = Some(shared.map_or(Batch::Remote(rows), Batch::Shared));
                             if !more {
                                 *rest = None;
                             }
-                            if !rows.is_empty() {
-                                return Some(Ok(Batch::Remote(rows)));
-                            }
+                            continue;
                         }
-                        Some(WireReply {
-                            body: ReplyBody::Failed(failure),
-                            ..
-                        }) => {
-                            *rest = None;
-                            return Some(Err(failure));
-                        }
+                        Some((ReplyBody::Failed(failure), ..)) => failure,
                         _ => {
-                            *rest = None;
                             let why = "the connection to the leader broke while it was listing";
-                            return Some(Err(Failure::new(FailureKind::Internal, why)));
+                            Failure::new(FailureKind::Internal, why)
                         }
-                    }
-                }
-            }
+                    };
+                *rest = None;
+                return Some(Err(failure));
+            },
         }
     }
 }
@@ -137,6 +132,7 @@ impl RowBatch for Batch {
     fn len(&self) -> usize {
         match self {
             Self::Local(rows) => rows.len(),
+            Self::Shared(shared) => shared.rows.len(),
             Self::Remote(rows) => rows.len(),
         }
     }
@@ -144,6 +140,7 @@ impl RowBatch for Batch {
     fn row(&self, at: usize) -> KvRowRef<'_> {
         match self {
             Self::Local(rows) => rows[at].as_ref(),
+            Self::Shared(shared) => shared.rows[at].as_ref(),
             Self::Remote(rows) => rows[at].borrow(),
         }
     }

@@ -23,6 +23,7 @@ use std::{
 };
 
 use ahash::AHashMap;
+use curia_gateway::flow_control::Piece;
 use curia_link::LocalFuture;
 use curia_runtime::{
     pacing::{self, Work},
@@ -49,7 +50,7 @@ pub(crate) enum CoreMessage {
     /// A batch of answers.
     Answers(Vec<(CallId, Whole)>),
     /// A piece of a long answer, from that executor.
-    Piece(u16, CallId, Box<wire::Reply>),
+    Piece(u16, CallId, Box<Piece>),
     /// That front has taken this many pieces of an answer; 0 cancels it.
     Credit(u16, CallId, usize),
     /// A peer's message for a shard.

@@ -219,7 +219,7 @@ impl Forwarder {
             }
             let beyond = of
                 .arrivals
-                .try_send(reply)
+                .try_send(reply.into())
                 .is_err_and(|error| error.is_full());
             if beyond {
                 return Err(wire::WireError::TooLarge {
