@@ -197,6 +197,45 @@ fn measure(server: &Server, is_native: bool, op: Op, requests: usize) -> Vec<f64
     counts
 }
 
+/// Whether a watch has sent the end of `event`, which is then consumed.
+fn has_received(watch: &mut TcpStream, event: &str) -> bool {
+    let mut buffer = [0; 4096];
+    let bytes = watch.peek(&mut buffer).unwrap_or(0);
+    let text = String::from_utf8_lossy(&buffer[..bytes]);
+    text.contains(event) && text.ends_with("\n\n\r\n") && watch.read(&mut buffer[..bytes]).is_ok()
+}
+
+/// The calls per event for each of [`BURSTS`] puts of a key that has `watchers`, sorted.
+fn measure_events(server: &Server, watchers: usize) -> Vec<f64> {
+    let mut watches = Vec::from_iter((0..watchers).map(|_| {
+        let mut watch = TcpStream::connect(server.http_address()).unwrap();
+        watch
+            .write_all(&curia_testing::get("/v1/kv/key?watch"))
+            .unwrap();
+        watch.set_nonblocking(true).unwrap();
+        curia_testing::eventually("a watch is synced", || has_received(&mut watch, "synced"));
+        watch
+    }));
+    let mut writer = Connection::open(Frames, server.server_address(), 1);
+    let executor = Traced::executor_of(server).unwrap();
+    calls_until_answered(&executor, &mut writer, Op::Put);
+    let mut counts = Vec::from_iter((0..BURSTS).map(|burst| {
+        // A put of the current value would be no change.
+        writer[0].send(Op::Put, 1, usize::MAX - burst);
+        let began = Instant::now();
+        let mut calls = calls_until_answered(&executor, &mut writer, Op::Put);
+        for watch in &mut watches {
+            while !has_received(watch, "change") {
+                assert!(began.elapsed() < PATIENCE, "an event is not sent");
+                calls += u32::from(executor.finish_call());
+            }
+        }
+        f64::from(calls) / watchers as f64
+    }));
+    counts.sort_by(f64::total_cmp);
+    counts
+}
+
 #[test]
 fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
     let group = Group::formed(1, &["-executors=1", "-log-level=info"]);
@@ -207,18 +246,21 @@ fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
     }
     let mut baseline: BTreeMap<String, f64> =
         serde_json::from_slice(&fs::read(BASELINE).unwrap()).unwrap();
-    for (name, is_native, op, requests) in [
-        ("http/get-single", false, Op::Get, 1),
-        ("http/get-batch", false, Op::Get, 64),
-        ("http/put-single", false, Op::Put, 1),
-        ("http/put-batch", false, Op::Put, 64),
-        ("native/get-single", true, Op::Get, 1),
-        ("native/get-batch", true, Op::Get, 64),
-        ("native/put-single", true, Op::Put, 1),
-        ("native/put-batch", true, Op::Put, 64),
-    ] {
+    let requests = |is_native, op, count| move || measure(server, is_native, op, count);
+    let rows: [(&str, &dyn Fn() -> Vec<f64>); _] = [
+        ("http/get-single", &requests(false, Op::Get, 1)),
+        ("http/get-batch", &requests(false, Op::Get, 64)),
+        ("http/put-single", &requests(false, Op::Put, 1)),
+        ("http/put-batch", &requests(false, Op::Put, 64)),
+        ("http/watch-event", &|| measure_events(server, 64)),
+        ("native/get-single", &requests(true, Op::Get, 1)),
+        ("native/get-batch", &requests(true, Op::Get, 64)),
+        ("native/put-single", &requests(true, Op::Put, 1)),
+        ("native/put-batch", &requests(true, Op::Put, 64)),
+    ];
+    for (name, measure) in rows {
         if env::var_os(UPDATE).is_some() {
-            let counts = measure(server, is_native, op, requests);
+            let counts = measure();
             let spread = [0, BURSTS / 10, BURSTS / 2, BURSTS * 9 / 10].map(|at| counts[at]);
             println!("{name}: least, 10 %, median and 90 %: {spread:?}");
             baseline.insert(name.into(), counts[BURSTS / 2]);
@@ -230,7 +272,7 @@ fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
         }
         // Timers and delays add calls to some bursts, and a regression adds them to all.
         wait_for(name, || {
-            let calls = measure(server, is_native, op, requests)[BURSTS / 10];
+            let calls = measure()[BURSTS / 10];
             let recorded = baseline[name];
             check(
                 calls <= recorded * (1.0 + WORSE_PERCENT_MAX / 100.0) + PACING_CALLS_MAX,

@@ -39,7 +39,7 @@ pub(crate) struct RawStream {
     readable: Readiness,
     writable: Readiness,
     ring: Rc<Ring>,
-    /// The last read was short, so the next one waits first.
+    /// The last read was short or found nothing, so the next one waits first.
     drained: bool,
     socket: Arc<Socket>,
 }
@@ -109,13 +109,14 @@ impl RawStream {
     pub(crate) fn poll_peek(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<u8>>> {
         let mut byte = [MaybeUninit::new(0)];
         loop {
+            if self.drained {
+                ready!(self.readable.poll(self.fd(), cx));
+                self.drained = false;
+            }
             match (self.socket).recv_with_flags(&mut byte, libc::MSG_PEEK | libc::MSG_DONTWAIT) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    ready!(self.readable.poll(self.fd(), cx));
-                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.drained = true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 peeked => {
-                    self.drained = false;
                     // SAFETY: the byte was initialised above.
                     let byte = unsafe { byte[0].assume_init() };
                     return Poll::Ready(peeked.map(|count| (count > 0).then_some(byte)));
@@ -166,7 +167,7 @@ impl RawStream {
             message.unsent = ready!(queued.poll(&self.ring, cx)).to_vec();
             message.queued = None;
             // A pass of a busy executor has gone by, so the next request has often arrived. Trying saves a poll and a wake-up.
-            self.drained = false;
+            self.drained &= self.readable.is_armed();
             self.ring.mark_busy();
         }
         while !message.unsent.is_empty() {

@@ -106,7 +106,7 @@ async fn read_while<G: Gateway>(
     body: &QueryBody,
 ) -> Result<Answer<G::Rows>, HttpError> {
     let until = asked.waits().then(|| {
-        asked.wait = with_jitter(asked.wait, draw());
+        asked.wait = with_jitter(asked.wait, fastrand::u32(..));
         Instant::now() + Duration::from_millis(asked.wait.ms.into())
     });
     loop {
@@ -143,11 +143,6 @@ fn with_jitter(wait: Wait, drawn: u32) -> Wait {
         ms: wait.ms + jitter as u32,
         ..wait
     }
-}
-
-fn draw() -> u32 {
-    // Without a random number there is no jitter, which is acceptable.
-    getrandom::u32().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Sends the response to a plain request.
 //!
-//! A short response is one write, whose system call the executor's connections share. A streamed one is sent piece
-//! by piece, and its head does not wait for the first piece.
+//! A short response or chunk is one write, whose system call the executor's connections share. A streamed response is
+//! sent piece by piece, and its head does not wait for the first piece.
 
 use std::{io, io::Write, pin::Pin, time::SystemTime};
 
@@ -22,6 +22,8 @@ use crate::connection::socket::Connection;
 const USUAL_RESPONSE_BYTES: usize = 1024;
 /// Longest body that is copied behind its head, bytes. A longer one is a second part of the same write.
 const COPIED_BYTES_MAX: usize = 4096;
+/// The length of a short chunk and two line ends, bytes.
+const CHUNK_FRAMING_BYTES: usize = 8;
 /// Pieces of a stream after which other tasks run.
 const PIECES_PER_YIELD: usize = 16;
 
@@ -88,12 +90,13 @@ async fn send_stream<R: RowStream>(
     let mut sent_bytes = 0;
     for count in 1.. {
         let mut next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
-        let frame = match poll_once(&mut next).await {
-            Some(frame) => frame,
-            None => {
-                connection.send([&std::mem::take(&mut pending)]).await?;
-                next.await
-            }
+        let frame = if pending.is_empty() {
+            next.await
+        } else if let Some(frame) = poll_once(&mut next).await {
+            frame
+        } else {
+            connection.send([&std::mem::take(&mut pending)]).await?;
+            next.await
         };
         let piece = match frame {
             None => break,
@@ -108,6 +111,13 @@ async fn send_stream<R: RowStream>(
         match framing {
             Framing::Length(length) if sent_bytes > length => break,
             Framing::Chunked if piece.is_empty() => {}
+            Framing::Chunked if piece.len() <= COPIED_BYTES_MAX => {
+                pending.reserve(piece.len() + CHUNK_FRAMING_BYTES);
+                write!(pending, "{:X}\r\n", piece.len())?;
+                pending.extend_from_slice(&piece);
+                pending.extend_from_slice(b"\r\n");
+                connection.send_short(std::mem::take(&mut pending)).await?;
+            }
             Framing::Chunked => {
                 write!(pending, "{:X}\r\n", piece.len())?;
                 connection.send([&pending, &piece, b"\r\n"]).await?;

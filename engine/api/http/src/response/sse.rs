@@ -28,6 +28,9 @@ use wire::{ChangeOp, Cursor, Index, KvChange, KvRowRef, limits::INDEX_MAX};
 use super::{json, json::Style};
 use crate::response::rows::Incomplete;
 
+/// About what an event has beside its row, bytes.
+const EVENT_BYTES: usize = 64;
+
 /// A cursor, and the cluster and shard that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
@@ -37,16 +40,24 @@ pub(crate) struct Place {
 
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cursor { index, position } = self.cursor;
-        write!(f, "{:016x}-{}", self.origin, index.0)?;
-        match position {
-            Cursor::ALL => Ok(()),
-            position => write!(f, ".{position}"),
-        }
+        let mut text = Vec::new();
+        self.write(&mut text);
+        f.write_str(&String::from_utf8_lossy(&text))
     }
 }
 
 impl Place {
+    fn write(self, out: &mut Vec<u8>) {
+        let digit = |at: usize| b"0123456789abcdef"[(self.origin >> (4 * at)) as usize & 15];
+        out.extend((0..16).rev().map(digit));
+        out.push(b'-');
+        json::number(out, self.cursor.index.0);
+        if self.cursor.position != Cursor::ALL {
+            out.push(b'.');
+            json::number(out, self.cursor.position.into());
+        }
+    }
+
     /// Reads what [`fmt::Display`] wrote, and nothing else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (origin, cursor) = text.split_once('-')?;
@@ -73,22 +84,25 @@ pub(crate) fn row(out: &mut Vec<u8>, row: &KvRowRef<'_>) {
 /// Marks the end of the initial rows.
 pub(crate) fn synced(out: &mut Vec<u8>, place: Place) {
     open(out, "synced");
-    let Index(index) = place.cursor.index;
-    out.extend_from_slice(format!("{{\"Index\":{index}}}").as_bytes());
+    out.extend_from_slice(b"{\"Index\":");
+    json::number(out, place.cursor.index.0);
+    out.push(b'}');
     close(out, Some(place));
 }
 
 /// One change.
 pub(crate) fn change(out: &mut Vec<u8>, origin: u64, change: &KvChange) {
-    open(out, "change");
     let row = change.row.borrow();
+    out.reserve(json::row_size_hint(&row) + EVENT_BYTES);
+    open(out, "change");
     match change.op {
         ChangeOp::Set | ChangeOp::Lock | ChangeOp::Unlock => entry(out, &row, change.op),
         ChangeOp::Delete | ChangeOp::DeleteTree => {
             out.extend_from_slice(b"{\"Key\":");
             json::string(out, row.key);
-            let (Index(index), op) = (change.at.index, change.op.name());
-            out.extend_from_slice(format!(",\"ModifyIndex\":{index},\"Op\":\"{op}\"}}").as_bytes());
+            out.extend_from_slice(b",\"ModifyIndex\":");
+            json::number(out, change.at.index.0);
+            end_entry(out, change.op);
         }
     }
     let cursor = change.at;
@@ -126,7 +140,8 @@ fn open(out: &mut Vec<u8>, event: &str) {
 fn close(out: &mut Vec<u8>, place: Option<Place>) {
     out.extend_from_slice(b"\nid:");
     if let Some(place) = place {
-        out.extend_from_slice(format!(" {place}").as_bytes());
+        out.push(b' ');
+        place.write(out);
     }
     out.extend_from_slice(b"\n\n");
 }
@@ -134,7 +149,13 @@ fn close(out: &mut Vec<u8>, place: Option<Place>) {
 fn entry(out: &mut Vec<u8>, row: &KvRowRef<'_>, op: ChangeOp) {
     out.push(b'{');
     json::row_members(out, Style::Compact, row);
-    out.extend_from_slice(format!(",\"Op\":\"{}\"}}", op.name()).as_bytes());
+    end_entry(out, op);
+}
+
+fn end_entry(out: &mut Vec<u8>, op: ChangeOp) {
+    out.extend_from_slice(b",\"Op\":\"");
+    out.extend_from_slice(op.name().as_bytes());
+    out.extend_from_slice(b"\"}");
 }
 
 /// An open-ended response body.

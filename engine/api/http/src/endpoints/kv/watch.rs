@@ -422,12 +422,11 @@ impl<G: Gateway> Feed<G> {
         if self.over {
             return Ok(None);
         }
-        let_others_run().await;
-        if !self.is_still_allowed(&mut out).await? {
-            return Ok(Some(out));
-        }
         if self.rows.is_some() {
-            self.write_rows(&mut out).await?;
+            let_others_run().await;
+            if self.is_still_allowed(&mut out).await? {
+                self.write_rows(&mut out).await?;
+            }
             return Ok(Some(out));
         }
         // A hidden change ends the query early. A progress event at that moment would reveal the change, so none is
