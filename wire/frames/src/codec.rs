@@ -183,6 +183,14 @@ pub(crate) fn encoded(encode: impl FnOnce(&mut Builder)) -> Bytes {
     })
 }
 
+/// Encodes a message of about `bytes` directly into its allocation.
+pub(crate) fn encoded_in_place(bytes: usize, encode: impl FnOnce(&mut Builder)) -> Bytes {
+    let mut builder = Builder::with_capacity(bytes);
+    encode(&mut builder);
+    let (buffer, start) = builder.collapse();
+    Bytes::from(buffer).slice(start..)
+}
+
 /// Appends what `encode` wrote to `out`.
 pub(crate) fn encoded_into(
     builder: &mut Builder,

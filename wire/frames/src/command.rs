@@ -19,6 +19,10 @@ use crate::{
 };
 
 const WHAT: &str = "command";
+/// Shortest value whose command is built in its own allocation, bytes. That saves a copy.
+const LONG_VALUE_BYTES_MIN: usize = 32 * 1024;
+/// Most bytes of a KV command beside its key, value and session.
+const KV_FRAMING_BYTES_MAX: usize = 192;
 
 /// What a KV command does (Consul FSM command 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +116,13 @@ impl<'a> Command<'a> {
 
     /// Encodes a command into its own allocation.
     pub fn encode(&self) -> Bytes {
-        codec::encoded(|builder| self.build(builder))
+        match self {
+            Self::Kv(kv) if kv.value.len() >= LONG_VALUE_BYTES_MIN => {
+                let bytes = kv.key.len() + kv.value.len() + kv.session.len() + KV_FRAMING_BYTES_MAX;
+                codec::encoded_in_place(bytes, |builder| self.build(builder))
+            }
+            _ => codec::encoded(|builder| self.build(builder)),
+        }
     }
 
     /// Appends the encoded command to `out`. `builder` is kept by the caller and reused; what it

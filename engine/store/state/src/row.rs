@@ -71,6 +71,9 @@ const PREFETCH_BYTES_MAX: usize = 512;
 /// The header, a usual key and the first bytes of the value, in which two values mostly differ.
 const START_BYTES: usize = 144;
 
+/// Shortest value that is copied directly into its row, bytes.
+const LONG_VALUE_BYTES_MIN: usize = 4096;
+
 const FLAGS: usize = 0;
 const CREATE_INDEX: usize = 8;
 const MODIFY_INDEX: usize = 16;
@@ -111,9 +114,27 @@ impl KvRow {
         scratch.extend_from_slice(&[row.session.len() as u8, 0]);
         scratch.extend_from_slice(row.key);
         scratch.extend_from_slice(row.session);
+        if row.value.len() >= LONG_VALUE_BYTES_MIN {
+            return Self::with_long_value(scratch, row.value);
+        }
         scratch.extend_from_slice(row.value);
         seal(scratch);
         Self(Arc::from(&scratch[..]))
+    }
+
+    /// The row of `start`, which ends before the value, with only one copy of `value`.
+    fn with_long_value(start: &[u8], value: &[u8]) -> Self {
+        const UNIQUE: &str = "the allocation is not shared yet";
+        let mut row = Arc::<[u8]>::new_uninit_slice(start.len() + value.len());
+        let (head, tail) = Arc::get_mut(&mut row)
+            .expect(UNIQUE)
+            .split_at_mut(start.len());
+        head.write_copy_of_slice(start);
+        tail.write_copy_of_slice(value);
+        // SAFETY: the two parts cover the slice, and each was written whole.
+        let mut row = unsafe { row.assume_init() };
+        seal(Arc::get_mut(&mut row).expect(UNIQUE));
+        Self(row)
     }
 
     /// The fields of a row's canonical bytes, without a copy. Accepts what [`Row::decode`] does.

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::BytesMut;
 use curia_link::{ByteStream, LocalFuture};
 use curia_runtime::{
     pacing::Account,
@@ -339,6 +340,20 @@ impl Connection {
         let (taken, used) = take(bytes);
         self.unread(&bytes[used..]);
         Poll::Ready(Ok(taken))
+    }
+
+    /// Appends at most `bytes_max` bytes to `buffer`, and returns their number; 0 at the end of the input.
+    pub(crate) fn poll_append(
+        &self,
+        cx: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        bytes_max: usize,
+    ) -> Poll<io::Result<usize>> {
+        buffer.reserve(bytes_max);
+        let read = ready!(self.poll_read(cx, &mut buffer.spare_capacity_mut()[..bytes_max]))?;
+        // SAFETY: so much was just read into it.
+        unsafe { buffer.set_len(buffer.len() + read) };
+        Poll::Ready(Ok(read))
     }
 
     /// Reads into the beginning of `buf`, which need not be initialised.

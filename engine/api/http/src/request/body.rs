@@ -8,6 +8,7 @@ use std::{fmt::Display, pin::Pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use curia_config::http_limits::{HttpLimits, UNWANTED_BYTES_MAX};
+use curia_runtime::reactor::let_others_run;
 use futures_lite::future::poll_fn;
 use http::{HeaderMap, StatusCode, header};
 use hyper::body::{Body, Frame, Incoming};
@@ -17,7 +18,12 @@ use crate::{
     error::HttpError,
 };
 
+/// Most bytes of a body that are read without letting other tasks run.
+const SLICE_BYTES: usize = 128 * 1024;
+
 const LATE: &str = "Request body was not received in time";
+/// The same text as hyper's.
+const INCOMPLETE: &str = "error reading a body from connection";
 const CLOSING: &str =
     "The agent was closing this connection when the request arrived; send it again";
 
@@ -151,9 +157,8 @@ impl Upload {
         while whole.len() <= max {
             self.received_bytes = whole.len();
             charge(whole.len())?;
-            match next(body, connection).await? {
-                Some(more) => whole.extend_from_slice(&more),
-                None => return Ok(whole.freeze()),
+            if !append_next(body, connection, &mut whole).await? {
+                return Ok(whole.freeze());
             }
         }
         Err(HttpError::body_too_large(whole.len() as u64, max))
@@ -213,6 +218,32 @@ impl Source {
     }
 }
 
+/// Appends the next piece to `whole`; `false` at the end.
+async fn append_next(
+    body: &mut Source,
+    connection: &Connection,
+    whole: &mut BytesMut,
+) -> Result<bool, HttpError> {
+    let missing = match body {
+        Source::Sized(start, missing @ 1..) if start.is_empty() => missing,
+        _ => {
+            let piece = next(body, connection).await?;
+            return Ok(piece.map(|piece| whole.extend_from_slice(&piece)).is_some());
+        }
+    };
+    let bytes_max = SLICE_BYTES.min(*missing);
+    match poll_fn(|cx| connection.poll_append(cx, whole, bytes_max)).await {
+        Ok(bytes @ 1..) => {
+            *missing -= bytes;
+            if bytes == SLICE_BYTES {
+                let_others_run().await;
+            }
+            Ok(true)
+        }
+        _ => Err(broken(connection, &INCOMPLETE)),
+    }
+}
+
 /// The next piece; `None` at the end.
 async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes>, HttpError> {
     let missing = match body {
@@ -227,8 +258,7 @@ async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes
             *missing -= piece.len();
             Ok(Some(piece))
         }
-        // The same text as hyper's.
-        _ => Err(broken(connection, &"error reading a body from connection")),
+        _ => Err(broken(connection, &INCOMPLETE)),
     }
 }
 

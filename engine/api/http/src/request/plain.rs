@@ -1,6 +1,6 @@
 //! Parses a plain HTTP/1.1 request, which is served without hyper.
 //!
-//! A request is plain if its whole head has arrived, and at most one short `Content-Length` frames its body. This
+//! A request is plain if its whole head has arrived, and at most one `Content-Length` frames its body. This
 //! module refuses nothing: hyper gets the bytes of every other request, and decides whether they are valid.
 //!
 //! Invariant: hyper would find the same head and the same end of a plain request. Both use `httparse`.
@@ -12,8 +12,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header, req
 
 /// Most headers of a plain request.
 const HEADERS_MAX: usize = 32;
-/// Longest body of a plain request, bytes. It is read without letting other tasks run.
-const BODY_BYTES_MAX: usize = 64 * 1024;
+/// Longest body of a plain request, bytes. It covers the largest value.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// Longest request, bytes, and most headers, whose memory an idle connection keeps.
 const REUSED_BYTES_MAX: usize = 1024;
 const REUSED_HEADERS_MAX: usize = 6;
