@@ -50,6 +50,8 @@ enum Mode {
     Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds or two settings of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
+    /// Measure: large values, transactions, listings, watchers and renewals, beside etcd, Consul or an earlier build.
+    Workloads(bench::measure::commands::workloads::Options),
     /// Measure: rates, costs, tail latency and restart at two numbers of keys, alternating with an older build.
     Throughput(bench::measure::commands::throughput::Options),
     /// Measure: CPU time per request and thread with many executors, alternating with a baseline.
@@ -121,6 +123,7 @@ fn main() -> ExitCode {
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Stalls(options) => bench::measure::commands::stalls::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
+        Mode::Workloads(options) => bench::measure::commands::workloads::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
         Mode::Throughput(options) => bench::measure::commands::throughput::run(options),
         Mode::Cores(options) => bench::measure::commands::cores::run(options),

@@ -23,8 +23,8 @@ use crate::{
     measure::{
         counters::{Meter, Metrics},
         load::{
-            Consistency, Dialect, EtcdGrpc, Frames, Http, Ledger, Load, Mux, Op, Outcome, Rung,
-            Sessions, Shape, Until, Unwatched, Watch, nats::Nats, read_back::Reader,
+            Consistency, Dialect, Frames, Grpc, Http, KvCalls, Ledger, Load, Mux, Op, Outcome,
+            Rung, Sessions, Shape, Until, Unwatched, Watch, nats::Nats, read_back::Reader,
             zookeeper::ZooKeeper,
         },
         slice::Slice,
@@ -361,7 +361,7 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
                 "Consul can be measured only over HTTP: pass --peer-protocol http".into(),
             ));
         }
-        (Product::Etcd(_), Protocol::Native) => generator(EtcdGrpc, at(etcd::CLIENT_PORT))?,
+        (Product::Etcd(_), Protocol::Native) => generator(Grpc(KvCalls), at(etcd::CLIENT_PORT))?,
         (Product::Etcd(_), Protocol::Http) => generator(Http(etcd::GatewayDialect), http)?,
         (Product::Nats(_), Protocol::Native) => generator(Nats, http)?,
         (Product::ZooKeeper(_), Protocol::Native) => generator(ZooKeeper, http)?,

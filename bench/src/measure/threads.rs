@@ -55,6 +55,11 @@ impl Threads {
         }
     }
 
+    /// Nanoseconds of one thread. A process's main thread has the process's id.
+    pub fn ns_of(&self, id: i32) -> Option<u64> {
+        self.by_id.get(&id).map(|(_, ns)| *ns)
+    }
+
     /// Labels and nanoseconds, the busiest thread first.
     pub fn ranked(&self) -> Vec<(&str, u64)> {
         let threads = self.by_id.values();

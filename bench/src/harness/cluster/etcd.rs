@@ -75,7 +75,8 @@ pub fn status(node: &Node, nodes: &[Node], timeout: Duration) -> Result<Status> 
     })
 }
 
-fn post(host: SocketAddr, path: &str, body: &str, timeout: Duration) -> Result<Value> {
+/// Calls a method through the JSON gateway.
+pub fn post(host: SocketAddr, path: &str, body: &str, timeout: Duration) -> Result<Value> {
     let request = http::request("POST", path, host, body.as_bytes());
     let response = http::fetch(host, &request, timeout)?;
     if response.status != 200 {

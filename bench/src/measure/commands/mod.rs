@@ -25,3 +25,4 @@ pub mod starts;
 pub mod throughput;
 pub mod tls;
 pub mod waiters;
+pub mod workloads;

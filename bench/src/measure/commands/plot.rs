@@ -15,7 +15,7 @@ pub struct Options {
     /// Where the reports are. Of each kind, those with the newest one's commit and machine are drawn.
     #[arg(long, default_value = "perf-reports")]
     report_dir: PathBuf,
-    /// Where latency.svg, throughput.svg and history.svg are written.
+    /// Where latency.svg, throughput.svg, workloads.svg and history.svg are written.
     #[arg(long, default_value = "docs/plots")]
     plot_dir: PathBuf,
 }
@@ -33,6 +33,11 @@ pub fn run(options: &Options) -> Result<()> {
             "throughput.svg",
             reports::throughput(&reports::read_current(&from.join("compare"))?),
             "a report of `compare` with writes on 3 servers, at two or more levels of --in-flight",
+        ),
+        (
+            "workloads.svg",
+            reports::workloads(&reports::read_current(&from.join("workloads"))?),
+            "a report of `workloads` with --etcd or --consul",
         ),
         (
             "history.svg",

@@ -10,7 +10,7 @@
 //! Every cluster latency is printed as a ratio to the floor, measured alternately in the same run,
 //! because host performance drifts by a factor of two over minutes.
 
-mod device;
+pub(super) mod device;
 mod message;
 mod server;
 

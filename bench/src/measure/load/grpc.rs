@@ -1,6 +1,6 @@
 //! The load generator's client for etcd's native protocol, gRPC.
 //!
-//! It implements as much of gRPC over HTTP/2 as unary `KV.Put` and `KV.Range` need; a client library
+//! It implements as much of gRPC over HTTP/2 as unary calls and one stream for each connection need; a client library
 //! would bring an async runtime and take CPU from the servers. Requests use indexed headers, so the
 //! server decodes what an efficient client would send. Responses are classified without decoding
 //! headers: gRPC sends a message only on success, and an error as trailers alone (gRPC over HTTP/2,
@@ -21,7 +21,7 @@ use std::{
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::{Consistency, Event, Op, Session, Sessions, Verdict};
+use super::{Consistency, Event, Op, Session, Sessions, Verdict, protobuf};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADER_BYTES: usize = 9;
@@ -50,21 +50,66 @@ const PADDED: u8 = 8;
 const PUT_PATH: &[u8] = b"/etcdserverpb.KV/Put";
 const RANGE_PATH: &[u8] = b"/etcdserverpb.KV/Range";
 
-/// etcd's KV service.
+/// The calls that stand for the load generator's puts and gets.
+pub trait Calls: Clone {
+    /// Appends the request that writes `value` under `key`, and returns its method's path.
+    fn put(&self, key: &[u8], value: &[u8], message: &mut BytesMut) -> &'static [u8];
+    /// The same for a read of `key`.
+    fn get(&self, key: &[u8], consistency: Consistency, message: &mut BytesMut) -> &'static [u8];
+    /// Classifies the response to a request of kind `op`.
+    fn classify(&self, op: Op, message: &[u8]) -> Verdict;
+    /// Whether all requests of a connection are messages of one stream. Each message from the server is then an answer.
+    fn is_streaming(&self) -> bool {
+        false
+    }
+}
+
+/// `KV.Put` and `KV.Range` of one key.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct EtcdGrpc;
+pub struct KvCalls;
 
-impl Sessions for EtcdGrpc {
-    type Session = GrpcSession;
+impl Calls for KvCalls {
+    fn put(&self, key: &[u8], value: &[u8], message: &mut BytesMut) -> &'static [u8] {
+        protobuf::put_bytes(1, key, message);
+        protobuf::put_bytes(2, value, message);
+        PUT_PATH
+    }
 
-    fn session(&self, host: SocketAddr) -> GrpcSession {
+    fn get(&self, key: &[u8], consistency: Consistency, message: &mut BytesMut) -> &'static [u8] {
+        protobuf::put_bytes(1, key, message);
+        if consistency == Consistency::Stale {
+            protobuf::put_number(7, 1, message); // serializable
+        }
+        RANGE_PATH
+    }
+
+    fn classify(&self, op: Op, message: &[u8]) -> Verdict {
+        // Field 2 of a RangeResponse has its rows.
+        if op == Op::Put || protobuf::fields(message, 2).next().is_some() {
+            Verdict::Done
+        } else {
+            Verdict::Failed("key not found".into())
+        }
+    }
+}
+
+/// gRPC with the calls `C`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Grpc<C>(pub C);
+
+impl<C: Calls> Sessions for Grpc<C> {
+    type Session = GrpcSession<C>;
+
+    fn session(&self, host: SocketAddr) -> GrpcSession<C> {
         GrpcSession {
+            calls: self.0.clone(),
             authority: host.to_string(),
             buffer: BytesMut::new(),
             indexed_path: None,
             next_stream: 1,
             streams: HashMap::new(),
             window: FIRST_WINDOW,
+            stream_window: FIRST_WINDOW,
             backlog: VecDeque::new(),
             received_data: 0,
             greeted: false,
@@ -73,13 +118,17 @@ impl Sessions for EtcdGrpc {
     }
 
     fn connections(&self, in_flight: usize) -> usize {
+        if self.0.is_streaming() {
+            return in_flight;
+        }
         // As few as for curia's frames, so that both servers see the same number of sockets.
         super::Frames.connections(in_flight)
     }
 }
 
 /// One HTTP/2 connection.
-pub struct GrpcSession {
+pub struct GrpcSession<C> {
+    calls: C,
     authority: String,
     buffer: BytesMut,
     filled: usize,
@@ -89,8 +138,10 @@ pub struct GrpcSession {
     streams: HashMap<u32, Stream>,
     /// Bytes of DATA that the server still accepts on this connection.
     window: i64,
-    /// DATA frames that wait for it.
-    backlog: VecDeque<BytesMut>,
+    /// The same for a new stream.
+    stream_window: i64,
+    /// DATA frames that wait for a window, with their streams.
+    backlog: VecDeque<(u32, BytesMut)>,
     received_data: u32,
     greeted: bool,
 }
@@ -98,20 +149,31 @@ pub struct GrpcSession {
 struct Stream {
     slot: u32,
     message: Vec<u8>,
+    window: i64,
 }
 
-impl GrpcSession {
-    fn request(&mut self, slot: u32, path: &'static [u8], message: &[u8], out: &mut BytesMut) {
-        let stream = self.next_stream;
+impl<C: Calls> GrpcSession<C> {
+    fn open(&mut self, slot: u32, path: &'static [u8], out: &mut BytesMut) -> u32 {
+        let id = self.next_stream;
         self.next_stream += 2;
-        let message_body = Stream {
+        let stream = Stream {
             slot,
             message: Vec::new(),
+            window: self.stream_window,
         };
-        self.streams.insert(stream, message_body);
+        self.streams.insert(id, stream);
         let mut headers = BytesMut::with_capacity(128);
         self.headers(path, &mut headers);
-        frame(HEADERS, END_HEADERS, stream, &headers, out);
+        frame(HEADERS, END_HEADERS, id, &headers, out);
+        id
+    }
+
+    fn request(&mut self, slot: u32, path: &'static [u8], message: &[u8], out: &mut BytesMut) {
+        let is_streaming = self.calls.is_streaming();
+        let stream = match self.streams.keys().next() {
+            Some(open) if is_streaming => *open,
+            _ => self.open(slot, path, out),
+        };
         let mut body = BytesMut::with_capacity(message.len() + 5);
         body.put_u8(0);
         body.put_u32(message.len() as u32);
@@ -121,7 +183,12 @@ impl GrpcSession {
             let part = body.split_to(FRAME_BYTES_MAX);
             self.data(0, stream, &part, out);
         }
-        self.data(END_STREAM, stream, &body, out);
+        self.data(
+            if is_streaming { 0 } else { END_STREAM },
+            stream,
+            &body,
+            out,
+        );
     }
 
     /// HPACK (RFC 7541): the first request fills the dynamic table, later ones refer to it.
@@ -152,20 +219,45 @@ impl GrpcSession {
     fn data(&mut self, flags: u8, stream: u32, payload: &[u8], out: &mut BytesMut) {
         let mut data = BytesMut::with_capacity(HEADER_BYTES + payload.len());
         frame(DATA, flags, stream, payload, &mut data);
-        self.backlog.push_back(data);
+        self.backlog.push_back((stream, data));
         self.send_backlog(out);
     }
 
     fn send_backlog(&mut self, out: &mut BytesMut) {
-        while let Some(front) = self.backlog.front() {
-            let cost = (front.len() - HEADER_BYTES) as i64;
-            if cost > self.window {
-                return;
+        while let Some((stream, front)) = self.backlog.front() {
+            // A stream that the server has ended takes nothing more.
+            if let Some(stream) = self.streams.get_mut(stream) {
+                let cost = (front.len() - HEADER_BYTES) as i64;
+                if cost > self.window.min(stream.window) {
+                    return;
+                }
+                self.window -= cost;
+                stream.window -= cost;
+                out.extend_from_slice(front);
             }
-            self.window -= cost;
-            out.extend_from_slice(front);
             self.backlog.pop_front();
         }
+    }
+
+    /// Applies the server's SETTINGS_INITIAL_WINDOW_SIZE, which also changes the open streams (RFC 9113 §6.9.2).
+    fn apply_settings(&mut self, settings: &[u8]) {
+        for setting in settings.as_chunks::<6>().0 {
+            if let [0, 4, size @ ..] = *setting {
+                let growth = i64::from(u32::from_be_bytes(size)) - self.stream_window;
+                self.stream_window += growth;
+                self.streams.values_mut().for_each(|it| it.window += growth);
+            }
+        }
+    }
+
+    /// The next whole message of a streaming call.
+    fn next_message(&mut self, op: Op) -> Option<Event> {
+        let stream = self.streams.values_mut().next()?;
+        let length = u32::from_be_bytes(*stream.message.get(1..)?.first_chunk()?) as usize;
+        let verdict = self.calls.classify(op, stream.message.get(5..5 + length)?);
+        stream.message.drain(..5 + length);
+        let slot = stream.slot;
+        Some(Event::Answer { slot, verdict })
     }
 
     /// One whole frame, if there is one.
@@ -191,7 +283,11 @@ impl GrpcSession {
 
     fn ended(&mut self, stream: u32, op: Op) -> Option<Event> {
         let stream = self.streams.remove(&stream)?;
-        let verdict = classify(op, &stream.message);
+        // A message has a prefix of five bytes. After an error there is none.
+        let verdict = match stream.message.get(5..) {
+            Some(message) => self.calls.classify(op, message),
+            None => Verdict::Failed("gRPC error".into()),
+        };
         Some(Event::Answer {
             slot: stream.slot,
             verdict,
@@ -223,15 +319,22 @@ impl GrpcSession {
             }
             SETTINGS if flags & ACK == 0 => {
                 frame(SETTINGS, ACK, 0, &[], out);
+                self.apply_settings(payload);
+                self.send_backlog(out);
                 if !self.greeted {
                     self.greeted = true;
                     return Ok(Some(Event::Ready));
                 }
             }
             PING if flags & ACK == 0 => frame(PING, ACK, 0, payload, out),
-            WINDOW_UPDATE if stream == 0 => {
+            WINDOW_UPDATE => {
                 let bytes = payload.try_into().map_err(|_| "a bad window update")?;
-                self.window += i64::from(u32::from_be_bytes(bytes) & 0x7fff_ffff);
+                let growth = i64::from(u32::from_be_bytes(bytes) & 0x7fff_ffff);
+                if stream == 0 {
+                    self.window += growth;
+                } else if let Some(stream) = self.streams.get_mut(&stream) {
+                    stream.window += growth;
+                }
                 self.send_backlog(out);
             }
             RST_STREAM => {
@@ -255,7 +358,7 @@ impl GrpcSession {
     }
 }
 
-impl Session for GrpcSession {
+impl<C: Calls> Session for GrpcSession<C> {
     fn greet(&mut self, out: &mut BytesMut) -> bool {
         out.put_slice(PREFACE);
         let mut settings = BytesMut::new();
@@ -271,18 +374,14 @@ impl Session for GrpcSession {
 
     fn put(&mut self, slot: u32, key: &[u8], value: &[u8], out: &mut BytesMut) {
         let mut message = BytesMut::with_capacity(key.len() + value.len() + 12);
-        field(1, key, &mut message);
-        field(2, value, &mut message);
-        self.request(slot, PUT_PATH, &message, out);
+        let path = self.calls.put(key, value, &mut message);
+        self.request(slot, path, &message, out);
     }
 
     fn get(&mut self, slot: u32, key: &[u8], consistency: Consistency, out: &mut BytesMut) {
         let mut message = BytesMut::with_capacity(key.len() + 8);
-        field(1, key, &mut message);
-        if consistency == Consistency::Stale {
-            message.put_slice(&[7 << 3, 1]); // serializable = true
-        }
-        self.request(slot, RANGE_PATH, &message, out);
+        let path = self.calls.get(key, consistency, &mut message);
+        self.request(slot, path, &message, out);
     }
 
     fn space(&mut self) -> &mut [u8] {
@@ -297,12 +396,19 @@ impl Session for GrpcSession {
     }
 
     fn next(&mut self, op: Op, out: &mut BytesMut) -> Result<Option<Event>, String> {
-        while let Some((kind, flags, stream, payload)) = self.next_frame()? {
+        loop {
+            if self.calls.is_streaming()
+                && let Some(event) = self.next_message(op)
+            {
+                return Ok(Some(event));
+            }
+            let Some((kind, flags, stream, payload)) = self.next_frame()? else {
+                return Ok(None);
+            };
             if let Some(event) = self.take(kind, flags, stream, &payload, op, out)? {
                 return Ok(Some(event));
             }
         }
-        Ok(None)
     }
 }
 
@@ -327,56 +433,19 @@ fn string(text: &[u8], out: &mut BytesMut) {
     out.put_slice(text);
 }
 
-/// A protobuf field of bytes.
-fn field(number: u8, bytes: &[u8], out: &mut BytesMut) {
-    out.put_u8(number << 3 | 2);
-    let mut length = bytes.len();
-    while length > 127 {
-        out.put_u8(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.put_u8(length as u8);
-    out.put_slice(bytes);
-}
-
-/// `message` with gRPC's five-byte prefix; empty if the server sent trailers only.
-fn classify(op: Op, message: &[u8]) -> Verdict {
-    match (op, message.get(5..)) {
-        (_, None) => Verdict::Failed("gRPC error".into()),
-        (Op::Put, Some(_)) => Verdict::Done,
-        (Op::Get, Some(range)) if has_rows(range) => Verdict::Done,
-        (Op::Get, Some(_)) => Verdict::Failed("key not found".into()),
-    }
-}
-
-/// Whether a RangeResponse has `kvs` (field 2) behind its header (field 1).
-fn has_rows(mut range: &[u8]) -> bool {
-    while let [tag, length, rest @ ..] = range {
-        match tag {
-            0x12 => return true,
-            // The header is far shorter than 128 bytes: one byte of length.
-            0x0a if *length < 128 && rest.len() >= usize::from(*length) => {
-                range = &rest[usize::from(*length)..];
-            }
-            _ => return false,
-        }
-    }
-    false
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn session() -> GrpcSession {
-        let mut session = EtcdGrpc.session("127.0.0.1:2379".parse().unwrap());
+    fn session() -> GrpcSession<KvCalls> {
+        let mut session = Grpc(KvCalls).session("127.0.0.1:2379".parse().unwrap());
         let mut out = BytesMut::new();
         assert!(!session.greet(&mut out));
         assert!(out.starts_with(PREFACE));
         session
     }
 
-    fn feed(session: &mut GrpcSession, bytes: &[u8]) {
+    fn feed(session: &mut GrpcSession<KvCalls>, bytes: &[u8]) {
         session.space()[..bytes.len()].copy_from_slice(bytes);
         session.received(bytes.len());
     }
@@ -464,10 +533,32 @@ mod tests {
     }
 
     #[test]
+    fn a_long_message_waits_for_the_window_of_its_stream() {
+        let (mut session, mut out) = (session(), BytesMut::new());
+        session.put(0, b"k", &[b'x'; 100_000], &mut out);
+        for stream in [0, 1] {
+            assert!(out.len() < 66_000);
+            let mut grant = BytesMut::new();
+            frame(
+                WINDOW_UPDATE,
+                0,
+                stream,
+                &50_000u32.to_be_bytes(),
+                &mut grant,
+            );
+            feed(&mut session, &grant);
+            session.next(Op::Put, &mut out).unwrap();
+        }
+        assert!(out.len() > 100_000);
+    }
+
+    #[test]
     fn a_range_without_rows_is_not_found() {
-        let header = b"\0\0\0\0\x04\x0a\x02\x08\x01";
-        assert_ne!(classify(Op::Get, header), Verdict::Done);
-        let found = b"\0\0\0\0\x08\x0a\x02\x08\x01\x12\x02\x0a\x00";
-        assert_eq!(classify(Op::Get, found), Verdict::Done);
+        assert_ne!(
+            KvCalls.classify(Op::Get, b"\x0a\x02\x08\x01"),
+            Verdict::Done
+        );
+        let found = b"\x0a\x02\x08\x01\x12\x02\x0a\x00";
+        assert_eq!(KvCalls.classify(Op::Get, found), Verdict::Done);
     }
 }

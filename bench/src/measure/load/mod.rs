@@ -4,8 +4,9 @@ mod grpc;
 mod ledger;
 pub mod nats;
 mod prober;
+pub mod protobuf;
 pub mod read_back;
-mod received;
+pub(super) mod received;
 #[cfg(test)]
 mod tests;
 pub mod zookeeper;
@@ -17,6 +18,6 @@ pub use curia_load::{
     http::{Dialect, Http},
     new_histogram, quantile_ms,
 };
-pub use grpc::EtcdGrpc;
+pub use grpc::{Calls, Grpc, KvCalls};
 pub use ledger::{Ledger, Shape};
 pub use prober::Prober;

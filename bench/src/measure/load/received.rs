@@ -5,7 +5,7 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// A buffer that is filled at its end and consumed from its start.
 #[derive(Default)]
-pub(super) struct Received {
+pub(crate) struct Received {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -13,7 +13,7 @@ pub(super) struct Received {
 
 impl Received {
     /// Where to receive the next bytes.
-    pub(super) fn space(&mut self) -> &mut [u8] {
+    pub(crate) fn space(&mut self) -> &mut [u8] {
         self.buffer.copy_within(self.start..self.end, 0);
         (self.start, self.end) = (0, self.end - self.start);
         if self.buffer.len() < self.end + READ_BYTES {
@@ -23,16 +23,16 @@ impl Received {
     }
 
     /// The first `n` bytes of [`Self::space`] were filled.
-    pub(super) fn filled(&mut self, n: usize) {
+    pub(crate) fn filled(&mut self, n: usize) {
         self.end += n;
     }
 
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.buffer[self.start..self.end]
     }
 
     /// Consumes the next `n` bytes, if that many have arrived.
-    pub(super) fn take(&mut self, n: usize) -> Option<&[u8]> {
+    pub(crate) fn take(&mut self, n: usize) -> Option<&[u8]> {
         let taken = self.buffer[self.start..self.end].get(..n)?;
         self.start += n;
         Some(taken)

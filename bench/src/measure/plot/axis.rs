@@ -18,6 +18,8 @@ pub struct Axis {
     range: Range<f64>,
     logarithmic: bool,
     ticks: Vec<(f64, String)>,
+    /// Whether it names unrelated things, whose points no line joins.
+    pub has_categories: bool,
 }
 
 impl Axis {
@@ -32,6 +34,7 @@ impl Axis {
             title: title.into(),
             range: 0.0..steps * step,
             logarithmic: false,
+            has_categories: false,
             ticks: (0..=steps as u32)
                 .map(|n| tick(f64::from(n) * step))
                 .collect(),
@@ -50,7 +53,22 @@ impl Axis {
             title: title.into(),
             range: start..end,
             logarithmic: true,
+            has_categories: false,
             ticks: inside.map(tick).collect(),
+        }
+    }
+
+    /// An axis with all `names`, at 0, 1, 2 and so on.
+    pub fn categories(names: &[&str]) -> Self {
+        Self {
+            title: String::new(),
+            range: -0.5..names.len() as f64 - 0.5,
+            logarithmic: false,
+            has_categories: true,
+            ticks: (0..)
+                .map(f64::from)
+                .zip(names.iter().map(|name| (*name).to_owned()))
+                .collect(),
         }
     }
 
@@ -65,6 +83,7 @@ impl Axis {
             title: title.into(),
             range: -0.4..names.len() as f64 - 0.6,
             logarithmic: false,
+            has_categories: false,
             ticks: ticks.map(|(at, name)| (at as f64, name.clone())).collect(),
         }
     }

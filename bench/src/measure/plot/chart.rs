@@ -124,7 +124,7 @@ impl Panel {
             .margin(10)
             .margin_right(MARGIN + 10)
             .x_label_area_size(42)
-            .y_label_area_size(58)
+            .y_label_area_size(if self.y.has_categories { 220 } else { 58 })
             .build_cartesian_2d(self.x.clone(), self.y.clone())?;
         chart
             .configure_mesh()
@@ -141,12 +141,15 @@ impl Panel {
         for series in &self.series {
             let at = names.iter().position(|name| *name == series.name);
             let colour = colour(at.expect("the legend names every series"));
-            area.draw(&PathElement::new(
-                series.points.clone(),
-                colour.stroke_width(2),
-            ))?;
+            if !self.y.has_categories {
+                area.draw(&PathElement::new(
+                    series.points.clone(),
+                    colour.stroke_width(2),
+                ))?;
+            }
+            let radius = if self.y.has_categories { 5 } else { 3 };
             for &point in &series.points {
-                area.draw(&Circle::new(point, 3, colour.filled()))?;
+                area.draw(&Circle::new(point, radius, colour.filled()))?;
             }
             for (&point, label) in series.points.iter().zip(&series.labels) {
                 let text = Text::new(label.clone(), (5, 8), font(12, &colour));

@@ -1,4 +1,4 @@
-//! Reads stored reports, and selects the figures of the latency and throughput plots.
+//! Reads stored reports, and selects the figures of the latency, throughput and workload plots.
 //!
 //! A plot uses only the reports that share commit and machine with the newest report of their kind, and
 //! only writes that were measured without a failure or an election.
@@ -16,7 +16,7 @@ use super::{
     axis::Axis,
     chart::{Chart, Panel, Series},
 };
-use crate::{Context, Error, Result, harness::machine::Machine};
+use crate::{Context, Error, Result, harness::machine::Machine, measure::commands::workloads};
 
 /// The levels of requests in flight that the latency plot shows.
 const LATENCY_IN_FLIGHT: [usize; 2] = [1, 256];
@@ -213,6 +213,55 @@ pub fn throughput(reports: &[Stored]) -> Option<Chart> {
                 levels.last()?
             ),
             reports[0].origin(),
+        ],
+    })
+}
+
+/// The peers' CPU time by workload, from the newest report of `workloads` that has a peer.
+pub fn workloads(reports: &[Stored]) -> Option<Chart> {
+    let has_peer = |report: &&Stored| {
+        ["etcd", "consul"]
+            .iter()
+            .any(|it| report.settings.contains_key(*it))
+    };
+    let report = reports.iter().rfind(has_peer)?;
+    let rows = report
+        .rows
+        .iter()
+        .filter_map(|row| workloads::Row::deserialize(row).ok());
+    let rows = Vec::from_iter(rows.filter(|row| row.subject != workloads::BEFORE));
+    // The first workload is at the top.
+    let mut titles = Vec::from_iter(rows.iter().rev().map(|row| row.workload.as_str()));
+    titles.dedup();
+    let mut series: Vec<Series> = Vec::new();
+    for row in &rows {
+        let name = match report.settings.get(&row.subject) {
+            Some(version) if row.subject != workloads::CURIA => version.replace(" Version:", ""),
+            _ => row.subject.clone(),
+        };
+        let at = titles.iter().position(|title| *title == row.workload)?;
+        let point = (row.ratio?, at as f64);
+        match series.iter_mut().find(|it| it.name == name) {
+            Some(known) => known.points.push(point),
+            None => series.push(Series {
+                name,
+                points: vec![point],
+                labels: Vec::new(),
+            }),
+        }
+    }
+    let ratios = rows.iter().filter_map(|row| row.ratio);
+    Some(Chart {
+        title: "The servers' CPU time for one operation".into(),
+        panels: vec![Panel {
+            title: String::new(),
+            x: Axis::logarithmic("CPU time ÷ curia's (log scale)", ratios),
+            y: Axis::categories(&titles),
+            series,
+        }],
+        footer: vec![
+            "Further left is better. curia and Consul over HTTP, etcd over gRPC. Servers and load share one machine.".into(),
+            report.origin(),
         ],
     })
 }

@@ -26,6 +26,7 @@ use crate::{
         },
     },
     measure::{
+        host::{PROBE_INTERVAL, Probe, Stalls},
         load::{Op, Rung, Shape, Until, quantile_ms},
         runner::{Figure, Runner, ratios, spread},
         slice::Slice,
@@ -59,6 +60,15 @@ const RATIOS: [Figure<Slice>; 8] = [
     ("switches per op", |it| {
         it.per_success(it.cost.context_switches)
     }),
+];
+
+const TAIL_COLUMNS: [&str; 6] = [
+    "slice",
+    "p99",
+    "max",
+    "longest plain flush",
+    "latest wake-up",
+    "stolen",
 ];
 
 /// Options of the subcommand.
@@ -140,8 +150,18 @@ pub fn run(options: &Options) -> Result<()> {
     let mut columns = vec!["servers", "in flight", "op"];
     columns.extend(RATIOS.map(|(name, _)| name));
     let mut ratio_table = Table::new(title, &columns);
+    let mut tails = Table::new(
+        "The tail of each slice beside the host's stalls, ms",
+        &TAIL_COLUMNS,
+    );
+    let mut probe = None;
     if let Some(rate) = options.rate {
         report.about(ABOUT_OPEN_LOOP);
+        probe = Some(Probe::new(site.place().data_dir)?);
+        notes.push(format!(
+            "A probe made one plain durable write of 4 KiB on the same disk, {PROBE_INTERVAL:?} after the last. The \
+             disk's counts include these. Stolen time is summed over the cores."
+        ));
         notes.push(format!(
             "An open loop of {rate} requests per second. A request is sent late if the generator is busy or \
              all slots are taken, and its latency includes that."
@@ -168,7 +188,14 @@ pub fn run(options: &Options) -> Result<()> {
         }
         notes.push(flushes::verify(&mut ours, &mut theirs, servers)?);
         for &in_flight in &options.ladder.in_flight {
-            let slices = measure(options, in_flight, [&mut ours, &mut theirs], &mut progress)?;
+            let probe = probe.as_mut().map(|probe| (probe, &mut tails));
+            let slices = measure(
+                options,
+                in_flight,
+                [&mut ours, &mut theirs],
+                probe,
+                &mut progress,
+            )?;
             add_medians([servers, in_flight], &slices, &mut medians, &mut report);
             let [a, b] = &slices;
             let rung = options.ladder.slice(in_flight, 1);
@@ -199,6 +226,9 @@ pub fn run(options: &Options) -> Result<()> {
     }
     report.table(ratio_table);
     report.table(medians);
+    if !tails.is_empty() {
+        report.table(tails);
+    }
     if (options.ladder.rounds as usize) < SLICES_PUBLISHED_MIN {
         notes.push(format!(
             "A published figure needs --rounds {SLICES_PUBLISHED_MIN} or more."
@@ -216,11 +246,12 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
-/// The slices of curia and of the peer.
+/// The slices of curia and of the peer. With a probe, each adds a row to its table.
 fn measure(
     options: &Options,
     in_flight: usize,
     mut subjects: [&mut Subject; 2],
+    mut probe: Option<(&mut Probe, &mut Table)>,
     progress: &mut Progress,
 ) -> Result<[Vec<Slice>; 2]> {
     let closed = options.ladder.slice(in_flight, options.ladder.rounds);
@@ -243,8 +274,25 @@ fn measure(
         // curia's snapshot, and the other one's flushes and page writes, should not fall into this slice.
         subjects[0].cluster().wait_idle()?;
         std::thread::sleep(Duration::from_millis(50));
-        subjects[step.subject].measure(&rung, progress)
+        let mut measure = || subjects[step.subject].measure(&rung, progress);
+        let Some((probe, tails)) = &mut probe else {
+            return measure();
+        };
+        let (slice, stalls) = probe.during(measure)?;
+        tails.row(tail_cells(format!("{label}, {step}"), &slice, stalls));
+        Ok(slice)
     })
+}
+
+fn tail_cells(name: String, slice: &Slice, stalls: Stalls) -> Vec<String> {
+    let figures = [
+        slice.p99_ms(),
+        quantile_ms(&slice.outcome.latency, 1.0),
+        Some(stalls.flush_max_ms),
+        Some(stalls.wake_up_max_ms),
+        stalls.stolen_ms.map(|ms| ms as f64),
+    ];
+    [name].into_iter().chain(figures.map(optional)).collect()
 }
 
 fn add_medians(

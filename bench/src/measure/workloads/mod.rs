@@ -1,0 +1,242 @@
+//! The workloads of `curia-bench workloads`, and how one runs on a cluster.
+//!
+//! curia and Consul get the requests of Consul's Go client over HTTP, and etcd gets gRPC. Every response is decoded and
+//! checked. A slice has a fixed number of operations, so that all subjects do the same work.
+
+mod data;
+mod grpc;
+mod http;
+mod watchers;
+
+use std::net::SocketAddr;
+
+use data::{Data, Expected};
+use watchers::Watchers;
+
+use crate::{
+    Result,
+    harness::cluster::{Cluster, Product},
+    measure::{
+        counters::Meter,
+        load::{Consistency, Grpc, Http, Load, Mux, Op, Outcome, Rung, Until, Unwatched},
+        slice::Slice,
+    },
+};
+
+/// The keys that a transaction sets.
+const TRANSACTION_KEYS: usize = 16;
+/// The watchers of one key.
+const WATCHERS: usize = 1000;
+/// The TTL of a session, seconds. None expires during a run.
+const TTL_S: u32 = 3600;
+/// Requests in flight while keys are written beforehand.
+const FILL_IN_FLIGHT: usize = 32;
+
+/// What an operation does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Call {
+    Put,
+    Get,
+    /// Sets [`TRANSACTION_KEYS`] keys.
+    Transaction,
+    /// Reads all keys of the workload with their values.
+    List,
+    /// The same without values.
+    Names,
+    /// Renews a session or a lease.
+    Renew,
+    /// Gets a change from a stream.
+    Watch,
+    /// Gets a change by a blocking query. etcd has only streams, and uses one.
+    BlockingQuery,
+}
+
+/// One row of the table.
+#[derive(Clone, Copy, Debug)]
+pub struct Workload {
+    /// Its name on the command line, and the prefix of its keys.
+    pub name: &'static str,
+    /// One operation, in words.
+    pub title: &'static str,
+    call: Call,
+    /// The number of its keys or sessions.
+    keys: usize,
+    value_bytes: usize,
+    /// Requests in flight, or watchers.
+    pub clients: usize,
+    /// Requests or changes in a slice.
+    requests: u64,
+}
+
+/// All workloads. The first two are controls, whose figures other benchmarks also give.
+#[rustfmt::skip]
+pub const WORKLOADS: [Workload; 12] = [
+    row("put",         "put, 256 B",                    Call::Put,           1024,   256,       64,       4096),
+    row("get",         "get, 256 B",                    Call::Get,           1024,   256,       64,       8192),
+    row("put-64k",     "put, 64 KiB",                   Call::Put,           128,    64 << 10,  8,        256),
+    row("get-64k",     "first get, 64 KiB",             Call::Get,           256,    64 << 10,  8,        256),
+    row("put-512k",    "put, 512 KiB",                  Call::Put,           16,     512 << 10, 4,        48),
+    row("transaction", "transaction, 16 keys",          Call::Transaction,   64,     256,       16,       512),
+    row("list-100",    "listing, 100 keys",             Call::List,          100,    128,       8,        1024),
+    row("list-10000",  "listing, 10,000 keys",          Call::List,          10_000, 128,       2,        24),
+    row("names-10000", "names of 10,000 keys",          Call::Names,         10_000, 128,       2,        48),
+    row("watch",       "event, 1,000 watches",          Call::Watch,         1,      256,       WATCHERS, 10),
+    row("blocking",    "event, 1,000 blocking queries", Call::BlockingQuery, 1,      256,       WATCHERS, 10),
+    row("renew",       "session renewal",               Call::Renew,         256,    0,         64,       4096),
+];
+
+const fn row(
+    name: &'static str,
+    title: &'static str,
+    call: Call,
+    keys: usize,
+    value_bytes: usize,
+    clients: usize,
+    requests: u64,
+) -> Workload {
+    Workload {
+        name,
+        title,
+        call,
+        keys,
+        value_bytes,
+        clients,
+        requests,
+    }
+}
+
+impl Workload {
+    /// The workload that is called `name`, or an error that lists all names.
+    pub fn named(name: &str) -> std::result::Result<Self, String> {
+        let found = WORKLOADS.into_iter().find(|it| it.name == name);
+        found.ok_or_else(|| format!("choose from {}", WORKLOADS.map(|it| it.name).join(", ")))
+    }
+
+    /// Whether a product has the request. Consul has no `?watch`.
+    pub fn runs_on(&self, product: &Product) -> bool {
+        self.call != Call::Watch || !matches!(product, Product::Consul(_))
+    }
+}
+
+/// A workload that is ready to run on one cluster's leader.
+pub struct Prepared {
+    workload: Workload,
+    data: Data,
+    writer: Box<dyn Load>,
+    clients: Clients,
+}
+
+enum Clients {
+    Requests(Box<dyn Load>),
+    Watchers(Watchers),
+}
+
+impl Prepared {
+    /// Writes the workload's keys or creates its sessions, and connects its clients.
+    pub fn new(workload: Workload, cluster: &mut Cluster) -> Result<Self> {
+        let leader = cluster.wait_ready()?;
+        let address = cluster.http_addresses()[leader];
+        let is_etcd = matches!(cluster.product(), Product::Etcd(_));
+        let mut data = Data::new(&workload);
+        let expected = data.expected();
+        let mut writer = load(is_etcd, address, Call::Put, &expected)?;
+        match workload.call {
+            Call::Put | Call::Transaction => {}
+            Call::Renew if is_etcd => data.replace_names(|| grpc::grant_lease(address))?,
+            Call::Renew => data.replace_names(|| http::create_session(address))?,
+            _ => drop(run(cluster, &mut *writer, &mut data, fill(&workload))?),
+        }
+        let clients = if matches!(workload.call, Call::Watch | Call::BlockingQuery) {
+            let key = data.first_name();
+            Clients::Watchers(Watchers::open(is_etcd, address, &workload, key, &expected)?)
+        } else {
+            let mut load = load(is_etcd, address, workload.call, &expected)?;
+            load.connect(workload.clients)?;
+            Clients::Requests(load)
+        };
+        Ok(Self {
+            workload,
+            data,
+            writer,
+            clients,
+        })
+    }
+
+    /// Runs one slice. The costs of writes count until the servers are idle again, so they include snapshots.
+    pub fn measure(&mut self, cluster: &mut Cluster) -> Result<Slice> {
+        let Self {
+            workload,
+            data,
+            writer,
+            clients,
+        } = self;
+        if workload.call == Call::Get {
+            // A cache of responses would otherwise hide the cost of rendering a value.
+            run(cluster, &mut **writer, data, fill(workload))?;
+            cluster.wait_idle()?;
+        }
+        let is_put = matches!(workload.call, Call::Put | Call::Transaction);
+        let meter = Meter::of(cluster.pids()).with_threads(|_| String::new());
+        meter.measure(|| match clients {
+            Clients::Requests(load) => {
+                let op = if is_put { Op::Put } else { Op::Get };
+                let rung = rung(op, workload.clients, workload.requests);
+                let outcome = run(cluster, &mut **load, data, rung)?;
+                if is_put {
+                    cluster.wait_idle()?;
+                }
+                Ok(outcome)
+            }
+            Clients::Watchers(watchers) => watchers.follow(workload.requests, || {
+                run(cluster, &mut **writer, data, rung(Op::Put, 1, 1)).map(drop)
+            }),
+        })
+    }
+}
+
+fn load(
+    is_etcd: bool,
+    address: SocketAddr,
+    call: Call,
+    expected: &Expected,
+) -> Result<Box<dyn Load>> {
+    let (expected, addresses) = (expected.clone(), vec![address]);
+    Ok(if is_etcd {
+        Box::new(Mux::new(
+            Grpc(grpc::EtcdCalls { call, expected }),
+            addresses,
+        )?)
+    } else {
+        Box::new(Mux::new(
+            Http(http::GoClient::new(call, expected)),
+            addresses,
+        )?)
+    })
+}
+
+fn rung(op: Op, in_flight: usize, requests: u64) -> Rung {
+    Rung {
+        op,
+        consistency: Consistency::Default,
+        in_flight,
+        until: Until::Requests(requests),
+    }
+}
+
+/// Writes each key once.
+fn fill(workload: &Workload) -> Rung {
+    rung(
+        Op::Put,
+        FILL_IN_FLIGHT.min(workload.keys),
+        workload.keys as u64,
+    )
+}
+
+/// Runs load in which every response must be right.
+fn run(cluster: &Cluster, load: &mut dyn Load, data: &mut Data, rung: Rung) -> Result<Outcome> {
+    let outcome = load.run(&rung, data, &mut Unwatched)?;
+    if outcome.failed() > 0 {
+        return Err(cluster.failure(&format!("requests failed: {:?}", outcome.errors)));
+    }
+    Ok(outcome)
+}
