@@ -26,7 +26,7 @@ use crate::error::CliError;
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Decode {
-    /// The snapshot file, or the state.bin of a Consul server
+    /// The snapshot file, - for standard input, or the state.bin of a Consul server
     #[arg(value_name = "FILE")]
     args: Vec<String>,
 }

@@ -42,7 +42,7 @@ pub(crate) struct Inspect {
     kvfilter: String,
     #[command(flatten)]
     format: Format,
-    /// The snapshot file to inspect
+    /// The snapshot file to inspect, or - for standard input
     #[arg(value_name = "FILE")]
     args: Vec<String>,
 }

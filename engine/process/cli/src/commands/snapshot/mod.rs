@@ -5,6 +5,7 @@ mod decode;
 pub(super) mod files;
 mod inspect;
 mod lineage;
+mod pipe;
 pub(super) mod progress;
 mod restore;
 mod save;
@@ -13,7 +14,7 @@ use std::{fs::File, time::Duration};
 
 use clap::Subcommand;
 
-use crate::error::CliError;
+use crate::error::{CliError, Context};
 
 /// Saves, restores and inspects snapshots of the cluster state.
 #[derive(Debug, Subcommand)]
@@ -50,6 +51,17 @@ fn file_of(args: &[String]) -> Result<&str, CliError> {
     }
 }
 
-pub(super) fn open(file: &str) -> Result<File, CliError> {
-    File::open(file).map_err(|error| CliError(format!("Error opening snapshot file: {error}")))
+/// Opens an archive; `-` is standard input.
+pub(super) fn open(name: &str) -> Result<File, CliError> {
+    if name == pipe::STANDARD {
+        return pipe::input();
+    }
+    let opening = "Error opening snapshot file";
+    let file = File::open(name).context(opening)?;
+    if file.metadata().is_ok_and(|it| it.is_dir()) {
+        return Err(CliError(format!(
+            "{opening}: {name:?} is a directory; name an archive in it"
+        )));
+    }
+    Ok(file)
 }

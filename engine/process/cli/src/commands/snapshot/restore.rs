@@ -14,6 +14,7 @@ use crate::{
 /// Replaces the cluster state with a snapshot saved by curia or Consul.
 ///
 ///   curia snapshot restore backup.snap
+///   age -d -i KEY backup.snap.age | curia snapshot restore -
 ///
 /// Data that is not in the snapshot is deleted; cluster membership is unchanged. The whole file is
 /// verified first, so a damaged file changes nothing. With ACLs enabled, the token needs acl:write,
@@ -22,7 +23,7 @@ use crate::{
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Restore {
-    /// The snapshot file to restore
+    /// The snapshot file to restore, or - for standard input
     #[arg(value_name = "FILE")]
     args: Vec<String>,
     /// Time for which the snapshot's nodes are not failed unless their agents have attached, such as 30m
@@ -34,7 +35,11 @@ pub(crate) struct Restore {
 
 pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
     let file = open(file_of(&flags.args)?)?;
-    let bytes = file.metadata().ok().map(|metadata| metadata.len());
+    let bytes = file
+        .metadata()
+        .ok()
+        .filter(|it| it.is_file())
+        .map(|it| it.len());
     let client = Client::new(&flags.client)?.with_timeout(TRANSFER_TIMEOUT);
     let query = Vec::from_iter(
         flags

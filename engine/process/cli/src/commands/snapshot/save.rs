@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 use serde_json::Value;
 
-use super::{TRANSFER_TIMEOUT, file_of, files::keep, progress::Progress};
+use super::{TRANSFER_TIMEOUT, file_of, files::keep, pipe, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
@@ -17,6 +17,7 @@ use crate::{
 ///   curia snapshot save backup.snap
 ///   curia snapshot save -stale backup.snap    # from any server, even without a leader
 ///   curia snapshot save -append-filename=dc,node backup.snap    # backup-dc1-server1.snap
+///   curia snapshot save - | age -r RECIPIENT >backup.snap.age
 ///
 /// The snapshot is a point-in-time copy of the keys, sessions, catalog, prepared queries, config
 /// entries and ACLs. Saving it does not block writes, and Consul can restore it too. The file
@@ -25,7 +26,7 @@ use crate::{
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Save {
-    /// The file to write; an existing file is replaced only after the new one is complete, and another
+    /// The file to write, or - for standard output; an existing file is replaced only after the new one is complete, and another
     /// cluster's archive is kept as FILE.kept-TIME
     #[arg(value_name = "FILE")]
     args: Vec<String>,
@@ -47,6 +48,11 @@ pub(super) fn run(flags: &Save) -> Result<(), CliError> {
     let client = Client::new(&flags.client)?;
     let file = match &*flags.append_filename {
         "" => file.to_owned(),
+        _ if file == pipe::STANDARD => {
+            return Err(CliError(
+                "Error: -append-filename needs a file name, and `-` is standard output".into(),
+            ));
+        }
         parts => {
             let itself = client.get("/v1/agent/self", &[]);
             let itself = itself.and_then(|reply| reply.json());
@@ -55,6 +61,7 @@ pub(super) fn run(flags: &Save) -> Result<(), CliError> {
             name_with(file, parts, &itself)
         }
     };
+    let stream = pipe::output(&file)?;
     let client = client.with_timeout(TRANSFER_TIMEOUT);
     let progress = Progress::on_terminal();
     progress.wait("Waiting for the server to make the snapshot");
@@ -62,9 +69,16 @@ pub(super) fn run(flags: &Save) -> Result<(), CliError> {
         .download("/v1/snapshot")
         .context("Error saving snapshot")?;
     let mut archive = progress.read("Downloading", None, archive);
+    let saved = format!("Saved and verified snapshot to index {index}");
+    if let Some(stream) = stream {
+        pipe::send(archive, &stream)?;
+        progress.clear();
+        eprintln!("{saved}");
+        return Ok(());
+    }
     keep(&mut archive, Path::new(&file), &progress)?;
     progress.clear();
-    say(format!("Saved and verified snapshot to index {index}"))
+    say(saved)
 }
 
 /// A file's name with these parts of what a server says of itself, before its ending. As in Consul they come in

@@ -41,6 +41,7 @@ const FAILED_ATTEMPTS_MAX: u32 = 4;
 ///   curia kv restore -dry-run backup.snap app/
 ///   curia kv restore backup.snap app/
 ///   curia kv restore -overwrite backup.snap app/db/
+///   curia kv restore -overwrite -exact backup.snap app/db    # not app/db_password
 ///
 /// It verifies the whole archive, prints its plan, and creates the missing keys with their values and
 /// flags. Keys that differ are named, and stay unless you give -overwrite. Nothing is deleted, and the
@@ -54,7 +55,10 @@ pub(crate) struct KvRestore {
     /// Also overwrites keys whose value or flags differ, unless they change meanwhile
     #[arg(long)]
     overwrite: bool,
-    /// The snapshot file, and the prefix of the keys; "" means all keys
+    /// Restores only the key that equals PREFIX
+    #[arg(long)]
+    exact: bool,
+    /// The snapshot file or - for standard input, and the prefix of the keys; "" means all keys
     #[arg(value_name = "ARCHIVE PREFIX")]
     args: Vec<String>,
     #[command(flatten)]
@@ -78,12 +82,22 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
     }
     let client = Client::new(&flags.client)?;
     let progress = Progress::on_terminal();
-    let source = Source::read(archive, &prefix, &progress)?;
+    let is_wanted = |key: &[u8]| {
+        key.strip_prefix(prefix.as_bytes())
+            .is_some_and(|rest| rest.is_empty() || !flags.exact)
+    };
+    let source = Source::read(archive, &is_wanted, &progress)?;
     progress.suspend(|| say(format!("Archive: {archive}, {}", source.origin())))?;
     let shown = quote(&prefix);
+    let (what, title) = if flags.exact {
+        ("key", "Key")
+    } else {
+        ("prefix", "Prefix")
+    };
     if source.count == 0 {
+        let with = if flags.exact { "" } else { " with prefix" };
         return fail(format!(
-            "The archive has no key with prefix {shown}; `curia snapshot inspect -kvdetails` lists its prefixes"
+            "The archive has no key{with} {shown}; `curia snapshot inspect -kvdetails` lists its prefixes"
         ));
     }
 
@@ -110,9 +124,9 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
     }
     match plan.counts.failed + done.failed {
         0 if flags.dry_run => say("Dry run: nothing was written"),
-        0 => say(format!("Success! Restored prefix {shown}: {done}")),
+        0 => say(format!("Success! Restored {what} {shown}: {done}")),
         failed => fail(format!(
-            "Prefix {shown} is not fully restored: {done}, {failed} failed"
+            "{title} {shown} is not fully restored: {done}, {failed} failed"
         )),
     }
 }

@@ -9,7 +9,7 @@
 use std::{
     env,
     fs::File,
-    io::{self, BufReader, BufWriter, Read, Seek, Write},
+    io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write},
     path::Path,
     thread,
     time::{Duration, UNIX_EPOCH},
@@ -40,18 +40,23 @@ pub(super) struct Source {
 
 impl Source {
     /// Reads the archive to its end.
-    pub(super) fn read(path: &str, prefix: &str, progress: &Progress) -> Result<Self, CliError> {
+    pub(super) fn read(
+        path: &str,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+        progress: &Progress,
+    ) -> Result<Self, CliError> {
         let archive = open(path)?;
         let bytes = archive
             .metadata()
             .ok()
             .filter(|it| it.is_file())
             .map(|it| it.len());
-        let archive = BufReader::new(progress.read("Verifying", bytes, archive));
+        let mut archive = BufReader::new(progress.read("Verifying", bytes, archive));
+        check_start(path, archive.fill_buf().context(VERIFYING)?)?;
         let file = temporary_file()?;
         let (mut state, mut unpacked) = io::pipe().context(VERIFYING)?;
         let unpacking = thread::spawn(move || unpack(archive, &mut unpacked));
-        let count = select(&mut state, prefix, &file);
+        let count = select(&mut state, is_wanted, &file);
         // A wrong checksum explains a malformed row, so it is reported first.
         io::copy(&mut state, &mut io::sink()).context(VERIFYING)?;
         let meta = unpacking
@@ -105,13 +110,29 @@ pub(super) fn temporary_file() -> Result<File, CliError> {
     scratch(&env::temp_dir()).context(TEMPORARY)
 }
 
-/// Copies the keys with `prefix`, and returns their number.
-fn select(state: &mut dyn Read, prefix: &str, file: &File) -> Result<u64, CliError> {
+/// Names the usual files that are mistaken for an archive.
+fn check_start(path: &str, start: &[u8]) -> Result<(), CliError> {
+    let why = match start.trim_ascii_start().first() {
+        None => "is empty; name an archive of `curia snapshot save`",
+        Some(b'[') => {
+            "is JSON, not an archive; for the output of `curia kv export`, use `curia kv import`"
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(CliError(format!("{VERIFYING}: {path:?} {why}")))
+}
+
+/// Copies the wanted keys, and returns their number.
+fn select(
+    state: &mut dyn Read,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+    file: &File,
+) -> Result<u64, CliError> {
     let mut keys = Keys::new(state).context(VERIFYING)?;
     let mut out = BufWriter::new(file);
     let mut count = 0;
     while let Some(row) = keys.next_key().context(VERIFYING)? {
-        if row.key.starts_with(prefix.as_bytes()) {
+        if is_wanted(&row.key) {
             write_key(&mut out, &row).context(TEMPORARY)?;
             count += 1;
         }

@@ -24,6 +24,8 @@ pub(super) struct Failure {
     pub(super) is_transient: bool,
     /// Whether the object is missing or forbidden. S3 tells these apart only for a caller that may list.
     pub(super) is_denied: bool,
+    /// Whether the object exists, in a storage class from which it cannot be read.
+    pub(super) is_archived: bool,
 }
 
 impl Failure {
@@ -49,6 +51,7 @@ impl From<String> for Failure {
             why,
             is_transient: false,
             is_denied: false,
+            is_archived: false,
         }
     }
 }

@@ -105,6 +105,17 @@ pub(super) fn document(response: Response<Body>) -> Result<String, Failure> {
     }
 }
 
+/// Gives the root element AWS's namespace, which the parser requires. Other vendors have another one, or none.
+pub(super) fn in_aws_namespace(document: &str, root: &str) -> String {
+    let parts = document.split_once(&format!("<{root}"));
+    match parts.and_then(|(_, rest)| rest.split_once('>')) {
+        Some((_, content)) => {
+            format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{content}")
+        }
+        None => document.to_owned(),
+    }
+}
+
 fn text(response: Response<Body>) -> Result<String, Failure> {
     let mut text = String::new();
     let body = response.into_body().into_reader();
@@ -134,6 +145,7 @@ fn refusal(status: u16, document: &str) -> Failure {
         (_, "NoSuchBucket") => "create the bucket, or correct -aws-s3-bucket",
         (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => "check the credentials",
         (_, "ExpiredToken" | "InvalidToken") => "renew the session token",
+        (_, "InvalidObjectState") => "restore the object from its storage class, such as Glacier",
         (_, "RequestTimeTooSkewed") => "set this machine's clock",
         (300..400, _) | (_, "AuthorizationQueryParametersError") => {
             "check -aws-s3-region and -aws-s3-endpoint"
@@ -147,5 +159,6 @@ fn refusal(status: u16, document: &str) -> Failure {
             || matches!(status, 408 | 429)
             || matches!(code, "InternalError" | "RequestTimeout" | "SlowDown"),
         is_denied: status == 404 || code == "AccessDenied",
+        is_archived: code == "InvalidObjectState",
     }
 }

@@ -16,6 +16,7 @@ use std::{
     io::{Read, Seek},
     os::unix::fs::FileExt,
     path::Path,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -30,7 +31,7 @@ use rusty_s3::{
 use ureq::{Body, http::Response};
 use url::Url;
 
-use self::http::{Header, Http, document};
+use self::http::{Header, Http, document, in_aws_namespace};
 use super::{
     LOG,
     cancel::{Cancel, Failure},
@@ -42,6 +43,8 @@ use crate::commands::snapshot::lineage::{Break, kept_suffix};
 const PART_BYTES: u64 = 8 << 20;
 /// S3's limit on the parts of an upload. Parts grow to stay within it.
 const PARTS_MAX: u64 = 10_000;
+/// Most static keys that are passed over because their objects cannot be read.
+const ARCHIVED_KEYS_MAX: u32 = 1000;
 /// How long a signature is valid: for all tries of one request.
 const SIGNATURE_TTL: Duration = Duration::from_secs(3600);
 /// Asks for encryption with keys that S3 manages (SSE-S3).
@@ -60,6 +63,8 @@ pub(super) enum Keys {
 pub(super) struct S3 {
     bucket: Bucket,
     keys: Keys,
+    /// The static keys that the current backup passes over: `KEY`, `KEY.1` and so on.
+    archived_keys: AtomicU32,
     encryption: Option<Header<'static>>,
     credentials: credentials::Source,
     http: Http,
@@ -76,6 +81,7 @@ impl S3 {
             http: Http::new(bucket.base_url())?,
             bucket,
             keys,
+            archived_keys: AtomicU32::new(0),
             encryption: is_encrypted.then_some(ENCRYPTION),
             credentials,
         })
@@ -84,7 +90,31 @@ impl S3 {
     fn key(&self, id: ArchiveId) -> String {
         match &self.keys {
             Keys::Below(prefix) => format!("{prefix}{}", id.name()),
-            Keys::Static(key) => key.clone(),
+            Keys::Static(key) => self.static_key(key),
+        }
+    }
+
+    fn static_key(&self, configured: &str) -> String {
+        match self.archived_keys.load(Relaxed) {
+            0 => configured.to_owned(),
+            number => format!("{configured}.{number}"),
+        }
+    }
+
+    /// Chooses the first static key that may be overwritten, and returns the metadata of its archive.
+    fn choose_static_key(
+        &self,
+        reader: &Reader<'_>,
+        id: ArchiveId,
+    ) -> Result<Option<Meta>, Failure> {
+        let mut number = 0;
+        loop {
+            self.archived_keys.store(number, Relaxed);
+            match reader.meta(id) {
+                Err(failure) if failure.is_archived && number < ARCHIVED_KEYS_MAX => number += 1,
+                Err(failure) if failure.is_denied => return Ok(None),
+                read => return read,
+            }
         }
     }
 
@@ -112,6 +142,7 @@ impl S3 {
         }
         let create = self.bucket.create_multipart_upload(Some(credentials), key);
         let created = self.call(create, self.encryption.as_slice(), b"", cancel)?;
+        let created = in_aws_namespace(&created, "InitiateMultipartUploadResult");
         let created = CreateMultipartUpload::parse_response(&created).map_err(|_| not_s3())?;
         let upload = Upload {
             s3: self,
@@ -163,7 +194,7 @@ impl S3 {
             return Ok(());
         };
         // Retention must never count it. At a static key, it may be another agent's archive.
-        if !matches!(&self.keys, Keys::Static(only) if only == key) {
+        if !matches!(&self.keys, Keys::Static(only) if self.static_key(only) == key) {
             self.discard(key);
         }
         Err(format!("{key} {defect}").into())
@@ -224,7 +255,7 @@ impl Storage for S3 {
     fn store(&self, id: ArchiveId, archive: &File, cancel: &Cancel) -> Result<(), String> {
         match &self.keys {
             Keys::Below(_) => Ok(self.put_verified(&self.key(id), archive, cancel)?),
-            Keys::Static(key) => self.replace(key, id, archive, cancel),
+            Keys::Static(_) => self.replace(&self.key(id), id, archive, cancel),
         }
     }
 
@@ -235,7 +266,7 @@ impl Storage for S3 {
         scratch: &Path,
         cancel: &Cancel,
     ) -> Result<(), String> {
-        let Keys::Static(key) = &self.keys else {
+        let Keys::Static(configured) = &self.keys else {
             return Ok(());
         };
         let reader = Reader {
@@ -243,10 +274,15 @@ impl Storage for S3 {
             scratch,
             cancel,
         };
-        let old = match reader.meta(id) {
-            Err(failure) if failure.is_denied => None,
-            read => read?,
-        };
+        let old = self.choose_static_key(&reader, id)?;
+        let key = self.key(id);
+        if key != *configured {
+            log::warn!(
+                target: LOG,
+                "{self} cannot be read in its storage class, so the archive goes to {key}; exempt it from lifecycle \
+                 transitions, and delete it when you no longer need it"
+            );
+        }
         if let Some(why) = old.and_then(|old| Break::between(&old, new))
             && let Some((archive, _)) = reader.verified(id)?
         {
@@ -282,6 +318,7 @@ impl Storage for S3 {
             let page = self
                 .call(list, &[], b"", cancel)
                 .map_err(|it| failed(it.why))?;
+            let page = in_aws_namespace(&page, "ListBucketResult");
             let page = ListObjectsV2::parse_response(&page).map_err(|_| failed(not_s3()))?;
             let names = page
                 .contents
