@@ -46,6 +46,8 @@ pub(crate) struct Curia {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Agent(Box<AgentFlags>),
+    #[command(subcommand)]
+    Cluster(crate::commands::cluster::ClusterCommand),
     Validate(ValidateFlags),
     Reload(ReloadFlags),
     ImportAgent(crate::commands::import_agent::ImportAgent),

@@ -93,6 +93,7 @@ pub fn run<E: Display>(
                 Box::new(move || agent_config(&flags).map_err(|error| error.to_string()));
             start_agent(config, source).map_err(|error| CliError(format!("Error: {error}")))
         }),
+        Command::Cluster(command) => commands::cluster::run(&command),
         Command::Validate(validate) => validate::validate(&validate),
         Command::Migrate(command) => commands::migrate::run(command),
         Command::ImportAgent(flags) => commands::import_agent::run(&flags),

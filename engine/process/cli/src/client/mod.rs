@@ -11,7 +11,7 @@ pub(crate) mod load;
 mod tls;
 mod unix;
 
-use std::{env, io::Read, time::Duration};
+use std::{env, io::Read, net::SocketAddr, time::Duration};
 
 use address::Address;
 pub(crate) use address::DEFAULT as DEFAULT_ADDRESS;
@@ -92,28 +92,52 @@ pub(crate) struct Reply {
 
 impl Client {
     pub(crate) fn new(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, &env_or_empty("CONSUL_HTTP_SSL"), ERROR_PREFIX)
+        Self::with_environment(flags, env_or_empty, ERROR_PREFIX)
     }
 
     /// As [`Client::new`], for a caller that puts `Error: ` before its errors itself.
     pub(crate) fn without_error_prefix(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, &env_or_empty("CONSUL_HTTP_SSL"), "")
+        Self::with_environment(flags, env_or_empty, "")
     }
 
     /// As [`Client::new`], for the server that has started this process: what the environment says of HTTPS is
     /// meant for others.
     pub(crate) fn of_parent(flags: &ClientFlags) -> Result<Self, CliError> {
-        Self::with_ssl(flags, "", ERROR_PREFIX)
+        let environment = |name: &str| match name {
+            "CONSUL_HTTP_SSL" => String::new(),
+            name => env_or_empty(name),
+        };
+        Self::with_environment(flags, environment, ERROR_PREFIX)
     }
 
-    fn with_ssl(flags: &ClientFlags, ssl: &str, prefix: &str) -> Result<Self, CliError> {
+    /// A client of an HTTPS address that trusts only `ca_file`, whatever the environment says.
+    pub(crate) fn verified(
+        address: SocketAddr,
+        ca_file: &str,
+        token: &str,
+    ) -> Result<Self, CliError> {
+        let mut flags = ClientFlags {
+            http_addr: format!("https://{address}"),
+            token: Some(token.to_owned()),
+            ..ClientFlags::default()
+        };
+        flags.tls.ca_file = Some(ca_file.to_owned());
+        Self::with_environment(&flags, |_| String::new(), ERROR_PREFIX)
+    }
+
+    fn with_environment(
+        flags: &ClientFlags,
+        environment: fn(&str) -> String,
+        prefix: &str,
+    ) -> Result<Self, CliError> {
         let prefixed = |CliError(why)| CliError(format!("{prefix}{why}"));
         // As in Consul, an empty flag says nothing.
         let address = match &*flags.http_addr {
-            "" => env_or_empty("CONSUL_HTTP_ADDR"),
+            "" => environment("CONSUL_HTTP_ADDR"),
             given => given.to_owned(),
         };
-        let address = Address::parse(&address, ssl).map_err(prefixed)?;
+        let address =
+            Address::parse(&address, &environment("CONSUL_HTTP_SSL")).map_err(prefixed)?;
         let config = Agent::config_builder()
             .http_status_as_error(false)
             // Those of the environment are for the web: a server on this machine, and the token for it,
@@ -124,7 +148,7 @@ impl Client {
             .timeout_connect(Some(CONNECT_TIMEOUT));
         let agent = match &address {
             Address::Tcp(_) if address.is_https() => {
-                tls::agent(config, &flags.tls, env_or_empty).map_err(prefixed)?
+                tls::agent(config, &flags.tls, environment).map_err(prefixed)?
             }
             Address::Tcp(_) => config.build().into(),
             Address::Unix(path) => {

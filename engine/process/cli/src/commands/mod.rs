@@ -5,6 +5,7 @@ pub(crate) mod autopilot;
 mod autopilot_state;
 pub(crate) mod benchmark;
 pub(crate) mod catalog;
+pub(crate) mod cluster;
 pub(crate) mod cluster_events;
 pub(crate) mod config_entries;
 mod document_file;

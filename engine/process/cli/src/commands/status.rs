@@ -55,8 +55,13 @@ pub(crate) fn run(flags: &StatusFlags) -> ExitCode {
 fn show(flags: &StatusFlags) -> Result<Verdict, CliError> {
     reject_arguments(&flags.args)?;
     let is_json = flags.format.json()?;
+    print(Client::new(&flags.client)?, is_json)
+}
+
+/// Prints the status, and returns its verdict.
+pub(super) fn print(client: Client, is_json: bool) -> Result<Verdict, CliError> {
     let getting = "Error getting the status";
-    let body = fetch(&Client::new(&flags.client)?.with_timeout(TIMEOUT)).context(getting)?;
+    let body = fetch(&client.with_timeout(TIMEOUT)).context(getting)?;
     let status: Status = serde_json::from_slice(&body)
         .context("unexpected response from the server")
         .context(getting)?;

@@ -279,18 +279,22 @@ fn number_of(
     if let Ok(number) = value.parse() {
         return Ok(Some(number));
     }
-    let names = fs::read_to_string(file).unwrap_or_default();
-    let mut lines = names.lines().map(|line| line.split(':'));
-    let found = lines.find_map(|mut fields| {
-        let found = fields.next() == Some(value);
-        fields.nth(1).filter(|_| found)?.parse().ok()
-    });
-    match found {
+    match id_in(file, value) {
         Some(number) => Ok(Some(number)),
         None => err(format!(
             "{origin}: {file} has no {what} {value:?}: give its name or its number"
         )),
     }
+}
+
+/// The number of a name in `/etc/passwd` or `/etc/group`.
+pub(crate) fn id_in(file: &str, name: &str) -> Option<u32> {
+    let names = fs::read_to_string(file).ok()?;
+    names.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        let is_found = fields.next() == Some(name);
+        fields.nth(1).filter(|_| is_found)?.parse().ok()
+    })
 }
 
 /// The addresses to join. An entry that a template or variable has left empty is skipped.

@@ -18,10 +18,10 @@ const ALSO_PRIVATE: &str = "100.64.0.0/10|192.0.0.0/24|192.0.2.0/24|198.18.0.0/1
 
 /// An address of this machine.
 #[derive(Clone, Debug)]
-pub(super) struct Address {
+pub(crate) struct Address {
     /// Name of its interface.
     pub(super) interface: String,
-    pub(super) ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// Length of its network's prefix.
     pub(super) prefix_bits: u32,
     /// The `IFF_` flags of its interface.
@@ -71,7 +71,7 @@ fn default_interface(routes: &str) -> Option<&str> {
 }
 
 /// The machine's addresses in the kernel's order, which has IPv4 first.
-pub(super) fn addresses() -> Vec<Address> {
+pub(crate) fn addresses() -> Vec<Address> {
     let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let default = default_interface(&routes);
     let mut found = Vec::new();

@@ -27,7 +27,7 @@
 //! Sources are applied in this order: files as given, `-set`, flags, `-hcl`. Each error names the origin
 //! of the value and the remedy, and all errors are reported together.
 
-mod addresses;
+pub(crate) mod addresses;
 mod audit;
 mod check;
 mod definitions;
@@ -35,7 +35,7 @@ mod dns;
 mod entries;
 pub(crate) mod flags;
 mod host;
-mod interfaces;
+pub(crate) mod interfaces;
 mod join_programs;
 mod keys;
 mod layer;
@@ -45,7 +45,7 @@ mod scripts;
 mod secrets;
 mod security;
 mod sinks;
-mod sources;
+pub(crate) mod sources;
 mod standby;
 mod templates;
 mod tokens;
@@ -157,6 +157,14 @@ pub(crate) fn validate(
     paths: &[PathBuf],
     config_format: Option<&str>,
 ) -> Result<Vec<String>, Vec<ConfigError>> {
+    validated(paths, config_format).map(|config| config.warnings)
+}
+
+/// The same, and gives back the configuration.
+pub(crate) fn validated(
+    paths: &[PathBuf],
+    config_format: Option<&str>,
+) -> Result<AgentConfig, Vec<ConfigError>> {
     let mut layer = Layer::default();
     let format = format(config_format, &mut layer);
     let named: Vec<Named> = paths
@@ -167,7 +175,7 @@ pub(crate) fn validate(
         })
         .collect();
     read(&named, format, &mut layer);
-    check(layer, Purpose::Validate).map(|config| config.warnings)
+    check(layer, Purpose::Validate)
 }
 
 /// Checks the text of one file for itself.

@@ -99,7 +99,7 @@ pub(super) fn read(
 }
 
 /// The files of a path that was given as an argument: itself, or a directory's that are read.
-pub(super) fn files_at(path: PathBuf) -> Result<Vec<PathBuf>, ConfigError> {
+pub(crate) fn files_at(path: PathBuf) -> Result<Vec<PathBuf>, ConfigError> {
     if !path.is_dir() {
         return Ok(vec![path]);
     }

@@ -5,11 +5,15 @@ use std::path::Path;
 use clap::Args;
 use curia_io::random::random_u64;
 use rcgen::{
-    BasicConstraints, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints, SanType,
+    BasicConstraints, Certificate, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints,
+    SanType,
 };
 
-use super::{dns_name, failed, file_names, params, save};
+use super::{dns_name, failed, file_names, params, pem_pair, save};
 use crate::error::CliError;
+
+/// The usual validity of a CA.
+const DAYS: u32 = 1825;
 
 /// Creates a certificate authority in the current directory.
 ///
@@ -17,11 +21,11 @@ use crate::error::CliError;
 ///
 /// Writes consul-agent-ca.pem, which every agent and client needs, and consul-agent-ca-key.pem, which
 /// signs certificates and belongs on no agent.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct CreateFlags {
     /// Number of days that the CA is valid for
-    #[arg(long, value_name = "N", default_value_t = 1825)]
+    #[arg(long, value_name = "N", default_value_t = DAYS)]
     days: u32,
     /// Domain of the cluster; it begins the file names
     #[arg(long, value_name = "NAME", default_value = "consul")]
@@ -53,6 +57,20 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
             "{name} already exists; move it away to create another CA"
         )));
     }
+    let (certificate, key) = generate(flags, domain)?;
+    save(&stem, &certificate, &key)
+}
+
+/// A CA with the usual settings, and its key.
+pub(crate) fn usual() -> Result<[String; 2], CliError> {
+    let flags = CreateFlags {
+        days: DAYS,
+        ..CreateFlags::default()
+    };
+    Ok(pem_pair(&generate(&flags, "consul".into())?))
+}
+
+fn generate(flags: &CreateFlags, domain: String) -> Result<(Certificate, KeyPair), CliError> {
     let unique_name = || format!("Consul Agent CA {}", random_u64());
     let name = flags.common_name.clone().unwrap_or_else(unique_name);
     let mut params = params(&name, flags.days)?;
@@ -77,5 +95,5 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
         });
     }
     let key = KeyPair::generate().map_err(failed)?;
-    save(&stem, &params.self_signed(&key).map_err(failed)?, &key)
+    Ok((params.self_signed(&key).map_err(failed)?, key))
 }

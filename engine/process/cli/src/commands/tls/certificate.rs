@@ -8,14 +8,20 @@ use std::{
 use clap::Args;
 use curia_tls::pem::Identity;
 use rcgen::{
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
-    SignatureAlgorithm, SigningKey,
+    CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PublicKeyData, SanType, SignatureAlgorithm, SigningKey,
 };
 use rustls::{SignatureScheme, sign::Signer};
 use x509_parser::parse_x509_certificate;
 
-use super::{authority, dns_name, failed, file_names, params, save};
-use crate::{error::CliError, format::output};
+use super::{authority, dns_name, failed, file_names, params, pem_pair, save};
+use crate::{
+    error::{CliError, Context},
+    format::output,
+};
+
+/// The usual validity of a certificate.
+pub(crate) const DAYS: u32 = 365;
 
 const SERVER_WARNING: &str = "\
 ==> WARNING: A server certificate lets its holder join the cluster and read all data,
@@ -29,7 +35,7 @@ const SERVER_WARNING: &str = "\
 ///
 /// The files are named like dc1-server-consul-0.pem and dc1-server-consul-0-key.pem, with the first
 /// number that is free. Every certificate is valid for localhost, and an agent's also for 127.0.0.1.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct CreateFlags {
     /// Creates a server's certificate, named server.DC.DOMAIN
@@ -48,7 +54,7 @@ pub(crate) struct CreateFlags {
     #[arg(long, value_name = "FILE")]
     key: Option<String>,
     /// Number of days that the certificate is valid for
-    #[arg(long, value_name = "N", default_value_t = 365)]
+    #[arg(long, value_name = "N", default_value_t = DAYS)]
     days: u32,
     /// Datacenter of the agent
     #[arg(long, value_name = "NAME", default_value = "dc1")]
@@ -82,17 +88,7 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
         dns_name("-dc", &flags.dc)?,
         dns_name("-domain", &flags.domain)?,
     );
-    let name = format!("{kind}.{dc}.{domain}");
-    let mut params = params(&name, flags.days)?;
-    params.subject_alt_names = alternative_names(flags, &name)?;
-    params.is_ca = IsCa::ExplicitNoCa;
-    params.use_authority_key_identifier_extension = true;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    if !flags.cli {
-        (params.extended_key_usages).push(ExtendedKeyUsagePurpose::ServerAuth);
-    }
-
+    let params = params_of(flags, &format!("{kind}.{dc}.{domain}"))?;
     let [ca_file, key_file] = file_names(&authority::stem(&domain));
     let ca_file = flags.ca.clone().unwrap_or(ca_file);
     let key_file = flags.key.clone().unwrap_or(key_file);
@@ -111,6 +107,39 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
     let mut stems = (0u64..).map(|number| format!("{dc}-{kind}-{domain}-{number}"));
     let stem = stems.find(is_free).expect("some number is free");
     save(&stem, &certificate, &key)
+}
+
+/// A server's certificate with the usual settings, and its key.
+pub(crate) fn of_server(
+    [ca_file, key_file]: [&str; 2],
+    datacenter: &str,
+    address: IpAddr,
+) -> Result<[String; 2], CliError> {
+    let flags = CreateFlags {
+        days: DAYS,
+        additional_ipaddress: vec![address],
+        ..CreateFlags::default()
+    };
+    let params = params_of(&flags, &format!("server.{datacenter}.consul"))?;
+    let issuer = issuer(ca_file, key_file).context("Error reading CA")?;
+    let key = KeyPair::generate().map_err(failed)?;
+    Ok(pem_pair(&(
+        params.signed_by(&key, &issuer).map_err(failed)?,
+        key,
+    )))
+}
+
+fn params_of(flags: &CreateFlags, name: &str) -> Result<CertificateParams, CliError> {
+    let mut params = params(name, flags.days)?;
+    params.subject_alt_names = alternative_names(flags, name)?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    if !flags.cli {
+        (params.extended_key_usages).push(ExtendedKeyUsagePurpose::ServerAuth);
+    }
+    Ok(params)
 }
 
 fn alternative_names(flags: &CreateFlags, name: &str) -> Result<Vec<SanType>, CliError> {

@@ -3,8 +3,8 @@
 //! Flags, file names and output are Consul's, and either program can use the other's CA. No file is
 //! overwritten.
 
-mod authority;
-mod certificate;
+pub(super) mod authority;
+pub(super) mod certificate;
 
 use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{error::CliError, format::output};
 /// Longest validity, days: 100 years.
 const DAYS_MAX: u32 = 36_500;
 /// How long before its creation a certificate is valid, for machines whose clocks are behind.
-const CLOCK_SKEW: Duration = Duration::from_secs(60);
+pub(super) const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// Creates a certificate authority and certificates for TLS.
 #[derive(Debug, Subcommand)]
@@ -126,6 +126,11 @@ fn sec1_pem(key: &KeyPair) -> String {
         "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
         lines.join("\n")
     )
+}
+
+/// A certificate and its key, in PEM format.
+pub(super) fn pem_pair((certificate, key): &(Certificate, KeyPair)) -> [String; 2] {
+    [certificate.pem(), sec1_pem(key)]
 }
 
 /// Writes two new files. Only the owner may read the key.

@@ -1,0 +1,187 @@
+//! Where a bundle is installed: the package's directories under systemd, or a folder of the operator's choice.
+
+use std::{
+    fs::{self, DirBuilder, Permissions},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, PermissionsExt, chown},
+    path::{self, Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use super::{
+    files::{AGENT_DIR, DATA_DIR, File, SNAPSHOT_DIR},
+    shell_word,
+};
+use crate::{
+    config::addresses::id_in,
+    error::{CliError, Context},
+    format::output::say,
+};
+
+/// The package's user, group and unit.
+const CURIA: &str = "curia";
+const SNAPSHOT_UNIT: &str = "curia-snapshot";
+
+pub(super) struct Target {
+    /// The parent of the two configuration directories.
+    pub(super) root: PathBuf,
+    /// The group that may read the files; `None` for a folder, whose owner runs the agents.
+    group: Option<u32>,
+}
+
+impl Target {
+    /// The package's directories, if this process can set them up.
+    pub(super) fn package() -> Result<Self, CliError> {
+        let group = id_in("/etc/group", CURIA);
+        let lack = if !rustix::process::geteuid().is_root() {
+            "only root may write to /etc; use sudo"
+        } else if !Path::new("/run/systemd/system").is_dir() {
+            "this machine does not run systemd; start the agent yourself"
+        } else if group.is_none() {
+            "the group curia does not exist; install the package"
+        } else {
+            return Ok(Self {
+                root: "/etc".into(),
+                group,
+            });
+        };
+        Err(CliError(format!(
+            "Error: {lack}, or write the files to a folder with -dir=DIR"
+        )))
+    }
+
+    pub(super) fn folder(dir: &Path) -> Result<Self, CliError> {
+        let root = path::absolute(dir).context(format_args!("Error: -dir={dir:?}"))?;
+        // The path becomes part of a string in HCL.
+        let is_plain = |it: char| !it.is_control() && !"\"\\$%".contains(it);
+        if !root.to_str().is_some_and(|text| text.chars().all(is_plain)) {
+            return Err(CliError(format!(
+                "Error: -dir={root:?}: choose a path in UTF-8 without quotes, backslashes, $, % and control characters"
+            )));
+        }
+        Ok(Self { root, group: None })
+    }
+
+    /// A file's text with this target's data directory, and with the certificates of the directories in `root`.
+    pub(super) fn adapt(&self, text: &str, root: &Path) -> String {
+        let text = text.replace(
+            &format!("\"/etc/{AGENT_DIR}/"),
+            &format!("\"{}/", root.join(AGENT_DIR).display()),
+        );
+        match self.group {
+            Some(_) => text,
+            None => text.replace(
+                &format!("\"{DATA_DIR}\""),
+                &format!("\"{}\"", self.root.join("data").display()),
+            ),
+        }
+    }
+
+    /// Writes a file, and returns whether that has changed an existing one. Configuration that it replaces is kept.
+    pub(super) fn write(&self, (path, text): &File) -> Result<bool, CliError> {
+        let (file, text) = (self.root.join(path), self.adapt(text, &self.root));
+        let failed = format!("Error: cannot write {file:?}");
+        let old = match fs::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            read => Some(read.context(&failed)?).filter(|old| old != text.as_bytes()),
+        };
+        if let Some(old) = old.as_ref().filter(|_| path.ends_with(".hcl")) {
+            let kept = file.with_added_extension("previous");
+            self.replace(&kept, old).context(&failed)?;
+            say(format!(
+                "Kept the previous {} as {}",
+                file.display(),
+                kept.display()
+            ))?;
+        }
+        self.replace(&file, text.as_bytes()).context(&failed)?;
+        Ok(old.is_some())
+    }
+
+    /// Replaces a file atomically and durably. Only its owner and the agents can read it.
+    fn replace(&self, file: &Path, content: &[u8]) -> io::Result<()> {
+        let dir = file.parent().unwrap_or(&self.root);
+        let (dir_mode, file_mode) = if self.group.is_some() {
+            (0o750, 0o640)
+        } else {
+            (0o700, 0o600)
+        };
+        if !dir.is_dir() {
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            chown(dir, None, self.group)?;
+            fs::set_permissions(dir, Permissions::from_mode(dir_mode))?;
+        }
+        let mut draft = tempfile::NamedTempFile::new_in(dir)?;
+        draft.write_all(content)?;
+        chown(draft.path(), None, self.group)?;
+        fs::set_permissions(draft.path(), Permissions::from_mode(file_mode))?;
+        draft.as_file().sync_all()?;
+        draft.persist(file)?;
+        fs::File::open(dir)?.sync_all()
+    }
+
+    /// Starts or reloads the agent, and on a server the snapshot agent. For a folder, it prints how to do that.
+    pub(super) fn start(
+        &self,
+        is_server: bool,
+        has_new_backup_token: bool,
+    ) -> Result<(), CliError> {
+        if self.group.is_none() {
+            return self.print_start(is_server);
+        }
+        systemctl("enable", CURIA)?;
+        say("Starting or reloading curia.service, which may wait 10 s for the cluster")?;
+        systemctl("reload-or-restart", CURIA)?;
+        if is_server {
+            systemctl("enable", SNAPSHOT_UNIT)?;
+            // The snapshot agent reads its files only at its start.
+            systemctl(
+                if has_new_backup_token {
+                    "restart"
+                } else {
+                    "start"
+                },
+                SNAPSHOT_UNIT,
+            )?;
+            say("Started curia-snapshot.service")?;
+        }
+        Ok(())
+    }
+
+    fn print_start(&self, is_server: bool) -> Result<(), CliError> {
+        let word = |name: &str| shell_word(&self.root.join(name).to_string_lossy()).into_owned();
+        say("Next, start the agent, or send it SIGHUP if it runs:")?;
+        say(format!("  curia agent -config-dir={}", word(AGENT_DIR)))?;
+        if is_server {
+            let backups = self.root.join("backups");
+            let created = DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&backups);
+            created.context(format_args!("Error: cannot create {backups:?}"))?;
+            say("Start or restart the snapshot agent too:")?;
+            say(format!(
+                "  cd {} && curia snapshot agent -config-dir={}",
+                word("backups"),
+                word(SNAPSHOT_DIR)
+            ))?;
+        }
+        Ok(())
+    }
+}
+
+fn systemctl(verb: &str, unit: &str) -> Result<(), CliError> {
+    let status = Command::new("systemctl")
+        .args([verb, "--quiet", unit])
+        .stdin(Stdio::null())
+        .status();
+    let why = match status {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(status) => status.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(CliError(format!(
+        "Error: the files are installed, but `systemctl {verb} {unit}` failed ({why}); see `journalctl -u {unit}`, \
+         and then install the bundle again"
+    )))
+}
