@@ -29,6 +29,11 @@ const FILES: [(&str, &str); 5] = [
 const ROWS: &[Row] = &[
     ("agent -dev -bind={ip} -client={ip} -executors=1", 1, "already in use by another process: stop it"),
     ("validate agent.hcl", 0, "Configuration is valid"),
+    ("cluster init prod s1={ip}", 0, "curia cluster finish prod"),
+    ("cluster bundle -role=client prod web=127.0.0.2", 0, "curia cluster finish prod"),
+    ("cluster install", 1, "pipe the output of `curia cluster bundle`"),
+    ("cluster remove prod web", 0, "Removed web"),
+    ("cluster finish -timeout=1ms prod", 1, "s1: no server answers"),
     ("reload", 0, "reload triggered"),
     ("import-agent consul data", 1, "consul: No such file or directory"),
     ("migrate check -consul-addr={ip}:1", 1, "Name a running server of that cluster"),

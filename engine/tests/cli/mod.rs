@@ -2,8 +2,10 @@
 
 mod acl;
 mod benchmark;
+mod cluster;
 mod every_command;
 mod lock;
+mod pipes;
 mod recover;
 mod reload;
 mod server;

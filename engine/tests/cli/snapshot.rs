@@ -3,15 +3,15 @@
 use std::{
     fs,
     io::{BufRead, BufReader, Write},
-    os::{fd::FromRawFd, unix::fs::PermissionsExt},
+    os::unix::fs::PermissionsExt,
     process::{Command, Stdio},
-    ptr, thread,
+    thread,
 };
 
 use curia_archive::container::{Meta, pack};
 use serde_json::{Value, json};
 
-use crate::cli_support::{Dev, curia, finish};
+use crate::cli_support::{Dev, curia, finish, open_terminal};
 
 #[test]
 fn what_was_saved_is_inspected_and_restored() {
@@ -216,19 +216,7 @@ fn an_archive_is_decoded_to_json_lines() {
 
 /// Runs a command to its successful end; what it wrote to standard error, which is a terminal.
 fn on_terminal(mut command: Command) -> String {
-    let (mut screen, mut terminal) = (0, 0);
-    // SAFETY: both pointers are to locals and the others may be null. The new descriptors have no other owner.
-    let [screen, mut terminal] = unsafe {
-        let opened = libc::openpty(
-            &mut screen,
-            &mut terminal,
-            ptr::null_mut(),
-            ptr::null(),
-            ptr::null(),
-        );
-        assert_eq!(opened, 0);
-        [screen, terminal].map(|descriptor| fs::File::from_raw_fd(descriptor))
-    };
+    let [screen, mut terminal] = open_terminal();
     command.env("TERM", "xterm").stdout(Stdio::null());
     let mut child = command
         .stderr(terminal.try_clone().unwrap())

@@ -7,8 +7,10 @@
 use std::{
     fs::File,
     io::{Read, Write},
+    os::fd::FromRawFd,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
+    ptr,
 };
 
 use crate::cluster::{check, group::Group, server::Server, wait_for};
@@ -26,6 +28,16 @@ impl Outcome {
     #[track_caller]
     pub fn says(&self, out: &str) {
         assert_eq!((self.code, &*self.out, &*self.err), (Some(0), out, ""));
+    }
+
+    /// It ended with `code`, and has printed `text` somewhere.
+    #[track_caller]
+    pub fn has(&self, code: i32, text: &str) {
+        let is_printed = self.out.contains(text) || self.err.contains(text);
+        assert!(
+            self.code == Some(code) && is_printed,
+            "{code}, {text:?}: {self:?}"
+        );
     }
 
     /// It failed with code 1, and said why.
@@ -160,6 +172,21 @@ pub fn curia(args: &[&str]) -> Command {
     command
 }
 
+/// A script of Bash in `dir`, in which `curia` is the binary, and a pipe fails with any of its commands.
+pub fn shell(dir: &Path, script: &str) -> Command {
+    let function = format!(
+        "curia() {{ {} \"$@\"; }}",
+        quoted(env!("CARGO_BIN_EXE_curia"))
+    );
+    let mut command = Command::new("bash");
+    command.args(["-eo", "pipefail", "-c", &format!("{function}; {script}")]);
+    command
+        .current_dir(dir)
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap());
+    command
+}
+
 /// Runs a command to its end.
 pub fn finish(mut command: Command, input: &str) -> Outcome {
     let mut child = command
@@ -240,6 +267,39 @@ impl Drop for Running {
         if std::thread::panicking() {
             eprintln!("---- {}\n{}", self.log.display(), read(&self.log));
         }
+    }
+}
+
+/// A new terminal: its screen, and the device that a program uses.
+pub fn open_terminal() -> [File; 2] {
+    let (mut screen, mut terminal) = (0, 0);
+    // SAFETY: both pointers are to locals and the others may be null. The new descriptors have no other owner.
+    unsafe {
+        let opened = libc::openpty(
+            &mut screen,
+            &mut terminal,
+            ptr::null_mut(),
+            ptr::null(),
+            ptr::null(),
+        );
+        assert_eq!(opened, 0);
+        [screen, terminal].map(|descriptor| File::from_raw_fd(descriptor))
+    }
+}
+
+/// Runs a command whose standard input and output are a terminal.
+pub fn finish_on_terminal(mut command: Command) -> Outcome {
+    let [_screen, terminal] = open_terminal();
+    let output = command
+        .stdin(terminal.try_clone().unwrap())
+        .stdout(terminal)
+        .output()
+        .unwrap();
+    let err = String::from_utf8_lossy(&output.stderr).into_owned();
+    Outcome {
+        code: output.status.code(),
+        out: String::new(),
+        err,
     }
 }
 

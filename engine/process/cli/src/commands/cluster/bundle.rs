@@ -129,7 +129,9 @@ fn update(
         )));
     }
     // The archive of a rebuild may lack the machine's tokens.
-    if flags.replace || plan.phase == Phase::Rebuilding {
+    let may_be_lost =
+        plan.phase == Phase::Rebuilding && known.tokens.values().any(|it| it.was_created);
+    if flags.replace || may_be_lost {
         plan.replace(name, address)?;
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use curia_io::{Dir, private, replace_file};
+use curia_io::{owned_dir::replace_file, private};
 use serde_json::Value;
 
 use super::{
@@ -62,10 +62,9 @@ impl Folder {
                 .prefix(".curia-cluster")
                 .tempdir_in(parent)?;
             fs::set_permissions(draft.path(), fs::Permissions::from_mode(private::DIR_MODE))?;
-            let dir = Dir::open(draft.path())?;
             files
                 .iter()
-                .try_for_each(|(name, text)| replace_file(&dir, name, text.as_bytes()))?;
+                .try_for_each(|(name, text)| replace_file(draft.path(), name, text.as_bytes()))?;
             fs::rename(draft.path(), &path)?;
             File::open(parent)?.sync_all()
         };
@@ -123,11 +122,14 @@ impl Folder {
     /// Writes the plan, and the files that follow from it.
     pub(super) fn save(&self) -> Result<(), CliError> {
         let write = || {
-            let dir = Dir::open(&self.path)?;
-            replace_file(&dir, PLAN, text_of(&self.plan).as_bytes())?;
-            replace_file(&dir, ENV, self.env().as_bytes())?;
+            replace_file(&self.path, PLAN, text_of(&self.plan).as_bytes())?;
+            replace_file(&self.path, ENV, self.env().as_bytes())?;
             if self.plan.phase == Phase::Rebuilding {
-                return replace_file(&dir, RESTORE_TOKEN, self.plan.bootstrap_secret.as_bytes());
+                return replace_file(
+                    &self.path,
+                    RESTORE_TOKEN,
+                    self.plan.bootstrap_secret.as_bytes(),
+                );
             }
             fs::remove_file(self.path.join(RESTORE_TOKEN)).or_else(|error| match error.kind() {
                 io::ErrorKind::NotFound => Ok(()),

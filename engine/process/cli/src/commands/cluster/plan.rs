@@ -1,7 +1,7 @@
 //! The content of a folder's `cluster.json`, and the rules by which it changes.
 //!
 //! A token is created at most once: one that is missing later was revoked, or lost by a restore, and only new secrets
-//! replace it. Each change can be repeated until `finish` has acted on it.
+//! replace it.
 
 use std::{collections::BTreeMap, fmt, net::IpAddr};
 
@@ -223,21 +223,15 @@ impl Plan {
         Ok(())
     }
 
-    /// Gives a machine this address, and new secrets unless its present ones have never been valid. Its node ID stays.
+    /// Gives a machine this address and new secrets. Its node ID stays, so that it may keep its data.
     pub(super) fn replace(&mut self, name: &str, address: IpAddr) -> Result<(), CliError> {
         self.check_free(address, name)?;
-        let old = self.machine(name)?.clone();
-        let mut new = Machine {
-            address,
-            ..old.clone()
+        let old = self.machine(name)?;
+        let new = Machine {
+            node_id: old.node_id.clone(),
+            ..Machine::new(old.role, address)
         };
-        if old.tokens.values().any(|token| token.was_created) {
-            self.revoke(name);
-            new = Machine {
-                node_id: old.node_id,
-                ..Machine::new(old.role, address)
-            };
-        }
+        self.revoke(name);
         self.machines.insert(name.to_owned(), new);
         Ok(())
     }
@@ -312,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_revokes_the_old_tokens_once() {
+    fn a_replacement_revokes_the_old_tokens() {
         let old = running();
         let mut plan = old.clone();
         plan.replace("s1", ip(4)).unwrap();
@@ -325,9 +319,7 @@ mod tests {
                 .eq(&plan.revoked)
         );
         assert!(after.node_id == before.node_id && after.recovery_secret != before.recovery_secret);
-        let first = plan.clone();
-        plan.replace("s1", ip(4)).unwrap();
-        assert!(plan == first && plan.replace("s1", ip(2)).is_err());
+        assert!(plan.replace("s1", ip(2)).is_err());
     }
 
     #[test]

@@ -122,6 +122,37 @@ fn a_static_key_is_overwritten_only_beside_a_verified_copy() {
 }
 
 #[test]
+fn an_archived_static_key_is_passed_over_and_never_overwritten() {
+    let archived = (403, "<Error><Code>InvalidObjectState</Code></Error>");
+    let [ok, good] = ["", "archive"].map(|body| (200, body));
+    let (mut s3, requests) = scripted(&[archived, archived, (404, ""), ok, good, ok, good, ok]);
+    s3.keys = Keys::Static("k".into());
+    let scratch = std::env::temp_dir();
+    s3.set_aside(ID, &Meta::default(), &scratch, &Cancel::default())
+        .unwrap();
+    assert_eq!(store(&s3, b"archive"), Ok(()));
+    let target = |head: String| head.split('?').next().unwrap().replace("/b/", "");
+    let sent = Vec::from_iter(requests.try_iter().map(target)).join(", ");
+    assert_eq!(
+        sent.replace(&format!("k.2.new-{}", ID.0), "copy"),
+        "GET k, GET k.1, GET k.2, PUT copy, GET copy, PUT k.2, GET k.2, DELETE copy"
+    );
+}
+
+#[test]
+fn a_listing_may_have_another_xml_namespace_or_none() {
+    for namespace in ["", " xmlns='http://doc.s3.amazonaws.com/2006-03-01'"] {
+        let row = format!("<Contents><Key>p/{}</Key></Contents>", ID.name());
+        let page =
+            format!("<?xml version='1.0'?><ListBucketResult{namespace}>{row}</ListBucketResult>");
+        assert_eq!(
+            scripted(&[(200, &page)]).0.list(&Cancel::default()),
+            Ok(vec![ID])
+        );
+    }
+}
+
+#[test]
 fn retention_keeps_an_archive_that_it_cannot_read() {
     let name = ArchiveId(1).name();
     let page = format!(
