@@ -40,3 +40,16 @@ fn after_a_change_a_lookup_fetches_only_the_changed_instance() {
     let change = sent() - before;
     assert!((1..whole / 500).contains(&change), "{change} of {whole}");
 }
+
+#[test]
+fn a_service_of_several_chunks_resolves_with_acls() {
+    let acl = ["-set=acl.enabled=true"];
+    let group = Group::formed(1, &acl);
+    let agent = client(&group, 4, "a", 0, &acl);
+    wait_for_serf_health(&group[0], "a", "passing");
+    register(&group[0], 0..2000, 80);
+    for _ in 0..2 {
+        let (_, addresses) = lookup(&agent, "web.service.consul.", Transport::Tcp).unwrap();
+        assert_eq!(addresses, ["10.0.0.1"]);
+    }
+}

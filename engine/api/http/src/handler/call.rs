@@ -273,7 +273,10 @@ impl<G: Gateway> Call<'_, G> {
             return Ok(None);
         };
         let visible = context.endpoints_filter.apply(&principal, &query, text);
-        Ok(visible.await?.map(|text| (meta, text)))
+        let visible = visible.await?;
+        // The filter for a whole response cannot read endpoints.
+        self.acl_filtered.set(visible.as_ref().map(|_| false));
+        Ok(visible.map(|text| (meta, text)))
     }
 
     /// Commits and applies a command. `prefix` precedes the reason of a refusal; Consul's endpoints differ in it.
