@@ -3,10 +3,11 @@
 use serde_json::json;
 
 use super::{
-    client_agents::{client, wait_for_serf_health},
+    client_agents::{client, wait_for_serf_health, wait_until},
     deltas::register,
 };
 use crate::cluster::{
+    acl::{self, ROOT},
     dns::{Transport, lookup},
     group::Group,
 };
@@ -43,11 +44,16 @@ fn after_a_change_a_lookup_fetches_only_the_changed_instance() {
 
 #[test]
 fn a_service_of_several_chunks_resolves_with_acls() {
-    let acl = ["-set=acl.enabled=true"];
-    let group = Group::formed(1, &acl);
-    let agent = client(&group, 4, "a", 0, &acl);
-    wait_for_serf_health(&group[0], "a", "passing");
+    let group = acl::guarded(1, json!({}));
+    let agent = client(
+        &group,
+        4,
+        "a",
+        0,
+        &[&format!("-set=acl.tokens.default={ROOT}")],
+    );
     register(&group[0], 0..2000, 80);
+    wait_until(&agent, "/v1/catalog/services", |it| it["web"].is_array());
     for _ in 0..2 {
         let (_, addresses) = lookup(&agent, "web.service.consul.", Transport::Tcp).unwrap();
         assert_eq!(addresses, ["10.0.0.1"]);
