@@ -59,3 +59,24 @@ fn a_service_of_several_chunks_resolves_with_acls() {
         assert_eq!(addresses, ["10.0.0.1"]);
     }
 }
+
+#[test]
+fn a_lookup_has_only_the_instances_that_its_token_may_read() {
+    let group = acl::guarded(1, json!({}));
+    let server = &group[0];
+    let token = acl::bearer(
+        server,
+        "dns",
+        r#"service "web" { policy = "read" } node "n0" { policy = "read" }"#,
+    );
+    let tokens = [
+        format!("-set=acl.tokens.agent={ROOT}"),
+        format!("-set=acl.tokens.default={token}"),
+    ];
+    let agent = client(&group, 4, "a", 0, &[&tokens[0], &tokens[1]]);
+    register(server, 0..2, 80);
+    acl::register_as_root(server, &json!({"Node": "n1", "Address": "10.0.0.2"}));
+    wait_until(&agent, "/v1/catalog/services", |it| it["web"].is_array());
+    let (_, addresses) = lookup(&agent, "web.service.consul.", Transport::Tcp).unwrap();
+    assert_eq!(addresses, ["10.0.0.1"]);
+}

@@ -1,7 +1,7 @@
 //! Compresses responses with gzip.
 //!
-//! This applies to clients on other machines that accept gzip, and to bodies of at least [`GZIP_BYTES_MIN`] whose start
-//! repeats itself. On loopback, and for ciphertext, compression costs both sides more than it saves. Only bodies of
+//! This applies to clients on other machines that accept gzip, and to bodies of at least [`GZIP_BYTES_MIN`] in which a
+//! sample repeats itself. On loopback, and for ciphertext, compression costs both sides more than it saves. Only bodies of
 //! known length are compressed: a streamed listing, a watch or the log would need its own compressor for as long as its
 //! client reads, and there may be thousands of them.
 //!
@@ -26,7 +26,7 @@ use crate::connection::socket::Connection;
 pub const GZIP_BYTES_MIN: usize = 1400;
 /// Bytes that are compressed between two yields, which takes under a millisecond.
 const SLICE_BYTES: usize = 32 * 1024;
-/// The start of a body by which it is judged, bytes.
+/// The length of a sample by which a body is judged, bytes.
 const SAMPLE_BYTES: usize = 2048;
 /// RFC 1952: deflate, no name, no time, fastest, made on Unix.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
@@ -77,7 +77,10 @@ pub(crate) fn is_wanted<R: RowStream>(
 ) -> bool {
     let qualifies = |bytes| bytes >= GZIP_BYTES_MIN && is_for(connection, asked);
     match &reply.content {
-        Content::Whole(body) => qualifies(body.len()) && is_repetitive(body),
+        // A listing of settings may begin with a key or a certificate.
+        Content::Whole(body) => {
+            qualifies(body.len()) && (is_repetitive(body) || is_repetitive(&body[body.len() / 2..]))
+        }
         Content::Shared(shared) => qualifies(shared.text().len()),
         Content::Deferred(text) => {
             qualifies(text.len()) && is_repetitive(&text.start(SAMPLE_BYTES))

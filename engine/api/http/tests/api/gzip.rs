@@ -112,6 +112,18 @@ fn ciphertext_is_not_compressed() {
 }
 
 #[test]
+fn a_listing_that_only_begins_with_ciphertext_is_compressed() {
+    let server = with_remote_clients();
+    let mut client = server.client();
+    let mut random = fastrand::Rng::with_seed(1);
+    client.put("/v1/kv/a", Vec::from_iter((0..2000).map(|_| random.u8(..))));
+    for number in 0..100 {
+        client.put(&format!("/v1/kv/b/{number}"), "setting");
+    }
+    assert!(get(&mut client, "/v1/kv/?recurse").1);
+}
+
+#[test]
 fn a_listing_is_compressed_up_to_256_kib_and_streamed_beyond() {
     let server = with_remote_clients();
     let mut client = server.client();
