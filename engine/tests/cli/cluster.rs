@@ -84,7 +84,7 @@ fn a_server_is_set_up_in_a_folder_and_a_deleted_token_stays_deleted() {
     )
     .has(1, "not found");
     run(&group, &INSTALL.replace("bundle", "bundle -replace")).has(0, "secrets.hcl.previous");
-    assert!(dir.join("curia.d/own.hcl").exists());
+    assert!(dir.join("curia.d/own.hcl").exists() && !dir.join("curia.d/bootstrap.hcl").exists());
 
     let before = digest(&group, "s 1/curia.d");
     let other = format!(
@@ -124,7 +124,10 @@ fn a_mistake_gets_its_own_error_and_changes_no_folder() {
             "already the address of s1",
         ),
         ("init new 'a\"b=10.0.0.1'", "cannot be a machine's name"),
-        ("init -rebuild prod", "never finished"),
+        (
+            "init s1=10.0.0.1 s2=10.0.0.2",
+            "the first argument is the folder",
+        ),
         ("bundle new s1", "`curia cluster init` has created"),
         ("bundle prod s2", "has no machine \"s2\""),
         ("bundle -role=client prod web", "needs its IP address"),

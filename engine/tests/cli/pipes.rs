@@ -27,6 +27,7 @@ fn an_archive_passes_through_pipes_and_a_truncated_one_restores_nothing() {
             run(&dev, &format!("head {cut} piped | curia {command}")).has(1, "Error");
         }
     }
+    run(&dev, "curia snapshot restore - </dev/null").has(1, "standard input is empty");
     let values = || ["db", "db_password"].map(|key| dev.value(key).unwrap());
     assert_eq!(values(), ["2", "2"]);
     run(&dev, "cat piped | curia kv restore -overwrite -exact - db").has(0, "Restored key");

@@ -83,6 +83,11 @@ pub(super) fn run(flags: &BundleFlags) -> Result<(), CliError> {
         .and_then(|packed| out.write_all(&packed))
         .and_then(|()| out.flush());
     written.context("Error: cannot write the bundle")?;
+    if flags.replace {
+        eprintln!(
+            "The next `curia cluster finish` revokes the old tokens of {name}, so install this bundle first."
+        );
+    }
     if flags.replace && machine.role == Role::Server {
         eprintln!("{}", certificate_stays(&name));
     }

@@ -12,6 +12,8 @@ const SERVER_PORT: u16 = 8300;
 /// The two directories below `/etc`.
 pub(super) const AGENT_DIR: &str = "curia.d";
 pub(super) const SNAPSHOT_DIR: &str = "curia-snapshot.d";
+/// Only the bundles of a cluster that has yet to form have this file.
+pub(super) const BOOTSTRAP: &str = "curia.d/bootstrap.hcl";
 pub(super) const DATA_DIR: &str = "/var/lib/curia";
 
 const HEADER: &str = "# Written by `curia cluster install`, which replaces this file. Put your own settings into another one.\n";
@@ -44,7 +46,7 @@ pub(super) fn of(
         files.extend([pem("server", certificate), pem("server-key", key)]);
     }
     if machine.role == Role::Server && plan.phase != Phase::Running {
-        files.push(hcl(AGENT_DIR, "bootstrap", bootstrap(plan)));
+        files.push((BOOTSTRAP.to_owned(), HEADER.to_owned() + &bootstrap(plan)));
     }
     if let Some(token) = machine.tokens.get(&Purpose::Backup) {
         let text = format!("snapshot_agent {{\n  token = \"{}\"\n}}\n", token.secret);
@@ -149,7 +151,7 @@ acl {{
 fn bootstrap(plan: &Plan) -> String {
     let (servers, secret) = (plan.bootstrap_expect, &plan.bootstrap_secret);
     format!(
-        r#"# `curia cluster finish` deletes this token, and the file may then be removed.
+        r#"# `curia cluster finish` deletes this token. Then remove this file, which the next bundle also does.
 bootstrap_expect = {servers}
 
 acl {{

@@ -70,12 +70,19 @@ pub(super) fn run(flags: &FinishFlags) -> Result<(), CliError> {
     take_control(&mut folder, server, &secret, timeout)?;
     let Outcome {
         without_token,
+        unknown,
         backup_index,
     } = wait(timeout, "the tokens", || {
         tokens::reconcile(&mut folder, &client)
     })?;
     folder.save()?;
     folder.unlock();
+    for (accessor, description) in &unknown {
+        eprintln!(
+            "Warning: the folder does not know the token {accessor}, {description:?}; use the folder's newest copy, or \
+             delete that token"
+        );
+    }
     if !without_token.is_empty() {
         let commands = without_token
             .iter()
@@ -93,12 +100,13 @@ pub(super) fn run(flags: &FinishFlags) -> Result<(), CliError> {
         "All {} machines have joined",
         folder.plan.machines.len()
     ))?;
+    warn_of_unknown_servers(&folder, &client)?;
     let backup = wait(timeout, "a backup", || {
         last_backup(&client, backup_index.unwrap_or(0))
     })?;
     say(backup)?;
     say(format!(
-        "Next, connect your shell to the cluster: . {}\n",
+        "Next, copy the folder to a safe place, and connect your shell to the cluster: . {}\n",
         shell_word(&folder.absolute(ENV))
     ))?;
     match status::print(client, false)? {
@@ -255,6 +263,22 @@ fn all_joined(folder: &Folder, client: &Client) -> Result<(), CliError> {
         folder.plan.machines.len(),
         lines.join("\n  ")
     )))
+}
+
+fn warn_of_unknown_servers(folder: &Folder, client: &Client) -> Result<(), CliError> {
+    let raft: Value = client.get("/v1/operator/raft/configuration", &[])?.json()?;
+    let names = raft["Servers"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|it| it["Node"].as_str());
+    for name in names.filter(|name| !folder.plan.machines.contains_key(*name)) {
+        eprintln!(
+            "Warning: the server {name:?} is not in the folder, and still receives all data; if you have removed it, \
+             stop it, and run `curia force-leave -prune NAME`"
+        );
+    }
+    Ok(())
 }
 
 /// Describes a backup that has ended after `index`. A restored catalog also has the checks of the lost cluster.

@@ -152,6 +152,7 @@ impl Folder {
             [CA, MANAGEMENT_TOKEN].map(|name| shell_word(&self.absolute(name)).into_owned());
         format!(
             "# Written by `curia cluster`. `. FOLDER/env` connects a shell's commands to the cluster.\n\
+             # After the folder has moved, `curia cluster finish FOLDER` corrects the paths.\n\
              export CONSUL_HTTP_ADDR='https://{address}'\n\
              export CONSUL_CACERT={ca}\n\
              export CONSUL_HTTP_TOKEN=\"$(cat {token})\"\n"

@@ -100,6 +100,18 @@ fn server(text: &str) -> Result<(String, IpAddr), CliError> {
 fn create(flags: &InitFlags, servers: &[(String, IpAddr)]) -> Result<Folder, CliError> {
     check_label("a datacenter's name", &flags.datacenter)?;
     if !Folder::exists(&flags.folder) {
+        if let Some(text) = flags.folder.to_str().filter(|text| server(text).is_ok()) {
+            return Err(CliError(format!(
+                "Error: {text} is a server, but the first argument is the folder, as in `curia cluster init prod {text} …`"
+            )));
+        }
+        if servers.len().is_multiple_of(2) {
+            let count = servers.len();
+            eprintln!(
+                "Warning: {count} servers tolerate no more failures than {}; 3 or 5 suit most clusters",
+                count - 1
+            );
+        }
         return Folder::create(
             &flags.folder,
             &Plan::new(&flags.datacenter, flags.shards, servers)?,
@@ -128,13 +140,11 @@ fn rebuild(flags: &InitFlags, given: Vec<(String, IpAddr)>) -> Result<Folder, Cl
         given
     };
     if folder.plan.phase == Phase::New {
-        return Err(CliError(
-            "Error: this folder's cluster was never finished, so no archive has its tokens; use a later copy of the \
-             folder, or begin with a new one"
-                .into(),
-        ));
+        eprintln!(
+            "Warning: this copy of the folder is from before `curia cluster finish`, and lacks all later changes"
+        );
     }
-    if folder.plan.phase == Phase::Running || !folder.plan.has_servers(&servers) {
+    if folder.plan.phase != Phase::Rebuilding || !folder.plan.has_servers(&servers) {
         for (name, address) in &known {
             eprintln!("Checking that {name} is gone");
             let client = folder.client(*address, &folder.plan.bootstrap_secret)?;

@@ -16,7 +16,7 @@ use curia_config::{AgentConfig, DataDir};
 use curia_runtime::clock::unix_time;
 
 use super::{
-    files::{AGENT_DIR, SNAPSHOT_DIR},
+    files::{AGENT_DIR, BOOTSTRAP, SNAPSHOT_DIR},
     packing::{Bundle, Manifest},
     plan::{Role, check_label},
     target::Target,
@@ -73,6 +73,10 @@ pub(super) fn run(flags: &InstallFlags) -> Result<(), CliError> {
         .warnings
         .iter()
         .for_each(|warning| eprintln!("{warning}"));
+    // With that file, a server that has lost its data could form a second cluster.
+    if bundle.files.iter().all(|(path, _)| path != BOOTSTRAP) {
+        target.retire(BOOTSTRAP)?;
+    }
     let mut has_new_backup_token = false;
     for file in &bundle.files {
         has_new_backup_token |= target.write(file)? && file.0.starts_with(SNAPSHOT_DIR);
@@ -92,7 +96,7 @@ fn check_address(Manifest { name, address, .. }: &Manifest) -> Result<(), CliErr
     let own = Vec::from_iter(own.iter().filter(|it| !it.is_loopback()));
     Err(CliError(format!(
         "Error: this bundle is for {name} at {address}, and this machine has the addresses {own:?}; nothing was \
-         changed. Send it to {name}, or correct the address with `curia cluster bundle -replace`"
+         changed here. Send it to {name}, or correct the address with `curia cluster bundle -replace`"
     )))
 }
 
@@ -136,12 +140,13 @@ fn validate(bundle: &Bundle, target: &Target) -> Result<AgentConfig, CliError> {
     {
         fs::write(draft.path().join(path), target.adapt(text, draft.path())).context(staging)?;
     }
-    let mut by_name = BTreeMap::new();
+    let (mut by_name, old_bootstrap) = (BTreeMap::new(), target.root.join(BOOTSTRAP));
     for dir in [target.root.join(AGENT_DIR), draft_dir]
         .into_iter()
         .filter(|it| it.is_dir())
     {
-        let files = sources::files_at(dir).context("Error")?;
+        let mut files = sources::files_at(dir).context("Error")?;
+        files.retain(|file| *file != old_bootstrap);
         by_name.extend(
             files
                 .into_iter()

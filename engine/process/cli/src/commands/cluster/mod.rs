@@ -69,14 +69,21 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), CliError> {
 
 fn remove(flags: &RemoveFlags) -> Result<(), CliError> {
     let (mut folder, name) = (Folder::open(&flags.folder)?, &flags.name);
-    let role = folder.plan.remove(name)?;
-    folder.save()?;
-    say(format!("Removed {name} from the folder."))?;
-    if role == Role::Server {
-        say(certificate_stays(name))?;
+    if folder.plan.machines.contains_key(name) {
+        let role = folder.plan.remove(name)?;
+        folder.save()?;
+        say(format!("Removed {name} from the folder."))?;
+        if role == Role::Server {
+            say(certificate_stays(name))?;
+        }
+    } else {
+        plan::check_label("a machine's name", name)?;
+        say(format!(
+            "The folder has no machine {name}. Unless you have removed it already, check the name."
+        ))?;
     }
     say(format!(
-        "Next, stop and disable its agents, and run:\n  . {env}\n  curia force-leave -prune {name}\n  curia cluster finish {folder}",
+        "Next, stop and disable its agents, wait until `curia members` shows it as failed, and run:\n  . {env}\n  curia force-leave -prune {name}\n  curia cluster finish {folder}",
         env = shell_word(&folder.absolute(folder::ENV)),
         folder = folder.word(),
     ))

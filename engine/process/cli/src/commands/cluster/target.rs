@@ -98,6 +98,15 @@ impl Target {
         Ok(old.is_some())
     }
 
+    /// Renames a file of an earlier bundle, if it exists, so that no agent reads it.
+    pub(super) fn retire(&self, path: &str) -> Result<(), CliError> {
+        let file = self.root.join(path);
+        match fs::rename(&file, file.with_added_extension("previous")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            renamed => renamed.context(format_args!("Error: cannot rename {file:?}")),
+        }
+    }
+
     /// Replaces a file atomically and durably. Only its owner and the agents can read it.
     fn replace(&self, file: &Path, content: &[u8]) -> io::Result<()> {
         let dir = file.parent().unwrap_or(&self.root);

@@ -2,14 +2,14 @@
 //!
 //! The order matters: the bootstrap token is deleted before a snapshot agent's token exists, so no archive has it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     folder::Folder,
-    plan::{Purpose, Token},
+    plan::{Plan, Purpose, Token},
 };
 use crate::{
     client::{Client, path_of},
@@ -17,6 +17,8 @@ use crate::{
     format::output::say,
 };
 
+/// Ends the description of each machine's token.
+const MARK: &str = " (curia cluster)";
 const BACKUP_POLICY: &str = "snapshot-agent";
 const BACKUP_RULES: &str = r#"acl = "write"
 key "consul-snapshot/lock" { policy = "write" }
@@ -28,6 +30,8 @@ service "consul-snapshot" { policy = "write" }
 struct Listed {
     #[serde(rename = "AccessorID")]
     accessor: String,
+    #[serde(rename = "Description", default)]
+    description: String,
     #[serde(rename = "CreateIndex")]
     create_index: u64,
 }
@@ -37,6 +41,8 @@ struct Listed {
 pub(super) struct Outcome {
     /// The machines of which a token was created, and is gone.
     pub(super) without_token: Vec<String>,
+    /// The tokens that look like a machine's, but which the folder does not know: accessor ID and description.
+    pub(super) unknown: Vec<(String, String)>,
     /// The index after which the servers' present tokens can have made a backup.
     pub(super) backup_index: Option<u64>,
 }
@@ -70,7 +76,7 @@ pub(super) fn delete(client: &Client, accessor: &str) -> Result<(), CliError> {
 /// Deletes the revoked tokens, and creates those that never existed.
 pub(super) fn reconcile(folder: &mut Folder, client: &Client) -> Result<Outcome, CliError> {
     let listed: Vec<Listed> = client.get("/v1/acl/tokens", &consistent())?.json()?;
-    let existing = BTreeMap::from_iter(listed.into_iter().map(|it| (it.accessor, it.create_index)));
+    let existing = BTreeMap::from_iter(listed.iter().map(|it| (&it.accessor, it.create_index)));
     for accessor in folder
         .plan
         .revoked
@@ -80,7 +86,10 @@ pub(super) fn reconcile(folder: &mut Folder, client: &Client) -> Result<Outcome,
         delete(client, accessor)?;
         say(format!("Revoked the token {accessor}"))?;
     }
-    let mut outcome = Outcome::default();
+    let mut outcome = Outcome {
+        unknown: unknown(&folder.plan, &listed),
+        ..Outcome::default()
+    };
     for (name, mut machine) in folder.plan.machines.clone() {
         for (purpose, token) in &mut machine.tokens {
             let index = match existing.get(&token.accessor) {
@@ -103,6 +112,18 @@ pub(super) fn reconcile(folder: &mut Folder, client: &Client) -> Result<Outcome,
     }
     outcome.without_token.dedup();
     Ok(outcome)
+}
+
+/// The tokens of machines that only a later copy of the folder has.
+fn unknown(plan: &Plan, listed: &[Listed]) -> Vec<(String, String)> {
+    let tokens = plan.machines.values().flat_map(|it| it.tokens.values());
+    let known = BTreeSet::from_iter(tokens.map(|it| &it.accessor).chain(&plan.revoked));
+    let unknown = listed
+        .iter()
+        .filter(|it| it.description.ends_with(MARK) && !known.contains(&it.accessor));
+    unknown
+        .map(|it| (it.accessor.clone(), it.description.clone()))
+        .collect()
 }
 
 /// Returns the new token's index.
@@ -132,7 +153,7 @@ fn create(
     let body = json!({
         "AccessorID": token.accessor,
         "SecretID": token.secret,
-        "Description": format!("{description} {name}"),
+        "Description": format!("{description} {name}{MARK}"),
         field: [grant],
     });
     let created: Listed = client

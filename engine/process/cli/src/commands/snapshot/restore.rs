@@ -1,10 +1,10 @@
 //! `curia snapshot restore`: replaces the state on all servers with that of a snapshot archive.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 
 use clap::Args;
 
-use super::{TRANSFER_TIMEOUT, file_of, open, progress::Progress};
+use super::{TRANSFER_TIMEOUT, file_of, open, pipe::STANDARD, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
@@ -34,12 +34,24 @@ pub(crate) struct Restore {
 }
 
 pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
-    let file = open(file_of(&flags.args)?)?;
+    let name = file_of(&flags.args)?;
+    let file = open(name)?;
     let bytes = file
         .metadata()
         .ok()
         .filter(|it| it.is_file())
         .map(|it| it.len());
+    let mut file = BufReader::new(file);
+    if name == STANDARD
+        && file
+            .fill_buf()
+            .context("Error reading standard input")?
+            .is_empty()
+    {
+        return Err(CliError(
+            "Error restoring snapshot: standard input is empty; check the command that writes to it".into(),
+        ));
+    }
     let client = Client::new(&flags.client)?.with_timeout(TRANSFER_TIMEOUT);
     let query = Vec::from_iter(
         flags
