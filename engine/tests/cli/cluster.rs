@@ -105,7 +105,7 @@ fn a_mistake_gets_its_own_error_and_changes_no_folder() {
     .has(0, "");
     run(
         &group,
-        "mkdir -p broken/curia.d; echo 'bootstrap = true' >broken/curia.d/own.hcl",
+        "mkdir -p broken/curia.d; echo 'log_level = 7' >broken/curia.d/own.hcl",
     )
     .has(0, "");
     run(
