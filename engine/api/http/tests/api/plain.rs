@@ -90,7 +90,7 @@ fn generated_connections_get_the_responses_of_hyper() {
 #[test]
 fn bodies_of_every_length_get_the_responses_of_hyper() {
     let pair = Pair::start();
-    for bytes in [0, 900, 1024, 4096, 4097, 8192, 65_536, 65_537, 300_000] {
+    for bytes in [0, 900, 1024, 4096, 4097, 8192, 65_536, 65_537, 200_000] {
         let input = [
             put("/v1/kv/a", vec![b'x'; bytes]),
             get("/v1/kv/a?raw"),

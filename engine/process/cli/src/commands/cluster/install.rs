@@ -34,7 +34,7 @@ const CERTIFICATE_AGE_MAX: Duration = Duration::from_secs(certificate::DAYS as u
 /// Installs a bundle from standard input on this machine, and starts or reloads its agents.
 ///
 ///   curia cluster bundle prod s1 | ssh root@s1 curia cluster install
-///   curia cluster bundle prod s1 | ssh s1 curia cluster install -dir=curia
+///   curia cluster bundle prod s1 | curia cluster install -dir=s1
 ///
 /// It writes to /etc/curia.d, and on a server to /etc/curia-snapshot.d. Your own files there stay. It
 /// changes nothing if the bundle is damaged or for another machine, if the configuration would be

@@ -17,8 +17,8 @@ use crate::{
     format::output::say,
 };
 
-/// Ends the description of each machine's token.
-const MARK: &str = " (curia cluster)";
+/// The tag at the end of the description of each machine's token. Tokens have no field for labels.
+const TAG: &str = "[curia-cluster]";
 const BACKUP_POLICY: &str = "snapshot-agent";
 const BACKUP_RULES: &str = r#"acl = "write"
 key "consul-snapshot/lock" { policy = "write" }
@@ -120,7 +120,7 @@ fn unknown(plan: &Plan, listed: &[Listed]) -> Vec<(String, String)> {
     let known = BTreeSet::from_iter(tokens.map(|it| &it.accessor).chain(&plan.revoked));
     let unknown = listed
         .iter()
-        .filter(|it| it.description.ends_with(MARK) && !known.contains(&it.accessor));
+        .filter(|it| it.description.ends_with(TAG) && !known.contains(&it.accessor));
     unknown
         .map(|it| (it.accessor.clone(), it.description.clone()))
         .collect()
@@ -153,7 +153,7 @@ fn create(
     let body = json!({
         "AccessorID": token.accessor,
         "SecretID": token.secret,
-        "Description": format!("{description} {name}{MARK}"),
+        "Description": format!("{description} {name} {TAG}"),
         field: [grant],
     });
     let created: Listed = client
