@@ -22,9 +22,11 @@ step mypy scripts/lib/lint-python --types scripts/public-api scripts/manual/dela
 step lint-openapi scripts/test-openapi --lint
 step install-seaweedfs scripts/install-seaweedfs
 background lint-ui scripts/test-ui --lint
+background alerts scripts/test-alerts
 # The other test programs are built while the process tests run.
 step build cargo test --locked --workspace --test servers --test harness --no-run
 finish lint-ui
+finish alerts
 when_idle simulator "$bench" simulate --seeds 30 --operations 1000 --jobs 1
 step tests noting_skips scripts/tests
 # The benchmarks and the tests of third-party clients are linted, and not run.
