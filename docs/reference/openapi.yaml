@@ -52,8 +52,12 @@ info:
     | `X-Consul-Effective-Consistency` | The mode of some reads: `leader`, `consistent` or `stale`. |
     | `X-Consul-Query-Backend` | Always `blocking-query`. |
     | `X-Curia-Warning` | A problem that did not fail the request. It can be repeated. |
+    | `X-Curia-Error-Line` | With an error in a policy's rules: its line. |
 
     ## Errors
+
+    Any operation can fail with these statuses and a message as `text/plain`. An operation lists only the statuses that
+    have a meaning of their own there. Messages have no schema, so that a generated client does not return one as a result.
 
     | Status | Cause | Was a write applied? |
     |---|---|---|
@@ -66,6 +70,14 @@ info:
     | 507 | The disk or the memory is full. | no |
 
     A write may also have been applied if the connection breaks. `http-api.md` in the manual has the exact guarantees.
+
+    ## Generated clients
+
+    - Where a parameter such as `raw`, `watch` or `format` replaces JSON with text or a stream, use plain HTTP.
+    - A client of openapi-python-client returns `None` for an error message. It returns a refusal in JSON, such as a
+      failed transaction, as an object: read its fields.
+    - For Go, give OpenAPI Generator `--type-mappings integer+uint64=uint64`, or `Flags` gets only 32 bits.
+    - OpenAPI Generator's Python client needs `body=b""` to write an empty value.
 servers:
   - url: http://127.0.0.1:8500
     description: The default address of the local agent.
@@ -209,7 +221,6 @@ paths:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Write, lock or unlock a key
       operationId: putKey
@@ -241,7 +252,6 @@ paths:
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a key or a prefix
       operationId: deleteKey
@@ -259,7 +269,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/txn:
     put:
@@ -298,7 +307,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/TxnOutcome'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/kv/history:
     get:
@@ -329,7 +337,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/KeyHistory'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/kv/usage:
     get:
@@ -356,7 +363,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/KeyUsage'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Sessions
   /v1/session/create:
@@ -372,7 +378,6 @@ paths:
           application/json: {schema: {$ref: '#/components/schemas/SessionRequest'}, example: {Name: deploy, TTL: 15s}}
       responses:
         '200': {$ref: '#/components/responses/Created'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/session/renew/{id}:
     parameters:
@@ -392,8 +397,7 @@ paths:
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Session'}}}}
         '404':
           description: The session has ended, and its locks are lost.
-          content: {text/plain: {schema: {type: string}}}
-        default: {$ref: '#/components/responses/Error'}
+          content: {text/plain: {}}
 
   /v1/session/destroy/{id}:
     parameters:
@@ -410,7 +414,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/session/info/{id}:
     parameters:
@@ -429,7 +432,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Sessions'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/session/list:
     get:
@@ -446,7 +448,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Sessions'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/session/node/{node}:
     parameters:
@@ -465,7 +466,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Sessions'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/session/ended:
     get:
@@ -486,7 +486,6 @@ paths:
         '200':
           description: The recorded ends.
           content: {application/json: {schema: {$ref: '#/components/schemas/EndedSessions'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Catalog
   /v1/catalog/register:
@@ -509,7 +508,6 @@ paths:
             example: {Node: db-1, Address: 10.0.0.5, Service: {Service: db, Port: 5432}}
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/deregister:
     put:
@@ -524,7 +522,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/CatalogDeregistration'}}}
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/datacenters:
     get:
@@ -536,7 +533,6 @@ paths:
         '200':
           description: Their names, the agent's own first.
           content: {application/json: {schema: {type: array, items: {type: string}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/nodes:
     get:
@@ -562,7 +558,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Node'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/services:
     get:
@@ -591,7 +586,6 @@ paths:
             Age: {$ref: '#/components/headers/Age'}
           content:
             application/json: {schema: {type: object, additionalProperties: {type: array, items: {type: string}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/service/{service}:
     parameters:
@@ -615,7 +609,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/CatalogInstances'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/connect/{service}:
     parameters:
@@ -642,7 +635,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/CatalogInstances'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/node/{node}:
     parameters:
@@ -669,7 +661,6 @@ paths:
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content:
             application/json: {schema: {oneOf: [{$ref: '#/components/schemas/NodeServiceMap'}, {type: 'null'}]}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/catalog/node-services/{node}:
     parameters:
@@ -695,7 +686,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/NodeServiceList'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/internal/ui/services:
     get:
@@ -719,7 +709,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/ServiceSummary'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/internal/ui/nodes:
     get:
@@ -747,7 +736,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/NodeSummary'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Health
   /v1/health/service/{service}:
@@ -777,7 +765,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/InstanceHealths'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/health/connect/{service}:
     parameters:
@@ -802,7 +789,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/InstanceHealths'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/health/checks/{service}:
     parameters:
@@ -824,7 +810,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Checks'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/health/node/{node}:
     parameters:
@@ -844,7 +829,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Checks'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/health/state/{state}:
     parameters:
@@ -870,7 +854,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Checks'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Agent services
   /v1/agent/service/register:
@@ -892,7 +875,6 @@ paths:
             example: {Name: web, Port: 8080, Check: {HTTP: 'http://127.0.0.1:8080/health', Interval: 10s}}
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/service/deregister/{id}:
     parameters:
@@ -905,7 +887,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/service/maintenance/{id}:
     parameters:
@@ -924,7 +905,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/service/{id}:
     parameters:
@@ -947,7 +927,6 @@ paths:
             X-Consul-ContentHash: {$ref: '#/components/headers/X-Consul-ContentHash'}
           content: {application/json: {schema: {$ref: '#/components/schemas/AgentService'}}}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/services:
     get:
@@ -963,7 +942,6 @@ paths:
           content:
             application/json:
               schema: {type: object, additionalProperties: {$ref: '#/components/schemas/AgentService'}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/health/service/id/{id}:
     parameters:
@@ -983,7 +961,6 @@ paths:
         '404': {$ref: '#/components/responses/LocalHealth'}
         '429': {$ref: '#/components/responses/LocalHealth'}
         '503': {$ref: '#/components/responses/LocalHealth'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/health/service/name/{name}:
     parameters:
@@ -1003,7 +980,6 @@ paths:
         '404': {$ref: '#/components/responses/LocalHealths'}
         '429': {$ref: '#/components/responses/LocalHealths'}
         '503': {$ref: '#/components/responses/LocalHealths'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/check/register:
     put:
@@ -1019,8 +995,7 @@ paths:
         '200': {$ref: '#/components/responses/Done'}
         '404':
           description: The agent has no instance with this `ServiceID`.
-          content: {text/plain: {schema: {type: string}}}
-        default: {$ref: '#/components/responses/Error'}
+          content: {text/plain: {}}
 
   /v1/agent/check/deregister/{id}:
     parameters:
@@ -1033,7 +1008,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/check/update/{id}:
     parameters:
@@ -1049,7 +1023,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/check/pass/{id}:
     parameters:
@@ -1064,7 +1037,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/check/warn/{id}:
     parameters:
@@ -1079,7 +1051,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/check/fail/{id}:
     parameters:
@@ -1094,7 +1065,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/checks:
     get:
@@ -1109,7 +1079,6 @@ paths:
           description: The checks by ID. Their indexes are 0.
           content:
             application/json: {schema: {type: object, additionalProperties: {$ref: '#/components/schemas/Check'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/maintenance:
     put:
@@ -1125,7 +1094,6 @@ paths:
         - $ref: '#/components/parameters/reason'
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Agent
   /v1/agent/self:
@@ -1136,7 +1104,6 @@ paths:
       description: "ACL: `agent:read` on the agent's node."
       responses:
         '200': {description: The agent., content: {application/json: {schema: {$ref: '#/components/schemas/Agent'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/version:
     get:
@@ -1148,7 +1115,6 @@ paths:
         '200':
           description: The version.
           content: {application/json: {schema: {$ref: '#/components/schemas/Version'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/host:
     get:
@@ -1158,7 +1124,6 @@ paths:
       description: 'ACL: `operator:read`.'
       responses:
         '200': {description: The machine., content: {application/json: {schema: {$ref: '#/components/schemas/Host'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/metrics:
     get:
@@ -1179,8 +1144,7 @@ paths:
             text/plain: {schema: {type: string}}
         '415':
           description: Prometheus's format needs the setting `telemetry.prometheus_retention_time`.
-          content: {text/plain: {schema: {type: string}}}
-        default: {$ref: '#/components/responses/Error'}
+          content: {text/plain: {}}
 
   /v1/agent/metrics/stream:
     get:
@@ -1192,7 +1156,6 @@ paths:
         '200':
           description: An endless stream, with one such document on each line.
           content: {application/json: {schema: {$ref: '#/components/schemas/Metrics'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/monitor:
     get:
@@ -1212,7 +1175,6 @@ paths:
           content:
             text/plain: {schema: {type: string}}
             application/json: {schema: {type: object, additionalProperties: true}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/reload:
     put:
@@ -1225,7 +1187,6 @@ paths:
         ACL: `agent:write` on the agent's node.
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/token/{kind}:
     parameters:
@@ -1245,7 +1206,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/connect/ca/roots:
     get:
@@ -1259,8 +1219,7 @@ paths:
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Authorities'}}}
-        '501': {description: The setting `auto_encrypt` is off., content: {text/plain: {schema: {type: string}}}}
-        default: {$ref: '#/components/responses/Error'}
+        '501': {description: The setting `auto_encrypt` is off., content: {text/plain: {}}}
 
   /v1/native:
     get:
@@ -1280,8 +1239,7 @@ paths:
           description: The protocol.
       responses:
         '101': {description: Frames follow.}
-        '426': {description: The header `Upgrade` has not arrived., content: {text/plain: {schema: {type: string}}}}
-        default: {$ref: '#/components/responses/Error'}
+        '426': {description: The header `Upgrade` has not arrived., content: {text/plain: {}}}
 
   /:
     get:
@@ -1292,7 +1250,6 @@ paths:
       responses:
         '200': {description: The text `curia agent`., content: {text/plain: {schema: {type: string}}}}
         '302': {description: 'A browser is sent to the dashboard, if that is enabled.'}
-        default: {$ref: '#/components/responses/Error'}
 
   /ui/{file}:
     parameters:
@@ -1307,12 +1264,15 @@ paths:
       tags: [Agent]
       description: 'ACL: none.'
       responses:
-        '200': {description: The file., content: {'*/*': {schema: {type: string, format: binary}}}}
+        '200':
+          description: The file, with its own media type.
+          content:
+            '*/*': {schema: {type: string, format: binary}}
+            application/octet-stream: {schema: {type: string, format: binary}}
         '304': {description: "`If-None-Match` has the file's `ETag`."}
         '404':
           description: There is no such file, or the dashboard is disabled.
-          content: {text/plain: {schema: {type: string}}}
-        default: {$ref: '#/components/responses/Error'}
+          content: {text/plain: {}}
 
   # -------------------------------- Monitoring
   /v1/operator/status:
@@ -1331,7 +1291,6 @@ paths:
         '200':
           description: The status, whatever its verdict.
           content: {application/json: {schema: {$ref: '#/components/schemas/ClusterStatus'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/events:
     get:
@@ -1348,7 +1307,6 @@ paths:
         '200':
           description: The events that the servers have in memory.
           content: {application/json: {schema: {$ref: '#/components/schemas/ClusterEvents'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/top:
     get:
@@ -1363,7 +1321,6 @@ paths:
         '200':
           description: The clients.
           content: {application/json: {schema: {$ref: '#/components/schemas/ClientLoads'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/servers:
     get:
@@ -1378,7 +1335,6 @@ paths:
         '200':
           description: The servers.
           content: {application/json: {schema: {$ref: '#/components/schemas/ServerList'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/clients:
     get:
@@ -1393,7 +1349,6 @@ paths:
         '200':
           description: The client agents.
           content: {application/json: {schema: {$ref: '#/components/schemas/ClientAgents'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/raft/activity:
     get:
@@ -1416,7 +1371,6 @@ paths:
         '200':
           description: The activity.
           content: {application/json: {schema: {$ref: '#/components/schemas/RaftActivity'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/usage:
     get:
@@ -1440,7 +1394,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/CatalogUsage'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Membership
   /v1/status/leader:
@@ -1455,7 +1408,6 @@ paths:
         '200':
           description: '`IP:PORT` of its server port; empty if no leader is known.'
           content: {application/json: {schema: {type: string}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/status/peers:
     get:
@@ -1469,7 +1421,6 @@ paths:
         '200':
           description: '`IP:PORT` of each voter and non-voter.'
           content: {application/json: {schema: {type: array, items: {type: string}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/members:
     get:
@@ -1484,7 +1435,6 @@ paths:
         '200':
           description: The agents.
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Member'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/join/{address}:
     parameters:
@@ -1505,7 +1455,6 @@ paths:
           description: Connect this server's datacenter with that of the other server.
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/leave:
     put:
@@ -1515,7 +1464,6 @@ paths:
       description: "ACL: `agent:write` on the agent's node."
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/agent/force-leave/{node}:
     parameters:
@@ -1536,7 +1484,6 @@ paths:
         - {name: prune, in: query, schema: {type: boolean}, description: Also remove it from the list of members.}
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/raft/configuration:
     get:
@@ -1551,7 +1498,6 @@ paths:
         '200':
           description: The servers.
           content: {application/json: {schema: {$ref: '#/components/schemas/RaftConfiguration'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/raft/peer:
     delete:
@@ -1568,7 +1514,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Done'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/raft/transfer-leader:
     post:
@@ -1583,7 +1528,6 @@ paths:
         '200':
           description: The leader has changed.
           content: {application/json: {schema: {$ref: '#/components/schemas/Transfer'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/autopilot/may-stop:
     get:
@@ -1607,8 +1551,7 @@ paths:
           description: The server must not stop. A text means overload instead.
           content:
             application/json: {schema: {$ref: '#/components/schemas/StopVerdict'}}
-            text/plain: {schema: {type: string}}
-        default: {$ref: '#/components/responses/Error'}
+            text/plain: {}
 
   /v1/operator/autopilot/health:
     get:
@@ -1626,8 +1569,7 @@ paths:
           description: A server is unhealthy. A text means overload instead.
           content:
             application/json: {schema: {$ref: '#/components/schemas/AutopilotHealth'}}
-            text/plain: {schema: {type: string}}
-        default: {$ref: '#/components/responses/Error'}
+            text/plain: {}
 
   /v1/operator/autopilot/state:
     get:
@@ -1641,7 +1583,6 @@ paths:
         '200':
           description: The leader's view, also of an unhealthy cluster.
           content: {application/json: {schema: {$ref: '#/components/schemas/AutopilotState'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/autopilot/configuration:
     get:
@@ -1658,7 +1599,6 @@ paths:
         '200':
           description: The settings.
           content: {application/json: {schema: {$ref: '#/components/schemas/AutopilotConfiguration'}}}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace autopilot's settings
       operationId: setAutopilotConfiguration
@@ -1675,7 +1615,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/AutopilotConfiguration'}}}
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Snapshots
   /v1/snapshot:
@@ -1690,13 +1629,14 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200':
-          description: The archive.
+          description: The archive. It is sent as `application/x-gzip`; some generators read bytes only by the other type.
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
-          content: {application/x-gzip: {schema: {type: string, format: binary}}}
-        default: {$ref: '#/components/responses/Error'}
+          content:
+            application/x-gzip: {schema: {type: string, format: binary}}
+            application/octet-stream: {schema: {type: string, format: binary}}
     put:
       summary: Replace all data with a snapshot archive
       operationId: restoreSnapshot
@@ -1722,7 +1662,6 @@ paths:
           description: The archive was restored.
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Tokens
   /v1/acl/bootstrap:
@@ -1735,7 +1674,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/BootstrapRequest'}}}
       responses:
         '200': {$ref: '#/components/responses/Token'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/tokens:
     get:
@@ -1765,7 +1703,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Token'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/token:
     put:
@@ -1783,7 +1720,6 @@ paths:
             example: {Description: deploys, Policies: [{Name: app}], ExpirationTTL: 24h}
       responses:
         '200': {$ref: '#/components/responses/Token'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/token/self:
     get:
@@ -1800,7 +1736,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Token'}
         '403': {$ref: '#/components/responses/NoToken'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/token/{id}:
     parameters:
@@ -1821,7 +1756,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Token'}
         '403': {$ref: '#/components/responses/NoToken'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace a token's description and permissions
       operationId: updateToken
@@ -1834,7 +1768,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Token'}}}
       responses:
         '200': {$ref: '#/components/responses/Token'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a token
       operationId: deleteToken
@@ -1845,7 +1778,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/token/{id}/clone:
     parameters:
@@ -1861,7 +1793,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/CloneRequest'}}}
       responses:
         '200': {$ref: '#/components/responses/Token'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/token/{id}/explain:
     parameters:
@@ -1891,7 +1822,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Explanation'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Policies
   /v1/acl/policies:
@@ -1915,7 +1845,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Policy'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/policy:
     put:
@@ -1930,7 +1859,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Policy'}}}
       responses:
         '200': {$ref: '#/components/responses/Policy'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/policy/{id}:
     parameters:
@@ -1950,7 +1878,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Policy'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace a policy
       operationId: updatePolicy
@@ -1963,7 +1890,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Policy'}}}
       responses:
         '200': {$ref: '#/components/responses/Policy'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a policy
       operationId: deletePolicy
@@ -1974,7 +1900,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/policy/name/{name}:
     parameters:
@@ -1994,7 +1919,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Policy'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/roles:
     get:
@@ -2018,7 +1942,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Role'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/role:
     put:
@@ -2033,7 +1956,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Role'}}}
       responses:
         '200': {$ref: '#/components/responses/Role'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/role/{id}:
     parameters:
@@ -2053,7 +1975,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Role'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace a role
       operationId: updateRole
@@ -2066,7 +1987,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Role'}}}
       responses:
         '200': {$ref: '#/components/responses/Role'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a role
       operationId: deleteRole
@@ -2077,7 +1997,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/role/name/{name}:
     parameters:
@@ -2097,7 +2016,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Role'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/templated-policies:
     get:
@@ -2111,7 +2029,6 @@ paths:
           content:
             application/json:
               schema: {type: object, additionalProperties: {$ref: '#/components/schemas/PolicyTemplate'}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/templated-policy/name/{name}:
     parameters:
@@ -2129,7 +2046,6 @@ paths:
         '200':
           description: The template.
           content: {application/json: {schema: {$ref: '#/components/schemas/PolicyTemplate'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/templated-policy/preview/{name}:
     parameters:
@@ -2147,7 +2063,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/TemplateVariables'}}}
       responses:
         '200': {$ref: '#/components/responses/Policy'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Login
   /v1/acl/login:
@@ -2163,7 +2078,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/LoginRequest'}}}
       responses:
         '200': {$ref: '#/components/responses/Token'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/logout:
     post:
@@ -2175,7 +2089,6 @@ paths:
         - $ref: '#/components/parameters/dc'
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/auth-methods:
     get:
@@ -2198,7 +2111,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/AuthMethod'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/auth-method:
     put:
@@ -2213,7 +2125,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/AuthMethod'}}}
       responses:
         '200': {$ref: '#/components/responses/AuthMethod'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/auth-method/{name}:
     parameters:
@@ -2233,7 +2144,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/AuthMethod'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace an auth method
       operationId: updateAuthMethod
@@ -2246,7 +2156,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/AuthMethod'}}}
       responses:
         '200': {$ref: '#/components/responses/AuthMethod'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete an auth method
       operationId: deleteAuthMethod
@@ -2257,7 +2166,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/binding-rules:
     get:
@@ -2281,7 +2189,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/BindingRule'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/binding-rule:
     put:
@@ -2296,7 +2203,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/BindingRule'}}}
       responses:
         '200': {$ref: '#/components/responses/BindingRule'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/acl/binding-rule/{id}:
     parameters:
@@ -2316,7 +2222,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/BindingRule'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace a binding rule
       operationId: updateBindingRule
@@ -2329,7 +2234,6 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/BindingRule'}}}
       responses:
         '200': {$ref: '#/components/responses/BindingRule'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a binding rule
       operationId: deleteBindingRule
@@ -2340,7 +2244,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Replication
   /v1/acl/replication:
@@ -2355,7 +2258,6 @@ paths:
         '200':
           description: The progress.
           content: {application/json: {schema: {$ref: '#/components/schemas/AclReplication'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/replication:
     get:
@@ -2370,7 +2272,6 @@ paths:
         '200':
           description: The state of replication.
           content: {application/json: {schema: {$ref: '#/components/schemas/Replication'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/replication/confirm:
     put:
@@ -2388,8 +2289,7 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/Replication'}}}
         '409':
           description: The listing has changed, and nothing was confirmed.
-          content: {text/plain: {schema: {type: string}}}
-        default: {$ref: '#/components/responses/Error'}
+          content: {text/plain: {}}
 
   # -------------------------------- Prepared queries
   /v1/query:
@@ -2413,7 +2313,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/PreparedQuery'}}}}
-        default: {$ref: '#/components/responses/Error'}
     post:
       summary: Create a prepared query
       operationId: createQuery
@@ -2429,7 +2328,6 @@ paths:
             example: {Name: db, Service: {Service: db, OnlyPassing: true, Failover: {Datacenters: [dc2]}}}
       responses:
         '200': {$ref: '#/components/responses/Created'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/query/{id}:
     parameters:
@@ -2455,7 +2353,6 @@ paths:
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/PreparedQuery'}}}}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Replace a prepared query
       operationId: updateQuery
@@ -2471,7 +2368,6 @@ paths:
           description: The query was replaced.
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a prepared query
       operationId: deleteQuery
@@ -2484,7 +2380,6 @@ paths:
           description: The query was deleted.
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/query/{name}/execute:
     parameters:
@@ -2518,7 +2413,6 @@ paths:
             Age: {$ref: '#/components/headers/Age'}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueryResult'}}}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/query/{name}/explain:
     parameters:
@@ -2546,7 +2440,6 @@ paths:
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueryExplanation'}}}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- User events
   /v1/event/fire/{name}:
@@ -2578,7 +2471,6 @@ paths:
         '200':
           description: The event.
           content: {application/json: {schema: {$ref: '#/components/schemas/UserEvent'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/event/list:
     get:
@@ -2600,7 +2492,6 @@ paths:
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/UserEvent'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Config entries
   /v1/config:
@@ -2620,7 +2511,6 @@ paths:
             example: {Kind: service-defaults, Name: web, Protocol: http}
       responses:
         '200': {$ref: '#/components/responses/Applied'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/config/{kind}:
     parameters:
@@ -2650,7 +2540,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/ConfigEntry'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/config/{kind}/{name}:
     parameters:
@@ -2683,7 +2572,6 @@ paths:
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/ConfigEntry'}}}
         '404': {$ref: '#/components/responses/NotFound'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Delete a config entry
       operationId: deleteConfigEntry
@@ -2698,7 +2586,6 @@ paths:
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
           content: {application/json: {schema: {anyOf: [{type: boolean}, {type: object, maxProperties: 0}]}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Coordinates
   /v1/coordinate/update:
@@ -2717,7 +2604,6 @@ paths:
           description: The coordinate was stored.
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/coordinate/nodes:
     get:
@@ -2741,7 +2627,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/NodeCoordinate'}}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/coordinate/node/{node}:
     parameters:
@@ -2773,7 +2658,6 @@ paths:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/coordinate/datacenters:
     get:
@@ -2786,7 +2670,6 @@ paths:
           description: The datacenters.
           content:
             application/json: {schema: {type: array, items: {$ref: '#/components/schemas/DatacenterCoordinates'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   # -------------------------------- Migration
   /v1/operator/migration/status:
@@ -2804,7 +2687,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/MigrationStatus'}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/migration/standby/{node}:
     parameters:
@@ -2821,7 +2703,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '409': {$ref: '#/components/responses/StepRefused'}
-        default: {$ref: '#/components/responses/Error'}
     delete:
       summary: Remove a standby's report
       operationId: removeStandby
@@ -2835,7 +2716,6 @@ paths:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
           content: {application/json: {schema: {type: boolean}}}
         '409': {$ref: '#/components/responses/StepRefused'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/migration/attempt:
     get:
@@ -2855,7 +2735,6 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Attempt'}}}
-        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Open the next attempt
       operationId: openAttempt
@@ -2868,7 +2747,6 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Applied'}
         '409': {$ref: '#/components/responses/StepRefused'}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/migration/attempt/{number}:
     parameters:
@@ -2889,7 +2767,6 @@ paths:
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
           content: {application/json: {schema: {type: boolean}}}
-        default: {$ref: '#/components/responses/Error'}
 
   /v1/operator/migration/snapshot/{number}:
     parameters:
@@ -2914,7 +2791,6 @@ paths:
           headers:
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
         '409': {$ref: '#/components/responses/StepRefused'}
-        default: {$ref: '#/components/responses/Error'}
 
 components:
   securitySchemes:
@@ -3029,28 +2905,22 @@ components:
     X-Curia-Next:
       schema: {type: string}
       description: The `start-after` of the next page, already percent-encoded. The last page has none.
-    X-Curia-Error-Line: {schema: {type: integer, format: int64}, description: The line of an error in a policy's rules.}
 
   responses:
-    Error:
-      description: An error, as text. The introduction lists the statuses.
-      headers:
-        X-Curia-Error-Line: {$ref: '#/components/headers/X-Curia-Error-Line'}
-      content: {text/plain: {schema: {type: string}}}
     NoToken:
       description: The token does not exist, or the request is denied.
       headers:
         X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
         X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
         X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
-      content: {text/plain: {schema: {type: string}}}
+      content: {text/plain: {}}
     NotFound:
       description: The object does not exist.
       headers:
         X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
         X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
         X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
-      content: {text/plain: {schema: {type: string}}}
+      content: {text/plain: {}}
     Done: {description: Done. There is no body.}
     Applied:
       description: '`true`, or `false` if a condition such as `cas` or `acquire` failed and nothing was changed.'
@@ -3145,7 +3015,7 @@ components:
       content: {application/json: {schema: {$ref: '#/components/schemas/BindingRule'}}}
     StepRefused:
       description: The state of the migration does not allow this step.
-      content: {text/plain: {schema: {type: string}}}
+      content: {text/plain: {}}
 
   schemas:
     # -------------------------------- Common
@@ -3173,7 +3043,7 @@ components:
       type: object
       required: [ID]
       properties:
-        ID: {type: string, format: uuid}
+        ID: {type: string, description: A UUID.}
     Indexes:
       description: When an object was written.
       type: object
@@ -3867,8 +3737,8 @@ components:
           type: object
           additionalProperties: {type: object, additionalProperties: {type: string}}
           description: What `curia info` shows, by group and name.
-        Coord: {type: 'null'}
-        xDS: {type: 'null'}
+        Coord: {type: [object, 'null'], description: Always `null`.}
+        xDS: {type: [object, 'null'], description: Always `null`.}
     AgentIdentity:
       description: An agent's names and role.
       type: object
@@ -3912,7 +3782,7 @@ components:
           additionalProperties: true
           description: The data directory's file system, with its `total`, `free` and `used` bytes.
         CollectionTime: {type: integer, format: int64, description: Unix time in nanoseconds.}
-        Errors: {type: 'null'}
+        Errors: {type: [array, 'null'], items: {type: string}, description: Always `null`.}
     Metrics:
       description: The metrics of one interval. `monitoring.md` in the manual explains the names.
       type: object
@@ -4436,7 +4306,7 @@ components:
         - $ref: '#/components/schemas/TokenExpansion'
         - type: object
           properties:
-            AccessorID: {type: string, format: uuid, description: Its public name. The default is random.}
+            AccessorID: {type: string, description: Its public name as a UUID. The default is random.}
             SecretID: {type: string, description: 'What requests present, or `<hidden>`. The default is a random UUID.'}
             ID: {type: string, readOnly: true, description: 'Only from a bootstrap: the secret again.'}
             Description: {type: string}
@@ -4461,13 +4331,13 @@ components:
           readOnly: true
           description: What the agent does if it cannot look up a token.
         ResolvedByAgent: {type: string, readOnly: true}
-        NamespaceDefaultPolicyIDs: {type: 'null', readOnly: true}
-        NamespaceDefaultRoleIDs: {type: 'null', readOnly: true}
+        NamespaceDefaultPolicyIDs: {type: [array, 'null'], items: {type: string}, readOnly: true, description: Always `null`.}
+        NamespaceDefaultRoleIDs: {type: [array, 'null'], items: {type: string}, readOnly: true, description: Always `null`.}
     BootstrapRequest:
       description: The first token.
       type: object
       properties:
-        BootstrapSecret: {type: string, format: uuid, description: Its secret. The default is random.}
+        BootstrapSecret: {type: string, description: Its secret as a UUID. The default is random.}
     CloneRequest:
       description: What differs in the copy.
       type: object
@@ -4763,7 +4633,7 @@ components:
       type: object
       required: [ID, Name, Payload, NodeFilter, ServiceFilter, TagFilter, Version, LTime]
       properties:
-        ID: {type: string, format: uuid}
+        ID: {type: string, description: A UUID.}
         Name: {type: string}
         Payload: {$ref: '#/components/schemas/Bytes'}
         NodeFilter: {type: string}

@@ -30,6 +30,9 @@ COMMON_HEADERS = re.findall(r"^\| `(x-[\w-]+)`", DOCUMENT["info"]["description"]
 
 Json = Any
 
+# What the introduction says of the errors that an operation does not list.
+ERROR: Json = {"content": {"text/plain": {}}}
+
 
 class Mismatch(AssertionError):
     """A request or response differs from the description."""
@@ -122,7 +125,7 @@ class Checker:
         status = str(response.status)
         if status not in responses and response.status < 400:
             raise Mismatch(f"undocumented status {status}")
-        described = resolve(responses.get(status, responses["default"]))
+        described = resolve(responses.get(status, ERROR))
         self.headers(described.get("headers", {}), response)
         self.body(described.get("content", {}), response)
         if response.status < 300:
@@ -141,7 +144,7 @@ class Checker:
             return
         if response.media_type not in content:
             raise Mismatch(f"undocumented body of type {response.media_type!r}")
-        schema = resolve(content[response.media_type]["schema"])
+        schema = resolve(content[response.media_type].get("schema", {}))
         if response.media_type == "application/json":
             self.value(schema, json.loads(response.body))
         elif response.media_type == "text/event-stream":

@@ -4,7 +4,7 @@ import json
 import re
 import unittest
 
-from description import DOCUMENT, OPERATIONS, ROOT, Checker, Json, Mismatch, Response, operation_of
+from description import DOCUMENT, OPERATIONS, ROOT, Checker, Json, Mismatch, Response, operation_of, resolve
 from openapi_spec_validator import validate
 
 # One route serves both a kind's list and its entries, since its placeholder takes the rest of the path.
@@ -45,6 +45,20 @@ class Document(unittest.TestCase):
         kinds = ["parameters", "headers", "responses", "schemas"]
         defined = {f"{kind}/{name}" for kind in kinds for name in DOCUMENT["components"][kind]}
         self.assertEqual(defined, set(re.findall(r'"#/components/([^"]+)"', json.dumps(DOCUMENT))))
+
+    def test_no_property_is_only_null(self) -> None:
+        """OpenAPI Generator crashes on such a property."""
+        self.assertEqual(re.findall(r'"(\w+)": {[^{}]*"type": (?:"null"|\["null"\])', json.dumps(DOCUMENT)), [])
+
+    def test_no_error_message_is_a_result(self) -> None:
+        """openapi-python-client returns a listed response by its first media type, and raises only for the others."""
+        for route, operation in OPERATIONS.items():
+            for status, response in operation["responses"].items():
+                with self.subTest(route, status=status):
+                    self.assertRegex(status, r"^\d{3}$")
+                    content = resolve(response).get("content", {})
+                    if int(status) >= 400 and next(iter(content), None) == "text/plain":
+                        self.assertNotIn("schema", content["text/plain"])
 
     def test_examples_fit_their_schemas(self) -> None:
         for route, operation in OPERATIONS.items():
