@@ -365,6 +365,7 @@ impl Shard {
                 MessageType::MsgSnapshot if self.needs_snapshot(&envelope) => {
                     self.snapshots.receive(now_ns, from, envelope, effects);
                 }
+                MessageType::MsgHeartbeat => self.take_heartbeat(now_ns, from, envelope, effects),
                 MessageType::MsgTimeoutNow => {
                     self.note_takeover(from, Term(envelope.message.term));
                     self.replica.step(now_ns, from, envelope);

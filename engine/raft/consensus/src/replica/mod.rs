@@ -9,6 +9,7 @@ mod gather;
 mod invariants;
 mod peers;
 mod ready;
+mod rollback;
 mod transfer;
 mod unwritten;
 mod vacancy;
@@ -141,6 +142,7 @@ pub struct Replica {
     /// The commit index last broadcast to the followers.
     commit_broadcast: Index,
     fork: Option<Fork>,
+    lost_index: Option<Index>,
 }
 
 impl Replica {
@@ -233,6 +235,7 @@ impl Replica {
             window: window::Window::default(),
             commit_broadcast: Index(0),
             fork: None,
+            lost_index: None,
         };
         if sole {
             replica.campaign();
@@ -369,12 +372,18 @@ impl Replica {
         {
             return;
         }
-        if kind == MessageType::MsgHeartbeat && message.commit > self.last_index().0 {
-            // The disk lost its last writes undetectably: the leader counts on entries that are no longer
-            // here. raft-rs would abort; without a response, the leader would never resend them.
-            message.commit = 0;
-        }
+        // raft-rs would abort on a commit index beyond the log: see [`rollback`].
+        let lost_index = (kind == MessageType::MsgHeartbeat
+            && message.commit > self.last_index().0)
+            .then(|| Index(std::mem::take(&mut message.commit)));
         let term = message.term;
+        if kind == MessageType::MsgHeartbeatResponse
+            && message.reject
+            && term == self.node.raft.term
+            && self.is_leader()
+        {
+            self.forget_progress(from);
+        }
         // A heartbeat's commit index is capped at what the leader knows this server to hold.
         let committed = (kind == MessageType::MsgAppend).then_some(Index(message.commit));
         let answers = matches!(
@@ -401,6 +410,9 @@ impl Replica {
         if current && self.node.raft.leader_id == from.0 {
             self.contact.note_message(now_ns, from, committed);
             self.election.end_vacancy();
+            if let Some(index) = lost_index {
+                self.reject_heartbeat(index);
+            }
             // The response grants a lease. raft-rs keeps that promise only while it knows the leader, and
             // forgets it on any message of a later term.
             if sent_at != 0 && !mutant!(PromiseForgotten) {

@@ -1,7 +1,7 @@
-//! Reports a shard that cannot advance: a follower whose log has forked, or a leader that commits nothing.
+//! Reports a shard that cannot advance: a follower whose log has forked or lost entries, or a leader that commits nothing.
 
 use curia_consensus::Fork;
-use wire::{Failure, FailureKind, Index};
+use wire::{Failure, FailureKind, Index, RaftEnvelope, ServerId};
 
 use super::Shard;
 use crate::{
@@ -58,6 +58,28 @@ impl Shard {
         if !std::mem::replace(&mut wait.is_logged, true) {
             let line = format!("shard {}: {cause}", self.shard);
             effects.notices.push(Notice::Warn(line));
+        }
+    }
+
+    /// Takes a heartbeat, and logs the first one that shows a loss of acknowledged entries.
+    pub(super) fn take_heartbeat(
+        &mut self,
+        now_ns: u64,
+        from: ServerId,
+        heartbeat: RaftEnvelope,
+        effects: &mut Effects,
+    ) {
+        let is_logged = self.replica.lost_index().is_some();
+        self.replica.step(now_ns, from, heartbeat);
+        if !is_logged && let Some(index) = self.replica.lost_index() {
+            effects.notices.push(Notice::Warn(format!(
+                "shard {}: this server has lost entries that it had acknowledged: its log ends at index {}, and had \
+                 reached {index}. Its data directory is an old copy, or its disk has dropped flushed writes. It asks \
+                 the leader for the entries again. Either cause can lose acknowledged writes: check the disk, and \
+                 start a server with an empty data directory instead of an old copy",
+                self.shard,
+                self.replica.last_index()
+            )));
         }
     }
 

@@ -67,6 +67,7 @@ struct Node {
     is_outdated: bool,
     down_until: u64,
     installs: u64,
+    warnings: Vec<String>,
 }
 
 impl Node {
@@ -349,6 +350,7 @@ impl World {
                     assert_eq!(first, at, "SEED={}: two leaders in term {term}", self.seed);
                 }
                 Notice::Info(line) if line.contains("installed") => self.nodes[at].installs += 1,
+                Notice::Warn(line) => self.nodes[at].warnings.push(line),
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Tests of a leader whose followers respond to heartbeats and take no entries.
+//! Tests of a leader whose followers respond to heartbeats and take no entries, or have lost some.
 
 use curia_membership::operator::{Operation, Selector};
 use raft::eraftpb::MessageType;
@@ -77,4 +77,52 @@ fn a_follower_that_takes_no_entries_is_unhealthy_and_does_not_count_for_may_stop
     assert_eq!(health(&world), Some((false, 0)));
     world.steps(300);
     assert_eq!(health(&world), Some((true, 1)));
+}
+
+#[test]
+fn a_follower_whose_disk_was_rolled_back_says_so_and_does_not_count_until_it_has_healed() {
+    for (snapshot_threshold, needs_snapshot) in [(u64::MAX, false), (8 << 10, true)] {
+        let mut world = World::new(5, 3, 0, snapshot_threshold);
+        world.steps(600);
+        let leader = world.positions().iter().position(|it| it.3).unwrap();
+        let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+        let node = &world.nodes[follower];
+        let copy = (node.log_disk.clone(), node.snapshot_disk.clone());
+        // Fewer than `max_trailing_logs`.
+        for key in 0..200 {
+            world.written(leader, &key.to_string(), &[0; 1000]);
+        }
+        world.steps(200);
+        let before = world.positions();
+        let node = &mut world.nodes[follower];
+        (node.log_disk, node.snapshot_disk) = copy;
+        world.crash(follower, 0);
+
+        let may_stop = Operation::MayStop(Selector::Name(format!("s{other}")));
+        let ticket = world.ask(leader, Request::Operator(Box::new(may_stop)));
+        world.steps_without_appends(100, |to| to == follower);
+        let Ok(Reply::Document { json, .. }) = world.answer(ticket) else {
+            panic!("no verdict");
+        };
+        let verdict = String::from_utf8_lossy(&json);
+        assert!(
+            verdict.contains(&format!("wait for s{follower}")),
+            "{verdict}"
+        );
+        assert_eq!(world.member(leader).health(), Some((false, 0)));
+        assert_eq!(world.member(follower).state_age().current_ns(), None);
+
+        world.steps(500);
+        assert_eq!(world.positions(), before, "without a write or an election");
+        world.verify();
+        assert_eq!(world.member(leader).health(), Some((true, 1)));
+        assert!(world.member(follower).state_age().current_ns().is_some());
+        let node = &world.nodes[follower];
+        assert_eq!(node.installs > 0, needs_snapshot);
+        let logged = node
+            .warnings
+            .iter()
+            .filter(|it| it.contains("has lost entries"));
+        assert_eq!(logged.count(), 1);
+    }
 }
