@@ -155,7 +155,7 @@ fn is_promotable(view: &View, server: &Server) -> bool {
 }
 
 /// Promotes a stable non-voter, unless it is a standby of its zone or waits for an upgrade migration.
-fn promote(view: &View, server: &Server) -> Option<Change> {
+pub(crate) fn promote(view: &View, server: &Server) -> Option<Change> {
     if !is_promotable(view, server) {
         return None;
     }
@@ -323,6 +323,7 @@ pub fn state(view: &View, term: u64) -> ClusterState {
         optimistic_failure_tolerance: eligible.count().saturating_sub(view.quorum()),
         term,
         feature_level: view.level,
+        keeps_dead_servers: !view.config.cleanup_dead_servers,
         servers: (view.servers.iter())
             .map(|server| server_state(view, server))
             .collect(),

@@ -53,6 +53,11 @@ impl Directory {
         }
     }
 
+    /// This server's raft id.
+    pub fn own(&self) -> ServerId {
+        self.own
+    }
+
     /// A number that rises with every change.
     pub fn generation(&self) -> u64 {
         self.generation

@@ -6,7 +6,7 @@
 //! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
 //! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
 //! [`events`] is the list of what has happened to the cluster, and [`ended_sessions`] that of the sessions that have ended.
-//! [`status`] finds its present problems.
+//! [`status`] finds its present problems, and [`readiness`] answers an orchestrator's probe.
 //!
 //! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
 //!
@@ -25,6 +25,7 @@ pub mod operations;
 pub mod operator;
 pub mod peers_file;
 pub mod reach;
+pub mod readiness;
 pub mod recovery;
 mod roster;
 pub mod status;

@@ -112,10 +112,19 @@ pub struct ClusterState {
     pub term: u64,
     /// The cluster's feature level.
     pub feature_level: u32,
+    /// Whether `cleanup_dead_servers` is off. A leader before release 0.7 does not report it.
+    pub keeps_dead_servers: bool,
     /// The members, in the order in which they joined.
     pub servers: Vec<ServerState>,
     /// The upgrade migration.
     pub upgrade: Upgrade,
+}
+
+impl ClusterState {
+    /// Decodes the result of [`Operation::State`].
+    pub fn decode(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok()
+    }
 }
 
 /// One member as the leader sees it.

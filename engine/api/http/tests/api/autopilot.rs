@@ -33,6 +33,7 @@ fn cluster() -> Server {
         ..ServerState::default()
     };
     let cluster = ClusterState {
+        keeps_dead_servers: false,
         healthy: false,
         failure_tolerance: 0,
         optimistic_failure_tolerance: 1,

@@ -10,6 +10,7 @@ mod handover;
 mod leave;
 mod operations;
 mod peers_file;
+mod readiness;
 mod recovery;
 mod roster;
 mod wan;
