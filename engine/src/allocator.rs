@@ -5,14 +5,15 @@
 
 use std::{
     alloc::{GlobalAlloc, Layout},
-    ffi::{c_int, c_long},
+    ffi::c_int,
     io, thread,
     time::Duration,
 };
 
 use libmimalloc_sys::{
-    mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
-    mi_zalloc_aligned,
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_arena_eager_commit,
+    mi_option_page_commit_on_demand, mi_option_purge_delay, mi_option_set, mi_realloc,
+    mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
 use crate::recent_blocks::SizeClass;
@@ -23,26 +24,20 @@ const BLOCK_ALIGN_BYTES: usize = size_of::<usize>();
 /// The time between two returns of freed memory to the system.
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 
-// SAFETY: these are the signatures in `mimalloc.h`, and any thread may call the functions at any time.
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-    safe fn mi_option_set(option: c_int, value: c_long);
-}
-
 /// Makes memory writable only when it is used. `RLIMIT_DATA` counts all that is writable, which by default is twice
 /// as much. Call it before the first allocation.
 pub fn commit_on_demand() {
-    // From `mi_option_t` of mimalloc 3, which a test requires.
-    const ARENA_EAGER_COMMIT: c_int = 4;
-    const PAGE_COMMIT_ON_DEMAND: c_int = 40;
-    mi_option_set(ARENA_EAGER_COMMIT, 0);
-    mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
+    // SAFETY: any thread may set an option at any time.
+    unsafe {
+        mi_option_set(mi_option_arena_eager_commit, 0);
+        mi_option_set(mi_option_page_commit_on_demand, 1);
+    }
 }
 
 /// Returns freed memory to the system after 10 ms instead of a second, in which a crowd can exceed a small limit.
 pub fn purge_promptly() {
-    const PURGE_DELAY: c_int = 15;
-    mi_option_set(PURGE_DELAY, 10);
+    // SAFETY: any thread may set an option at any time.
+    unsafe { mi_option_set(mi_option_purge_delay, 10) };
 }
 
 /// Returns freed memory to the system at intervals. mimalloc by itself does so only while the process allocates.
@@ -51,7 +46,8 @@ pub fn start_purging() -> io::Result<()> {
         thread::sleep(PURGE_INTERVAL);
         // A thread that has never allocated has no heap, and collects nothing.
         drop(std::hint::black_box(Box::new(0)));
-        mi_collect(true);
+        // SAFETY: any thread may collect at any time.
+        unsafe { mi_collect(true) };
     };
     thread::Builder::new()
         .name("curia-purge".into())
@@ -125,20 +121,5 @@ unsafe impl GlobalAlloc for Mimalloc {
                 mi_free(block.cast());
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    // SAFETY: this is the signature in `mimalloc.h`.
-    unsafe extern "C" {
-        safe fn mi_version() -> std::ffi::c_int;
-    }
-
-    /// Options are set by their numbers, and `page_commit_on_demand` exists only in version 3.
-    #[test]
-    fn mimalloc_has_the_major_version_whose_options_are_set() {
-        let version = mi_version();
-        assert!(version.to_string().starts_with('3'), "{version}");
     }
 }
