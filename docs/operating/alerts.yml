@@ -1,4 +1,4 @@
-# Prometheus alert rules for curia servers. alerts.md has the scrape configuration and the remedies.
+# Prometheus alert rules for curia servers. alerts.md has the scrape configuration, and `curia status` the remedies.
 groups:
   - name: curia
     rules:

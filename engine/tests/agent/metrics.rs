@@ -49,7 +49,7 @@ impl Scrape {
 
     /// Counters, the sums and counts of timers, and the gauges that the manual marks as totals.
     fn totals(&self) -> Vec<String> {
-        let manual = include_str!("../../../docs/operating/monitoring.md");
+        let manual = include_str!("../../../docs/reference/metrics.md");
         let rows = manual
             .lines()
             .filter(|row| row.starts_with("| `") && row.contains(", total"));

@@ -11,5 +11,6 @@ mod partition;
 mod pause;
 mod rejoin;
 mod status;
+mod status_risks;
 mod status_slow;
 mod unreachable_leader;

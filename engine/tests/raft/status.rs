@@ -17,7 +17,7 @@ use crate::{
 
 pub(super) const STATUS: &str = "/v1/operator/status";
 
-fn run(asked: &Server, token: &str, args: &[&str]) -> Outcome {
+pub(super) fn run(asked: &Server, token: &str, args: &[&str]) -> Outcome {
     let mut command = curia(args);
     command.env("CONSUL_HTTP_ADDR", asked.http_address().to_string());
     command.env("CONSUL_HTTP_TOKEN", token);
@@ -25,7 +25,7 @@ fn run(asked: &Server, token: &str, args: &[&str]) -> Outcome {
 }
 
 /// Waits until `curia status` has this exit code and prints `text`.
-fn wait_for_command(asked: &Server, token: &str, code: i32, text: &str) -> String {
+pub(super) fn wait_for_command(asked: &Server, token: &str, code: i32, text: &str) -> String {
     wait_for(text, || {
         let outcome = run(asked, token, &["status"]);
         check(
@@ -110,7 +110,12 @@ fn a_client_agent_with_acls_and_tls_gets_the_status_through_an_outage() {
 
     group[0].kill();
     assert_eq!(run(&group[0], &operator, &["status"]).code, Some(3));
-    wait_for_command(&agent, &operator, 2, "critical no-server: ");
+    wait_for_command(
+        &agent,
+        &operator,
+        2,
+        "Leader: unknown\n\ncritical no-server: ",
+    );
     group[0]
         .flags
         .push("-set=performance.rpc_hold_timeout=1s".into());

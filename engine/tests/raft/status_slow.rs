@@ -64,7 +64,8 @@ fn slow_disks_of_followers_are_named_and_ordinary_load_is_not() {
     };
     let tracers = Vec::from_iter(followers.iter().map(delay_writes));
     let load = Load::start(&[leader.http_address()], 4, 100);
-    let expected = Vec::from_iter(
+    let mut expected = vec!["slow-commits@".to_owned()];
+    expected.extend(
         followers
             .iter()
             .map(|at| format!("slow-disk@{}", group[*at].name)),
@@ -147,8 +148,10 @@ fn a_slow_network_is_no_slow_disk() {
     }
     group.start_all();
     group[0].put_until_true("/v1/kv/k", "v");
-    let load = Load::start(&[group[0].http_address()], 1, 100);
-    let expected = [1, 2, 3].map(|number| format!("slow-network@s{number}"));
+    // Through a follower, a write takes two round trips.
+    let load = Load::start(&[group[group.followers()[0]].http_address()], 1, 100);
+    let mut expected = vec!["slow-commits@".to_owned()];
+    expected.extend([1, 2, 3].map(|number| format!("slow-network@s{number}")));
     let status = wait_for_problems(&group[0], &expected);
     assert!(status["Servers"][0]["FlushMs"].is_number(), "{status}");
     assert!(group[1].metric("curia.raft.round_trip_ms") >= 2.0 * DELAY.as_millis() as f64);

@@ -295,6 +295,7 @@ fn expect_detection(planted: Planted, broken: Option<Error>) -> Result<()> {
         Planted::AgeFromHeartbeat => Measure::Age.text(),
         Planted::HungLeaderStays => Measure::Down.text(),
         Planted::SilentServerKept => Measure::Agent.text(),
+        Planted::SymptomsIgnored | Planted::StopIgnoresLinks => "verdict",
     };
     let error = broken.ok_or_else(|| {
         Error::Server(format!(

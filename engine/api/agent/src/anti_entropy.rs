@@ -55,6 +55,8 @@ pub struct AntiEntropy<G> {
     said: bool,
     /// Whether the catalog has refused something in this step.
     refused: bool,
+    /// The items whose last update the catalog or an ACL has refused.
+    refused_items: BTreeSet<Item>,
     /// Whether the servers have lacked disk space or memory for something in this step.
     lacked_space: bool,
     /// Whether a locality was left out because of the feature level.
@@ -79,6 +81,7 @@ impl<G: Gateway> AntiEntropy<G> {
             full_at_ms: 0,
             said: false,
             refused: false,
+            refused_items: BTreeSet::new(),
             lacked_space: false,
             withheld: false,
         }
@@ -104,6 +107,9 @@ impl<G: Gateway> AntiEntropy<G> {
                 }
                 Ok(()) => {
                     pause = RETRY_FIRST;
+                    self.gateway
+                        .meter()
+                        .set_refused_registrations(self.refused_items.len());
                     if compares {
                         self.full_at_ms = self.next_full_ms();
                     }
@@ -174,6 +180,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 let all = self.agent.with_local(|local| seen.all(local));
                 let node = seen.node_update(&self.agent.own());
                 self.seen = Some(seen);
+                self.refused_items.clear();
                 if let Some(node) = node {
                     self.send(node).await?;
                 }
@@ -199,6 +206,9 @@ impl<G: Gateway> AntiEntropy<G> {
         let updates = self
             .agent
             .with_local(|local| seen.updates(local, &own, now_ms(), &items));
+        for item in &items {
+            self.refused_items.remove(item);
+        }
         for update in updates {
             self.send(update).await?;
         }
@@ -234,6 +244,7 @@ impl<G: Gateway> AntiEntropy<G> {
                     failure.message
                 );
                 self.refused = true;
+                self.refused_items.extend(update.items);
                 return Ok(());
             }
             Err(failure) if failure.kind == FailureKind::NO_ROOM => {
@@ -298,7 +309,7 @@ impl<G: Gateway> AntiEntropy<G> {
     }
 
     /// The part of an update that its tokens allow. The rest is logged with Consul's message.
-    async fn allowed(&self, update: CatalogUpdate) -> Result<Option<CatalogUpdate>, Failure> {
+    async fn allowed(&mut self, update: CatalogUpdate) -> Result<Option<CatalogUpdate>, Failure> {
         let RecordOp::Register(request) = &update.op else {
             return Ok(Some(update));
         };
@@ -345,6 +356,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 forbidden.insert(Item::Check(check.check_id.clone()));
             }
         }
+        self.refused_items.extend(forbidden.iter().cloned());
         let Some(seen) = &self.seen else {
             return Ok(Some(update));
         };

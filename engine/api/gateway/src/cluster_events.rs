@@ -57,6 +57,11 @@ impl ClusterEvents {
         self.state().log.clone()
     }
 
+    /// [`EventLog::recent_failovers`] now.
+    pub fn recent_failovers(&self) -> usize {
+        self.state().log.recent_failovers(unix_time_ns())
+    }
+
     /// Reads the file in `data_dir`, and keeps it up to date until the result is dropped. Blocks.
     ///
     /// # Errors

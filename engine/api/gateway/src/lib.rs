@@ -34,6 +34,7 @@ use curia_fsm::replication::Kind;
 use curia_membership::{
     clients::{ClientNodes, Standing},
     operator::Operation,
+    status::ClientAgent,
 };
 use curia_query::acl::Resolved;
 use curia_registry::{
@@ -362,6 +363,9 @@ pub trait AgentProcess {
 
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
     fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>>;
+
+    /// Measures this client agent for the status; `None` on a server.
+    fn observe_client_agent(&self) -> impl Future<Output = Option<ClientAgent>>;
 
     /// Counters and gauges by name (`curia.log.batches` …), for `/v1/agent/metrics` and the bench.
     fn metrics(&self) -> BTreeMap<String, f64>;

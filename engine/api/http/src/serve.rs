@@ -32,7 +32,7 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{activity, agent, cluster_events, kv, native, raft, txn, ui},
+    endpoints::{activity, agent, cluster_events, kv, native, raft, status, txn, ui},
     error::HttpError,
     handler::{
         admit::{BeginAudit, Form, Incoming, Refusal, admit},
@@ -52,7 +52,7 @@ use crate::{
         class::Class,
         params::Params,
         path,
-        path::{Endpoint, Route},
+        path::{Endpoint, Family, Route},
         routes, unsupported,
     },
     response::{
@@ -401,6 +401,9 @@ async fn answer<G: Gateway>(
     {
         if route == Route::Txn && request.audited().is_some() {
             Box::pin(txn::name_forwarded(request, body)).await?;
+        }
+        if matches!(route, Route::Family(Family::Status, _)) {
+            return Box::pin(status::at_client_agent(request, body, servers)).await;
         }
         let op = kv::single_key::op_of(context, request.parts, &route);
         return Box::pin(forward::relay(request, request.parts, body, servers, op)).await;

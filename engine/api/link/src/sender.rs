@@ -168,6 +168,14 @@ impl Link {
         answered.wait().await;
     }
 
+    /// Sends a ping, and waits for its own response, whereas any received byte ends [`Self::ping`].
+    pub async fn round_trip(&self) -> Result<(), LinkError> {
+        let request = LinkRequest::internal(PING_ROUTE, Bytes::new(), true);
+        self.send_streamed(&request, LinkBody::default())
+            .await
+            .map(drop)
+    }
+
     /// Whether the server may have fallen silent unnoticed. A write that is sent to it could not go to another.
     pub fn is_in_doubt(&self) -> bool {
         self.0.traffic.ping.borrow().is_some() || self.0.traffic.quiet_for() >= DOUBTED_AFTER

@@ -23,17 +23,23 @@ pub enum Planted {
     HungLeaderStays,
     /// A client agent stays with a server that has fallen silent.
     SilentServerKept,
+    /// The status leaves out slow commits and lost probes.
+    SymptomsIgnored,
+    /// `may-stop` does not ask whether the remaining voters reach each other.
+    StopIgnoresLinks,
 }
 
 impl Planted {
     /// All of them.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::RevokedTokenExtended,
         Self::LockDelaySkipped,
         Self::StaleServiceKept,
         Self::AgeFromHeartbeat,
         Self::HungLeaderStays,
         Self::SilentServerKept,
+        Self::SymptomsIgnored,
+        Self::StopIgnoresLinks,
     ];
 
     /// The one with this name.

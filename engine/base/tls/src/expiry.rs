@@ -18,6 +18,8 @@ pub struct Validity {
     pub what: String,
     /// Whether it is that of a CA in `ca_file` or `ca_path`.
     pub is_authority: bool,
+    /// Whether it is that of the server port, and certificates are verified there.
+    pub is_verified_by_peers: bool,
     /// Its start, seconds since 1970.
     pub not_before_s: i64,
     /// Its end, seconds since 1970.
@@ -25,15 +27,6 @@ pub struct Validity {
 }
 
 impl Validity {
-    fn of(certificate: &X509Certificate<'_>, what: String, is_authority: bool) -> Self {
-        Self {
-            what,
-            is_authority,
-            not_before_s: certificate.validity().not_before.timestamp(),
-            not_after_s: certificate.validity().not_after.timestamp(),
-        }
-    }
-
     /// The warning for the log, if the certificate has expired or soon will.
     pub fn warning(&self, now_s: i64) -> Option<String> {
         let notice_s = NOTICE_S_MAX.min((self.not_after_s - self.not_before_s) / LIFETIME_PARTS);
@@ -58,25 +51,31 @@ fn parse(certificates: &[Certificate]) -> Vec<X509Certificate<'_>> {
 /// The validity of each certificate that the agent presents, and of the CA that issued it.
 pub fn validities(settings: &Settings) -> Vec<Validity> {
     let mut found = Vec::new();
-    for endpoint in [&settings.rpc, &settings.https] {
+    let verifies = settings.rpc.verify_incoming || settings.verify_outgoing;
+    for (endpoint, is_verified_by_peers) in [(&settings.rpc, verifies), (&settings.https, false)] {
+        let validity = |of: &X509Certificate<'_>, what, is_authority| Validity {
+            what,
+            is_authority,
+            is_verified_by_peers,
+            not_before_s: of.validity().not_before.timestamp(),
+            not_after_s: of.validity().not_after.timestamp(),
+        };
         let Some(identity) = &endpoint.identity else {
             continue;
         };
         let (file, chain) = (identity.file.display(), parse(identity.chain()));
         let first_to_end = chain.iter().min_by_key(|it| it.validity().not_after);
-        found.extend(
-            first_to_end.map(|it| Validity::of(it, format!("the certificate {file}"), false)),
-        );
+        found.extend(first_to_end.map(|it| validity(it, format!("the certificate {file}"), false)));
         let authorities = parse(&endpoint.authorities);
         let issuers = authorities.iter().filter(|authority| {
             (chain.iter()).any(|it| it.issuer().as_raw() == authority.subject().as_raw())
         });
         let issuer = issuers.max_by_key(|it| it.validity().not_after);
         let what = format!("the CA certificate that issued {file}");
-        found.extend(issuer.map(|it| Validity::of(it, what, true)));
+        found.extend(issuer.map(|it| validity(it, what, true)));
     }
     found.sort_by(|a, b| a.what.cmp(&b.what));
-    found.dedup();
+    found.dedup_by_key(|it| (it.what.clone(), it.not_after_s));
     found
 }
 
@@ -90,6 +89,7 @@ mod tests {
             let validity = Validity {
                 what: "a.pem".into(),
                 is_authority: false,
+                is_verified_by_peers: false,
                 not_before_s: 0,
                 not_after_s: lifetime_s,
             };

@@ -189,7 +189,12 @@ impl Executor {
         let info = server_info(&config, &place, status_cache);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
         let prober = Prober::new(Arc::clone(&place.wan), greeter.clone());
-        let process = Process::new(Rc::clone(&event_loop), Rc::clone(&calls), info);
+        let process = Process::new(
+            Rc::clone(&event_loop),
+            Rc::clone(&calls),
+            info,
+            Arc::clone(&place.audit),
+        );
         let wan = Wan::new(Arc::clone(&place.wan), prober.clone());
         let router = Router::new(Rc::clone(&process), wan);
         let gateway = if config.is_client {

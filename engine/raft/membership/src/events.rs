@@ -8,6 +8,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::status::{FAILOVERS_MAX, FAILOVERS_WINDOW};
+
 /// Most events that a server keeps of one kind, and as many again about client agents.
 pub const EVENTS_PER_KIND_MAX: usize = 128;
 /// An equal event within this time of the last one is counted as its repeat, ns.
@@ -68,6 +70,9 @@ pub struct Occurrence {
     /// Of a recursive delete. It is apart from the message, so that ACLs can filter it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<DeletedPrefix>,
+    /// Whether it is an unplanned election of shard 0. The log keeps the times of these apart from the events.
+    #[serde(skip)]
+    pub is_failover: bool,
 }
 
 /// The prefix and the author of a recursive delete.
@@ -108,6 +113,7 @@ impl Occurrence {
             message,
             count: 1,
             deleted: None,
+            is_failover: false,
         }
     }
 
@@ -205,11 +211,15 @@ pub struct ClusterEvent {
 /// ```text
 /// {"Version":1,"Events":[{"FirstNs":…,"LastNs":…,"What":{"Kind":"join","Node":…,"IsClient":…,"Message":…,"Count":…}}]}
 /// ```
+///
+/// After an unplanned election it also has `"FailoversNs":[…]`, which releases before 0.7 ignore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Encoded<Vec<Value>>")]
 pub struct EventLog {
     /// In the order of their last occurrences.
     events: Vec<ClusterEvent>,
+    /// The last unplanned elections that this server has won, newest first, ns since 1970.
+    failovers_ns: Vec<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -217,11 +227,17 @@ pub struct EventLog {
 struct Encoded<E> {
     version: u32,
     events: E,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    failovers_ns: Vec<u64>,
 }
 
 impl EventLog {
     /// Records an occurrence at `now_ns` since 1970.
     pub fn record(&mut self, now_ns: u64, mut what: Occurrence) {
+        if std::mem::take(&mut what.is_failover) {
+            self.failovers_ns.truncate(FAILOVERS_MAX);
+            self.failovers_ns.insert(0, now_ns);
+        }
         let is_burst = |it: &&ClusterEvent| {
             it.what.is_like(&what) && now_ns < it.first_ns.saturating_add(BURST_NS)
         };
@@ -252,6 +268,12 @@ impl EventLog {
         });
     }
 
+    /// The unplanned elections within [`FAILOVERS_WINDOW`], up to one more than [`FAILOVERS_MAX`].
+    pub fn recent_failovers(&self, now_ns: u64) -> usize {
+        let is_recent = |ns: &&u64| u128::from(now_ns.abs_diff(**ns)) < FAILOVERS_WINDOW.as_nanos();
+        self.failovers_ns.iter().filter(is_recent).count()
+    }
+
     /// The position of the oldest event with the author of `what`, if that author may have no further one.
     fn displaced_of_author(&self, what: &Occurrence) -> Option<usize> {
         let author = Some(what.author()?);
@@ -274,6 +296,7 @@ impl EventLog {
         let encoded = Encoded {
             version: FORMAT_VERSION,
             events: &self.events,
+            failovers_ns: self.failovers_ns.clone(),
         };
         serde_json::to_vec(&encoded).expect("events are plain data")
     }
@@ -296,6 +319,7 @@ impl TryFrom<Encoded<Vec<Value>>> for EventLog {
         let events = events.filter_map(|it| serde_json::from_value(it).ok());
         Ok(Self {
             events: events.collect(),
+            failovers_ns: encoded.failovers_ns,
         })
     }
 }
@@ -429,6 +453,26 @@ mod tests {
         assert_eq!(EventLog::decode(later.as_bytes()).unwrap().events.len(), 7);
         let later = golden.replace("\"Version\":1", "\"Version\":2");
         assert!(EventLog::decode(later.as_bytes()).is_err());
+    }
+
+    #[test]
+    fn failovers_are_stored_and_count_within_their_window() {
+        let mut log = EventLog::default();
+        for at in 0..10 {
+            let is_failover = at % 2 == 0;
+            log.record(
+                at,
+                Occurrence {
+                    is_failover,
+                    ..election("a")
+                },
+            );
+        }
+        assert!(log.encode().ends_with(br#""FailoversNs":[8,6,4,2]}"#));
+        let log = EventLog::decode(&log.encode()).unwrap();
+        let window_ns = FAILOVERS_WINDOW.as_nanos() as u64;
+        let counts = [1, 2, 8].map(|ns| log.recent_failovers(window_ns + ns));
+        assert_eq!(counts, [FAILOVERS_MAX + 1, FAILOVERS_MAX, 0]);
     }
 
     #[test]

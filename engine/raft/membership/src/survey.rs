@@ -29,6 +29,8 @@ pub enum Topic {
     },
     /// Its heaviest clients, each a [`ClientLoad`]. A server of release 0.4 does not answer.
     Top,
+    /// The raft ids of the servers that answer its probe now. A server before 0.7 does not answer.
+    Reach,
 }
 
 /// Most clients in a list of the heaviest.

@@ -16,6 +16,7 @@ use curia_gateway::{
 use curia_membership::{
     clients::{ClientNodes, Standing},
     operator::{Operation, Selector},
+    status::ClientAgent,
 };
 use curia_registry::{
     events::Events,
@@ -764,6 +765,10 @@ impl AgentProcess for Fake {
     }
 
     async fn auto_encrypt_authority(&self) -> Option<String> {
+        None
+    }
+
+    async fn observe_client_agent(&self) -> Option<ClientAgent> {
         None
     }
 

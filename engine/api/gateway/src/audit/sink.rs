@@ -186,7 +186,7 @@ impl AuditLog {
     }
 
     /// The events that were written, and dropped, since the start.
-    pub(super) fn totals(&self) -> [u64; 2] {
+    pub fn totals(&self) -> [u64; 2] {
         [&self.shared.written, &self.shared.dropped].map(|it| it.load(Ordering::Relaxed))
     }
 }

@@ -10,7 +10,7 @@ mod accounts;
 mod activity;
 mod histogram;
 mod http;
-mod log_writes;
+mod status;
 
 use std::{
     sync::{
@@ -270,7 +270,7 @@ struct Block {
     /// By [`timers`].
     times: Box<[Cells]>,
     counts: Counts,
-    log_writes: log_writes::Counters,
+    status: status::Counters,
     http: Arc<HttpFigures>,
     accounts: accounts::Accounts,
 }
@@ -280,7 +280,7 @@ impl Default for Block {
         Self {
             times: timers().map(|_| Cells::default()).collect(),
             counts: Counts::default(),
-            log_writes: Default::default(),
+            status: Default::default(),
             http: Arc::default(),
             accounts: Default::default(),
         }

@@ -3,15 +3,25 @@
 use curia_acl::{Access, Resource};
 use curia_gateway::Gateway;
 use curia_membership::{
-    status::{Observation, assess},
+    status::{Observation, Status, assess},
     survey::Topic,
 };
+use http::StatusCode;
 
 use super::{agent::info::document, survey::survey};
 use crate::{
-    handler::call::{Call, Outcome},
+    error::HttpError,
+    handler::{
+        call::{Call, Outcome},
+        forward::{Destination, relay},
+        request::Request,
+    },
+    request::{body::Upload, params::Params},
     response::reply::{Content, Reply},
 };
+
+/// Longest status that a client agent reads, bytes. That of the largest cluster has a fraction of it.
+const STATUS_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.acquire(false)?;
@@ -24,4 +34,37 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let status = assess(&call.context.info.node_name, &members, sees_accessors);
     let style = call.context.style(call.params.pretty);
     Ok(Reply::json(Content::Whole(document(&status, style))))
+}
+
+/// Gets the status from a server, which also authorizes the request, and adds this client agent's own problems.
+pub(crate) async fn at_client_agent<G: Gateway>(
+    request: &Request<'_, G>,
+    body: &mut Upload,
+    servers: &Destination,
+) -> Outcome<G> {
+    let context = request.context;
+    let params = Params::of(request.parts, Some(&context.info.datacenter), &[])?;
+    let mut reply = relay(request, request.parts, body, servers, None).await?;
+    if reply.status != StatusCode::OK || params.dc.is_some() {
+        return Ok(reply);
+    }
+    let unreadable =
+        |why: String| HttpError::internal(format!("cannot read the server's status: {why}"));
+    let mut json = match &mut reply.content {
+        Content::Whole(json) => json.clone(),
+        Content::Forwarded(body) => body
+            .whole(STATUS_BYTES_MAX)
+            .await
+            .map_err(|it| unreadable(it.to_string()))?,
+        _ => return Ok(reply),
+    };
+    let mut status: Status =
+        serde_json::from_slice(&json).map_err(|it| unreadable(it.to_string()))?;
+    if let Some(agent) = context.gateway.observe_client_agent().await
+        && status.add_client_agent(&agent)
+    {
+        json = document(&status, context.style(params.pretty));
+    }
+    reply.content = Content::Whole(json);
+    Ok(reply)
 }

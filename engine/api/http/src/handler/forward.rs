@@ -258,7 +258,11 @@ impl Relay<'_> {
         } else {
             let command = op.and_then(|op| kv_request(op, parts, &params, &request));
             let links = &*self.destination.links;
-            curia_link::relay_kv(links, &request, command.as_ref(), hold).await?
+            let relayed = curia_link::relay_kv(links, &request, command.as_ref(), hold).await;
+            if relayed.is_err() && !request.is_read && lists.is_some() {
+                context.meter.count_failed_write();
+            }
+            relayed?
         };
 
         if let Answer::Response(response) = &answer

@@ -88,7 +88,8 @@ pub(crate) struct State {
 ///
 ///   curia operator autopilot may-stop s2 && ssh s2 systemctl restart curia
 ///
-/// The answer reserves nothing, so ask about one server at a time.
+/// A quorum of the other voters must be healthy and reach each other, and no expired certificate may
+/// keep the server from returning. The answer reserves nothing, so ask about one server at a time.
 ///
 /// Exit code: 0 if it is safe to stop the server, 2 if it is not, 1 on error.
 #[derive(Args, Debug, Default)]

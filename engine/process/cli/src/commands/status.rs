@@ -24,8 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 ///   curia status
 ///   curia status -format=json
 ///
-/// It checks the quorum, refused writes, memory, disk space, certificates, heavy clients, and each
-/// server's flush time, round trip and age of state. It needs operator:read, and no leader.
+/// It first says whether writes fail or are slow, and then names causes and risks: servers, disks,
+/// memory, the network, clocks, certificates, backups and heavy clients. At a client agent it also
+/// checks that agent. It needs operator:read, and no leader.
 ///
 /// Exit code: 0 if healthy, 1 for a warning, 2 if critical, 3 if the status is unknown.
 #[derive(Args, Debug, Default)]
@@ -97,10 +98,12 @@ fn fetch(client: &Client) -> Result<Vec<u8>, CliError> {
 }
 
 fn text(status: &Status) -> String {
-    let leader = if status.leader.is_empty() {
-        "none"
-    } else {
-        &status.leader
+    let hears_quorum = status.quorum.is_some() && status.voters_responding >= status.quorum;
+    let leader = match &*status.leader {
+        "" if hears_quorum => "none",
+        "" if status.problems.iter().any(|it| it.kind == "no-server") => "unknown",
+        "" => "none known to the server that answers",
+        name => name,
     };
     let mut lines = vec![
         format!("Status: {} ({})", status.verdict.name(), status.summary),

@@ -2,9 +2,9 @@
 
 pub mod ages;
 mod backpressure;
-mod backup_gauge;
 pub mod calls;
 pub mod client_agents;
+pub(crate) mod conditions;
 pub mod devices;
 pub mod disk_space;
 pub mod essential;

@@ -99,6 +99,11 @@ impl RaftMetrics {
         self.committed
     }
 
+    /// On the leader: how long the oldest uncommitted entry has waited, ns.
+    pub fn commit_wait_ns(&self, now_ns: u64) -> u64 {
+        self.under_way.front().map_or(0, |it| now_ns - it.since_ns)
+    }
+
     fn changed(&mut self, now_ns: u64, seen: Seen, meter: &Meter) {
         // Every server begins as a follower.
         let before = self.before.replace(seen).unwrap_or_else(|| {

@@ -28,7 +28,7 @@ use curia_membership::{clients::ClientNodes, status::Recent};
 use curia_shard::{Core, Shard, acl_changes::ChangedTokens, status};
 use wire::{ClusterStatus, Member, ShardId};
 
-use super::{ages::Ages, raft_metrics::RaftMetrics};
+use super::{ages::Ages, conditions::Conditions, raft_metrics::RaftMetrics};
 
 /// Shared by all executors of a process.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +91,7 @@ struct Shared {
     unscanned_since_ns: Option<u64>,
     contacts: Contacts,
     status: BTreeMap<ShardId, ClusterStatus>,
+    conditions: BTreeMap<ShardId, Conditions>,
     /// By executor.
     metrics: BTreeMap<u16, BTreeMap<&'static str, f64>>,
 }
@@ -273,6 +274,9 @@ impl StatusCache {
             kept += member.history().len();
             kept_bytes += member.history().bytes();
             let status = status(replica, now_ns);
+            let raft_metrics = &self.pulses.borrow()[shard];
+            let conditions = Conditions::of(member, raft_metrics.commit_wait_ns(now_ns));
+            shared.conditions.insert(*shard, conditions);
             if shard.0 == 0 {
                 let last_contact_ns = match replica.is_leader() {
                     true => 0,
@@ -293,14 +297,13 @@ impl StatusCache {
                     ),
                     ("curia.raft.last_contact_ms", last_contact_ns as f64 / 1e6),
                     ("curia.raft.feature_level", f64::from(self.feature_level())),
+                    conditions.backup_gauge(),
                 ];
                 metrics.extend(gauges);
                 metrics.extend(consul_gauges(member));
                 metrics.extend(usage_gauges(member));
                 metrics.extend(catalog_cache_gauges(member));
-                let pulses = self.pulses.borrow();
-                let committed = pulses.get(shard).map_or(0, RaftMetrics::committed);
-                metrics.insert("consul.raft.commitNumLogs", committed as f64);
+                metrics.insert("consul.raft.commitNumLogs", raft_metrics.committed() as f64);
                 Self::note_health(member, metrics);
                 let clients = shared.client_nodes.iter().len();
                 metrics.insert("consul.members.clients", clients as f64);
@@ -396,7 +399,16 @@ impl StatusCache {
         parts.map(|part| *part as u64).reduce(u64::saturating_add)
     }
 
-    /// The server's recent measurements, on the system shard's executor.
+    /// The conditions of all shards together.
+    pub(crate) fn conditions(&self) -> Conditions {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        shared
+            .conditions
+            .values()
+            .fold(Conditions::default(), Conditions::combined)
+    }
+
+    /// The agent's recent measurements, on the first executor.
     pub(crate) fn recent(&self) -> RefMut<'_, Recent> {
         self.recent.borrow_mut()
     }
@@ -530,7 +542,7 @@ fn catalog_cache_gauges(member: &Shard) -> [(&'static str, f64); 5] {
     ]
 }
 
-/// The size of the catalog, with Consul's gauge names, and what it shows of backups.
+/// The size of the catalog, with Consul's gauge names.
 fn usage_gauges(member: &Shard) -> impl Iterator<Item = (&'static str, f64)> {
     let tables = member.fsm().store().tables();
     let count = |id| usage::count(tables, id) as f64;
@@ -542,7 +554,6 @@ fn usage_gauges(member: &Shard) -> impl Iterator<Item = (&'static str, f64)> {
             "consul.state.billable_service_instances",
             count(BILLABLE_INSTANCES),
         ),
-        super::backup_gauge::of(tables),
     ];
     all.into_iter().chain(kinds)
 }

@@ -8,7 +8,10 @@ use curia_gateway::{
     AgentProcess, Answer, ClusterRequests, ClusterView, Contacts, Gateway, JoinError, ServerInfo,
     ServerRequests, Written, auth::AccessState, metrics::Meter,
 };
-use curia_membership::clients::{ClientNodes, Standing};
+use curia_membership::{
+    clients::{ClientNodes, Standing},
+    status::ClientAgent,
+};
 use curia_query::acl::Resolved;
 use curia_registry::request::{AgentReply, AgentRequest};
 use either::Either;
@@ -128,6 +131,13 @@ impl AgentProcess for AnyRouter {
             Box::pin(async move { first.peers.greeter().security.auto_encrypt_authority() })
         });
         asked.await?
+    }
+
+    async fn observe_client_agent(&self) -> Option<ClientAgent> {
+        match self {
+            Self::Server(_) => None,
+            Self::Client(router) => Some(router.observe().await),
+        }
     }
 
     fn metrics(&self) -> BTreeMap<String, f64> {

@@ -14,7 +14,7 @@ use curia_membership::clients::{ClientNodes, Standing};
 use curia_query::acl::Resolved;
 use wire::{ClusterStatus, Failure, PeerSet, Query, ShardId};
 
-use super::{process::Process, upstream::Upstream};
+use super::{agent_figures::LinkTimer, process::Process, upstream::Upstream};
 use crate::reply::rows::Rows;
 
 /// A client agent's [`Cluster`](curia_gateway::Cluster).
@@ -22,13 +22,18 @@ use crate::reply::rows::Rows;
 pub struct ClientRouter {
     process: Rc<Process>,
     upstream: Rc<Upstream>,
+    pub(super) link_timer: Rc<LinkTimer>,
 }
 
 impl ClientRouter {
     /// A router to the servers of `upstream`.
     pub fn new(process: Rc<Process>, upstream: Upstream) -> Self {
         let upstream = Rc::new(upstream);
-        Self { process, upstream }
+        Self {
+            process,
+            upstream,
+            link_timer: Rc::default(),
+        }
     }
 
     /// This agent's servers.

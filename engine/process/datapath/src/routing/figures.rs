@@ -3,46 +3,67 @@
 //! A router answers the probe of a round trip without its shard, so no disk delays it. Everything here runs on the
 //! system shard's executor.
 
-use std::time::Instant;
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
-use bytes::Bytes;
+use curia_config::BootstrapMode;
 use curia_gateway::ClusterView;
 use curia_membership::{
     status::{
-        Certificate, Figures, KnownLeader, Observation, Refusals, Response, SAMPLE_INTERVAL,
-        Sample, quorum_round_trip_ms,
+        Figures, KnownLeader, Observation, Probe, Response, SAMPLE_INTERVAL, Sample,
+        quorum_round_trip_ms,
     },
     survey::Topic,
 };
-use curia_query::json;
-use curia_runtime::{clock::unix_time, timer::sleep};
+use curia_runtime::timer::sleep;
 use curia_shard::AGE_UNKNOWN_NS;
 use wire::ShardId;
 
-use super::router::Router;
+use super::{
+    router::Router,
+    survey::{Asked, SURVEY_TIMEOUT},
+};
 use crate::driver::disk_space::FREE_BYTES_GAUGE;
 
-/// The answered probes from which a round trip is reported. Load could delay all of fewer.
-const PROBES_MIN: usize = 5;
+/// The age up to which an error of replication is current. One that lasts recurs within 30 s.
+const REPLICATION_ERROR_AGE_MAX: Duration = Duration::from_secs(40);
+
+fn probe(asked: &Asked) -> (u64, Probe) {
+    let outcome = match asked.response {
+        Response::Silent if asked.took >= SURVEY_TIMEOUT => Probe::TimedOut,
+        Response::Silent => Probe::Failed,
+        // The refusal of an earlier release takes a round trip too.
+        Response::Report(_) | Response::Unsupported => {
+            Probe::Answered(asked.took.as_micros() as f64 / 1e3)
+        }
+    };
+    (asked.server.raft_id.0, outcome)
+}
 
 impl Router {
     /// Takes a sample in each interval, for ever.
     pub async fn sample_figures(self) {
         let cache = &self.0.event_loop.status_cache;
+        let meters = cache.meter().meters();
         let mut begun = Instant::now();
         loop {
             sleep(SAMPLE_INTERVAL.saturating_sub(begun.elapsed())).await;
             begun = Instant::now();
-            let probes = self.ask_others(Topic::Probe).await.into_iter();
-            // The refusal of an earlier release takes a round trip too.
-            let answered = probes.filter(|it| !matches!(it.response, Response::Silent));
-            let round_trips_ms =
-                answered.map(|it| (it.server.raft_id.0, it.took.as_micros() as f64 / 1e3));
+            let probes = self.ask_others(Topic::Probe, SURVEY_TIMEOUT).await;
+            let conditions = cache.conditions();
             cache.recent().record(Sample {
-                logs: cache.meter().meters().log_writes(),
-                refusals: self.refusals(),
+                uptime_s: meters.uptime().as_secs(),
+                logs: meters.log_writes(),
+                commits: meters.commits(),
+                refusals: self.process().refusals(),
                 disk_room_bytes: cache.gauge("curia.disk.room_bytes"),
-                round_trips_ms: round_trips_ms.collect(),
+                probes: probes.iter().map(probe).collect(),
+                has_unhealthy_server: cache.gauge("consul.autopilot.healthy") == Some(0),
+                undelivered_session: conditions.undelivered_session,
+                backups: conditions.backups,
+                archives: meters.archives(),
             });
             self.publish_gauges();
         }
@@ -67,16 +88,6 @@ impl Router {
         );
     }
 
-    /// Since the start.
-    fn refusals(&self) -> Refusals {
-        let cache = &self.0.event_loop.status_cache;
-        Refusals {
-            memory: cache.gauge("curia.memory.writes_refused").unwrap_or(0),
-            disk: cache.gauge("curia.disk.writes_refused").unwrap_or(0),
-            limits: cache.meter().meters().http_refusals(),
-        }
-    }
-
     pub(super) fn figures(&self) -> Figures {
         let cache = &self.0.event_loop.status_cache;
         let gauge = |name| cache.gauge(name).unwrap_or(0);
@@ -90,41 +101,48 @@ impl Router {
             })
         };
         let age_ns = shards.clone().map(|it| self.ages().age_ns(it)).max();
-        let recent = cache.recent();
         Figures {
-            version: self.info().version,
             leaders: shards.map(leader).collect(),
             state_age_ms: age_ns
                 .filter(|ns| *ns != AGE_UNKNOWN_NS)
                 .map(|ns| ns / 1_000_000),
-            flush: recent.flush(),
-            round_trips_ms: recent.round_trips_ms(PROBES_MIN),
             state_bytes: gauge("curia.memory.used_bytes"),
             state_capacity_bytes: gauge("curia.memory.capacity_bytes"),
             is_memory_full: gauge("curia.memory.full") > 0,
             disk_free_bytes: cache.gauge(FREE_BYTES_GAUGE),
-            disk_room_bytes: recent.disk_room_bytes(),
             is_disk_full: gauge("curia.disk.shards_full") > 0,
-            refusals: recent.refusals(self.refusals()),
-            certificates: self.certificates(),
             heavy_clients: cache.meter().meters().heavy_clients(),
+            commit_wait_ms: cache.conditions().commit_wait_ns / 1_000_000,
+            failovers: self.events().recent_failovers(),
+            expects_peers: self.expects_peers(),
+            is_stopping: self.0.event_loop.is_draining(),
+            damaged_files: gauge("curia.scrub.damaged"),
+            repaired_files: gauge("curia.scrub.repaired"),
+            replication_error: self.replication_error(),
+            ..self.process().figures()
         }
     }
 
-    fn certificates(&self) -> Vec<Certificate> {
-        let now_s = unix_time().as_secs() as i64;
-        let validities = self.0.event_loop.peers.greeter().security.validities();
-        let certificates = validities.into_iter().map(|it| Certificate {
-            left_s: it.not_after_s - now_s,
-            is_due: it.warning(now_s).is_some(),
-            what: it.what,
-        });
-        certificates.collect()
+    fn expects_peers(&self) -> bool {
+        let departed = self.peer_set().departed.into_iter();
+        let former = departed.filter(|it| it.member.voter && !it.pruned);
+        // One former voter may be a single server that this one has replaced.
+        BTreeSet::from_iter(former.map(|it| it.member.name)).len() > 1
+            || matches!(self.info().bootstrap, BootstrapMode::Expect(_))
     }
 
-    /// The JSON of a [`Survey`](curia_membership::survey::Survey) with an [`Observation`] of each member.
-    pub(super) async fn observe_members(&self) -> Bytes {
-        let others = self.ask_others(Topic::Status).await;
+    fn replication_error(&self) -> Option<String> {
+        let status = self.wan().state.replication();
+        let (at, error) = status.last_error.as_ref()?;
+        let is_recent = at
+            .elapsed()
+            .is_ok_and(|age| age < REPLICATION_ERROR_AGE_MAX);
+        (is_recent && status.last_success < Some(*at)).then(|| error.clone())
+    }
+
+    /// An observation of each member.
+    pub(super) async fn observe_members(&self) -> Vec<Observation> {
+        let others = self.ask_others(Topic::Status, SURVEY_TIMEOUT).await;
         let others = others.into_iter().map(|it| Observation {
             id: it.server.raft_id.0,
             name: it.server.name,
@@ -141,9 +159,6 @@ impl Router {
             is_voter: self.peer_set().is_voter(id),
             response: Response::Report(Box::new(self.figures())),
         };
-        json(&Vec::from_iter(
-            others.chain([own]).map(|it| (it.name.clone(), it)),
-        ))
-        .into()
+        others.chain([own]).collect()
     }
 }

@@ -1,5 +1,6 @@
 //! Routes a request to its shard, its executor or the leader.
 
+mod agent_figures;
 pub mod agent_rpc;
 pub mod any_router;
 pub mod client_router;
@@ -9,6 +10,7 @@ mod first_executor;
 mod force_leave;
 mod forwarded_queries;
 pub mod http;
+mod may_stop;
 pub(crate) mod operations;
 mod placement;
 pub mod process;

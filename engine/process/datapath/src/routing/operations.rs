@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use curia_fsm::Feature;
 use curia_gateway::ClusterView;
-use curia_membership::{operator::Operation, survey::Topic};
+use curia_membership::operator::Operation;
 use curia_runtime::clock::unix_time;
 use curia_shard::Request;
 use wire::{Failure, FailureKind, FrameKind, ShardId};
@@ -69,8 +69,7 @@ impl Router {
         operation: &Operation,
     ) -> Result<Bytes, Failure> {
         match operation {
-            Operation::Report(topic) => return Ok(self.report(topic.clone())),
-            Operation::Survey(Topic::Status) => return Ok(Box::pin(self.observe_members()).await),
+            Operation::Report(topic) => return Ok(Box::pin(self.report(topic.clone())).await),
             Operation::Survey(topic) => return Ok(Box::pin(self.survey(topic.clone())).await),
             _ => {}
         }

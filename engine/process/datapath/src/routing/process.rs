@@ -5,10 +5,11 @@ use std::{
     collections::BTreeMap,
     pin::Pin,
     rc::Rc,
+    sync::Arc,
 };
 
 use curia_budget::{Budget, Kind};
-use curia_gateway::{JoinError, ServerInfo};
+use curia_gateway::{JoinError, ServerInfo, audit::AuditLog};
 use wire::Failure;
 
 use super::agent_rpc::AgentRpc;
@@ -32,16 +33,23 @@ pub struct Process {
     pub(super) event_loop: Rc<EventLoop>,
     pub(super) calls: Rc<AgentRpc>,
     pub(super) info: RefCell<ServerInfo>,
+    pub(super) audit: Arc<AuditLog>,
     control: OnceCell<Box<dyn Control>>,
 }
 
 impl Process {
     /// A handle for the tasks of `event_loop`'s executor.
-    pub fn new(event_loop: Rc<EventLoop>, calls: Rc<AgentRpc>, info: ServerInfo) -> Rc<Self> {
+    pub fn new(
+        event_loop: Rc<EventLoop>,
+        calls: Rc<AgentRpc>,
+        info: ServerInfo,
+        audit: Arc<AuditLog>,
+    ) -> Rc<Self> {
         Rc::new(Self {
             event_loop,
             calls,
             info: RefCell::new(info),
+            audit,
             control: OnceCell::new(),
         })
     }

@@ -378,10 +378,23 @@ impl Router {
         };
         if self.awaits_shards(shard, &command) {
             // Boxed, so that it does not enlarge the future of other writes.
-            return Box::pin(self.change_session(command)).await;
+            return Box::pin(self.change_session(command))
+                .await
+                .inspect_err(|it| self.count_failure(it));
         }
         self.hold(shard, || self.try_write(shard, command.clone()))
             .await
+            .inspect_err(|it| self.count_failure(it))
+    }
+
+    #[cold]
+    fn count_failure(&self, failure: &Failure) {
+        if matches!(
+            failure.kind,
+            FailureKind::NoLeader | FailureKind::OutcomeUnknown
+        ) {
+            self.meter().count_failed_write();
+        }
     }
 
     /// [`ClusterRequests::write`] for a command that has its class.
@@ -499,6 +512,7 @@ impl ServerRequests for Router {
         Box::pin(async move {
             match operation {
                 Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
+                Operation::MayStop(_) => self.may_stop(&operation).await,
                 _ => self.run_operation(ShardId(0), &operation).await,
             }
         }) as LocalFuture<'_, _>

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// How long a survey waits for the other servers.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Another server's response to the request for a report.
 pub(super) struct Asked {
@@ -39,12 +39,13 @@ impl Router {
     }
 
     /// This server's report, as JSON. On the system shard's executor.
-    pub(super) fn report(&self, topic: Topic) -> Bytes {
+    pub(super) async fn report(&self, topic: Topic) -> Bytes {
         let meters = self.0.event_loop.status_cache.meter().meters();
         Bytes::from(match topic {
             Topic::Resources => json(&self.resources(meters.uptime())),
             Topic::Status => json(&self.figures()),
             Topic::Probe => json(&()),
+            Topic::Reach => json(&self.reached().await),
             Topic::Clients => json(&self.client_agents().versions()),
             Topic::Top => json(&meters.heaviest_clients()),
             Topic::Events => self.events().log().encode(),
@@ -79,13 +80,17 @@ impl Router {
 
     /// The JSON of a [`Survey`](curia_membership::survey::Survey) of all servers. On the system shard's executor.
     pub(super) async fn survey(&self, topic: Topic) -> Bytes {
+        if topic == Topic::Status {
+            let members = self.observe_members().await;
+            return json(&Vec::from_iter(members.iter().map(|it| (&it.name, it)))).into();
+        }
         let info = self.info();
         let pair =
             |name: &str, report: &[u8]| [b"[", &json(&name)[..], b",", report, b"]"].concat();
-        let mut pairs = vec![pair(&info.node_name, &self.report(topic.clone()))];
+        let mut pairs = vec![pair(&info.node_name, &self.report(topic.clone()).await)];
         for Asked {
             server, response, ..
-        } in self.ask_others(topic).await
+        } in self.ask_others(topic, SURVEY_TIMEOUT).await
         {
             match response {
                 Response::Report(report) => pairs.push(pair(&server.name, &report)),
@@ -102,7 +107,7 @@ impl Router {
     }
 
     /// Asks all other members at once, so that one that hangs takes no time from the others.
-    pub(super) async fn ask_others(&self, topic: Topic) -> Vec<Asked> {
+    pub(super) async fn ask_others(&self, topic: Topic, timeout: Duration) -> Vec<Asked> {
         self.0.event_loop.follow_directory();
         let request = Operation::Report(topic).encode();
         let ask = |server: Member| {
@@ -110,11 +115,8 @@ impl Router {
             let request = request.clone();
             curia_runtime::spawn_local(async move {
                 let begun = Instant::now();
-                let response = timer::timeout(
-                    SURVEY_TIMEOUT,
-                    router.ask_for_report(server.raft_id, request),
-                )
-                .await;
+                let response =
+                    timer::timeout(timeout, router.ask_for_report(server.raft_id, request)).await;
                 Asked {
                     server,
                     response: response.unwrap_or(Response::Silent),

@@ -143,7 +143,11 @@ impl Executor {
         let refresh = self.service.acl_resolver().map(|resolver| {
             curia_runtime::spawn_local(token_refresh::keep(router.clone(), resolver))
         });
-        self.stopping.wait().or(attached).await;
+        self.stopping
+            .wait()
+            .or(attached)
+            .or(router.sample_figures())
+            .await;
         drop(refresh);
         self.service.stop();
         upstream.stop();

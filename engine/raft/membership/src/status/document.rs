@@ -2,7 +2,47 @@
 //!
 //! Kinds and states are strings, so that a command line shows those of a later release too.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
+
+/// The kinds of the problems that clients notice. They precede the others of their severity.
+pub(super) const SYMPTOMS: &[&str] = &[
+    "no-server",
+    "no-quorum",
+    "no-leader",
+    "stalled-commits",
+    "failed-writes",
+    "slow-commits",
+];
+/// All other kinds. A test holds both lists against the alerts and the manual.
+pub(super) const CAUSES: &[&str] = &[
+    "agent-not-registered",
+    "audit-events-dropped",
+    "backups-failing",
+    "certificate-expired",
+    "certificate-expiring",
+    "clock-skew",
+    "disk-damage",
+    "disk-full",
+    "disk-low",
+    "frequent-elections",
+    "heavy-client",
+    "memory-full",
+    "memory-low",
+    "no-backup",
+    "no-failure-tolerance",
+    "packet-loss",
+    "registrations-refused",
+    "replication-failing",
+    "requests-refused",
+    "server-behind",
+    "server-unhealthy",
+    "server-unreachable",
+    "slow-disk",
+    "slow-network",
+    "stalled-sessions",
+];
 
 /// How well a cluster or server is, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,10 +76,13 @@ impl Verdict {
 pub struct Status {
     /// The severity of the worst problem.
     pub verdict: Verdict,
-    /// Counts the problems.
+    /// Counts the problems. Each remark on missing figures follows after a semicolon.
     pub summary: String,
     /// The server that has asked the others.
     pub answered_by: String,
+    /// The clock of that server, ms since 1970; `None` before release 0.7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_ms: Option<u64>,
     /// The name of the leader of shard 0; empty for none.
     pub leader: String,
     /// The number of voters.
@@ -54,6 +97,51 @@ pub struct Status {
     pub servers: Vec<ServerRow>,
 }
 
+impl Status {
+    /// A status that knows only these problems.
+    pub(super) fn of(problems: Vec<Problem>) -> Self {
+        let mut status = Self {
+            verdict: Verdict::Healthy,
+            summary: String::new(),
+            answered_by: String::new(),
+            time_ms: None,
+            leader: String::new(),
+            voters: None,
+            voters_responding: None,
+            quorum: None,
+            problems: Vec::new(),
+            servers: Vec::new(),
+        };
+        status.add(problems);
+        status
+    }
+
+    /// Adds problems, and updates the verdict and the summary.
+    pub(super) fn add(&mut self, problems: Vec<Problem>) {
+        self.problems.extend(problems);
+        self.problems
+            .sort_by_key(|it| Reverse((it.severity, SYMPTOMS.contains(&&*it.kind))));
+        self.verdict = self
+            .problems
+            .first()
+            .map_or(Verdict::Healthy, |it| it.severity);
+        let count = match self.problems.len() {
+            0 => "no problems".to_owned(),
+            count => counted(count as u64, "problem"),
+        };
+        let remarks = self.summary.find(';').unwrap_or(self.summary.len());
+        self.summary.replace_range(..remarks, &count);
+    }
+
+    /// Remarks in the summary on `what` these servers have reported.
+    pub(super) fn note_earlier_release(&mut self, what: &str, servers: usize) {
+        if servers > 0 {
+            let servers = counted(servers as u64, "server");
+            self.summary += &format!("; {what} from {servers} of an earlier release");
+        }
+    }
+}
+
 /// Something that an operator should act on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -62,7 +150,7 @@ pub struct Problem {
     pub kind: String,
     /// Warning or critical.
     pub severity: Verdict,
-    /// Empty for the whole cluster.
+    /// The name of a server or of the client agent; empty for the whole cluster.
     pub server: String,
     /// The figure that shows it.
     pub value: Option<f64>,
@@ -79,6 +167,7 @@ pub struct Problem {
 
 impl Problem {
     pub(super) fn new(severity: Verdict, kind: &str, message: String, remedy: &str) -> Self {
+        debug_assert!(SYMPTOMS.contains(&kind) || CAUSES.contains(&kind), "{kind}");
         Self {
             kind: kind.to_owned(),
             severity,

@@ -1,11 +1,12 @@
-//! What one server reports for the status. It travels as JSON, whose unknown fields are ignored.
+//! What one agent reports for the status. It travels as JSON, whose unknown fields are ignored.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
 
 use super::Client;
+use crate::clients::Standing;
 
 /// A member, as the server that is asked finds it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,6 +36,19 @@ impl Observation {
     }
 }
 
+/// A client agent, as it finds itself.
+#[derive(Clone, Debug, Default)]
+pub struct ClientAgent {
+    /// Its node name.
+    pub name: String,
+    /// What its server has decided on its node.
+    pub standing: Standing,
+    /// The mean round trip to its server.
+    pub round_trip_ms: Option<f64>,
+    /// The figures that need no shard.
+    pub figures: Figures,
+}
+
 /// A server's response to the request for a report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Response<T> {
@@ -47,8 +61,8 @@ pub enum Response<T> {
 }
 
 impl Response<Bytes> {
-    /// Decodes a report of [`Figures`].
-    pub fn decoded(self) -> Response<Box<Figures>> {
+    /// Decodes the report.
+    pub fn decoded<T: DeserializeOwned>(self) -> Response<T> {
         match self {
             Self::Report(json) => {
                 serde_json::from_slice(&json).map_or(Response::Unsupported, Response::Report)
@@ -74,7 +88,7 @@ impl Serialize for KnownLeader {
     }
 }
 
-/// The figures of one server.
+/// The figures of one agent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
@@ -106,6 +120,61 @@ pub struct Figures {
     pub certificates: Vec<Certificate>,
     /// Its [heavy](ClientRate::is_heavy) clients.
     pub heavy_clients: Vec<ClientRate>,
+    /// Its clock, ms since 1970. Release 0.6 reports neither this nor the following.
+    pub time_ms: Option<u64>,
+    /// The number of its recent samples, which is low just after its start.
+    pub samples: Option<usize>,
+    /// `None` if no recent commit was slow.
+    pub slow_commits: Option<SlowCommits>,
+    /// How long the oldest uncommitted entry of the shards that it leads has waited.
+    pub commit_wait_ms: u64,
+    /// Its recent probes, by raft id.
+    pub probes: BTreeMap<u64, Probes>,
+    /// The unplanned elections of shard 0 that it has won within [`FAILOVERS_WINDOW`](super::FAILOVERS_WINDOW).
+    pub failovers: usize,
+    /// Whether its configuration or the former members show that the cluster was meant to have several voters.
+    pub expects_peers: bool,
+    /// Whether it is shutting down.
+    pub is_stopping: bool,
+    /// On the leader: whether autopilot has found a server unhealthy in all recent samples.
+    pub has_unhealthy_server: bool,
+    /// Whether one change of sessions has waited for a shard in all recent samples.
+    pub are_sessions_stalled: bool,
+    /// The damaged files that the scrub has found since the start.
+    pub damaged_files: u64,
+    /// The damaged files that the scrub has repaired.
+    pub repaired_files: u64,
+    /// Its own services and checks whose last change the catalog has refused.
+    pub refused_registrations: u64,
+    /// Whether its state shows a present or former snapshot agent.
+    pub has_had_snapshot_agent: bool,
+    /// Whether snapshot agents are registered, and none succeeds.
+    pub are_backups_failing: bool,
+    /// The time since it last made a snapshot archive, or else since its start.
+    pub without_archive_s: u64,
+    /// On the leader of a secondary datacenter: why replication fails now.
+    pub replication_error: Option<String>,
+}
+
+/// The recent samples in which commits were slow.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SlowCommits {
+    /// The mean of those samples.
+    pub ms: f64,
+    /// The seconds that they stand for. A write that took several counts with all of them.
+    pub seconds: u64,
+    /// Whether there are several, and no other sample has a write.
+    pub is_every_sample: bool,
+}
+
+/// The numbers of recent probes to one server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Probes {
+    /// The probes that timed out, or took much longer than the fastest.
+    pub late: usize,
+    /// The attempts since the last answer.
+    pub unanswered: usize,
 }
 
 /// The recent duration of a durable write to the log.
@@ -117,7 +186,7 @@ pub struct Flush {
     pub samples: usize,
 }
 
-/// Numbers of refused requests.
+/// Numbers of requests that were refused or failed, and of dropped audit events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Refusals {
@@ -127,6 +196,10 @@ pub struct Refusals {
     pub disk: u64,
     /// Requests and connections, at a limit.
     pub limits: u64,
+    /// Writes that found no leader or server, or whose outcome is unknown.
+    pub failed_writes: u64,
+    /// Dropped events of the audit log.
+    pub audit_events: u64,
 }
 
 /// The expiry of a certificate.
@@ -138,6 +211,9 @@ pub struct Certificate {
     pub left_s: i64,
     /// Whether it should be replaced by now.
     pub is_due: bool,
+    /// Whether servers verify it when they connect to each other.
+    #[serde(default)]
+    pub is_verified_by_peers: bool,
 }
 
 /// What a client has recently caused on one server, per second.

@@ -1,21 +1,31 @@
-//! The verdict of `curia status`: what the servers measure, and the rules that turn it into problems.
+//! The verdicts of `curia status` and `may-stop`: what the agents measure, and the rules that turn it into problems.
 //!
-//! Each server keeps its [`Recent`] measurements, and reports them as [`Figures`]. The server that is asked collects
-//! an [`Observation`] of each member, and [`assess`] makes the [`Status`]. No step needs a leader.
+//! Each agent keeps its [`Recent`] measurements, and reports them as [`Figures`]. The server that is asked collects
+//! an [`Observation`] of each member, and [`assess`] makes the [`Status`]. No step needs a leader. A client agent
+//! [adds its own problems](Status::add_client_agent).
 //!
 //! Invariant: an unknown figure is `None`, and causes no problem.
 
+mod agent_rules;
+mod cluster;
 mod cluster_rules;
 mod document;
 mod figures;
+mod network_rules;
 mod recent;
 mod server_rules;
+mod stop;
+mod symptom_rules;
 #[cfg(test)]
 mod tests;
 
-pub use cluster_rules::{assess, quorum_round_trip_ms};
+pub use cluster::assess;
+pub use cluster_rules::{FAILOVERS_MAX, FAILOVERS_WINDOW, SNAPSHOT_LOCK_KEY};
 pub use document::{Client, Problem, ServerRow, Status, Verdict, bytes_text, ms_text};
 pub use figures::{
-    Certificate, ClientRate, Figures, Flush, KnownLeader, Observation, Refusals, Response,
+    Certificate, ClientAgent, ClientRate, Figures, Flush, KnownLeader, Observation, Probes,
+    Refusals, Response, SlowCommits,
 };
-pub use recent::{LogWrites, Recent, SAMPLE_INTERVAL, Sample};
+pub use network_rules::quorum_round_trip_ms;
+pub use recent::{Backups, Probe, Recent, SAMPLE_INTERVAL, Sample, TimedWrites};
+pub use stop::{Reach, confirm_stop};

@@ -1,4 +1,4 @@
-//! A server's measurements of the last ten seconds.
+//! An agent's measurements of the last ten seconds.
 //!
 //! Load delays some probes and a slow network delays all, so the round trip is the least of the samples. The flush
 //! time is their median, which a single slow write does not move.
@@ -8,74 +8,215 @@ use std::{
     time::Duration,
 };
 
-use super::{Flush, Refusals};
+use super::{Figures, Flush, Probes, Refusals, SlowCommits, symptom_rules::SLOW_COMMIT_MS};
 
 /// The time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The samples that are kept.
 pub(super) const SAMPLES_MAX: usize = 10;
+/// The answered probes from which a round trip is reported. Load could delay all of fewer.
+const PROBES_MIN: usize = 5;
+/// The delay beyond the fastest probe from which one is late. TCP retransmits a lost packet after 200 ms.
+pub(super) const LATE_PROBE_MS: f64 = 150.0;
+/// The samples for which backups may be [pending](Backups::Pending): 30 minutes.
+pub(super) const PENDING_BACKUP_SAMPLES_MAX: usize = 1800;
 
-/// The durable writes of one log since the start.
+/// The writes of one kind since the start.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LogWrites {
+pub struct TimedWrites {
     /// Those that were submitted.
     pub begun: u64,
     /// Those that have completed.
     pub completed: u64,
-    /// The time that the device took for them.
+    /// The time that the completed ones took.
     pub took_us: u64,
 }
 
-/// One reading of a server's counters.
+/// The outcome of a probe.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Probe {
+    /// The round trip took this long, ms.
+    Answered(f64),
+    /// No answer came in time.
+    TimedOut,
+    /// There is no connection, or the server does not serve yet.
+    Failed,
+}
+
+impl Probe {
+    fn ms(self) -> Option<f64> {
+        match self {
+            Self::Answered(ms) => Some(ms),
+            Self::TimedOut | Self::Failed => None,
+        }
+    }
+}
+
+/// What the state shows of snapshot agents. Of several shards, the greatest applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Backups {
+    /// There has been no snapshot agent.
+    #[default]
+    Never,
+    /// There has been one, and none is registered.
+    Unregistered,
+    /// None has succeeded or failed yet.
+    Pending,
+    /// One has failed or is dead, and none has succeeded.
+    Failed,
+    /// One has saved its last backup.
+    Saved,
+}
+
+/// One reading of an agent's counters.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
-    /// By executor.
-    pub logs: Vec<LogWrites>,
+    /// The time since the agent's start.
+    pub uptime_s: u64,
+    /// The durable writes of each executor's log.
+    pub logs: Vec<TimedWrites>,
+    /// The commits of the shards that it leads, and each kind of write of its own clients.
+    pub commits: Vec<TimedWrites>,
     /// Since the start.
     pub refusals: Refusals,
     /// The new data that is certain to fit on the disk.
     pub disk_room_bytes: Option<u64>,
-    /// The probes that were answered, by raft id.
-    pub round_trips_ms: BTreeMap<u64, f64>,
+    /// By raft id.
+    pub probes: BTreeMap<u64, Probe>,
+    /// On the leader: whether autopilot finds a server unhealthy.
+    pub has_unhealthy_server: bool,
+    /// The number of the first change of sessions that a shard lacks.
+    pub undelivered_session: Option<u64>,
+    /// The snapshot agents.
+    pub backups: Backups,
+    /// The snapshot archives made since the start.
+    pub archives: u64,
+}
+
+/// A sample, with the highest mean durations since the one before.
+#[derive(Clone, Debug)]
+struct Interval {
+    sample: Sample,
+    flush_ms: Option<f64>,
+    commit_ms: Option<f64>,
+}
+
+fn highest_mean_ms(before: &[TimedWrites], now: &[TimedWrites]) -> Option<f64> {
+    let means_us = before.iter().zip(now).filter_map(|(before, now)| {
+        (now.took_us - before.took_us).checked_div(now.completed - before.completed)
+    });
+    means_us.max().map(|us| us as f64 / 1e3)
 }
 
 /// The last samples.
 #[derive(Clone, Debug, Default)]
 pub struct Recent {
-    /// Oldest first, each with the flush time of the slowest log since the one before.
-    samples: VecDeque<(Sample, Option<f64>)>,
+    /// Oldest first.
+    intervals: VecDeque<Interval>,
     /// The refusals before the first of them.
     refused_before: Refusals,
     /// The consecutive intervals in which a log had writes pending, and completed none.
     hung_intervals: u32,
+    /// The consecutive samples with snapshot agents of which none has succeeded.
+    unsaved_samples: usize,
+    /// The uptime of the last sample with a new archive.
+    archived_at_s: u64,
 }
 
 impl Recent {
     /// Adds the sample of an interval.
     pub fn record(&mut self, sample: Sample) {
-        let before = self.samples.back().map_or(&[][..], |(it, _)| &it.logs);
-        let mut logs = before.iter().zip(&sample.logs);
-        let means_ms = logs.clone().filter_map(|(before, now)| {
-            let mean_us =
-                (now.took_us - before.took_us).checked_div(now.completed - before.completed)?;
-            Some(mean_us as f64 / 1e3)
-        });
+        let start = Sample::default();
+        let before = self.intervals.back().map_or(&start, |it| &it.sample);
+        let mut logs = before.logs.iter().zip(&sample.logs);
         let hangs = logs
             .any(|(before, now)| before.begun > now.completed && before.completed == now.completed);
         self.hung_intervals = if hangs { self.hung_intervals + 1 } else { 0 };
         let hung_ms = hangs.then_some((SAMPLE_INTERVAL * self.hung_intervals).as_millis() as f64);
-        let flush_ms = means_ms.chain(hung_ms).reduce(f64::max);
-        if self.samples.len() == SAMPLES_MAX
-            && let Some((oldest, _)) = self.samples.pop_front()
-        {
-            self.refused_before = oldest.refusals;
+        let flush_ms = highest_mean_ms(&before.logs, &sample.logs)
+            .into_iter()
+            .chain(hung_ms)
+            .reduce(f64::max);
+        let commit_ms = highest_mean_ms(&before.commits, &sample.commits);
+        if sample.archives > before.archives {
+            self.archived_at_s = sample.uptime_s;
         }
-        self.samples.push_back((sample, flush_ms));
+        self.unsaved_samples = match sample.backups {
+            Backups::Pending | Backups::Failed => self.unsaved_samples + 1,
+            Backups::Never | Backups::Unregistered | Backups::Saved => 0,
+        };
+        if self.intervals.len() == SAMPLES_MAX
+            && let Some(oldest) = self.intervals.pop_front()
+        {
+            self.refused_before = oldest.sample.refusals;
+        }
+        self.intervals.push_back(Interval {
+            sample,
+            flush_ms,
+            commit_ms,
+        });
+    }
+
+    /// The figures that come from samples. `refusals` are those since the start.
+    pub fn figures(&self, refusals: Refusals) -> Figures {
+        let start = Sample::default();
+        let last = self.samples().last().unwrap_or(&start);
+        let waiting = last.undelivered_session;
+        Figures {
+            samples: Some(self.intervals.len()),
+            flush: self.flush(),
+            slow_commits: self.slow_commits(),
+            round_trips_ms: self.round_trips_ms(PROBES_MIN),
+            probes: self.probes(),
+            // The disk has little room for a moment while a segment is prepared.
+            disk_room_bytes: self.samples().filter_map(|it| it.disk_room_bytes).max(),
+            refusals: self.refusals(refusals),
+            has_unhealthy_server: self.throughout(|it| it.has_unhealthy_server),
+            are_sessions_stalled: waiting.is_some()
+                && self.throughout(|it| it.undelivered_session == waiting),
+            has_had_snapshot_agent: last.backups != Backups::Never,
+            are_backups_failing: last.backups == Backups::Failed
+                || self.unsaved_samples > PENDING_BACKUP_SAMPLES_MAX,
+            without_archive_s: last.uptime_s - self.archived_at_s,
+            ..Figures::default()
+        }
+    }
+
+    fn samples(&self) -> impl Iterator<Item = &Sample> {
+        self.intervals.iter().map(|it| &it.sample)
+    }
+
+    fn throughout(&self, holds: impl Fn(&Sample) -> bool) -> bool {
+        self.intervals.len() == SAMPLES_MAX && self.samples().all(holds)
+    }
+
+    fn slow_commits(&self) -> Option<SlowCommits> {
+        let all = self.intervals.iter().filter_map(|it| it.commit_ms);
+        let slow = Vec::from_iter(all.clone().filter(|ms| *ms >= SLOW_COMMIT_MS));
+        (!slow.is_empty()).then(|| SlowCommits {
+            ms: slow.iter().sum::<f64>() / slow.len() as f64,
+            seconds: slow.iter().map(|ms| (*ms as u64 / 1000).max(1)).sum(),
+            is_every_sample: slow.len() > 1 && slow.len() == all.count(),
+        })
+    }
+
+    fn probes(&self) -> BTreeMap<u64, Probes> {
+        let least_ms = self.round_trips_ms(1);
+        let mut all = BTreeMap::<u64, Probes>::new();
+        for (id, probe) in self.samples().flat_map(|it| &it.probes) {
+            let is_late = probe.ms().map_or(*probe == Probe::TimedOut, |ms| {
+                ms >= least_ms[id] + LATE_PROBE_MS
+            });
+            let counts = all.entry(*id).or_default();
+            counts.late += usize::from(is_late);
+            counts.unanswered = probe.ms().map_or(counts.unanswered + 1, |_| 0);
+        }
+        all
     }
 
     /// The flush time. A write that hangs counts with the time that it has waited.
     pub fn flush(&self) -> Option<Flush> {
-        let mut all = Vec::from_iter(self.samples.iter().filter_map(|(_, ms)| *ms));
+        let mut all = Vec::from_iter(self.intervals.iter().filter_map(|it| it.flush_ms));
         all.sort_by(f64::total_cmp);
         Some(Flush {
             ms: all[all.len().checked_sub(1)? / 2],
@@ -86,10 +227,11 @@ impl Recent {
     /// The least round trip to each server that has answered at least `probes_min` probes, by raft id.
     pub fn round_trips_ms(&self, probes_min: usize) -> BTreeMap<u64, f64> {
         let mut all = BTreeMap::<u64, (usize, f64)>::new();
-        for (id, ms) in self.samples.iter().flat_map(|(it, _)| &it.round_trips_ms) {
-            let (probes, least) = all.entry(*id).or_insert((0, *ms));
+        for (id, probe) in self.samples().flat_map(|it| &it.probes) {
+            let Some(ms) = probe.ms() else { continue };
+            let (probes, least) = all.entry(*id).or_insert((0, ms));
             *probes += 1;
-            *least = least.min(*ms);
+            *least = least.min(ms);
         }
         let known = all
             .into_iter()
@@ -98,19 +240,14 @@ impl Recent {
     }
 
     /// The recent part of `total`, the refusals since the start.
-    pub fn refusals(&self, total: Refusals) -> Refusals {
+    fn refusals(&self, total: Refusals) -> Refusals {
+        let recent = |of: fn(&Refusals) -> u64| of(&total).saturating_sub(of(&self.refused_before));
         Refusals {
-            memory: total.memory.saturating_sub(self.refused_before.memory),
-            disk: total.disk.saturating_sub(self.refused_before.disk),
-            limits: total.limits.saturating_sub(self.refused_before.limits),
+            memory: recent(|it| it.memory),
+            disk: recent(|it| it.disk),
+            limits: recent(|it| it.limits),
+            failed_writes: recent(|it| it.failed_writes),
+            audit_events: recent(|it| it.audit_events),
         }
-    }
-
-    /// The most room that the disk has had. It has little for a moment while a segment is prepared.
-    pub fn disk_room_bytes(&self) -> Option<u64> {
-        self.samples
-            .iter()
-            .filter_map(|(it, _)| it.disk_room_bytes)
-            .max()
     }
 }

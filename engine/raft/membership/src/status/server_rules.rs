@@ -1,7 +1,7 @@
 //! The rules and thresholds for the problems of one server.
 
 use super::{
-    Certificate, ClientRate, Figures, Problem,
+    ClientRate, Figures, Problem,
     Verdict::{self, Critical, Warning},
     bytes_text,
     document::counted,
@@ -9,17 +9,15 @@ use super::{
 };
 
 /// The flush time from which a disk is slow.
-pub(super) const SLOW_FLUSH_MS: f64 = 100.0;
+pub(super) const SLOW_FLUSH_MS: f64 = 50.0;
 /// The samples with a write that this takes.
 pub(super) const FLUSH_SAMPLES_MIN: usize = 3;
-/// The round trip from which a network is slow.
-pub(super) const SLOW_ROUND_TRIP_MS: f64 = 50.0;
 /// The age of its state from which a server is behind.
 pub(super) const BEHIND_MS: u64 = 3000;
 /// The use of the state's capacity from which memory is low.
 pub(super) const MEMORY_LOW_PERCENT: u64 = 80;
 /// The room for new data below which a disk is low.
-pub(super) const DISK_LOW_BYTES: u64 = 256 << 20;
+pub(super) const DISK_LOW_BYTES: u64 = 1 << 30;
 
 /// A heavy client causes this much work per second, or [`HEAVY_BYTES_PER_S`].
 const HEAVY_WORK_MS_PER_S: f64 = 250.0;
@@ -31,7 +29,8 @@ const COSTLY_REQUEST_BYTES: f64 = (64 << 10) as f64;
 /// It repeats its requests, which a backup or an export does not.
 const HEAVY_REQUESTS_PER_S_MIN: f64 = 0.5;
 
-pub(super) const MEMORY_REMEDY: &str = "Delete data (`curia kv usage` shows the largest folders), or give the servers more memory (limits.memory_mb).";
+pub(super) const MEMORY_REMEDY: &str = "Delete keys, or services and checks of the catalog (`curia kv usage` shows what takes the \
+                                        memory), or give the servers more (limits.memory_mb).";
 pub(super) const DISK_REMEDY: &str =
     "Free or add space on the disk of the data directory, or delete keys.";
 
@@ -57,33 +56,13 @@ pub(super) fn own_problems(
         memory(figures, if_full),
         disk_space(figures, if_full),
         slow_disk(figures),
-        limits(figures),
+        damage(figures),
     ];
-    let certificates = figures
-        .certificates
-        .iter()
-        .filter(|it| it.is_due)
-        .map(expiry);
     let clients = figures
         .heavy_clients
         .iter()
         .map(|it| heavy_client(it, shows_accessors));
-    single
-        .into_iter()
-        .flatten()
-        .chain(certificates)
-        .chain(clients)
-        .collect()
-}
-
-pub(super) fn unreachable(answered_by: &str) -> Problem {
-    let remedy = "Start it, or check its log and the network. If it is lost for good, replace it.";
-    Problem::new(
-        Warning,
-        "server-unreachable",
-        format!("it does not respond to {answered_by}"),
-        remedy,
-    )
+    single.into_iter().flatten().chain(clients).collect()
 }
 
 /// Applies only while all shards have a leader: without one, every state ages.
@@ -98,16 +77,6 @@ pub(super) fn behind(figures: &Figures) -> Option<Problem> {
         ),
         None => Some(problem("it has not caught up since its start".to_owned())),
     }
-}
-
-pub(super) fn slow_network(round_trip_ms: f64) -> Option<Problem> {
-    let message = format!(
-        "a round trip to other servers takes {}",
-        ms_text(round_trip_ms)
-    );
-    let remedy = "Check the network between the servers for delay and congestion, and keep them in one region.";
-    let problem = Problem::new(Warning, "slow-network", message, remedy);
-    (round_trip_ms >= SLOW_ROUND_TRIP_MS).then(|| problem.with_figure(round_trip_ms, "ms"))
 }
 
 fn slow_disk(figures: &Figures) -> Option<Problem> {
@@ -157,38 +126,15 @@ fn disk_space(figures: &Figures, if_full: Verdict) -> Option<Problem> {
     Some(problem.with_figure(free_bytes as f64, "bytes"))
 }
 
-fn limits(figures: &Figures) -> Option<Problem> {
-    let count = figures.refusals.limits;
+fn damage(figures: &Figures) -> Option<Problem> {
+    let (damaged, repaired) = (figures.damaged_files, figures.repaired_files);
     let message = format!(
-        "it has just refused {} at a limit",
-        counted(count, "request")
+        "since its start the scrub has found {}, and repaired {repaired}",
+        counted(damaged, "damaged file")
     );
-    let remedy = "Find the client with `curia operator top`, and slow it down or raise the limit that its errors name.";
-    (count > 0).then(|| {
-        Problem::new(Warning, "requests-refused", message, remedy)
-            .with_figure(count as f64, "requests")
-    })
-}
-
-fn expiry(certificate: &Certificate) -> Problem {
-    let Certificate { what, left_s, .. } = certificate;
-    let time = ms_text(left_s.unsigned_abs() as f64 * 1e3);
-    let remedy = "Replace the certificate, and run `curia reload` on that server.";
-    let problem = match left_s {
-        ..0 => Problem::new(
-            Critical,
-            "certificate-expired",
-            format!("{what} expired {time} ago"),
-            remedy,
-        ),
-        _ => Problem::new(
-            Warning,
-            "certificate-expiring",
-            format!("{what} expires in {time}"),
-            remedy,
-        ),
-    };
-    problem.with_figure(*left_s as f64, "seconds")
+    let remedy = "Replace its disk. A restart ends this warning, but do not restart a single server before all is repaired.";
+    let problem = Problem::new(Warning, "disk-damage", message, remedy);
+    (damaged > 0).then(|| problem.with_figure(damaged as f64, "files"))
 }
 
 fn heavy_client(rate: &ClientRate, shows_accessors: bool) -> Problem {
@@ -196,9 +142,10 @@ fn heavy_client(rate: &ClientRate, shows_accessors: bool) -> Problem {
     if !shows_accessors {
         client.accessor_id.clear();
     }
-    let who = match client.accessor_id.is_empty() {
-        true => "a client".to_owned(),
-        false => format!("token {}", client.accessor_id),
+    let who = match &*rate.client.accessor_id {
+        "" => "a client".to_owned(),
+        _ if !shows_accessors => "a token (hidden without acl:read)".to_owned(),
+        accessor => format!("token {accessor}"),
     };
     let percent = (rate.work_ms / 10.0).round();
     let message = format!(

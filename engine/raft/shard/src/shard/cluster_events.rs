@@ -207,10 +207,13 @@ impl Shard {
         let subject = former.map_or("it".to_owned(), |id| {
             format!("the leader {}", self.name_of(id))
         });
-        self.report_leadership(
-            &format!("was elected{}: {subject} {cause}", self.in_shard()),
-            effects,
-        );
+        let mut what = self.leadership_event(&format!(
+            "was elected{}: {subject} {cause}",
+            self.in_shard()
+        ));
+        what.is_failover =
+            self.shard.0 == 0 && takeover.is_none() && self.replica.last_heard().is_some();
+        report(effects, what);
     }
 
     /// Reports that this leader gives way because of its disk.
@@ -219,12 +222,12 @@ impl Shard {
             "gave up leadership{}: its disk is slow or full",
             self.in_shard()
         );
-        self.report_leadership(&what, effects);
+        report(effects, self.leadership_event(&what));
     }
 
-    fn report_leadership(&self, what: &str, effects: &mut Effects) {
+    fn leadership_event(&self, what: &str) -> Occurrence {
         let text = format!("Server {} {what}", self.name_of(self.replica.id()));
-        report(effects, Occurrence::of_cluster(EventKind::Election, text));
+        Occurrence::of_cluster(EventKind::Election, text)
     }
 
     fn in_shard(&self) -> String {

@@ -23,7 +23,7 @@ use crate::{
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 const RETAIN: usize = 30;
-const LOCK_KEY: &str = "consul-snapshot/lock";
+const LOCK_KEY: &str = curia_membership::status::SNAPSHOT_LOCK_KEY;
 const SESSION_TTL: Duration = Duration::from_secs(15);
 const MAX_FAILURES: u32 = 3;
 const SERVICE: &str = wire::texts::SNAPSHOT_SERVICE;

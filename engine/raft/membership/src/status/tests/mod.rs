@@ -1,6 +1,16 @@
-//! Tests of each rule of the status at its threshold, and of the recent measurements.
+//! Tests of each rule of the status at its threshold.
 
-use super::{recent::SAMPLES_MAX, server_rules::*, *};
+mod alerts;
+mod may_stop;
+mod samples;
+
+use super::{
+    agent_rules::*, cluster_rules::*, network_rules::*, recent::*, server_rules::*,
+    symptom_rules::*, *,
+};
+use crate::clients::Standing;
+
+const NOW_MS: u64 = 1_000_000;
 
 /// Healthy voters `s0`, `s1` and so on with two shards, which `s0` leads.
 fn cluster(size: u64) -> Vec<Observation> {
@@ -28,6 +38,9 @@ fn cluster(size: u64) -> Vec<Observation> {
             disk_free_bytes: Some(1 << 30),
             disk_room_bytes: Some(DISK_LOW_BYTES),
             certificates: certificate(5, false),
+            time_ms: Some(NOW_MS),
+            commit_wait_ms: STALLED_COMMIT_MS - 1,
+            without_archive_s: NO_BACKUP_S,
             ..Figures::default()
         })),
     };
@@ -44,6 +57,7 @@ fn certificate(left_s: i64, is_due: bool) -> Vec<Certificate> {
         what,
         left_s,
         is_due,
+        is_verified_by_peers: true,
     }]
 }
 
@@ -56,7 +70,10 @@ fn figures(member: &mut Observation) -> &mut Figures {
 
 /// The verdict and the problems, as `s1` finds them.
 fn found(members: &[Observation]) -> String {
-    let status = assess("s1", members, true);
+    shown(&assess("s1", members, true))
+}
+
+fn shown(status: &Status) -> String {
     let problems = status
         .problems
         .iter()
@@ -83,8 +100,8 @@ fn each_figure_causes_its_own_problem_from_its_threshold() {
     check(|_| {}, "healthy");
     check(|it| it.flush = flush(SLOW_FLUSH_MS, FLUSH_SAMPLES_MIN), "warning slow-disk@s2");
     check(|it| it.flush = flush(900.0, FLUSH_SAMPLES_MIN - 1), "healthy");
-    check(|it| it.state_age_ms = Some(BEHIND_MS), "warning server-behind@s2");
-    check(|it| it.state_age_ms = None, "warning server-behind@s2");
+    check(|it| it.state_age_ms = Some(BEHIND_MS), "warning server-behind@s2 no-failure-tolerance@");
+    check(|it| it.state_age_ms = None, "warning server-behind@s2 no-failure-tolerance@");
     check(|it| it.state_bytes += 1, "warning memory-low@s2");
     check(|it| it.state_bytes = 150, "warning memory-low@s2");
     check(|it| it.state_capacity_bytes = 0, "healthy");
@@ -98,6 +115,82 @@ fn each_figure_causes_its_own_problem_from_its_threshold() {
     check(|it| it.refusals.limits = 1, "warning requests-refused@s2");
     check(|it| it.certificates = certificate(0, true), "warning certificate-expiring@s2");
     check(|it| it.certificates = certificate(-1, true), "critical certificate-expired@s2");
+    check(|it| it.commit_wait_ms += 1, "critical stalled-commits@");
+    check(|it| { it.refusals.failed_writes = 1; it.refusals.limits = 1 }, "warning failed-writes@ requests-refused@s2");
+    check(|it| it.time_ms = Some(NOW_MS + CLOCK_SKEW_MS - 1), "healthy");
+    check(|it| it.time_ms = Some(NOW_MS + CLOCK_SKEW_MS), "warning clock-skew@s2");
+    check(|it| it.time_ms = Some(NOW_MS - CLOCK_SKEW_MS), "warning clock-skew@s2");
+    check(|it| it.refused_registrations = 1, "warning registrations-refused@s2");
+    check(|it| it.failovers = FAILOVERS_MAX, "healthy");
+    // A follower's state may be old.
+    check(|it| { it.are_backups_failing = true; it.are_sessions_stalled = true }, "healthy");
+}
+
+#[test]
+fn only_a_cluster_that_was_meant_to_have_one_voter_may_lack_failure_tolerance() {
+    let mut members = cluster(2);
+    assert_eq!(found(&members), "warning no-failure-tolerance@");
+    members[1].is_voter = false;
+    assert_eq!(found(&members), "healthy");
+    figures(&mut members[0]).expects_peers = true;
+    assert_eq!(found(&members), "warning no-failure-tolerance@");
+    let mut members = cluster(5);
+    members[4].response = Response::Silent;
+    figures(&mut members[0]).has_unhealthy_server = true;
+    assert_eq!(found(&members), "warning server-unreachable@s4");
+}
+
+#[test]
+fn an_archive_of_any_server_is_a_backup() {
+    let mut members = cluster(3);
+    figures(&mut members[0]).has_had_snapshot_agent = true;
+    assert_eq!(found(&members), "warning no-backup@");
+    figures(&mut members[2]).without_archive_s -= 1;
+    assert_eq!(found(&members), "healthy");
+}
+
+#[test]
+#[rustfmt::skip]
+fn cut_and_lossy_paths_are_the_problems_of_the_servers_behind_them() {
+    let check = |paths: &[(usize, u64, Probes)], expected: &str| {
+        let mut members = cluster(3);
+        figures(&mut members[1]).samples = Some(CUT_PROBES_MIN - 1);
+        for (from, to, probes) in paths {
+            figures(&mut members[*from]).probes.insert(*to, *probes);
+        }
+        assert_eq!(found(&members), expected);
+    };
+    let probes = |late, unanswered| Probes { late, unanswered };
+    let (lossy, cut) = (probes(LATE_PROBES_MIN, 0), probes(LATE_PROBES_MIN, CUT_PROBES_MIN));
+    check(&[(0, 2, probes(LATE_PROBES_MIN - 1, CUT_PROBES_MIN - 1))], "healthy");
+    check(&[(0, 2, cut), (2, 0, cut)], "warning server-unreachable@s0 server-unreachable@s2");
+    check(&[(0, 2, probes(LATE_PROBES_MIN - 1, 0)), (2, 0, probes(1, 0))], "warning packet-loss@s0 packet-loss@s2");
+    check(&[(0, 2, lossy), (1, 2, lossy)], "warning packet-loss@s2");
+    // s1 has just started.
+    check(&[(0, 1, probes(0, SAMPLES_MAX))], "healthy");
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_client_agent_adds_its_own_problems() {
+    let check = |change: fn(&mut ClientAgent), expected: &str| {
+        let mut members = cluster(3);
+        figures(&mut members[2]).time_ms = None;
+        let mut status = assess("s1", &members, true);
+        let mut agent = ClientAgent { name: "a".into(), standing: Standing::Admitted, ..ClientAgent::default() };
+        change(&mut agent);
+        let count = if status.add_client_agent(&agent) { "1 problem" } else { "no problems" };
+        assert_eq!(shown(&status), expected);
+        assert_eq!(status.summary, format!("{count}; only some figures from 1 server of an earlier release"));
+    };
+    check(|it| it.round_trip_ms = Some(SLOW_ROUND_TRIP_MS - 1.0), "healthy");
+    check(|it| it.round_trip_ms = Some(SLOW_ROUND_TRIP_MS), "warning slow-network@a");
+    check(|it| it.standing = Standing::Pending, "warning agent-not-registered@a");
+    check(|it| it.standing = Standing::Forbidden("no token".into()), "critical agent-not-registered@a");
+    check(|it| it.figures.refusals.failed_writes = 1, "warning failed-writes@a");
+    check(|it| it.figures.refusals.limits = 1, "warning requests-refused@a");
+    check(|it| it.figures.time_ms = Some(0), "warning clock-skew@a");
+    check(|it| it.figures.certificates = certificate(-1, true), "critical certificate-expired@a");
 }
 
 #[test]
@@ -219,54 +312,6 @@ fn a_heavy_clients_token_is_shown_only_on_request() {
         let json = serde_json::to_string(&assess("s0", &members, shows)).unwrap();
         assert_eq!(json.contains("f00d"), shows);
     }
-}
-
-#[test]
-fn the_flush_time_ignores_one_slow_write_and_follows_a_hung_one() {
-    let mut recent = Recent::default();
-    let mut log = LogWrites::default();
-    let mut after = |seconds: usize, begun: u64, completed: u64, took_ms: u64| {
-        for _ in 0..seconds {
-            log.begun += begun;
-            log.completed += completed;
-            log.took_us += took_ms * 1000;
-            recent.record(Sample {
-                logs: vec![LogWrites::default(), log],
-                ..Sample::default()
-            });
-        }
-        recent.flush().map(|it| it.ms)
-    };
-    assert_eq!(after(5, 10, 10, 20), Some(2.0));
-    assert_eq!(after(1, 1, 1, 900), Some(2.0));
-    assert_eq!(after(6, 3, 3, 900), Some(300.0));
-    assert_eq!(after(5, 10, 10, 20), Some(2.0));
-    assert_eq!(after(SAMPLES_MAX, 0, 0, 0), None);
-    assert_eq!(after(1, 1, 0, 0), None);
-    assert_eq!(after(5, 0, 0, 0), Some(3000.0));
-}
-
-#[test]
-fn a_fast_probe_and_a_refusal_count_for_samples_max() {
-    let mut recent = Recent::default();
-    let refusals = Refusals {
-        memory: 1,
-        disk: 2,
-        limits: 3,
-    };
-    let sample = |ms| Sample {
-        refusals,
-        round_trips_ms: [(7, ms)].into(),
-        ..Sample::default()
-    };
-    recent.record(sample(1.0));
-    assert!(recent.round_trips_ms(2).is_empty());
-    (1..SAMPLES_MAX).for_each(|_| recent.record(sample(80.0)));
-    assert_eq!(recent.round_trips_ms(2)[&7], 1.0);
-    assert_eq!(recent.refusals(refusals), refusals);
-    recent.record(sample(90.0));
-    assert_eq!(recent.round_trips_ms(2)[&7], 80.0);
-    assert_eq!(recent.refusals(refusals), Refusals::default());
 }
 
 #[test]

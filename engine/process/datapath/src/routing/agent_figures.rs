@@ -1,0 +1,136 @@
+//! Measures the figures of the [status](curia_membership::status) that every agent has, and those of a client agent.
+//!
+//! A client agent measures its link only when it is asked, because a fleet's periodic probes would load the servers.
+
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use curia_link::Link;
+use curia_membership::status::{
+    Certificate, ClientAgent, Figures, Refusals, SAMPLE_INTERVAL, Sample,
+};
+use curia_runtime::{
+    clock::unix_time,
+    latch::Latch,
+    timer::{self, sleep},
+};
+
+use super::{client_router::ClientRouter, process::Process};
+
+/// The round trips of one measurement of a link. Packet loss delays only some.
+const ROUND_TRIPS: u32 = 20;
+/// The time after which a measurement ends with fewer.
+const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(1);
+
+impl Process {
+    /// Since the start.
+    pub(super) fn refusals(&self) -> Refusals {
+        let cache = &self.event_loop.status_cache;
+        let [_, audit_events] = self.audit.totals();
+        Refusals {
+            memory: cache.gauge("curia.memory.writes_refused").unwrap_or(0),
+            disk: cache.gauge("curia.disk.writes_refused").unwrap_or(0),
+            limits: cache.meter().meters().http_refusals(),
+            failed_writes: cache.meter().meters().failed_writes(),
+            audit_events,
+        }
+    }
+
+    /// The figures of the samples, and those that need no shard.
+    pub(super) fn figures(&self) -> Figures {
+        let cache = &self.event_loop.status_cache;
+        Figures {
+            version: self.info.borrow().version.clone(),
+            time_ms: Some(unix_time().as_millis() as u64),
+            certificates: self.certificates(),
+            refused_registrations: cache.meter().meters().refused_registrations(),
+            ..cache.recent().figures(self.refusals())
+        }
+    }
+
+    fn certificates(&self) -> Vec<Certificate> {
+        let now_s = unix_time().as_secs() as i64;
+        let validities = self.event_loop.peers.greeter().security.validities();
+        let certificates = validities.into_iter().map(|it| {
+            let (left_s, lifetime_s) = (it.not_after_s - now_s, it.not_after_s - it.not_before_s);
+            Certificate {
+                what: it.what,
+                left_s,
+                is_due: left_s < Certificate::notice_s(lifetime_s, it.is_authority),
+                is_verified_by_peers: it.is_verified_by_peers,
+            }
+        });
+        certificates.collect()
+    }
+}
+
+impl ClientRouter {
+    /// Takes a sample in each interval, for ever.
+    pub async fn sample_figures(&self) {
+        loop {
+            sleep(SAMPLE_INTERVAL).await;
+            self.process()
+                .event_loop
+                .status_cache
+                .recent()
+                .record(Sample {
+                    refusals: self.process().refusals(),
+                    ..Sample::default()
+                });
+        }
+    }
+
+    pub(super) async fn observe(&self) -> ClientAgent {
+        let figures = self.process().figures();
+        let round_trip_ms = self
+            .link_timer
+            .round_trip_ms(self.upstream().current_link())
+            .await;
+        ClientAgent {
+            name: self.process().info.borrow().node_name.clone(),
+            standing: self.upstream().standing(),
+            round_trip_ms,
+            figures,
+        }
+    }
+}
+
+/// Measures a link once for all requests that ask meanwhile.
+#[derive(Default)]
+pub(super) struct LinkTimer {
+    /// Set at the end of the running measurement.
+    ended: RefCell<Option<Latch>>,
+    mean_ms: Cell<Option<f64>>,
+}
+
+impl LinkTimer {
+    async fn round_trip_ms(self: &Rc<Self>, link: Option<Link>) -> Option<f64> {
+        let link = link?;
+        let is_running = self.ended.borrow().is_some();
+        let ended = self.ended.borrow_mut().get_or_insert_default().wait();
+        if !is_running {
+            let this = Rc::clone(self);
+            curia_runtime::spawn_local(async move {
+                this.mean_ms.set(Some(mean_round_trip_ms(&link).await));
+                this.ended.take().iter().for_each(Latch::set);
+            })
+            .detach();
+        }
+        ended.await;
+        self.mean_ms.get()
+    }
+}
+
+async fn mean_round_trip_ms(link: &Link) -> f64 {
+    let (begun, mut answered) = (Instant::now(), 0);
+    let all = async {
+        while answered < ROUND_TRIPS && link.round_trip().await.is_ok() {
+            answered += 1;
+        }
+    };
+    timer::timeout(MEASUREMENT_TIME_MAX, all).await;
+    (begun.elapsed() / answered.max(1)).as_micros() as f64 / 1e3
+}

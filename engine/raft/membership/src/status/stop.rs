@@ -1,0 +1,173 @@
+//! Confirms the leader's approval of a stop with what only the servers themselves know.
+//!
+//! The leader sees shard 0 and its own connections. After the stop, a quorum of voters must be current in every shard,
+//! and all of that quorum must reach each other. One voter that reaches the others is not enough: its log may be too
+//! short to win their votes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use curia_fault::planted;
+
+use super::{
+    Figures, Observation, Response,
+    network_rules::{LATE_PROBES_MIN, late_probes},
+    server_rules::behind,
+};
+use crate::{
+    operator::{ClusterState, ServerState, StopVerdict},
+    view::quorum,
+};
+
+/// The flush time from which a quorum cannot rely on a voter.
+pub(super) const HUNG_FLUSH_MS: f64 = 1000.0;
+
+/// By raft id: the servers that have just answered this server's probe.
+pub type Reach = BTreeMap<u64, Response<BTreeSet<u64>>>;
+
+/// The final verdict on a stop that the leader has `approved`. `state` is the leader's.
+pub fn confirm_stop(
+    approved: StopVerdict,
+    state: &ClusterState,
+    members: &[Observation],
+    reach: &Reach,
+) -> StopVerdict {
+    let survey = Survey { members, reach };
+    let (safe, reason) = match survey.obstacle(&approved.name, state) {
+        Some(obstacle) => (false, obstacle),
+        None if survey.has_untested_path(&approved.name, state) => {
+            let remark =
+                "; servers of an earlier release do not report whether they reach each other";
+            (true, approved.reason + remark)
+        }
+        None => (true, approved.reason),
+    };
+    StopVerdict {
+        name: approved.name,
+        safe,
+        reason,
+    }
+}
+
+fn remaining<'s>(stopped: &str, state: &'s ClusterState) -> impl Iterator<Item = &'s ServerState> {
+    state
+        .servers
+        .iter()
+        .filter(move |it| it.voter && it.name != stopped)
+}
+
+fn expired_certificate(figures: &Figures) -> Option<&str> {
+    let mut certificates = figures.certificates.iter();
+    Some(
+        &certificates
+            .find(|it| it.is_verified_by_peers && it.left_s < 0)?
+            .what,
+    )
+}
+
+struct Survey<'s> {
+    members: &'s [Observation],
+    reach: &'s Reach,
+}
+
+impl Survey<'_> {
+    fn member(&self, server: &ServerState) -> Option<&Observation> {
+        self.members.iter().find(|it| it.id == server.raft_id)
+    }
+
+    fn figures(&self, server: &ServerState) -> Option<&Figures> {
+        self.member(server)?.figures()
+    }
+
+    fn is_earlier_release(&self, server: &ServerState) -> bool {
+        matches!(self.reach.get(&server.raft_id), Some(Response::Unsupported))
+    }
+
+    fn has_untested_path(&self, stopped: &str, state: &ClusterState) -> bool {
+        remaining(stopped, state)
+            .filter(|it| self.is_earlier_release(it))
+            .count()
+            > 1
+    }
+
+    /// Why the server `stopped` must not stop.
+    fn obstacle(&self, stopped: &str, state: &ClusterState) -> Option<String> {
+        let server = state.servers.iter().rfind(|it| it.name == stopped)?;
+        if let Some(what) = self.figures(server).and_then(expired_certificate) {
+            return Some(format!(
+                "{what} has expired, so it could not connect again; replace that, and run `curia reload` there"
+            ));
+        }
+        if !server.voter {
+            return None;
+        }
+        // Each fault rules out the sets of voters that contain all of its bits.
+        let voters = Vec::from_iter(remaining(stopped, state));
+        let mut faults: Vec<(u32, String)> = Vec::new();
+        let mut fit: Vec<usize> = Vec::new();
+        for (at, voter) in voters.iter().enumerate() {
+            if let Some(why) = self.voter_fault(voter) {
+                faults.push((1 << at, format!("{} {why}", voter.name)));
+                continue;
+            }
+            for &other in fit.iter().filter(|_| !planted!(StopIgnoresLinks)) {
+                if let Some(why) = self.path_fault(voters[other], voter) {
+                    let text = format!("{} and {} {why}", voters[other].name, voter.name);
+                    faults.push(((1 << other) | (1 << at), text));
+                }
+            }
+            fit.push(at);
+        }
+        let needed = quorum(state.servers.iter().filter(|it| it.voter).count());
+        let mut quorums =
+            (0..1u32 << voters.len()).filter(|set| set.count_ones() as usize == needed);
+        if quorums.any(|set| faults.iter().all(|(bits, _)| set & bits != *bits)) {
+            return None;
+        }
+        let causes: String = faults
+            .iter()
+            .flat_map(|(_, text)| ["; ", text.as_str()])
+            .collect();
+        Some(format!(
+            "no quorum of {needed} voters would remain{causes}; see `curia status`"
+        ))
+    }
+
+    /// Why a quorum cannot rely on a voter.
+    fn voter_fault(&self, voter: &ServerState) -> Option<&'static str> {
+        if !voter.healthy {
+            return Some("is unhealthy");
+        }
+        let figures = self.figures(voter)?;
+        let faults = [
+            (figures.is_stopping, "is shutting down"),
+            (behind(figures).is_some(), "is behind"),
+            (
+                figures.flush.is_some_and(|it| it.ms >= HUNG_FLUSH_MS),
+                "waits for its disk",
+            ),
+            (
+                expired_certificate(figures).is_some(),
+                "has an expired certificate",
+            ),
+        ];
+        faults
+            .into_iter()
+            .find_map(|(applies, why)| applies.then_some(why))
+    }
+
+    /// Why a quorum cannot rely on the path between two voters.
+    fn path_fault(&self, one: &ServerState, other: &ServerState) -> Option<&'static str> {
+        let reaches = |from: &ServerState, to: &ServerState| match self.reach.get(&from.raft_id)? {
+            Response::Report(reached) => Some(reached.contains(&to.raft_id)),
+            Response::Unsupported | Response::Silent => None,
+        };
+        match [reaches(one, other), reaches(other, one)] {
+            [Some(false), _] | [_, Some(false)] => Some("do not reach each other"),
+            [None, None] if !(self.is_earlier_release(one) && self.is_earlier_release(other)) => {
+                Some("have not confirmed that they reach each other")
+            }
+            _ => (late_probes(self.member(one)?, self.member(other)?) >= LATE_PROBES_MIN)
+                .then_some("have just lost messages to each other"),
+        }
+    }
+}
