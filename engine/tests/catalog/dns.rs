@@ -187,6 +187,9 @@ fn every_kind_of_lookup_over_udp_and_tcp() {
     );
     let this = server.http().get("/v1/agent/self").unwrap().json();
     assert_eq!(this["DebugConfig"]["DNSPort"], 8600);
+    assert_eq!(this["DebugConfig"]["DNSDomain"], "consul.");
+    assert_eq!(this["DebugConfig"]["DNSAltDomain"], "corp.test.");
+    assert_eq!(this["DebugConfig"]["BindAddr"], server.ip.to_string());
 
     // A change shows in the very next response.
     register_until_true(server, web(1, "critical"));

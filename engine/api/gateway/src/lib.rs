@@ -136,6 +136,8 @@ pub struct ServerInfo {
     pub primary_datacenter: String,
     /// Server address `ip:port`.
     pub server_address: String,
+    /// `bind_addr`.
+    pub bind_ip: Option<IpAddr>,
     /// `advertise_addr_wan`, if it is set.
     pub wan_advertise: Option<IpAddr>,
     /// `node_meta`.
@@ -146,6 +148,8 @@ pub struct ServerInfo {
     pub https_addresses: Vec<std::net::SocketAddr>,
     /// Where DNS is served.
     pub dns_addresses: Vec<std::net::SocketAddr>,
+    /// `domain`, then `alt_domain` if it is set, without a final dot.
+    pub dns_domains: Arc<[String]>,
     /// `-bootstrap` or `-bootstrap-expect`.
     pub bootstrap: curia_config::BootstrapMode,
     /// Version of this build.

@@ -773,6 +773,7 @@ fn server_info(
         datacenter: config.datacenter.clone(),
         primary_datacenter: config.primary_datacenter.clone(),
         server_address: config.server_advertise.to_string(),
+        bind_ip: Some(config.server_bind.ip()),
         wan_advertise: config.wan_advertise,
         node_meta: config.node_meta.clone(),
         http_address: config
@@ -781,6 +782,7 @@ fn server_info(
             .unwrap_or_default(),
         https_addresses: config.security.https_addresses.clone(),
         dns_addresses: config.dns.addresses.clone(),
+        dns_domains: config.dns.domains.as_slice().into(),
         bootstrap: config.bootstrap,
         autopilot: config.autopilot.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

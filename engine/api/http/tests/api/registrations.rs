@@ -446,6 +446,10 @@ fn metrics_are_given_to_prometheus_when_it_is_on() {
         telemetry.prometheus_retention_time = std::time::Duration::from_secs(60);
         telemetry.disable_hostname = true;
     });
+    assert_eq!(
+        server.get("/v1/agent/self").json()["DebugConfig"]["Telemetry"],
+        json!({"DisableHostname": true, "MetricsPrefix": "consul", "PrometheusOpts": {"Expiration": "1m0s"}})
+    );
     let metrics = server.get("/v1/agent/metrics?format=prometheus");
     assert_eq!(
         metrics.header("Content-Type"),

@@ -3,11 +3,12 @@
 //! They have Consul's JSON shapes. They are requested rarely, so they are serialized with serde.
 
 use bytes::Bytes;
-use curia_config::BootstrapMode;
+use curia_config::{BootstrapMode, options::TelemetryOptions};
 use curia_gateway::ServerInfo;
 use curia_runtime::{affinity, clock::unix_time, executor::Backend};
 use curia_state::locality;
 use curia_state::records::catalog::CONSUL_VERSION;
+use curia_syntax::durations::print_duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wire::{ClusterStatus, PeerSet};
@@ -137,6 +138,16 @@ fn disk(data_dir: &std::path::Path) -> Value {
     })
 }
 
+/// `DebugConfig.Telemetry`, from which collectors such as Netdata learn the format and the names of the metrics.
+fn telemetry(options: &TelemetryOptions) -> Value {
+    let retention = print_duration(options.prometheus_retention_time.as_nanos() as i64);
+    json!({
+        "DisableHostname": options.disable_hostname,
+        "MetricsPrefix": options.metrics_prefix,
+        "PrometheusOpts": { "Expiration": retention },
+    })
+}
+
 /// `DebugConfig`: the fields of Consul's that clients read, and curia's own. Unserved ports are -1. There is no gossip,
 /// so the Serf ports name the server port.
 fn debug_config(info: &ServerInfo) -> Value {
@@ -154,6 +165,8 @@ fn debug_config(info: &ServerInfo) -> Value {
         .flat_map(|address| [format!("tcp://{address}"), format!("udp://{address}")])
         .collect();
     let dns_port = (info.dns_addresses.first()).map_or(-1, |address| i32::from(address.port()));
+    let mut domains = info.dns_domains.iter().map(|name| format!("{name}."));
+    let (domain, alt_domain) = (domains.next(), domains.next());
     let https = &info.https_addresses;
     let expected = match info.bootstrap {
         BootstrapMode::Expect(servers) => servers,
@@ -163,11 +176,14 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("ACLsEnabled", json!(info.acl.enabled)),
         ("AdvertiseAddrLAN", json!(ip)),
         ("AdvertiseAddrWAN", json!(wan)),
+        ("BindAddr", json!(info.bind_ip)),
         ("Bootstrap", json!(info.bootstrap == BootstrapMode::Alone)),
         ("BootstrapExpect", json!(expected)),
         ("ConnectEnabled", json!(false)),
         ("CuriaVersion", json!(info.version)),
         ("DNSAddrs", json!(dns_addresses)),
+        ("DNSAltDomain", json!(alt_domain.unwrap_or_default())),
+        ("DNSDomain", json!(domain.unwrap_or_default())),
         ("DNSPort", json!(dns_port)),
         ("DataDir", json!(info.data_dir.to_string_lossy())),
         ("Datacenter", json!(info.datacenter)),
@@ -203,6 +219,7 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("ServerPort", json!(port(server_port))),
         ("Shards", json!(info.shards)),
         ("TaggedAddresses", json!({ "lan": ip, "wan": wan })),
+        ("Telemetry", telemetry(&info.telemetry)),
         ("Version", json!(CONSUL_VERSION)),
     ];
     fields.into_iter().collect()

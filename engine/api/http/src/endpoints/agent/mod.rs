@@ -538,6 +538,7 @@ async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
             let peer_set = context.gateway.peer_set();
             let mut current = context.info.clone();
             current.node_meta = context.node_meta.borrow().clone();
+            current.telemetry = context.telemetry.borrow().clone();
             info::this(
                 &current,
                 &status,
