@@ -21,7 +21,10 @@ fn watching(server: &Server, target: &str, headers: &[(&str, &str)]) -> Client {
     client.send(&request("GET", target, headers, b""));
     let head = client.read_head();
     assert_eq!(head.status, 200, "{target}");
-    assert_eq!(head.header("Content-Type"), Some("text/event-stream"));
+    assert_eq!(
+        head.header("Content-Type"),
+        Some("text/event-stream; charset=utf-8")
+    );
     assert_eq!(head.header("Cache-Control"), Some("no-store"));
     assert_eq!(head.header("Transfer-Encoding"), Some("chunked"));
     client

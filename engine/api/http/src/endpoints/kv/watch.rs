@@ -175,7 +175,7 @@ pub(crate) async fn watch<G: Gateway>(
         None => meta.index = feed.start().await?.0,
     }
     let body = EventsBody::of(stream::unfold(feed, Feed::next));
-    let event_stream = HeaderValue::from_static("text/event-stream");
+    let event_stream = HeaderValue::from_static("text/event-stream; charset=utf-8");
     let no_store = HeaderValue::from_static("no-store");
     Ok(Reply::new(StatusCode::OK, Content::Events(body))
         .header(header::CONTENT_TYPE, event_stream)
