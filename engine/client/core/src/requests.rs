@@ -17,7 +17,8 @@ use crate::ClientError;
 pub struct Written {
     /// `false` for a cas or a transaction that did not take effect.
     pub ok: bool,
-    /// The write's client index, which is the modify index of the rows that it wrote.
+    /// The write's client index, which the rows that it changed get as their modify index. A put of the same value and
+    /// flags leaves the row's older index, so take the index for a check-and-set from a read.
     pub index: Index,
 }
 
