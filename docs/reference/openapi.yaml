@@ -1105,6 +1105,27 @@ paths:
       responses:
         '200': {description: The agent., content: {application/json: {schema: {$ref: '#/components/schemas/Agent'}}}}
 
+  /v1/agent/ready:
+    get:
+      summary: Ask whether the agent is ready
+      operationId: getReadiness
+      tags: [Agent]
+      x-curia-only: true
+      description: |-
+        A readiness probe. A server is ready when it has caught up, and either votes in every shard or is kept as a
+        non-voter by autopilot. A client agent is ready when a server that has a leader has admitted it.
+
+        ACL: none.
+      responses:
+        '200':
+          description: The agent is ready.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Readiness'}}}
+        '503':
+          description: The agent is not ready. A text means overload instead.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Readiness'}}
+            text/plain: {}
+
   /v1/agent/version:
     get:
       summary: Read the agent's version
@@ -3739,6 +3760,13 @@ components:
           description: What `curia info` shows, by group and name.
         Coord: {type: [object, 'null'], description: Always `null`.}
         xDS: {type: [object, 'null'], description: Always `null`.}
+    Readiness:
+      description: Whether an agent is ready.
+      type: object
+      required: [Ready, Reason]
+      properties:
+        Ready: {type: boolean}
+        Reason: {type: string, description: Why the agent is not ready; empty if it is.}
     AgentIdentity:
       description: An agent's names and role.
       type: object
@@ -3842,6 +3870,7 @@ components:
         Verdict: {type: string, enum: [healthy, warning, critical], description: The worst severity of a problem.}
         Summary: {type: string, description: One line.}
         AnsweredBy: {type: string, description: A server's name.}
+        TimeMs: {type: integer, format: int64, description: 'The clock of that server, as Unix time in milliseconds.'}
         Leader: {type: string, description: The name of shard 0's leader; empty for none.}
         Voters: {type: [integer, 'null'], format: int64}
         VotersResponding: {type: [integer, 'null'], format: int64}
@@ -3858,16 +3887,15 @@ components:
       properties:
         Kind:
           type: string
-          description: >-
-            Critical: `no-quorum`, `no-leader`, `memory-full`, `disk-full`, `certificate-expired`. Warnings:
-            `server-unreachable`, `server-behind`, `slow-disk`, `slow-network`, `heavy-client`, `memory-low`,
-            `disk-low`, `certificate-expiring`, `requests-refused`. Show any other by its message.
+          description: Such as `no-leader`. `monitoring.md` in the manual lists all. Show an unknown one by its message.
         Severity: {type: string, enum: [warning, critical]}
-        Server: {type: string, description: Empty for the whole cluster.}
+        Server: {type: string, description: 'A server, or the client agent that was asked; empty for the whole cluster.'}
         Value: {type: [number, 'null'], description: The figure that shows the problem.}
         Unit:
           type: string
-          description: '`ms`, `bytes`, `percent`, `seconds`, `servers`, `shards`, `writes`, `requests`, or empty.'
+          description: >-
+            `ms`, `bytes`, `percent`, `seconds`, `servers`, `shards`, `writes`, `requests`, `elections`, `events`,
+            `files`, `registrations`, or empty.
         Message: {type: string}
         Remedy: {type: string}
         Client: {$ref: '#/components/schemas/Client', description: Only for `heavy-client`.}

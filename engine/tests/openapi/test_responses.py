@@ -409,6 +409,7 @@ class Responses(unittest.TestCase):
         eventually(lambda: server.get(f"{autopilot}/state").get("ReadReplicas"))
         eventually(lambda: server.get(f"{autopilot}/health"))
         eventually(lambda: server.get(f"{autopilot}/may-stop?node=s3"))
+        eventually(lambda: server.get("/v1/agent/ready")["Ready"])
         server.get("/v1/operator/raft/configuration?stale")
         server.get("/v1/status/leader")
         server.put("/v1/agent/force-leave/s2?prune")
@@ -419,6 +420,7 @@ class Responses(unittest.TestCase):
         eventually(lambda: server.call("POST", "/v1/operator/raft/transfer-leader"))
         newcomer = self.start("s4", acl={"enabled": False})
         self.assertEqual(newcomer.get("/v1/operator/status", token="")["Verdict"], "critical")
+        self.assertFalse(newcomer.get("/v1/agent/ready", status=503)["Ready"])
         newcomer.get("/v1/acl/tokens", token="", status=401)
 
     def replication(self) -> None:
