@@ -9,6 +9,7 @@ mod membership;
 mod old_state;
 mod partition;
 mod pause;
+mod readiness;
 mod rejoin;
 mod status;
 mod status_risks;

@@ -34,6 +34,7 @@ use curia_fsm::replication::Kind;
 use curia_membership::{
     clients::{ClientNodes, Standing},
     operator::Operation,
+    readiness::NotReady,
     status::ClientAgent,
 };
 use curia_query::acl::Resolved;
@@ -364,6 +365,9 @@ pub trait AgentProcess {
 
     /// Removes this server from the peer set, and stops it shortly after this returns.
     fn leave(&self) -> impl Future<Output = Result<(), Failure>>;
+
+    /// Whether this agent is [ready](curia_membership::readiness). It waits for at most a second.
+    fn readiness(&self) -> impl Future<Output = Result<(), NotReady>>;
 
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
     fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>>;

@@ -88,6 +88,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/agent/metrics", GET),
     at("/v1/agent/metrics/stream", GET),
     at("/v1/agent/monitor", GET),
+    at("/v1/agent/ready", GET),
     at("/v1/agent/reload", PUT),
     at("/v1/agent/self", GET),
     at("/v1/agent/service/deregister/{id}", PUT),

@@ -9,7 +9,7 @@ use crate::{
     auth,
     auth::{AclFilter, Filtered, Permission},
     endpoints::{
-        agent, autopilot, catalog, config, coordinates, migration, operator_kv, queries,
+        agent, autopilot, catalog, config, coordinates, migration, operator_kv, queries, readiness,
         replication, sessions, snapshot, status, summaries, survey, usage,
     },
     error::HttpError,
@@ -71,6 +71,7 @@ pub(crate) async fn answer<G: Gateway>(
     // Each future is boxed, so that a blocking query does not hold the memory of the largest one.
     let reply = match family {
         Family::Acl => Box::pin(crate::endpoints::acl::answer(call, rest)).await,
+        Family::Agent if rest == "ready" => Box::pin(readiness::answer(call)).await,
         Family::Agent => Box::pin(agent::answer(call, rest)).await,
         Family::Autopilot => Box::pin(autopilot::answer(call, rest)).await,
         Family::Catalog => Box::pin(catalog::answer(call, rest)).await,
@@ -99,7 +100,7 @@ pub(crate) async fn answer<G: Gateway>(
     }
 }
 
-/// Whether this is the read that the manual gives as a server's readiness probe. A stalled server forwards all others.
+/// Whether this is the read that manifests up to release 0.6 have as their probe. A stalled server forwards all others.
 fn is_readiness_probe<G: Gateway>(request: &Request<'_, G>) -> bool {
     let uri = &request.parts.uri;
     uri.path() == "/v1/catalog/service/consul"

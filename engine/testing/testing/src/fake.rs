@@ -764,6 +764,10 @@ impl AgentProcess for Fake {
         self.operate(operation).await.map(drop)
     }
 
+    async fn readiness(&self) -> Result<(), curia_membership::readiness::NotReady> {
+        Ok(())
+    }
+
     async fn auto_encrypt_authority(&self) -> Option<String> {
         None
     }

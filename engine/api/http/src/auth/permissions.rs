@@ -143,6 +143,8 @@ fn agent<'p>(rest: &'p str, node: &'p str) -> Permission<'p> {
     match what {
         "self" | "version" | "metrics" | "monitor" => of_name(Resource::Agent, node, Access::Read),
         "connect" if argument == "ca/roots" => Permission::Nothing,
+        // A probe has no token.
+        "ready" => Permission::Nothing,
         "host" => of_name(Resource::Operator, "", Access::Read),
         "join" | "leave" | "token" => of_name(Resource::Agent, node, Access::Write),
         "force-leave" => of_name(Resource::Operator, "", Access::Write),

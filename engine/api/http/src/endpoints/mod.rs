@@ -14,6 +14,7 @@ pub(crate) mod native;
 pub(crate) mod operator_kv;
 pub(crate) mod queries;
 pub(crate) mod raft;
+pub(crate) mod readiness;
 pub(crate) mod replication;
 pub(crate) mod sessions;
 pub(crate) mod snapshot;

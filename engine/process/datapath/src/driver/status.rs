@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
 };
 
@@ -39,6 +39,7 @@ pub struct StatusCache {
     ages: Arc<Ages>,
     /// The system shard's feature level; 0 before its first turn.
     feature_level: Arc<AtomicU32>,
+    is_stopping: Arc<AtomicBool>,
     events: Arc<ClusterEvents>,
     ended_sessions: Arc<EndedSessions>,
     meter: Meter,
@@ -109,6 +110,7 @@ impl StatusCache {
             acls: self.acls.clone(),
             ages: Arc::clone(&self.ages),
             feature_level: Arc::clone(&self.feature_level),
+            is_stopping: Arc::clone(&self.is_stopping),
             events: Arc::clone(&self.events),
             ended_sessions: Arc::clone(&self.ended_sessions),
             meter: self.meter.meters().of(executor),
@@ -186,6 +188,16 @@ impl StatusCache {
     /// The [stamp](TokenStamps) of a token.
     pub fn token_stamp(&self, secret: &str) -> u64 {
         (self.acls.as_ref()).map_or(0, |acls| acls.stamps.of(secret))
+    }
+
+    /// Records that this agent has begun to shut down.
+    pub fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+    }
+
+    /// Whether this agent has begun to shut down.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
     }
 
     /// The ages of the shards' states.

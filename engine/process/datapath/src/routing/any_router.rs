@@ -10,6 +10,7 @@ use curia_gateway::{
 };
 use curia_membership::{
     clients::{ClientNodes, Standing},
+    readiness::NotReady,
     status::ClientAgent,
 };
 use curia_query::acl::Resolved;
@@ -123,6 +124,17 @@ impl AgentProcess for AnyRouter {
 
     async fn leave(&self) -> Result<(), Failure> {
         self.process().control().leave().await
+    }
+
+    async fn readiness(&self) -> Result<(), NotReady> {
+        let event_loop = &self.process().event_loop;
+        if event_loop.status_cache.is_stopping() || event_loop.directory().is_leaving() {
+            return Err(NotReady::Stopping);
+        }
+        match self {
+            Self::Server(router) => router.readiness().await,
+            Self::Client(router) => router.readiness(),
+        }
     }
 
     async fn auto_encrypt_authority(&self) -> Option<String> {

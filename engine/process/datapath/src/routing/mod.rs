@@ -15,6 +15,7 @@ pub(crate) mod operations;
 mod placement;
 pub mod process;
 mod raises;
+mod readiness;
 pub mod router;
 mod sessions;
 mod spanning;

@@ -43,6 +43,7 @@ use super::{
     placement::{Placement, malformed},
     process::Process,
     raises::Raises,
+    readiness::LastStateRequest,
     spanning::deletes_in_all,
 };
 use crate::{
@@ -81,6 +82,7 @@ pub(super) struct Inner {
     wan: Rc<Wan>,
     pub(super) raises: Raises,
     pub(super) probes: Probes,
+    pub(super) last_state_request: LastStateRequest,
 }
 
 /// The failure of a request to an executor that has ended.
@@ -106,6 +108,7 @@ impl Router {
             shards: Cell::new(0),
             raises: Raises::default(),
             probes: Probes::default(),
+            last_state_request: LastStateRequest::default(),
             hold,
             wan,
         }));

@@ -363,6 +363,7 @@ impl Executor {
     }
 
     fn announce_stop(&self) {
+        self.event_loop.status_cache.set_stopping();
         log::info!(target: "agent", "Gracefully shutting down agent...");
         systemd::report_stopping();
         self.reload.stopping();

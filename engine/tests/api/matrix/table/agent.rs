@@ -40,6 +40,7 @@ fn own() -> Vec<Row> {
             "/v1/agent/connect/ca/roots",
         )
         .gives(501, "Service mesh"),
+        row("GET", "/v1/agent/ready", "/v1/agent/ready").gives(200, "\"Ready\":true"),
         row("GET", "/v1/agent/version", "/v1/agent/version")
             .gives(200, "\"HumanVersion\"")
             .reads(AGENT, OF_AGENT),

@@ -1,0 +1,23 @@
+//! `/v1/agent/ready`: the readiness probe, which Consul lacks.
+
+use curia_gateway::Gateway;
+use http::StatusCode;
+
+use super::agent::info;
+use crate::{
+    handler::call::{Call, Outcome},
+    response::reply::{Content, Reply},
+};
+
+pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+    call.acquire(false)?;
+    let (status, reason) = match call.context.gateway.readiness().await {
+        Ok(()) => (StatusCode::OK, String::new()),
+        Err(cause) => (StatusCode::SERVICE_UNAVAILABLE, cause.to_string()),
+    };
+    let verdict = serde_json::json!({"Ready": status.is_success(), "Reason": reason});
+    let document = info::document(&verdict, call.context.style(call.params.pretty));
+    let mut reply = Reply::json(Content::Whole(document));
+    reply.status = status;
+    Ok(reply)
+}
