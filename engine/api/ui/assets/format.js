@@ -1,6 +1,7 @@
 // Formats numbers, durations and sizes.
 
 const whole = new Intl.NumberFormat("en");
+const precise = new Intl.NumberFormat("en", { maximumFractionDigits: 2 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" });
 
 /** @param {number | bigint | string} value an integer of any size */
@@ -14,6 +15,16 @@ export function duration(ms) {
   if (ms === 0) return "0";
   if (ms < 1) return `${compact(ms * 1000)} µs`;
   return ms < 1000 ? `${compact(ms)} ms` : `${compact(ms / 1000)} s`;
+}
+
+/**
+ * A duration in Go's notation, in the style of the others: `1m2.345s` becomes `1 min 2.35 s`.
+ * @param {string} text
+ */
+export function goDuration(text) {
+  const parts = [...text.matchAll(/([\d.]+)([^\d.]+)/g)].filter(([, value]) => Number(value) > 0);
+  const shown = parts.map(([, value, unit]) => `${precise.format(Number(value))} ${unit === "m" ? "min" : unit}`);
+  return shown.join(" ") || "0";
 }
 
 /** @param {number} bytes */

@@ -22,20 +22,20 @@ function roundUp(value) {
 }
 
 /**
- * Splits a series where a second has no value, so that a gap shows as one.
+ * Splits a series where no server has reported a second. An idle second has no latency, and the line passes over it.
  * @param {Point[]} points
  * @param {Series["field"]} field
  */
 function runsOf(points, field) {
   /** @type {{time: number, value: number}[][]} */
   const runs = [];
+  let previous = -Infinity;
   for (const { Time: time, [field]: value } of points) {
-    if (value === null) continue;
-    const run = runs.at(-1);
-    if (run?.at(-1)?.time === time - 1) run.push({ time, value });
-    else runs.push([{ time, value }]);
+    if (time !== previous + 1) runs.push([]);
+    if (value !== null) runs.at(-1)?.push({ time, value });
+    previous = time;
   }
-  return runs;
+  return runs.filter((run) => run.length > 0);
 }
 
 export class Plot {
@@ -103,8 +103,11 @@ export class Plot {
     const lines = series.map(({ field }, number) => {
       const runs = runsOf(this.#points, field);
       const paths = runs.map((run) => `M${run.map(position).join("L")}`);
-      const dots = runs.map((run, at) => (run.length === 1 ? `${paths[at]}h0` : ""));
-      const areas = runs.map((run, at) => `${paths[at]}V${HEIGHT}h${1 - run.length}z`);
+      // Dots tell single measurements from the line between them.
+      const measured = new Set(runs.flat().map(({ time }) => time));
+      const single = runs.flat().filter(({ time }) => !measured.has(time - 1) && !measured.has(time + 1));
+      const dots = single.map((point) => `M${position(point)}h0`);
+      const areas = runs.map((run, at) => `${paths[at]}V${HEIGHT}H${(run[0]?.time ?? 0) - this.#start}z`);
       return svg(
         "g",
         { class: `series-${number}` },

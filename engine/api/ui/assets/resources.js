@@ -3,7 +3,7 @@
 import { h, patch } from "./dom.js";
 import { age, duration, size } from "./format.js";
 import { follow } from "./live.js";
-import { muted, table, unreachableNotice } from "./widgets.js";
+import { missingTable, muted, table, tableHeading, unreachableNotice } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @import { Resources } from "./types.js" */
@@ -53,9 +53,8 @@ export function resourceTable(end) {
   /** @param {Reply<{Servers: Resources[], Unreachable: string[]}>} reply */
   const show = ({ data }) => {
     const missing = unreachableNotice(data?.Unreachable, "Their resources are not shown.");
-    patch(element, data && table(COLUMNS, data.Servers, ({ Name }) => Name), missing);
+    patch(element, data && [tableHeading("Resources"), table(COLUMNS, data.Servers, ({ Name }) => Name)], missing);
   };
-  // The page's other requests report a failure. Servers before release 0.4 lack the route.
-  follow(end, "operator/servers", {}, show, () => patch(element));
+  follow(end, "operator/servers", {}, show, (error) => patch(element, missingTable("Resources", error)));
   return element;
 }

@@ -3,12 +3,13 @@
 import { h, patch } from "./dom.js";
 import { duration, integer, size } from "./format.js";
 import { follow } from "./live.js";
-import { muted, table } from "./widgets.js";
+import { missingTable, muted, table, tableHeading, unreachableNotice } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @import { ClientLoad } from "./types.js" */
 /** @import { Column } from "./widgets.js" */
 
+const TITLE = "Heaviest clients";
 /** Most clients that are shown. */
 const SHOWN_MAX = 10;
 
@@ -44,13 +45,18 @@ const COLUMNS = [
 
 /** @param {AbortSignal} end */
 export function topTable(end) {
-  const element = h("section", { class: "stack", "aria-label": "Heaviest clients" });
-  /** @param {Reply<{Clients: ClientLoad[]}>} reply */
+  const element = h("section", { class: "stack", "aria-label": TITLE });
+  /** @param {Reply<{Clients: ClientLoad[], Unreachable: string[]}>} reply */
   const show = ({ data }) => {
-    const shown = data?.Clients.slice(0, SHOWN_MAX);
-    patch(element, shown && table(COLUMNS, shown, ({ Address, AccessorID }) => `${Address} ${AccessorID}`));
+    if (!data) return patch(element);
+    const bound = data.Clients.length > SHOWN_MAX ? `; only the first ${SHOWN_MAX}, curia operator top lists more` : "";
+    patch(
+      element,
+      tableHeading(TITLE, `in the last minute${bound}`),
+      table(COLUMNS, data.Clients.slice(0, SHOWN_MAX), ({ Address, AccessorID }) => `${Address} ${AccessorID}`),
+      unreachableNotice(data.Unreachable, "The requests served there are not counted."),
+    );
   };
-  // The page's other requests report a failure. Servers before release 0.5 lack the route.
-  follow(end, "operator/top", {}, show, () => patch(element));
+  follow(end, "operator/top", {}, show, (error) => patch(element, missingTable(TITLE, error)));
   return element;
 }

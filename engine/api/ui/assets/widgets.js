@@ -158,12 +158,14 @@ export const readNotice = (error) => !(error instanceof ApiError && error.status
 export const unreachableNotice = (names, effect) =>
   Boolean(names?.length) && notice("warn", `No report from ${names?.join(", ")}.`, effect);
 
+/** Whether ACLs may hide results without a mark: the server does not tell the anonymous token that it has filtered. */
+export const isAnonymous = () => acls.enabled && ["", "anonymous"].includes(token());
+
 /** @param {boolean} isFiltered */
 function aclNotice(isFiltered) {
   if (isFiltered) return notice("info", "Some results are hidden.", "Your token may not read them.");
-  // The server does not tell an anonymous caller that it has filtered a result.
-  const isAnonymous = acls.enabled && !token();
-  return isAnonymous && notice("info", "You are not logged in.", "This shows only what the anonymous token may read.");
+  if (!isAnonymous()) return false;
+  return notice("info", "You are not logged in.", "This shows only what the anonymous token may read.");
 }
 
 /** The queries of a page, and the notices about them. */
@@ -249,6 +251,21 @@ export function table(columns, rows, keyOf) {
   );
   return h("div", { class: "card table" }, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
 }
+
+/**
+ * The heading of one of a page's several tables.
+ * @param {string} title
+ * @param {string} [scope] what the table covers
+ */
+export const tableHeading = (title, scope) => h("div", { class: "line" }, h("h2", {}, title), scope && muted(scope));
+
+/**
+ * What stands in for a table that could not be read.
+ * @param {string} title
+ * @param {unknown} error
+ */
+export const missingTable = (title, error) =>
+  tableHeading(title, needsNewerServers(error) ? "the servers need a newer release" : "the servers have not reported");
 
 /**
  * A search field, which the key `/` focuses. Its text is the parameter `q` of the URL, unless it may be a secret: URLs

@@ -120,7 +120,7 @@ export function incidentTests(world) {
     await shows(page, "tbody tr:only-child", failed);
     await page.getByRole("searchbox").fill(destroyed);
     await click(page, "Look up");
-    await shows(page, "main", "No matching end of a session is recorded");
+    await shows(page, "main", "No matching end of a session is recorded", "until it restarts");
     await page.getByLabel("Look up by").selectOption("Session ID");
     await click(page, "Look up");
     await shows(page, "tbody tr:only-child", destroyed, "and others", "it was destroyed");
@@ -137,6 +137,7 @@ export function incidentTests(world) {
     await shows(page, "tbody tr:first-child", "large/", memory + keys);
     await showsText(page, "tbody tr:nth-child(2)", "<b>small/");
     await shows(page, "tbody tr:last-child", "keys in no folder");
+    await shows(page, "main", "Only keys are counted");
     await follow(page, "large/");
     await shows(page, "tbody tr:first-child", "deep/");
     await server.put("kv/du/large/c", "");
@@ -157,6 +158,9 @@ export function incidentTests(world) {
     await follow(narrow, "Open folder");
     await click(narrow, "Delete folder");
     await shows(narrow, "dialog", "1 key that your token may read, and maybe others");
+    const anonymous = await world.open(test, "keys/du/", "");
+    await click(anonymous, "Delete folder");
+    await shows(anonymous, "dialog", "0 keys that your token may read, and maybe others");
   });
 
   it("lists a key's changes by pages", async (test) => {

@@ -2,6 +2,7 @@
 
 import { ApiError } from "../api.js";
 import { h } from "../dom.js";
+import { goDuration } from "../format.js";
 import { href } from "../routes.js";
 import { link, mono, muted, tags } from "../widgets.js";
 import { choiceField, codeField, itemsField, namesAt, suggest, textField, words } from "./fields.js";
@@ -219,7 +220,11 @@ export const KINDS = [
     columns: [
       { title: "Type", cell: ({ Type }) => Type },
       DESCRIPTION,
-      { title: "Token lifetime", class: "fit", cell: ({ MaxTokenTTL }) => MaxTokenTTL ?? muted("until logout") },
+      {
+        title: "Token lifetime",
+        class: "fit",
+        cell: ({ MaxTokenTTL }) => (MaxTokenTTL ? goDuration(MaxTokenTTL) : muted("until logout")),
+      },
     ],
     fields: (method, isNew) => [
       nameField(method, !isNew),

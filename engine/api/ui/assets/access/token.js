@@ -4,7 +4,7 @@ import { pathOf, request } from "../api.js";
 import { h, patch } from "../dom.js";
 import { dateTime, integer } from "../format.js";
 import { href } from "../routes.js";
-import { badge, errorNotice, facts, link, mono, muted } from "../widgets.js";
+import { badge, errorNotice, facts, isAnonymous, link, mono, muted } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { AclObject, Explanation } from "../types.js" */
@@ -82,7 +82,7 @@ export function explainCard({ AccessorID }) {
 }
 
 /** @typedef {(query: {resource: string, name: string}) => Promise<Explanation | null>} Explain */
-/** @typedef {{total: number, checked: number, hidden: string[]}} Nodes */
+/** @typedef {{total: number, checked: number, hidden: string[], isPartial: boolean}} Nodes */
 
 /**
  * The nodes of a service that the user sees, and those of the first ones that the token may not read.
@@ -99,16 +99,16 @@ async function nodesOf(service, explain, signal) {
   const checked = all.slice(0, NODES_CHECKED_MAX);
   const decisions = await Promise.all(checked.map((name) => explain({ resource: "node", name })));
   const hidden = checked.filter((_, at) => !decisions[at]?.Allowed.read);
-  return { total: all.length, checked: checked.length, hidden };
+  return { total: all.length, checked: checked.length, hidden, isPartial: reply?.isFiltered || isAnonymous() };
 }
 
 /** @param {Nodes} nodes */
-function nodesNote({ total, checked, hidden }) {
+function nodesNote({ total, checked, hidden, isPartial }) {
   const rule = "An instance is listed only with node:read on its node.";
   if (total === 0) return h("p", {}, `${rule} You see no instance, so no node was checked.`);
   const found = hidden.length > 0 ? `The token lacks that for ${hidden.join(", ")}` : "The token has that";
   const scope = checked < total ? `, among the first ${integer(checked)} of ${integer(total)} nodes` : "";
-  return h("p", {}, `${rule} ${found}${scope}.`);
+  return h("p", {}, `${rule} ${found}${scope}.`, isPartial && " Instances that you may not read were not checked.");
 }
 
 /**

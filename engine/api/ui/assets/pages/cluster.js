@@ -4,7 +4,7 @@
 
 import { request } from "../api.js";
 import { h, patch } from "../dom.js";
-import { byName, compact, duration, integer, plural } from "../format.js";
+import { byName, compact, duration, goDuration, integer, plural } from "../format.js";
 import { repeat } from "../live.js";
 import { Plot, SPAN_S_MAX } from "../plot.js";
 import { resourceTable } from "../resources.js";
@@ -12,7 +12,7 @@ import { problemList, toneAndLabel } from "../status.js";
 import { topTable } from "../top.js";
 import { href } from "../routes.js";
 import { badge, heading, icon, isDenied, link, mono, muted, needsNewerServers, readNotice } from "../widgets.js";
-import { table, tabs } from "../widgets.js";
+import { table, tableHeading, tabs } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Child } from "../dom.js" */
@@ -49,7 +49,8 @@ export const clusterTabs = (current) =>
 export function clusterPage(end) {
   const plots = createPlots();
   const [notices, source] = [h("div", { class: "stack" }), muted()];
-  const [tiles, servers, shards] = [h("div", { class: "tiles" }), h("div"), h("div", { hidden: true })];
+  const tiles = h("div", { class: "tiles" });
+  const [servers, shards] = [h("div", { class: "stack" }), h("div", { class: "stack" })];
   const plotRow = h("div", { class: "plots" }, plots.map((plot) => plot.element));
   const tables = [servers, resourceTable(end), shards, topTable(end)];
   const problems = h("div", { class: "stack" });
@@ -81,9 +82,8 @@ export function clusterPage(end) {
     patch(source, `Answered by ${activity.Node} · plots measured on ${activity.MeasuredOn}`);
     patch(tiles, statusTile(status), overview(activity, members));
     patch(problems, problemList(status.Problems));
-    patch(servers, serverTable(members.servers));
-    shards.hidden = sample.shards.length < 2;
-    if (!shards.hidden) patch(shards, shardTable(sample, previous));
+    patch(servers, tableHeading("Servers"), serverTable(members.servers));
+    patch(shards, sample.shards.length > 1 && [tableHeading("Shards"), shardTable(sample, previous)]);
     previous = sample;
     for (const plot of plots) plot.show(points);
     return INTERVAL_MS - (performance.now() - begun);
@@ -222,7 +222,7 @@ function serverBadge({ health, status }) {
 /** @param {Server} server */
 function lastContact({ role, health, lastIndex }) {
   if (!health || role === "Leader") return muted("–");
-  return lastIndex ? health.LastContact.replace(/(\.\d)\d+/, "$1") : "not in this term";
+  return lastIndex ? goDuration(health.LastContact) : "not in this term";
 }
 
 /** @param {Server[]} servers */

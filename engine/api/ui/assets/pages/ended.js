@@ -72,6 +72,7 @@ function listEnds(end, body, query) {
       unreachableNotice(Unreachable, "The ends recorded there are missing."),
       Sessions.length > 0 ? table(COLUMNS, Sessions, ({ ID, Time }) => `${ID} ${Time}`) : empty(nothing),
       Sessions.length >= ANSWERED_MAX && muted(`These are the newest ${ANSWERED_MAX}. A lookup searches all.`),
+      muted("A server keeps the newest ends until it restarts, and none of a session that was destroyed without keys."),
     );
   };
   sources.follow("session/ended", show, query);

@@ -74,5 +74,6 @@ export function eventsPage(end) {
   };
   sources.follow("operator/events", show);
   const top = [heading(["Events"], list.search), clusterTabs("events")];
-  return { title: "Events", content: [...top, sources.notices, unreachable, list.element] };
+  const bound = muted("Each server keeps only its newest events of each kind. Those of removed servers are gone.");
+  return { title: "Events", content: [...top, sources.notices, unreachable, list.element, bound] };
 }

@@ -7,7 +7,7 @@ import { Holders, breadcrumbs, parentOf, sizeOf } from "../kv.js";
 import { follow } from "../live.js";
 import { href, setParams } from "../routes.js";
 import { Sources, confirmAction, empty, errorNotice, heading, icon, link, mono } from "../widgets.js";
-import { buttonLink, isDenied, muted, searchField, table } from "../widgets.js";
+import { buttonLink, isAnonymous, isDenied, muted, searchField, table } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Amount, Entry } from "../types.js" */
@@ -68,7 +68,8 @@ async function deleteQuestion(folder, signal) {
   try {
     const { data, isFiltered } = await request("operator/kv/usage", { query: { prefix: folder, limit: "0" }, signal });
     const count = h("strong", {}, plural(/** @type {Amount} */ (data).Keys, "key"));
-    return [...question, "The folder has ", count, isFiltered ? " that your token may read, and maybe others." : "."];
+    const isPartial = isFiltered || isAnonymous();
+    return [...question, "The folder has ", count, isPartial ? " that your token may read, and maybe others." : "."];
   } catch (error) {
     const cause = isDenied(error) ? "your token may not list them" : "the servers have not counted them";
     return [...question, h("strong", {}, "Their number is unknown"), `: ${cause}.`];

@@ -6,7 +6,8 @@ import { address } from "../format.js";
 import { CHECK_COLUMNS, checkList, checkTexts, healthBadge, healthyInstances, summary } from "../health.js";
 import { statusOfTotals, totalsTexts, worst, worstFirst } from "../health.js";
 import { href } from "../routes.js";
-import { List, Sources, empty, facts, heading, link, metaPairs, mono, muted, table, tags } from "../widgets.js";
+import { List, Sources, empty, facts, heading, isAnonymous, link, metaPairs, mono, muted } from "../widgets.js";
+import { table, tags } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { Status } from "../health.js" */
@@ -68,7 +69,8 @@ export function nodePage(end, name) {
   let checks;
   const show = () => {
     if (!catalog?.data || !checks) {
-      patch(about, catalog && checks && empty("This node is not in the catalog."));
+      const orHidden = catalog?.isFiltered || isAnonymous() ? ", or your token may not read it" : "";
+      patch(about, catalog && checks && empty(`This node is not in the catalog${orHidden}.`));
       return list.show(undefined);
     }
     const byService = Map.groupBy(checks.data ?? [], (check) => check.ServiceID);

@@ -2,7 +2,7 @@
 
 import { request } from "../api.js";
 import { h, patch } from "../dom.js";
-import { byName, duration, integer } from "../format.js";
+import { byName, duration, goDuration, integer } from "../format.js";
 import { href } from "../routes.js";
 import { List, Sources, confirmAction, errorNotice, heading, link, mono, muted, table } from "../widgets.js";
 import { tabs, tags } from "../widgets.js";
@@ -101,7 +101,7 @@ export function sessionsPage(end) {
     { title: "ID", class: "wide", cell: ({ ID }) => mono(ID) },
     { title: "Node", cell: ({ Node }) => link(href("nodes", Node), Node) },
     { title: "Keys", cell: (session) => keyLinks(keysOf(session)) },
-    { title: "TTL", class: "number", cell: ({ TTL }) => TTL || muted("–") },
+    { title: "TTL", class: "number", cell: ({ TTL }) => (TTL ? goDuration(TTL) : muted("–")) },
     { title: "Lock delay", class: "number wide", cell: ({ LockDelay }) => duration(LockDelay / 1e6) },
     { title: "Behavior", class: "wide", cell: ({ Behavior }) => Behavior },
     { title: "Checks", class: "wide", cell: (session) => tags(checkIds(session)) },

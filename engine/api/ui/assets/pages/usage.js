@@ -25,7 +25,12 @@ export function usagePage(end, folder) {
   read();
   const controls = [h("button", { onclick: read }, "Refresh"), buttonLink(href("keys", folder), "Open folder")];
   const top = heading(breadcrumbs(folder, "usage", "Usage"), ...controls);
-  return { title: `Usage of ${folder || "all keys"}`, content: [top, sources.notices, body] };
+  const scope = muted(
+    "Only keys are counted. The catalog, sessions, ACLs and tombstones take memory too: the ",
+    link(href("cluster"), "Cluster page"),
+    " shows the size of the whole state.",
+  );
+  return { title: `Usage of ${folder || "all keys"}`, content: [top, sources.notices, body, scope] };
 }
 
 /**
