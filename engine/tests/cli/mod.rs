@@ -5,6 +5,7 @@ mod benchmark;
 mod cluster;
 mod every_command;
 mod lock;
+mod partial_results;
 mod pipes;
 mod recover;
 mod reload;

@@ -4,15 +4,18 @@ use std::{process::Command, thread};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{
-    acl::{ROOT, bearer, delete, get, policy, post, put, status_and_text, token, with},
-    check,
-    group::{Group, STEADY},
-    http::Answer,
-    network::Network,
-    requests::until,
-    server::Server,
-    wait_for,
+use crate::{
+    cli_support::{self, finish},
+    cluster::{
+        acl::{ROOT, bearer, delete, get, policy, post, put, status_and_text, token, with},
+        check,
+        group::{Group, STEADY},
+        http::Answer,
+        network::Network,
+        requests::until,
+        server::Server,
+        wait_for,
+    },
 };
 
 /// The initial management token of a secondary datacenter that has one of its own.
@@ -222,6 +225,14 @@ fn forwards_requests(one: &Server, two: &Server, app: &str) {
     let usage = get(two, "/v1/operator/usage?global=true", ROOT).json();
     let billable = |name: &str| usage["Usage"][name]["BillableServiceInstances"].as_u64();
     assert_eq!((billable("dc1"), billable("dc2")), (Some(1), Some(0)));
+    let local = token(
+        two,
+        json!({"Local": true, "Policies": [{"Name": "global-management"}]}),
+    );
+    let mut usage = cli_support::curia(&["operator", "usage", "instances", "-all-datacenters"]);
+    usage.env("CONSUL_HTTP_ADDR", two.http_address().to_string());
+    usage.env("CONSUL_HTTP_TOKEN", local["SecretID"].as_str().unwrap());
+    finish(usage, "").has(0, "datacenter \"dc1\" is not counted");
 }
 
 #[test]

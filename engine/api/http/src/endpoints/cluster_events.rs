@@ -70,7 +70,9 @@ pub(crate) async fn answer<G: Gateway>(
         events: events.filter(is_visible).collect(),
         unreachable: reports.unreachable,
     };
-    let is_filtered = shown.events.len() < all && principal.reports_filtering();
+    let hides_authors = shown.events.iter().any(|it| it.deleted.is_some())
+        && !principal.may(Resource::Acl, b"", Access::Read);
+    let is_filtered = (shown.events.len() < all || hides_authors) && principal.reports_filtering();
     let body = document(&shown, context.style(params.pretty));
     Ok(Reply::json(Content::Whole(body)).filtered(is_filtered))
 }

@@ -75,10 +75,10 @@ pub(crate) async fn servers<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 
 pub(crate) async fn top<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.acquire(false)?;
-    let sees_accessors = call
-        .principal()
-        .await?
-        .may(Resource::Acl, b"", Access::Read);
+    let principal = call.principal().await?;
+    let sees_accessors = principal.may(Resource::Acl, b"", Access::Read);
+    call.acl_filtered
+        .set(Some(!sees_accessors && principal.reports_filtering()));
     let reports = survey::<G, Vec<ClientLoad>>(&call.context.gateway, Topic::Top).await?;
     let parts = reports.answered.into_iter().flat_map(|(_, report)| report);
     let mut clients = ClientLoad::heaviest(parts.map(|mut part| {

@@ -8,6 +8,7 @@ mod credentials;
 pub(crate) mod flags;
 pub(crate) mod kv_row;
 pub(crate) mod load;
+mod partial;
 mod tls;
 mod unix;
 
@@ -87,6 +88,8 @@ pub(crate) struct Reply {
     pub(crate) warnings: Vec<String>,
     /// Whether ACLs may have hidden a part of a listing.
     pub(crate) may_be_filtered: bool,
+    /// Whether `X-Consul-KnownLeader` is false.
+    pub(crate) lacks_leader: bool,
     pub(crate) body: Vec<u8>,
 }
 
@@ -221,6 +224,7 @@ impl Client {
         let request = request.timeout_recv_response(Some(self.timeout));
         let called = request.timeout_per_read(Some(self.timeout)).build().call();
         let response = called.map_err(|error| self.failed(error, self.timeout))?;
+        self.warn_if_outdated(response.headers());
         match response.status().as_u16() {
             200 => Ok((index_of(&response), response.into_body().into_reader())),
             _ => Err(self.read(Ok(response), self.timeout)?.refusal()),
@@ -343,11 +347,9 @@ impl Client {
         let index = index_of(&response);
         let content_hash = header("X-Consul-ContentHash");
         let elsewhere = header("Location").filter(|_| (300..400).contains(&status));
-        // A server does not tell a caller without a token what it has hidden.
-        let has_token = self.who.iter().any(|(name, _)| *name == "X-Consul-Token");
-        let denies = header("X-Consul-Default-Acl-Policy").is_some_and(|it| it == "deny");
-        let is_filtered =
-            header("X-Consul-Results-Filtered-By-ACLs").is_some_and(|it| it == "true");
+        let may_be_filtered = self.may_be_filtered(response.headers());
+        let lacks_leader = partial::lacks_leader(response.headers());
+        self.warn_if_outdated(response.headers());
         let warnings = response.headers().get_all("X-Curia-Warning").iter();
         let warnings = warnings
             .filter_map(|value| Some(value.to_str().ok()?.to_owned()))
@@ -366,7 +368,8 @@ impl Client {
             content_hash,
             elsewhere,
             warnings,
-            may_be_filtered: is_filtered || denies && !has_token,
+            may_be_filtered,
+            lacks_leader,
             body,
         })
     }

@@ -141,7 +141,7 @@ fn nodes(flags: &CatalogNodes) -> Result<(), CliError> {
         None => ("/v1/catalog/nodes".into(), "nodes"),
     };
     let mut nodes: Vec<Node> = Client::new(&flags.client)?
-        .get(&path, &query)
+        .list(&path, &query)
         .and_then(|reply| reply.json())
         .context(format_args!("Error listing {what}"))?;
     // A node with several instances of the service is one node.
@@ -198,7 +198,7 @@ fn services(flags: &CatalogServices) -> Result<(), CliError> {
     let query = node_meta(&flags.node_meta)?;
     let services: BTreeMap<String, Vec<String>> = match &flags.node {
         None => client
-            .get("/v1/catalog/services", &query)
+            .list("/v1/catalog/services", &query)
             .and_then(|reply| reply.json())
             .context("Error listing services")?,
         Some(node) => of_node(&client, node, &query)?,
@@ -229,7 +229,7 @@ fn of_node(
     query: &[String],
 ) -> Result<BTreeMap<String, Vec<String>>, CliError> {
     let found: Option<OfNode> = client
-        .get(&path_of("/v1/catalog/node", node), query)
+        .list(&path_of("/v1/catalog/node", node), query)
         .and_then(|reply| reply.json())
         .context("Error listing services for node")?;
     let mut services: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -55,12 +55,15 @@ pub(crate) fn run(flags: &EventsFlags) -> Result<(), CliError> {
     let is_json = flags.format.json()?;
     let getting = "Error getting events";
     let body = Client::new(&flags.client)?
-        .get("/v1/operator/events", &[])
+        .list("/v1/operator/events", &[])
         .and_then(|reply| reply.success())
         .context(getting)?;
     let listing: Listing = serde_json::from_slice(&body)
         .context("unexpected response from the server")
         .context(getting)?;
+    eprintln!(
+        "Each server keeps only its newest events of each kind. Those of removed servers are gone."
+    );
     if !listing.unreachable.is_empty() {
         let names = escape_controls(&listing.unreachable.join(", "));
         eprintln!(

@@ -154,7 +154,7 @@ fn list(flags: &ConfigList) -> Result<(), CliError> {
         .map(|text| pair("filter", text))
         .collect();
     let entries: Option<Vec<Value>> = Client::new(&flags.client)?
-        .get(&path_of("/v1/config", &flags.kind), &query)
+        .list(&path_of("/v1/config", &flags.kind), &query)
         .and_then(|reply| reply.json())
         .context(format_args!(
             "Error listing config entries for kind {:?}",

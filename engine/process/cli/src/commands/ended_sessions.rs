@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::cluster_events::in_seconds;
 use crate::{
-    client::{Client, flags::ClientFlags, kv_path, kv_row::Row, pair, path_of},
+    client::{Client, Reply, flags::ClientFlags, kv_path, kv_row::Row, pair, path_of},
     error::{CliError, Context},
     format::{
         arguments::only,
@@ -111,8 +111,8 @@ impl Ended {
     }
 }
 
-/// The listing, and its JSON.
-fn look_up(client: &Client, query: &[String]) -> Result<(Listing, Vec<u8>), CliError> {
+/// The listing, and the response that has it.
+fn look_up(client: &Client, query: &[String]) -> Result<(Listing, Reply), CliError> {
     let reply = client.get("/v1/session/ended", query)?;
     if reply.lacks_route() {
         return Err(CliError(
@@ -120,9 +120,12 @@ fn look_up(client: &Client, query: &[String]) -> Result<(Listing, Vec<u8>), CliE
                 .into(),
         ));
     }
-    let body = reply.success()?;
-    let listing = serde_json::from_slice(&body).context("unexpected response from the server")?;
-    Ok((listing, body))
+    if reply.status != 200 {
+        return Err(reply.refusal());
+    }
+    let listing =
+        serde_json::from_slice(&reply.body).context("unexpected response from the server")?;
+    Ok((listing, reply))
 }
 
 pub(crate) fn run(flags: &EndedFlags) -> Result<(), CliError> {
@@ -147,14 +150,22 @@ pub(crate) fn run(flags: &EndedFlags) -> Result<(), CliError> {
         // The token may not be allowed to read that key.
         found = look_up(&client, &query).unwrap_or(found);
     }
-    let (listing, body) = found;
+    let (listing, reply) = found;
+    reply.warn_if_partial();
+    let is_missing = listing.sessions.is_empty() && !query.is_empty();
+    if flags.args.is_empty() && !is_missing {
+        eprintln!(
+            "At most the newest 100 ends are listed. A server keeps ends until it restarts, and none of a session that \
+             was destroyed without keys."
+        );
+    }
     if let Some(gap) = listing.gap() {
         eprintln!("Warning: some ends may be unknown, because {gap}");
     }
     if is_json {
-        say(indented(&String::from_utf8_lossy(&body), "    "))?;
+        say(indented(&String::from_utf8_lossy(&reply.body), "    "))?;
     }
-    if listing.sessions.is_empty() && !query.is_empty() {
+    if is_missing {
         return Err(CliError(format!(
             "No end of {subject} is recorded, or the token may not read it. A server keeps the newest ends until it \
              restarts, each with up to {END_KEYS_MAX} keys, and none of a session that was destroyed without keys"

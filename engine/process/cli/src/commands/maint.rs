@@ -98,7 +98,7 @@ pub(crate) fn run(flags: &MaintFlags) -> Result<(), CliError> {
 
 fn list(client: &Client) -> Result<(), CliError> {
     let checks: BTreeMap<String, Check> = client
-        .get("/v1/agent/checks", &[])
+        .list("/v1/agent/checks", &[])
         .and_then(|reply| reply.json())
         .context("Error getting checks")?;
     for check in checks.into_values() {

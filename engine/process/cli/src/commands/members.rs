@@ -134,10 +134,12 @@ pub(crate) fn members(flags: &MembersFlags) -> Result<ExitCode, CliError> {
     query.extend(flags.wan.then(|| "wan=1".into()));
     let filter = flags.filter.as_ref();
     query.extend(filter.map(|filter| crate::client::pair("filter", filter)));
-    let mut members: Vec<Member> = Client::new(&flags.client)?
-        .get("/v1/agent/members", &query)
+    let client = Client::new(&flags.client)?;
+    let mut members: Vec<Member> = client
+        .list("/v1/agent/members", &query)
         .and_then(|reply| reply.json())
         .context("Error retrieving members")?;
+    client.warn_if_cut_off();
     // An agent lists itself, so only ACLs can empty the unfiltered list.
     if members.is_empty() && query.is_empty() {
         eprintln!(

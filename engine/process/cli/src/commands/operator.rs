@@ -79,6 +79,12 @@ fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
         .context("unexpected response from the server")
         .context(getting)?;
     print!("{}", table(&configuration));
+    if configuration.servers.iter().any(|it| it.last_index == 0) {
+        eprintln!(
+            "Warning: a commit index of 0 is unknown: only a leader knows it, of the servers that have answered it. \
+             `curia status` asks each server"
+        );
+    }
     Ok(())
 }
 
@@ -102,6 +108,7 @@ fn table(configuration: &Configuration) -> String {
         let state = if server.leader { "leader" } else { "follower" };
         let trails = match newest.saturating_sub(server.last_index) {
             _ if server.leader => "-".to_string(),
+            _ if newest == 0 || server.last_index == 0 => "unknown".to_string(),
             1 => "1 commit".to_string(),
             commits => format!("{commits} commits"),
         };

@@ -169,7 +169,7 @@ fn list(flags: &SessionList) -> Result<(), CliError> {
     };
     let listing = "Error listing sessions";
     let reply = Client::new(&flags.client)?
-        .get(&path, &[])
+        .list(&path, &[])
         .context(listing)?;
     if flags.format.json()? {
         let body = reply.success().context(listing)?;
@@ -196,12 +196,17 @@ fn info(flags: &SessionOne) -> Result<(), CliError> {
     let reply = client
         .get(&path_of("/v1/session/info", id), &[])
         .context(reading)?;
+    let or_hidden = if reply.may_be_filtered {
+        ", or ACLs hide it from this token"
+    } else {
+        ""
+    };
     let body = reply.success().context(reading)?;
     let rows: Vec<Row> = serde_json::from_slice::<Option<_>>(&body)
         .context(reading)?
         .unwrap_or_default();
     let Some(row) = rows.first() else {
-        let missing = format!("Error! No session exists with id: {id}");
+        let missing = format!("Error! No session exists with id: {id}{or_hidden}");
         return Err(with_end(missing, &client, id));
     };
     if flags.format.json()? {

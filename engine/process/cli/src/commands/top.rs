@@ -1,7 +1,7 @@
 //! `curia operator top`: lists the clients that load the cluster most.
 
 use clap::Args;
-use curia_membership::survey::ClientLoad;
+use curia_membership::survey::{ClientLoad, TOP_CLIENTS_MAX};
 use curia_runtime::monitor::line::escape_controls;
 use serde::Deserialize;
 
@@ -45,12 +45,15 @@ pub(crate) fn run(flags: &TopFlags) -> Result<(), CliError> {
     let is_json = flags.format.json()?;
     let getting = "Error getting the heaviest clients";
     let body = Client::new(&flags.client)?
-        .get("/v1/operator/top", &[])
+        .list("/v1/operator/top", &[])
         .and_then(|reply| reply.success())
         .context(getting)?;
     let listing: Listing = serde_json::from_slice(&body)
         .context("unexpected response from the server")
         .context(getting)?;
+    if listing.clients.len() >= TOP_CLIENTS_MAX {
+        eprintln!("Only the {TOP_CLIENTS_MAX} heaviest clients of the last minute are listed.");
+    }
     if !listing.unreachable.is_empty() {
         let names = escape_controls(&listing.unreachable.join(", "));
         eprintln!(

@@ -68,10 +68,14 @@ pub(crate) fn run(UsageCommand::Instances(flags): &UsageCommand) -> Result<(), C
         ));
     }
     let query = Vec::from_iter(flags.all_datacenters.then(|| "global=true".to_owned()));
-    let document: Document = Client::new(&flags.client)?
+    let client = Client::new(&flags.client)?;
+    let document: Document = client
         .get("/v1/operator/usage", &query)
         .and_then(|reply| reply.json())
         .context("Error fetching usage information")?;
+    if flags.all_datacenters {
+        document.warn_of_missing_datacenters(&client);
+    }
     if !flags.connect {
         say(document.billable(flags.all_datacenters))?;
     }
@@ -82,6 +86,23 @@ pub(crate) fn run(UsageCommand::Instances(flags): &UsageCommand) -> Result<(), C
 }
 
 impl Document {
+    /// As in Consul, the route leaves such datacenters out without a mark.
+    fn warn_of_missing_datacenters(&self, client: &Client) {
+        let known = client.get("/v1/catalog/datacenters", &[]);
+        match known.and_then(|reply| reply.json::<Vec<String>>()) {
+            Ok(names) => {
+                for name in names.iter().filter(|it| !self.usage.contains_key(*it)) {
+                    eprintln!(
+                        "Warning: datacenter {name:?} is not counted, because it did not answer or refused the token"
+                    );
+                }
+            }
+            Err(why) => eprintln!(
+                "Warning: datacenters may be missing, because their list cannot be read: {why}"
+            ),
+        }
+    }
+
     fn billable(&self, by_datacenter: bool) -> String {
         let services: u64 = self.usage.values().map(|it| it.services).sum();
         let total: u64 = self

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use curia_registry::events::EVENTS_MAX;
 use curia_syntax::go_compat::parse_bool;
 use serde_json::{Value, value::RawValue};
 
@@ -151,6 +152,10 @@ impl Source {
             }
         };
         let reply = client.get_blocking(&self.path, &query, wait)?;
+        // ACLs refuse a single key or service, and do not filter it.
+        if !matches!(self.shape, Shape::Key | Shape::Hashed) {
+            reply.warn_if_partial();
+        }
         self.read(reply, mark)
     }
 
@@ -178,7 +183,13 @@ impl Source {
                 let all = compact(&text(reply)?);
                 let events: Vec<&RawValue> = serde_json::from_str(&all).map_err(unreadable)?;
                 let events: Vec<&str> = events.iter().map(|event| event.get()).collect();
-                format!("[{}]", newer(&events, asked).join(","))
+                let events = newer(&events, asked);
+                if events.len() >= EVENTS_MAX {
+                    eprintln!(
+                        "Warning: earlier events may be missing, because an agent keeps only {EVENTS_MAX}"
+                    );
+                }
+                format!("[{}]", events.join(","))
             }
         };
         Ok(Answer { mark, text })
@@ -226,6 +237,7 @@ mod tests {
             elsewhere: None,
             warnings: Vec::new(),
             may_be_filtered: false,
+            lacks_leader: false,
             body: body.into(),
         }
     }

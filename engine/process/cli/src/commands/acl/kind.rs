@@ -201,7 +201,7 @@ impl Kind {
     ) -> Result<(), CliError> {
         let all = shown
             .client()?
-            .get(self.all, query)
+            .list(self.all, query)
             .and_then(|reply| reply.success())
             .context(format_args!("Failed to retrieve the {} list", self.noun))?;
         shown.print(&all, |all: &Vec<T>, meta| pretty(all, meta))

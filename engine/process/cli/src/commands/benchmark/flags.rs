@@ -37,7 +37,8 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// also needs operator:read, and ten times its size free on every server.
 ///
 /// Without -rate it sends as fast as the cluster answers, which slows other clients down. Its
-/// writes displace the watch history. A run fails if a measured request fails, or if it is stopped.
+/// writes displace the watch history, which erases what `curia kv history` shows: do not run it while
+/// you investigate an incident. A run fails if a measured request fails, or if it is stopped.
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct BenchmarkFlags {

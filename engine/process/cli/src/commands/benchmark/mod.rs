@@ -136,8 +136,9 @@ impl<'a> Plan<'a> {
             self.keys.prefixes.join(", ")
         ));
         note(
-            "Warning: the benchmark's writes displace the watch history. A watch that is slow or reconnects may have \
-              to read all its keys again.",
+            "Warning: the benchmark's writes displace the watch history, and so erase the former values that \
+             `curia kv history` shows, of all keys. A watch that is slow or reconnects may have to read all its keys \
+             again. The load also replaces the figures of `curia operator top` and the dashboard's plots.",
         );
     }
 

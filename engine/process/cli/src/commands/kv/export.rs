@@ -51,7 +51,8 @@ pub(super) fn run(flags: &KvExport) -> Result<(), CliError> {
         ));
     }
     let querying = "Error querying Consul agent";
-    let reply = Client::new(&flags.client)?
+    let client = Client::new(&flags.client)?;
+    let reply = client
         .get(&kv_path(&key_of(&flags.args)), &["recurse".into()])
         .context(querying)?;
     let may_be_filtered = reply.may_be_filtered;
@@ -59,7 +60,7 @@ pub(super) fn run(flags: &KvExport) -> Result<(), CliError> {
         true => Vec::new(),
         false => reply.json().context(querying)?,
     };
-    if may_be_filtered {
+    if may_be_filtered || client.is_anonymous() {
         eprintln!(
             "Warning: this export may be incomplete, because ACLs hide the keys that its token cannot read; \
              use a token with key_prefix read on the whole prefix"

@@ -67,7 +67,9 @@ pub(super) fn run(flags: &KvGet) -> Result<(), CliError> {
     };
     let querying = "Error querying Consul agent";
     let reply = client.get(&kv_path(&key), &query).context(querying)?;
-    if reply.status == 404 && !many {
+    if many {
+        reply.warn_if_partial();
+    } else if reply.status == 404 {
         return fail(format!("No key exists at: {key}"));
     }
     if reply.has_no_keys().context(querying)? {

@@ -108,6 +108,10 @@ pub(super) fn run(flags: &KvHistory) -> Result<(), CliError> {
         true => say(indented(&document.to_string(), "    "))?,
         false => say(history.table()?.trim_end())?,
     }
+    let lacks_prefix = |it: &Item| it.op.as_deref() == Some("delete-tree") && it.prefix.is_none();
+    if history.changes.iter().any(lacks_prefix) {
+        eprintln!("Warning: ACLs hide the prefix of a recursive delete from this token");
+    }
     eprintln!("{}", history.end());
     Ok(())
 }
