@@ -2,6 +2,8 @@
 
 mod admission;
 mod gotchas;
+mod hello;
 mod invalid_input;
 mod matrix;
+mod refusals;
 mod unusual_input;

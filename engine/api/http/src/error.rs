@@ -63,9 +63,12 @@ impl HttpError {
 
     /// Adds to [`Self::body_too_large`] the configuration key that sets the limit. Other errors are unchanged.
     pub(crate) fn limited_by(mut self, key: &str) -> Self {
-        const PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
         if self.status == StatusCode::PAYLOAD_TOO_LARGE {
-            self.text = format!("{} See {PAGE}#{key}.", self.text).into();
+            self.text = format!(
+                "{} See limits.{key} in the agent's configuration.",
+                self.text
+            )
+            .into();
         }
         self
     }

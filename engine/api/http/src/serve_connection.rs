@@ -156,10 +156,15 @@ impl<G: Gateway> HttpService<G> {
         shares::free_descriptors_for(&self.0.meter.account("", ip))
     }
 
-    /// Tells a client that the server has too many connections, without waiting. The caller closes the socket.
-    pub fn refuse_at_once(&self, socket: &Socket) {
+    /// Counts a connection that its acceptor closes at a limit.
+    pub fn count_refused_connection(&self) {
         let refused = &self.0.load.connections_refused;
         refused.set(refused.get() + 1);
+    }
+
+    /// Tells a client that the server has too many connections, without waiting. The caller closes the socket.
+    pub fn refuse_at_once(&self, socket: &Socket) {
+        self.count_refused_connection();
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         // Closing with the request unread would send a reset, which overtakes the response.
         let _ = socket.recv_with_flags(&mut [MaybeUninit::uninit(); 4096], flags);

@@ -1,8 +1,14 @@
 //! Applies Consul's `limits.request_limits` to HTTP requests.
 
+use std::time::{Duration, Instant};
+
 use curia_config::http_limits::RateMode;
 use curia_gateway::{Gateway, metrics::Counted, rate_limit::Rated};
-use curia_runtime::{clock::boottime_ns, pacing};
+use curia_runtime::{
+    clock::boottime_ns,
+    log_throttle::{LogThrottle, left_out},
+    pacing,
+};
 use http::{Method, StatusCode};
 
 use super::context::Context;
@@ -14,6 +20,13 @@ use crate::{
 const ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
 const LATER: &str =
     "rate limit exceeded for operation that can only be performed by the leader, try again later";
+
+/// Between two warnings of one executor.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+thread_local! {
+    static WARNINGS: LogThrottle = LogThrottle::new(WARNING_INTERVAL);
+}
 
 /// The rate limit that applies to a request. As in Consul, agent, status and operator endpoints have none. A
 /// transaction is counted after it is parsed.
@@ -59,6 +72,14 @@ pub(crate) fn take<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(),
     );
     if !is_enforced {
         return Ok(());
+    }
+    if let Some(others) = WARNINGS.with(|it| it.admit(Instant::now())) {
+        log::warn!(
+            target: "agent.http",
+            "request refused at limits.request_limits; find the client with `curia operator top`, or raise the rate: \
+             limit_type={limit}{}",
+            left_out(others)
+        );
     }
     let refused = &context.load.requests_refused;
     refused.set(refused.get() + 1);

@@ -313,7 +313,7 @@ fn a_body_over_the_limit_is_413_with_both_sizes() {
         (
             413,
             "Request body(524289 bytes) too large, max size: 524288 bytes. See \
-             https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size."
+             limits.kv_max_value_size in the agent's configuration."
         )
     );
     assert_eq!(refused.header("Connection"), Some("close"));

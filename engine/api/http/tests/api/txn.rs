@@ -195,7 +195,7 @@ fn an_oversized_body_names_its_limit() {
         let mut client = server.client();
         client.send(format!("PUT /v1/txn HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes());
         let text = "Request body(5 bytes) too large, max size: 4 bytes. See \
-                    https://developer.hashicorp.com/docs/agent/config/config-files#txn_max_req_len.";
+                    limits.txn_max_req_len in the agent's configuration.";
         assert_eq!(client.read().outcome(), (413, text));
     }
 }

@@ -8,13 +8,17 @@ use std::{
     cell::{Cell, RefCell},
     net::IpAddr,
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use ahash::AHashMap;
+use curia_runtime::log_throttle::{LogThrottle, left_out};
 use socket2::Socket;
 
 /// Fewest addresses at which those without a connection are swept.
 const FORGET_FROM: usize = 64;
+/// Between two lines of the log about refused connections.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One connection of an address.
 pub type ClientTicket = Arc<()>;
@@ -32,6 +36,7 @@ pub struct Clients {
     /// The number of addresses at which the next sweep runs: twice what the last one left, so the cost per connection
     /// is constant.
     forget_at: Cell<usize>,
+    warnings: LogThrottle,
 }
 
 impl Clients {
@@ -41,6 +46,7 @@ impl Clients {
             connections_max: Cell::new(connections_max),
             tickets: RefCell::default(),
             forget_at: Cell::new(FORGET_FROM),
+            warnings: LogThrottle::new(WARNING_INTERVAL),
         }
     }
 
@@ -68,10 +74,19 @@ impl Clients {
             self.forget_at.set(FORGET_FROM.max(2 * tickets.len()));
         }
         let ticket = tickets.entry(address).or_default();
-        match Arc::strong_count(ticket) <= self.connections_max.get() {
-            true => Ok(Arc::clone(ticket)),
-            false => Err(TooMany),
+        let limit = self.connections_max.get();
+        if Arc::strong_count(ticket) <= limit {
+            return Ok(Arc::clone(ticket));
         }
+        if let Some(others) = self.warnings.admit(Instant::now()) {
+            log::warn!(
+                target: "agent.http",
+                "connection refused at limits.http_max_conns_per_client; let the client reuse its connections, or \
+                 raise the limit: from={address} limit={limit}{}",
+                left_out(others)
+            );
+        }
+        Err(TooMany)
     }
 }
 

@@ -126,7 +126,14 @@ impl Greeter {
             role,
             ..(self.hello)()
         };
-        self.directory.with(|directory| directory.greeting(hello))
+        let mut greeting = self.directory.with(|directory| directory.greeting(hello));
+        // Between servers, the flag marks the members that have a cluster.
+        if role == Role::Client {
+            for member in &mut greeting.hello.members {
+                member.leader = member.address == greeting.hello.leader;
+            }
+        }
+        greeting
     }
 
     /// Dials `address` and exchanges greetings.

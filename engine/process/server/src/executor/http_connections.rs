@@ -59,6 +59,7 @@ impl Executor {
     /// The same for the HTTPS port, before the handshake. A client with too many connections gets none: it is closed.
     pub(super) fn accept_https(&self, socket: Socket, descriptor: Descriptor) {
         let Ok(ticket) = self.clients.ticket(&socket) else {
+            self.service.count_refused_connection();
             return;
         };
         let to = self.place.fronts.for_http();
