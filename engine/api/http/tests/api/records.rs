@@ -12,8 +12,6 @@ fn an_id_that_is_no_uuid_is_an_error() {
     for (method, path, said) in [
         ("PUT", "session/destroy/not-a-uuid", session),
         ("PUT", "session/renew/not-a-uuid", session),
-        ("GET", "session/info/not-a-uuid", session),
-        ("GET", "session/info/not-a-uuid?index=1000&wait=1m", session),
         ("GET", "query/not-a-uuid", read),
         ("PUT", "query/not-a-uuid", write),
         ("DELETE", "query/not-a-uuid", write),
@@ -30,6 +28,13 @@ fn an_id_that_is_no_uuid_is_an_error() {
         "",
     );
     assert_eq!(destroyed.outcome(), (200, "true"));
+}
+
+/// Ansible's tests probe an agent with this request.
+#[test]
+fn reading_a_session_by_an_id_that_is_no_uuid_finds_none() {
+    let server = Server::start();
+    assert_eq!(server.get("/v1/session/info/dummy").outcome(), (200, "[]"));
 }
 
 #[test]

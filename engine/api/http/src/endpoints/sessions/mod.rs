@@ -23,6 +23,7 @@ use curia_syntax::{
 use http::{Method, StatusCode};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use wire::texts::OUTLIVES_NODE;
 
 use crate::{
     error::HttpError,
@@ -52,7 +53,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         "" => Err(HttpError::bad(what)),
         given => Ok(given.to_owned()),
     };
-    if matches!(name, "destroy" | "renew" | "info") {
+    if matches!(name, "destroy" | "renew") {
         check_id(&mut call, &missing("Missing session")?).await?;
     }
     match name {
@@ -66,7 +67,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         "ended" => Box::pin(ended::answer(call)).await,
         "renew" => renew(call, argument.to_owned()).await,
         "info" => {
-            let id = argument.to_owned();
+            let id = missing("Missing session")?;
             call.read(SessionQuery::Info { id }.into()).await
         }
         "node" => {
@@ -258,6 +259,21 @@ pub(crate) fn validate(session: &mut Session, ttl_min: Duration) -> Result<(), H
             )));
         }
     }
+    set_ttl_ms(session, ttl_min)?;
+    // The state machine would refuse this session too, but for a missing check of that name.
+    let checks = session.node_checks.len() + session.service_checks.len();
+    if session.node_checks.iter().any(|it| it == OUTLIVES_NODE)
+        && (session.ttl_ms == 0 || checks > 1)
+    {
+        return Err(HttpError::internal(format!(
+            "Invalid Session: only a TTL ends a session with '{OUTLIVES_NODE}'; set TTL, and list it in NodeChecks \
+             without any other check"
+        )));
+    }
+    Ok(())
+}
+
+fn set_ttl_ms(session: &mut Session, ttl_min: Duration) -> Result<(), HttpError> {
     if session.ttl.is_empty() {
         return Ok(());
     }
