@@ -13,6 +13,7 @@
 //! | [`indexed`] | the linear-time checker: uses the log indexes that responses carry |
 //! | [`locks`] | sessions and locks, with TTLs and lock-delays |
 //! | [`liveness`] | the bounds on staleness and outages while one server has half failed |
+//! | [`verdicts`] | the verdicts of `curia status` and `may-stop`, against the clients' writes |
 //!
 //! Invariant: a checker reads only the history, never the store.
 
@@ -22,6 +23,7 @@ pub mod indexed;
 pub mod liveness;
 pub mod locks;
 pub mod shards;
+pub mod verdicts;
 pub mod wgl;
 
 pub use history::{Answer, Call, History, Operation, Row, Step};

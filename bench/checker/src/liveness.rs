@@ -27,11 +27,13 @@ pub enum Measure {
     Clients,
     /// How long two clients both took a lock for theirs.
     Holders,
+    /// Until a new write succeeded at any agent, after a stop that `may-stop` approved.
+    Stop,
 }
 
 impl Measure {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Age,
         Self::Token,
         Self::Wait,
@@ -39,13 +41,14 @@ impl Measure {
         Self::Agent,
         Self::Clients,
         Self::Holders,
+        Self::Stop,
     ];
 
     /// The most that is allowed with default flags, ns.
     pub const fn bound_ns(self) -> u64 {
         match self {
             Self::Age | Self::Agent => SECOND_NS,
-            Self::Token | Self::Down => 5 * SECOND_NS,
+            Self::Token | Self::Down | Self::Stop => 5 * SECOND_NS,
             Self::Wait => HOLD_NS + 2 * SECOND_NS,
             Self::Clients => 10 * SECOND_NS,
             Self::Holders => 0,
@@ -62,6 +65,7 @@ impl Measure {
             Self::Agent => "a client agent of a silent leader is down for longer than a follower",
             Self::Clients => "writes are down at a client agent",
             Self::Holders => "a lock by Consul's recipe has two holders",
+            Self::Stop => "writes are down after a stop that may-stop approved",
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::{
         report::{Report, table::Table},
     },
     verify::{
-        checker::{History, liveness::Measure},
+        checker::{History, liveness::Measure, verdicts},
         nemesis::{
             client::{Clients, Stage},
             crowd,
@@ -111,7 +111,8 @@ pub struct Options {
     #[arg(long, requires = "previous")]
     upgrade: bool,
     /// Leaves one server's fault in place, and requires that applications are served in time while it lasts. The
-    /// agents have default flags, TLS and ACLs. Prints the worst value of each bound.
+    /// agents have default flags, TLS and ACLs. Prints the worst value of each bound, and judges the verdicts of
+    /// `curia status` and `may-stop`.
     #[arg(long, group = "set_up", conflicts_with_all = ["kills", "faults", "clients", "rust_client", "memory_mb", "previous"])]
     liveness: bool,
     /// Only these scenes of --liveness [default: all that the host allows].
@@ -120,9 +121,12 @@ pub struct Options {
     /// With --liveness, the milliseconds between two requests of one kind, and so the resolution of the figures.
     #[arg(long, default_value_t = 100, requires = "liveness", value_parser = value_parser!(u64).range(20..=1000))]
     pace_ms: u64,
+    /// With --liveness, also requires that the status becomes healthy after each fault, which takes about 10 s.
+    #[arg(long, requires = "liveness")]
+    recovery: bool,
     /// Plants this fault in every agent, and succeeds only if its checker fails. With --production:
-    /// RevokedTokenExtended, LockDelaySkipped or StaleServiceKept. With --liveness: AgeFromHeartbeat, HungLeaderStays
-    /// or SilentServerKept. Needs a curia with the feature `simulation`.
+    /// RevokedTokenExtended, LockDelaySkipped or StaleServiceKept. With --liveness: AgeFromHeartbeat, HungLeaderStays,
+    /// SilentServerKept, SymptomsIgnored or StopIgnoresLinks. Needs a curia with the feature `simulation`.
     #[arg(long, value_name = "FAULT", requires = "set_up", value_parser = planted)]
     plant: Option<Planted>,
 }
@@ -295,7 +299,8 @@ fn expect_detection(planted: Planted, broken: Option<Error>) -> Result<()> {
         Planted::AgeFromHeartbeat => Measure::Age.text(),
         Planted::HungLeaderStays => Measure::Down.text(),
         Planted::SilentServerKept => Measure::Agent.text(),
-        Planted::SymptomsIgnored | Planted::StopIgnoresLinks => "verdict",
+        Planted::SymptomsIgnored => verdicts::FALSE_HEALTH,
+        Planted::StopIgnoresLinks => Measure::Stop.text(),
     };
     let error = broken.ok_or_else(|| {
         Error::Server(format!(

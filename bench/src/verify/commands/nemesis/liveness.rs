@@ -1,11 +1,14 @@
-//! `curia-bench nemesis --liveness`: plays each scene, and reports the worst value of each measure.
+//! `curia-bench nemesis --liveness`: plays each scene, and reports the worst value of each measure and the verdicts judged.
 //!
 //! An exceeded bound fails the command only after the last scene, so that the report has all figures.
 
 use std::{path::Path, time::Duration};
 
 use clap::ValueEnum;
-use curia_checker::liveness::Measure;
+use curia_checker::{
+    liveness::Measure,
+    verdicts::{FALSE_ALARM, FALSE_HEALTH},
+};
 use serde_json::{Value, json};
 
 use super::{Options, expect_detection};
@@ -25,6 +28,17 @@ use crate::{
 
 const WITHOUT_FAULT: &str =
     "elections, moved agents and failed requests under crowds, without a fault";
+
+/// The names of [`Row::verdicts`].
+const VERDICTS: [&str; 7] = [
+    "statuses while clients suffered",
+    "wrongly healthy",
+    "statuses without a fault",
+    "wrongly not healthy",
+    "excused by a busy host",
+    "stops approved",
+    "stops refused",
+];
 
 /// What came of one scene.
 struct Row {
@@ -50,6 +64,11 @@ impl Row {
             ..
         } = &self.outcome;
         let mut lines = figures.violations();
+        lines.extend(self.wrong_statuses());
+        lines.extend(
+            self.unjudged()
+                .map(|it| format!("too little was judged: {it}")),
+        );
         if self.disturbances() > Some(0) {
             let first = failures
                 .first()
@@ -63,6 +82,62 @@ impl Row {
             .iter()
             .map(|line| format!("{}: {line}", self.label))
             .collect()
+    }
+
+    fn wrong_statuses(&self) -> impl Iterator<Item = String> {
+        let it = &self.outcome;
+        let rules = [(FALSE_HEALTH, &it.suffering), (FALSE_ALARM, &it.calm)];
+        rules.into_iter().filter_map(|(rule, judged)| {
+            let first = judged.wrong.first()?;
+            Some(format!(
+                "{rule}: {} of {} times, first at {} after {} s ({})",
+                judged.wrong.len(),
+                judged.count(),
+                first.agent,
+                seconds(first.called_ns - it.period.start),
+                first
+                    .health
+                    .as_ref()
+                    .err()
+                    .map_or("healthy", String::as_str)
+            ))
+        })
+    }
+
+    /// What the scene is meant to judge, and has not.
+    fn unjudged(&self) -> Option<&'static str> {
+        let Outcome {
+            suffering,
+            calm,
+            stops,
+            ..
+        } = &self.outcome;
+        match self.scene {
+            scene if scene.has_suffering() && suffering.count() == 0 => {
+                Some("no agent's clients suffered for 10 s; pass more --seconds")
+            }
+            Scene::Calm if calm.count() <= calm.excused => {
+                Some("writes were slow without a fault; use a quieter machine")
+            }
+            Scene::Calm if stops.approved.is_empty() => {
+                Some("may-stop approved no server without a fault")
+            }
+            _ if stops.approved.len() + stops.refused == 0 => Some("may-stop gave no verdict"),
+            _ => None,
+        }
+    }
+
+    fn verdicts(&self) -> [usize; VERDICTS.len()] {
+        let it = &self.outcome;
+        [
+            it.suffering.count(),
+            it.suffering.wrong.len(),
+            it.calm.count(),
+            it.calm.wrong.len(),
+            it.calm.excused,
+            it.stops.approved.len(),
+            it.stops.refused,
+        ]
     }
 
     fn raw(&self) -> Value {
@@ -79,6 +154,7 @@ impl Row {
             "elections": it.elections,
             "moves": it.moves,
             "failures": it.failures.len(),
+            "verdicts": Value::from_iter(VERDICTS.into_iter().zip(self.verdicts())),
         })
     }
 }
@@ -90,6 +166,7 @@ pub(super) fn run(options: &Options, binary: &Path, site: &Site, seed: u64) -> R
     report.setting("curia", Product::Curia(binary.to_owned()).version());
     report.setting("shards", options.shards);
     report.setting("pace, ms", options.pace_ms);
+    report.setting("recovery of the status", options.recovery);
     report.setting("seed", seed);
     let mut place = Place::enter();
     let scenes = match &options.scenes[..] {
@@ -115,6 +192,7 @@ pub(super) fn run(options: &Options, binary: &Path, site: &Site, seed: u64) -> R
                 scene,
                 duration: Duration::from_secs(options.seconds),
                 pace: Duration::from_millis(options.pace_ms),
+                awaits_recovery: options.recovery,
                 binary,
                 network: site.network(),
                 size,
@@ -159,6 +237,7 @@ pub(super) fn run(options: &Options, binary: &Path, site: &Site, seed: u64) -> R
         return Ok(());
     }
     report.table(scene_table(&rows));
+    report.table(verdict_table(&rows));
     report.table(worst_table(&rows));
     let broken = (!violations.is_empty()).then(|| Error::Violation(violations.join("\n")));
     if let Some(planted) = options.plant {
@@ -199,6 +278,19 @@ fn scene_table(rows: &[Row]) -> Table {
     table
 }
 
+fn verdict_table(rows: &[Row]) -> Table {
+    let mut table = Table::new(
+        "The verdicts that were judged",
+        &[&["scene"][..], &VERDICTS].concat(),
+    );
+    for row in rows {
+        let mut cells = vec![row.label.clone()];
+        cells.extend(row.verdicts().map(|it| it.to_string()));
+        table.row(cells);
+    }
+    table
+}
+
 fn worst_table(rows: &[Row]) -> Table {
     let mut table = Table::new(
         "The worst of all scenes",
@@ -227,4 +319,37 @@ fn worst_table(rows: &[Row]) -> Table {
     let worst = worst.map_or(DASH.into(), |it| it.to_string());
     table.row(vec![WITHOUT_FAULT.into(), worst, "0".into(), DASH.into()]);
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scene_that_judges_too_little_fails() {
+        let passes = |scene, change: fn(&mut Outcome)| {
+            let mut outcome = Outcome::default();
+            outcome.suffering.right = 1;
+            outcome.calm.right = 1;
+            outcome.stops.approved.push(("node-1".into(), 0..1));
+            outcome.stops.refused = 1;
+            change(&mut outcome);
+            let label = String::new();
+            Row {
+                scene,
+                label,
+                outcome,
+            }
+            .violations()
+            .is_empty()
+        };
+        for &scene in Scene::value_variants() {
+            assert!(passes(scene, |_| ()));
+            assert!(!passes(scene, |it| it.stops = Default::default()));
+        }
+        assert!(!passes(Scene::Loss, |it| it.suffering.right = 0));
+        assert!(!passes(Scene::Calm, |it| it.calm.right = 0));
+        assert!(!passes(Scene::Calm, |it| it.calm.excused = 1));
+        assert!(!passes(Scene::Calm, |it| it.stops.approved.clear()));
+    }
 }

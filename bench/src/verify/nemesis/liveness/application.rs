@@ -10,7 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_checker::liveness::{Observations, Seen};
+use curia_checker::{
+    liveness::{Observations, Seen},
+    verdicts::{Status, Write},
+};
 use curia_harness::{Agent, HTTP_PORT};
 use serde_json::Value;
 
@@ -28,6 +31,9 @@ pub(super) struct Record {
     pub(super) observations: Observations<String>,
     /// The writes at every agent, healthy or not.
     pub(super) writes: Observations<String>,
+    /// The same, in the order of their ends.
+    pub(super) all_writes: Vec<Write>,
+    pub(super) statuses: Vec<Status>,
     pub(super) holds: Vec<Hold>,
     /// Requests that got a server error or no answer, with the time of their end.
     pub(super) failures: Vec<(u64, String)>,
@@ -39,13 +45,15 @@ pub(super) struct Shared {
     pub(super) prefixes: Vec<String>,
     /// Between two requests of one kind.
     pub(super) pace: Duration,
+    /// The server whose disk can hang. That disk is emulated in memory.
+    pub(super) small_disk: Option<String>,
     began: Instant,
     is_over: AtomicBool,
     record: Mutex<Record>,
 }
 
 impl Shared {
-    pub(super) fn new(shards: u16, pace: Duration) -> Self {
+    pub(super) fn new(shards: u16, pace: Duration, small_disk: Option<String>) -> Self {
         let prefix = |shard| {
             let mut segments = (0..u32::MAX).map(|number| number.to_string());
             let segment = segments.find(|it| wire::shard_of(it.as_bytes(), shards).0 == shard);
@@ -54,6 +62,7 @@ impl Shared {
         Self {
             prefixes: (0..shards).map(prefix).collect(),
             pace,
+            small_disk,
             began: Instant::now(),
             is_over: AtomicBool::new(false),
             record: Mutex::default(),

@@ -4,6 +4,9 @@
 //! token is deleted, and the session of each lock's holder is destroyed. What the applications see until the fault ends
 //! must keep the bounds of [`curia_checker::liveness`], and afterwards every agent must serve again.
 //!
+//! The verdicts are judged too, by [`curia_checker::verdicts`]. The status is read at every agent while the fault
+//! lasts. Before it ends, the servers that `may-stop` approves are stopped. No new fault begins after that.
+//!
 //! | module | job |
 //! |---|---|
 //! | `scene` | the faults |
@@ -11,12 +14,14 @@
 //! | `application` | requests to one agent, and their record |
 //! | `probes` | reads, DNS lookups, blocking queries, watches, tokens, writes and sessions |
 //! | `lock_recipe` | Consul's lock recipe |
+//! | `verdicts` | the status, and the stops that `may-stop` approves |
 
 mod application;
 mod cluster;
 mod lock_recipe;
 mod probes;
 mod scene;
+mod verdicts;
 
 use std::{
     fs,
@@ -26,12 +31,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use application::{Application, Shared};
+use application::{Application, Record, Shared};
 use cluster::Cluster;
-use curia_checker::liveness::{Figures, Measure};
+use curia_checker::{
+    liveness::{Figures, Measure},
+    verdicts::{FALSE_ALARM, Judged, judge_calm, judge_suffering, outage_ns},
+};
 use curia_fault::process::Planted;
 use curia_harness::{PATIENCE, poll};
 pub use scene::Scene;
+pub use verdicts::Stops;
+use verdicts::{await_suffering, stop_approved, wait_healthy};
 
 use super::{crowd, disk, network::Place};
 use crate::{Context, Error, Result};
@@ -39,10 +49,17 @@ use crate::{Context, Error, Result};
 /// The time in which every lock has a new holder, unless a bound is exceeded.
 const HANDOVER_MAX: Duration =
     lock_recipe::LOCK_DELAY.saturating_add(Duration::from_nanos(2 * Measure::Down.bound_ns()));
-/// The slowest pace of the writes by which a silent leader's client agent and the followers are compared.
+/// The slowest pace of the writes by which a silent leader's client agent and the followers are compared, and of those
+/// of the scenes that judge the status.
 const COMPARED_PACE_MAX: Duration = Duration::from_millis(100);
+/// The time in which the warnings of a fault end, once every agent serves again.
+const RECOVERY_MAX: Duration = Duration::from_secs(30);
+/// The shortest scene: the time that the verdicts look back.
+const DURATION_MIN: Duration = Duration::from_secs(10);
 /// How often a scene is set up, if a leader or a client agent moves before its fault.
 const SET_UPS_MAX: usize = 3;
+/// The time that a status may take without a fault.
+const ANSWER_NS: u64 = 1_000_000_000;
 const ELECTED: &str = ": cluster leadership acquired";
 const ATTACHED: &str = "attached to server";
 
@@ -54,6 +71,8 @@ pub struct Run<'a> {
     pub duration: Duration,
     /// The time between two requests of one kind, and so the resolution of the figures.
     pub pace: Duration,
+    /// Whether the status must become healthy again after the fault.
+    pub awaits_recovery: bool,
     /// The executable.
     pub binary: &'a Path,
     /// The address block.
@@ -83,6 +102,12 @@ pub struct Outcome {
     pub moves: usize,
     /// The requests that got a server error or no answer.
     pub failures: Vec<String>,
+    /// The statuses at agents whose clients suffered.
+    pub suffering: Judged,
+    /// The statuses of [`Scene::Calm`].
+    pub calm: Judged,
+    /// The verdicts of `may-stop`, which follow the period.
+    pub stops: Stops,
 }
 
 impl Run<'_> {
@@ -105,23 +130,37 @@ impl Run<'_> {
     /// `None` if the fault would have hit another server than the scene names. A leader gives way if its disk is slow.
     fn try_play(&self, place: &mut Place, home: &Path) -> Result<Option<Outcome>> {
         let mut cluster = Cluster::start(self, place, home)?;
-        let shared = Shared::new(self.shards, self.pace);
-        let applications = Vec::from_iter(cluster.agents().map(|it| Application::new(it, &shared)));
         let victims = self.scene.victims(cluster.leader, cluster.follower);
+        let small_disk = self
+            .scene
+            .hangs()
+            .then(|| cluster.servers.nodes()[victims[0]].name());
+        let shared = Shared::new(self.shards, self.pace, small_disk);
+        let applications = Vec::from_iter(cluster.agents().map(|it| Application::new(it, &shared)));
         let mut healthy = Vec::from_iter((0..self.size).filter(|at| !victims.contains(at)));
         // The first one takes the scene's own writes, so it must not be the follower that is killed.
         healthy.sort_by_key(|at| *at == cluster.follower);
         let client = self.size + cluster.leader;
-        let write_pace = |at| match self.scene == Scene::SilentLeader
-            && (at == client || healthy.contains(&at))
-        {
-            true => self.pace.min(COMPARED_PACE_MAX),
-            false => self.pace,
+        let write_pace = |at| match self.scene {
+            Scene::SilentLeader if at == client || healthy.contains(&at) => {
+                self.pace.min(COMPARED_PACE_MAX)
+            }
+            Scene::Loss | Scene::Calm => self.pace.min(COMPARED_PACE_MAX),
+            _ => self.pace,
         };
         let outcome = scope(|scope| {
             let outcome =
                 start_applications(scope, &applications, &healthy, write_pace).and_then(|()| {
-                    self.hold_fault(scope, &mut cluster, place, &applications[healthy[0]])
+                    wait_healthy(&applications, self.scene != Scene::Calm, PATIENCE)
+                        .map_err(|why| Error::Server(format!("{FALSE_ALARM}, {why}")))?;
+                    let mut outcome =
+                        self.hold_fault(scope, &mut cluster, place, &applications[healthy[0]])?;
+                    if let Some(outcome) = &mut outcome {
+                        // A server with the fault keeps running, because it must recover without a restart.
+                        outcome.stops =
+                            stop_approved(&mut cluster.servers, &applications, &healthy)?;
+                    }
+                    Ok(outcome)
                 });
             shared.end();
             for at in 0..self.size {
@@ -130,7 +169,7 @@ impl Run<'_> {
                 }
             }
             let recovered = place.heal().and_then(|()| match outcome {
-                Ok(Some(_)) => cluster.wait_for_sessions(),
+                Ok(Some(_)) => self.recover(&mut cluster, &applications),
                 _ => Ok(()),
             });
             cluster.kill();
@@ -141,23 +180,15 @@ impl Run<'_> {
         };
 
         let record = shared.record();
-        let period = &outcome.period;
+        let period = &outcome.period.clone();
         let failures = record
             .failures
             .iter()
             .filter(|(at_ns, _)| period.contains(at_ns));
         outcome.failures = failures.map(|(_, what)| what.clone()).collect();
-        let lines = record.failures.iter().map(|(at_ns, what)| {
-            format!(
-                "{:.2} s after the fault began: {what}\n",
-                (*at_ns as f64 - period.start as f64) / 1e9
-            )
-        });
-        let file = home.join("failed-requests.log");
-        fs::write(&file, String::from_iter(lines))
-            .context(|| format!("write {}", file.display()))?;
+        write_logs(&record, period.start, home)?;
         let down_ns = |writer: &String| record.writes.down_ns(writer, period).unwrap_or(0);
-        if self.scene != Scene::Crowd {
+        if self.scene.has_bounds() {
             outcome.figures = record.observations.figures(period);
             lock_recipe::measure(&record.holds, period.end, &mut outcome.figures);
             for application in &applications[self.size..] {
@@ -176,7 +207,41 @@ impl Run<'_> {
                 .figures
                 .add(Measure::Agent, beyond_ns, &applications[client].name);
         }
+        self.judge_verdicts(&record, &mut outcome);
         Ok(Some(outcome))
+    }
+
+    fn judge_verdicts(&self, record: &Record, outcome: &mut Outcome) {
+        let mut statuses = record.statuses.clone();
+        // A later request may be answered during a stop.
+        let until_ns = outcome.period.end - ANSWER_NS;
+        statuses.retain(|it| (outcome.period.start..until_ns).contains(&it.called_ns));
+        outcome.suffering = judge_suffering(&statuses, &record.all_writes);
+        if self.scene == Scene::Calm {
+            outcome.calm = judge_calm(&statuses, &record.all_writes);
+        }
+        for (server, period) in &outcome.stops.approved {
+            for shard in 0..self.shards.into() {
+                let down_ns = outage_ns(&record.all_writes, shard, period);
+                outcome.figures.add(
+                    Measure::Stop,
+                    down_ns,
+                    format!("shard {shard} without {server}"),
+                );
+            }
+        }
+    }
+
+    /// Starts the servers that were stopped, and waits until all agents serve.
+    fn recover(&self, cluster: &mut Cluster, applications: &[Application]) -> Result<()> {
+        (0..self.size).try_for_each(|at| cluster.servers.start(at))?;
+        cluster.wait_for_sessions()?;
+        if self.awaits_recovery {
+            wait_healthy(applications, false, RECOVERY_MAX).map_err(|why| {
+                Error::Server(format!("{FALSE_ALARM}, once that has ended, {why}"))
+            })?;
+        }
+        Ok(())
     }
 
     /// Begins the fault, and returns when it has lasted long enough. `operator` is at a healthy server.
@@ -203,13 +268,13 @@ impl Run<'_> {
         }
         self.inject(cluster, place)?;
         let began_ns = shared.now_ns();
-        let until = Instant::now() + self.duration;
+        let until = Instant::now() + self.duration.max(DURATION_MIN);
         if self.scene == Scene::Crowd {
             crowd::visit(&mut cluster.servers, true)?;
             while Instant::now() < until {
                 crowd::visit(&mut cluster.servers, true)?;
             }
-        } else {
+        } else if self.scene.has_bounds() {
             scope.spawn(move || operator.delete_token(scope));
             for at in 0..locks {
                 scope.spawn(move || operator.destroy_session(scope, at));
@@ -220,10 +285,13 @@ impl Run<'_> {
                     .then_some(())
                     .ok_or(())
             });
-            sleep(until.saturating_duration_since(Instant::now()));
+        }
+        sleep(until.saturating_duration_since(Instant::now()));
+        if self.scene == Scene::Loss {
+            await_suffering(shared, began_ns);
         }
         let has_effect = match self.scene {
-            Scene::Crowd => true,
+            Scene::Calm | Scene::Crowd => true,
             scene if scene.hangs() => self.disk(cluster)?.is_hanging(),
             _ => place.lost()? > 0,
         };
@@ -251,7 +319,8 @@ impl Run<'_> {
         }
         let [leader, follower] =
             [cluster.leader, cluster.follower].map(|at| cluster.servers.ip(at));
-        place.drop_packets(&self.scene.dropped(leader, follower))
+        let servers = Vec::from_iter((0..self.size).map(|at| cluster.servers.ip(at)));
+        place.drop_packets(&self.scene.dropped(leader, follower, &servers))
     }
 
     /// The disk that hangs.
@@ -259,6 +328,27 @@ impl Run<'_> {
         let victim = self.scene.victims(cluster.leader, cluster.follower)[0];
         disk::needed(&mut cluster.servers.at(victim).disk)
     }
+}
+
+/// Writes the failed requests and the statuses of a scene whose fault began at `began_ns`.
+fn write_logs(record: &Record, began_ns: u64, home: &Path) -> Result<()> {
+    let statuses = Vec::from_iter(record.statuses.iter().map(|it| {
+        let verdict = it.health.as_ref().err().map_or("healthy", String::as_str);
+        (it.called_ns, format!("{}: {verdict}", it.agent))
+    }));
+    for (name, events) in [
+        ("failed-requests.log", &record.failures),
+        ("statuses.log", &statuses),
+    ] {
+        let lines = events.iter().map(|(at_ns, what)| {
+            let seconds = (*at_ns as f64 - began_ns as f64) / 1e9;
+            format!("{seconds:.2} s after the fault began: {what}\n")
+        });
+        let file = home.join(name);
+        fs::write(&file, String::from_iter(lines))
+            .context(|| format!("write {}", file.display()))?;
+    }
+    Ok(())
 }
 
 /// Starts the probes and a lock's holder at each agent, and a rival for each lock at a healthy server.
@@ -277,6 +367,7 @@ fn start_applications<'s>(
         .zip(shared.prefixes.iter().cycle())
     {
         application.start_probes(scope, healthy.contains(&at), write_pace(at));
+        application.start_statuses(scope);
         scope.spawn(move || application.hold(scope, &format!("{prefix}lock/{at}")));
     }
     let never = |what| {

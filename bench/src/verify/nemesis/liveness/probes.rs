@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use curia_checker::liveness::{Seen, Version};
+use curia_checker::{
+    liveness::{Seen, Version},
+    verdicts,
+};
 use curia_harness::acl::{self, ROOT};
 use hickory_proto::{
     op::{Message, Query},
@@ -226,12 +229,18 @@ impl Application<'_> {
     fn write(&self, shard: usize, is_healthy: bool) {
         let called_ns = self.shared.now_ns();
         let path = format!("{}written", self.shared.prefixes[shard]);
-        let seen = Seen::Served(self.ask("PUT", &path, &called_ns.to_string()).is_some());
+        let is_served = self.ask("PUT", &path, &called_ns.to_string()).is_some();
+        let seen = Seen::Served(is_served);
+        let mut record = self.shared.record();
         let period = called_ns..self.shared.now_ns();
-        self.shared
-            .record()
-            .writes
-            .add(self.writer(shard), period, seen);
+        record.writes.add(self.writer(shard), period.clone(), seen);
+        record.all_writes.push(verdicts::Write {
+            agent: self.name.clone(),
+            shard,
+            period,
+            is_served,
+        });
+        drop(record);
         if is_healthy {
             self.observe(&format!("writes to shard {shard}"), called_ns, seen);
         }

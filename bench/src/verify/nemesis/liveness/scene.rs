@@ -7,6 +7,10 @@ use curia_harness::SERVER_PORT;
 
 use crate::verify::nemesis::faults::Need;
 
+/// The share of the packets that [`Scene::Loss`] drops. With less, clients seldom suffer in every second. With more,
+/// servers time out, and even a status that ignores slow commits is seldom healthy.
+const LOSS_PERCENT: u8 = 15;
+
 /// One lasting fault. The leader is that of shard 0. The follower leads any other shards, unless the leader's disk
 /// hangs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,6 +35,12 @@ pub enum Scene {
     FirewallToLeader,
     /// The reverse.
     FirewallToFollower,
+    /// All packets between the followers are dropped, so the leader must not stop.
+    CutFollowers,
+    /// 15 % of the packets between all agents are dropped, so the status must not be healthy.
+    Loss,
+    /// No fault, and ordinary load. The status must be healthy, and a server may stop.
+    Calm,
     /// No fault, but crowds of a thousand clients. There must be no election, moved client agent or failed request.
     Crowd,
 }
@@ -50,6 +60,19 @@ impl Scene {
         )
     }
 
+    /// Whether one server or one link has a fault, so that the bounds on staleness and outages apply.
+    pub(super) fn has_bounds(self) -> bool {
+        !matches!(
+            self,
+            Self::CutFollowers | Self::Loss | Self::Calm | Self::Crowd
+        )
+    }
+
+    /// Whether the clients of some agent are certain to suffer.
+    pub fn has_suffering(self) -> bool {
+        matches!(self, Self::SilentLeader | Self::SilentFollower | Self::Loss)
+    }
+
     /// What it needs from the host.
     pub fn needs(self) -> impl Iterator<Item = Need> {
         [Need::Filter]
@@ -57,18 +80,23 @@ impl Scene {
             .chain(self.hangs().then_some(Need::Recorder))
     }
 
-    /// Those of the two servers that may fail requests.
+    /// Those of the two servers that the bounds exempt.
     pub(super) fn victims<T>(self, leader: T, follower: T) -> Vec<T> {
         match self {
             Self::HungLeader | Self::HungLeaderLag | Self::SilentLeader => vec![leader],
             Self::HungFollower | Self::SilentFollower => vec![follower],
-            Self::Crowd => Vec::new(),
+            Self::CutFollowers | Self::Loss | Self::Calm | Self::Crowd => Vec::new(),
             _ => vec![leader, follower],
         }
     }
 
     /// The packets that are dropped, as matches of nftables. Applications always reach their own agent.
-    pub(super) fn dropped(self, leader: Ipv4Addr, follower: Ipv4Addr) -> Vec<String> {
+    pub(super) fn dropped(
+        self,
+        leader: Ipv4Addr,
+        follower: Ipv4Addr,
+        servers: &[Ipv4Addr],
+    ) -> Vec<String> {
         let way = |from, to| format!("ip saddr {from} ip daddr {to}");
         let firewall = |from, to| format!("{} tcp dport {SERVER_PORT}", way(from, to));
         let silence = |ip| {
@@ -79,7 +107,11 @@ impl Scene {
             sides.flat_map(ports).collect()
         };
         match self {
-            Self::HungLeader | Self::HungLeaderLag | Self::HungFollower | Self::Crowd => Vec::new(),
+            Self::HungLeader
+            | Self::HungLeaderLag
+            | Self::HungFollower
+            | Self::Calm
+            | Self::Crowd => Vec::new(),
             Self::SilentLeader => silence(leader),
             Self::SilentFollower => silence(follower),
             Self::Cut => vec![way(follower, leader), way(leader, follower)],
@@ -87,6 +119,20 @@ impl Scene {
             Self::CutToFollower => vec![way(leader, follower)],
             Self::FirewallToLeader => vec![firewall(follower, leader)],
             Self::FirewallToFollower => vec![firewall(leader, follower)],
+            Self::CutFollowers => {
+                let followers = || servers.iter().copied().filter(|it| *it != leader);
+                let from = |from| {
+                    followers()
+                        .filter(move |to| *to != from)
+                        .map(move |to| way(from, to))
+                };
+                followers().flat_map(from).collect()
+            }
+            Self::Loss => ["sport", "dport"]
+                .map(|port| {
+                    format!("tcp {port} {SERVER_PORT} numgen random mod 100 < {LOSS_PERCENT}")
+                })
+                .to_vec(),
         }
     }
 }
