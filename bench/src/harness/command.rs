@@ -32,7 +32,8 @@ pub struct Common {
     /// Keep the scratch directories after the run.
     #[arg(long)]
     pub(crate) keep_data: bool,
-    /// Allow a data directory on a memory file system; the figures then say nothing about a disk.
+    /// Allow a data directory on a memory file system, and wait for no idle disk; the figures then say nothing about
+    /// a disk.
     #[arg(long)]
     pub(crate) allow_tmpfs: bool,
     /// Where reports are written.
@@ -52,6 +53,7 @@ pub struct Site {
     data_dir: PathBuf,
     network: [u8; 3],
     pub(crate) keep_data: bool,
+    measures_disk: bool,
     /// What the data lies on.
     pub volume: Volume,
 }
@@ -80,6 +82,7 @@ impl Common {
             data_dir,
             network: self.network.unwrap_or_else(own_network),
             keep_data: self.keep_data,
+            measures_disk: !self.allow_tmpfs,
             volume,
         })
     }
@@ -111,6 +114,7 @@ impl Site {
             data_dir: &self.data_dir,
             network: self.network,
             keep_data: self.keep_data,
+            measures_disk: self.measures_disk,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Identifies the file system and disk under the data directory, and counts the disk's flushes.
+//! Identifies the file system and disk under the data directory, counts its flushes, and waits until it is idle.
 //!
 //! Commit latency on tmpfs is meaningless, because there is no disk to wait for, so the file system is
 //! checked first. Flushes are counted independently of the product, in `/proc/diskstats` of the whole
@@ -8,9 +8,20 @@ use std::{
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    thread::sleep,
+    time::Duration,
 };
 
+use curia_harness::{PATIENCE, poll, tool};
+
 use crate::{Context, Error, Result};
+
+/// How long a disk must be idle. A WAL begins to format at full speed 100 ms after its last write.
+const IDLE_WINDOW: Duration = Duration::from_millis(250);
+/// The most that an idle disk writes in that time. A WAL's slowest formatting writes twice as much.
+const IDLE_BYTES_MAX: u64 = 256 << 10;
+/// The most time that it works, which also covers the discards of deleted files.
+const IDLE_BUSY_MS_MAX: u64 = 25;
 
 /// What a directory is stored on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +41,15 @@ pub struct DiskSample {
     pub written_bytes: u64,
     /// Flush requests completed.
     pub flushes: u64,
+    /// Time with a request in progress, milliseconds.
+    pub busy_ms: u64,
+}
+
+impl DiskSample {
+    fn is_idle_since(&self, earlier: &Self) -> bool {
+        self.written_bytes.abs_diff(earlier.written_bytes) <= IDLE_BYTES_MAX
+            && self.busy_ms.abs_diff(earlier.busy_ms) <= IDLE_BUSY_MS_MAX
+    }
 }
 
 impl Volume {
@@ -70,6 +90,23 @@ impl Volume {
     pub fn sample(&self) -> Option<DiskSample> {
         let stats = fs::read_to_string("/proc/diskstats").ok()?;
         disk_sample(&stats, self.device.as_deref()?)
+    }
+
+    /// Writes out what the file system of `dir` has deferred, and waits until the disk is idle. Without the disk's
+    /// counters it only pauses.
+    pub fn wait_idle(&self, dir: &Path) -> Result<()> {
+        let dir = dir.display().to_string();
+        tool("sync", &["-f", &dir]).context(|| format!("sync the file system of {dir}"))?;
+        poll(PATIENCE, || {
+            let earlier = self.sample().unwrap_or_default();
+            sleep(IDLE_WINDOW);
+            if self.sample().unwrap_or_default().is_idle_since(&earlier) {
+                return Ok(());
+            }
+            Err(Error::Environment(format!(
+                "the disk of {dir} is still busy after {PATIENCE:?}: stop what else uses it, or pass another --data-dir"
+            )))
+        })
     }
 
     /// For reports: `ext4 on vda`.
@@ -131,7 +168,7 @@ fn device_name(major: u32, minor: u32) -> Option<String> {
 }
 
 /// One device's line of `/proc/diskstats` (Documentation/admin-guide/iostats.rst: field 5 is
-/// writes completed, 7 sectors of 512 bytes written, 16 flushes; since Linux 5.5).
+/// writes completed, 7 sectors of 512 bytes written, 10 busy time, 16 flushes; since Linux 5.5).
 fn disk_sample(diskstats: &str, device: &str) -> Option<DiskSample> {
     diskstats.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(2);
@@ -143,6 +180,7 @@ fn disk_sample(diskstats: &str, device: &str) -> Option<DiskSample> {
             writes: *n.get(4)?,
             written_bytes: n.get(6)? * 512,
             flushes: *n.get(15)?,
+            busy_ms: *n.get(9)?,
         })
     })
 }
@@ -163,11 +201,26 @@ mod tests {
             DiskSample {
                 writes: 6057,
                 written_bytes: 11_086_432 * 512,
-                flushes: 36
+                flushes: 36,
+                busy_ms: 5636
             }
         );
         assert_eq!(disk_sample(DISKSTATS, "vda1").unwrap().writes, 5);
         assert_eq!(disk_sample(DISKSTATS, "vd"), None);
+    }
+
+    #[test]
+    fn a_disk_that_formats_slowly_or_only_discards_is_not_idle() {
+        let earlier = disk_sample(DISKSTATS, "vda").unwrap();
+        let is_idle = |bytes, ms| {
+            let mut now = earlier;
+            now.written_bytes += bytes;
+            now.busy_ms += ms;
+            now.is_idle_since(&earlier)
+        };
+        assert!(is_idle(IDLE_BYTES_MAX, IDLE_BUSY_MS_MAX));
+        assert!(!is_idle(500_000, 1));
+        assert!(!is_idle(0, IDLE_BUSY_MS_MAX + 1));
     }
 
     #[test]

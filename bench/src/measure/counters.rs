@@ -182,7 +182,6 @@ impl Metrics {
 }
 
 /// The bytes that a cluster of curia has written to format log segments. A segment counts when it is complete.
-/// This does not wait for the gauges, because a pause between slices would hide background work.
 pub fn formatted_bytes(cluster: &Cluster) -> Option<u64> {
     let of = |node| curia::metrics(node, METRICS_MAX).ok()?.get(FORMATTED_GAUGE);
     cluster

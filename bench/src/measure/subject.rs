@@ -5,7 +5,7 @@
 
 use std::{
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -92,6 +92,8 @@ pub struct Subject {
     load: Box<dyn Load>,
     ledger: Ledger,
     volume: Volume,
+    /// A directory on that volume, if its disk is measured.
+    measured_dir: Option<PathBuf>,
 }
 
 impl Subject {
@@ -137,6 +139,7 @@ impl Subject {
             load,
             ledger,
             volume,
+            measured_dir: place.measures_disk.then(|| place.data_dir.to_owned()),
         };
         subject.aim_at_leader()?;
         Ok(subject)
@@ -197,6 +200,13 @@ impl Subject {
         Ok(self.load.connect(in_flight)?)
     }
 
+    /// Waits until no cluster formats segments or writes a snapshot, and the data of earlier ones is discarded.
+    pub fn wait_for_idle_disk(&self) -> Result<()> {
+        self.measured_dir
+            .as_ref()
+            .map_or(Ok(()), |dir| self.volume.wait_idle(dir))
+    }
+
     /// Runs one slice, with the costs that the kernel, the disk and the servers' metrics show.
     pub fn measure(&mut self, rung: &Rung, watch: &mut dyn Watch) -> Result<Slice> {
         let meter = Meter::of(self.cluster.pids()).with_disk(&self.volume);
@@ -228,6 +238,7 @@ impl Subject {
         in_flight: usize,
         load: impl FnOnce(&mut Self) -> Result<Outcome>,
     ) -> Result<Slice> {
+        self.wait_for_idle_disk()?;
         self.connect(in_flight)?;
         Meter::of(self.cluster.pids()).measure(|| {
             let outcome = load(self)?;
@@ -322,6 +333,8 @@ pub struct Place<'a> {
     pub network: [u8; 3],
     /// Leave the data behind.
     pub keep_data: bool,
+    /// Whether the figures are about the disk, so that a slice waits until it is idle.
+    pub measures_disk: bool,
 }
 
 impl Place<'_> {

@@ -182,7 +182,7 @@ fn climb(
                 floor = Some(floors);
                 slices
             }
-            false => vec![subject.measure(&rung, progress)?],
+            false => alone(options, in_flight, subject, progress)?,
         };
         let mut row = Row::new(label, servers, &rung, options.shape.shape(), &slices);
         if let Some(floor) = floor {
@@ -194,6 +194,21 @@ fn climb(
         rows.push(row);
     }
     Ok(rows)
+}
+
+/// The slices of one rung. There are several, so that one in which a segment is formatted does not set the rate.
+fn alone(
+    options: &Options,
+    in_flight: usize,
+    subject: &mut Subject,
+    progress: &mut Progress,
+) -> Result<Vec<Slice>> {
+    let rung = options.ladder.slice(in_flight, options.ladder.rounds);
+    let [slices] = Runner::new(options.ladder.rounds as usize).run_array(|_| {
+        subject.wait_for_idle_disk()?;
+        subject.measure(&rung, progress)
+    })?;
+    Ok(slices)
 }
 
 /// The slices of the floor of the same size, and of the rung of one in flight.
@@ -213,9 +228,12 @@ fn beside_floor(
     let mut floor = Floor::start(servers, site.network(), site.data_dir(), load)?;
     floor.measure(FLOOR_ROUNDS / 5, true, &site.volume)?;
     let rung = options.ladder.slice(1, options.ladder.rounds);
-    Runner::new(options.ladder.rounds as usize).run_array(|step| match step.subject {
-        0 => floor.measure(FLOOR_ROUNDS, true, &site.volume),
-        _ => subject.measure(&rung, progress),
+    Runner::new(options.ladder.rounds as usize).run_array(|step| {
+        subject.wait_for_idle_disk()?;
+        match step.subject {
+            0 => floor.measure(FLOOR_ROUNDS, true, &site.volume),
+            _ => subject.measure(&rung, progress),
+        }
     })
 }
 

@@ -80,7 +80,7 @@ pub(super) struct Row {
     formatted_bytes: [Formatted; 2],
 }
 
-/// The bytes of log segments that each cluster formatted during one slice. The idle cluster shares the disk.
+/// The bytes of log segments that each cluster formatted from the start of a slice until the disk was idle again.
 type Formatted = [Option<u64>; 2];
 
 const COLUMNS: &[&str] = &[
@@ -198,6 +198,7 @@ impl<'a> Pairs<'a> {
             let rung = self.ladder.slice(in_flight, 1);
             for subject in subjects.iter_mut() {
                 subject.warm_up(&rung, self.ladder.warm_up)?;
+                subject.wait_for_idle_disk()?;
             }
             let mut formatted = [Vec::new(), Vec::new()];
             let mut totals = formatted_so_far(subjects);
@@ -208,6 +209,7 @@ impl<'a> Pairs<'a> {
                 let meter = Meter::of(subject.cluster().pids()).with_threads(|_| String::new());
                 let slice =
                     meter.measure(|| subject.drive_without_failure(&rung, &mut Unwatched))?;
+                subject.wait_for_idle_disk()?;
                 let earlier = std::mem::replace(&mut totals, formatted_so_far(subjects));
                 formatted[step.subject]
                     .push([0, 1].map(|at| totals[at]?.checked_sub(earlier[at]?)));

@@ -6,8 +6,6 @@
 
 mod flushes;
 
-use std::time::Duration;
-
 use clap::{Args, value_parser};
 use serde_json::json;
 
@@ -273,7 +271,7 @@ fn measure(
         progress.say(format!("{label}, {in_flight} in flight, {step}"));
         // curia's snapshot, and the other one's flushes and page writes, should not fall into this slice.
         subjects[0].cluster().wait_idle()?;
-        std::thread::sleep(Duration::from_millis(50));
+        subjects[0].wait_for_idle_disk()?;
         let mut measure = || subjects[step.subject].measure(&rung, progress);
         let Some((probe, tails)) = &mut probe else {
             return measure();

@@ -143,6 +143,7 @@ impl Side {
 
 impl Sampled for Side {
     fn sample(&mut self, rung: &Rung) -> Result<Slice> {
+        self.subject.wait_for_idle_disk()?;
         let cluster = self.subject.cluster();
         let leader = cluster.wait_ready()?;
         let role = |position| match position == leader {

@@ -35,6 +35,7 @@ pub fn measure(run: &mut Run<'_>, way: Way) -> Result<()> {
     let mut all = Timelines::default();
     let (mut undisturbed, mut changes) = (Vec::new(), Vec::new());
     for _ in 0..run.options.rounds {
+        subject.wait_for_idle_disk()?;
         let leader = settle(subject.cluster())?;
         let followers: Vec<usize> = (0..SERVERS).filter(|at| *at != leader).collect();
         let ((), round) = under_load(&mut subject, run.options.clients, &followers, |cluster| {
