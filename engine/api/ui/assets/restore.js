@@ -17,13 +17,16 @@ function quoted(word) {
   return `$'${word.replace(/[^\w./ -]/gu, octal)}'`;
 }
 
-/** @param {string} prefix */
-export function restoreCommand(prefix) {
+/**
+ * @param {string} prefix
+ * @param {string[]} flags
+ */
+export function restoreCommand(prefix, ...flags) {
   // An argument ends at a NUL, and JSON has replaced the bytes that are not UTF-8.
   if (prefix.includes("\0") || prefix.includes("\ufffd")) {
     return muted("This name cannot be given as an argument. Use curia kv restore with a shorter prefix.");
   }
-  const words = ["curia", "kv", "restore"];
+  const words = ["curia", "kv", "restore", ...flags];
   if (datacenter()) words.push(`-datacenter=${quoted(datacenter())}`);
   if (prefix.startsWith("-")) words.push("--");
   // The command drops one leading slash.
