@@ -7,6 +7,7 @@ use crate::cluster::{
     acl::{self, ROOT},
     check,
     group::{Group, STEADY},
+    mounts::SmallDisk,
     network::Network,
     pki::Authority,
     server::Server,
@@ -59,6 +60,28 @@ fn the_leader_may_not_stop_while_the_followers_are_cut_from_each_other() {
 }
 
 #[test]
+fn a_stop_does_not_rely_on_a_disk_that_hangs_in_an_idle_cluster() {
+    let mut group = Group::empty();
+    let Some(disk) = SmallDisk::ext4(group.home().join("disk"), 64) else {
+        return;
+    };
+    group.add(
+        3,
+        &[STEADY, &format!("-data-dir={}", disk.data().display())],
+    );
+    group.add(3, &[STEADY]);
+    group.add(3, &[STEADY]);
+    group.start_all();
+    wait_for_may_stop(&group[1], "s2", 0, "Safe");
+    disk.freeze();
+    let verdict = run(&group[1], "", &["operator", "autopilot", "may-stop", "s2"]);
+    disk.thaw();
+    assert!(verdict.code != Some(0), "{verdict:?}");
+    wait_for_may_stop(&group[1], "s2", 0, "Safe");
+    group[0].kill();
+}
+
+#[test]
 fn a_server_with_an_expired_certificate_may_not_stop() {
     let mut group = Group::new(3, &[STEADY]);
     let ca = Authority::new(group.home(), "ca");
@@ -90,11 +113,11 @@ fn lost_leaders_count_through_restarts_and_planned_transfers_do_not() {
         let leader = group.wait_for_leader();
         wait_for_may_stop(&group[leader], &group[leader].name, 0, "Safe");
         group[leader].kill();
-        // A stop writes the events, of which a kill may lose the last second.
         let successor = group.wait_for_leader();
         wait_for_problem(&group[successor], "no-failure-tolerance@", true);
         group[leader].start();
         wait_for_may_stop(&group[successor], &group[successor].name, 0, "Safe");
+        // A stop writes the events, of which a kill may lose the last second.
         group[successor].stop();
         group[successor].start();
     }

@@ -149,7 +149,8 @@ fn a_slow_network_is_no_slow_disk() {
     group.start_all();
     group[0].put_until_true("/v1/kv/k", "v");
     // Through a follower, a write takes two round trips.
-    let load = Load::start(&[group[group.followers()[0]].http_address()], 1, 100);
+    let follower = usize::from(group[0].metric("curia.raft.is_leader") == 1.0);
+    let load = Load::start(&[group[follower].http_address()], 1, 100);
     let mut expected = vec!["slow-commits@".to_owned()];
     expected.extend([1, 2, 3].map(|number| format!("slow-network@s{number}")));
     let status = wait_for_problems(&group[0], &expected);

@@ -14,7 +14,7 @@ pub enum Topic {
     /// Its [`Figures`](crate::status::Figures). A survey has an [`Observation`](crate::status::Observation) of
     /// each member instead.
     Status,
-    /// Nothing: the request measures a round trip.
+    /// Only padding: the request measures a round trip.
     Probe,
     /// Its [`ClientVersions`].
     Clients,
@@ -29,8 +29,8 @@ pub enum Topic {
     },
     /// Its heaviest clients, each a [`ClientLoad`]. A server of release 0.4 does not answer.
     Top,
-    /// The raft ids of the servers that answer its probe now. A server before 0.7 does not answer.
-    Reach,
+    /// The result of its [`SelfTest`](crate::status::SelfTest). A server before 0.7 does not answer.
+    SelfTest,
 }
 
 /// Most clients in a list of the heaviest.

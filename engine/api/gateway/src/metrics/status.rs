@@ -18,6 +18,8 @@ pub(super) struct Counters {
     begun: AtomicU64,
     completed: AtomicU64,
     took_us: AtomicU64,
+    forwarded: AtomicU64,
+    forwarded_us: AtomicU64,
     failed_writes: AtomicU64,
     refused_registrations: AtomicU64,
 }
@@ -37,6 +39,13 @@ impl Meter {
         add(&counters.completed, 1);
     }
 
+    /// Counts a write that a client agent has forwarded to its server.
+    pub fn count_forwarded_write(&self, took: Duration) {
+        let counters = &self.block().status;
+        add(&counters.forwarded_us, took.as_micros() as u64);
+        add(&counters.forwarded, 1);
+    }
+
     /// Counts a write that has found no leader or server, or whose outcome is unknown.
     pub fn count_failed_write(&self) {
         add(&self.block().status.failed_writes, 1);
@@ -54,6 +63,16 @@ impl Meter {
 impl Meters {
     fn total(&self, cell: impl Fn(&Block) -> &AtomicU64) -> u64 {
         self.blocks.iter().map(|it| cell(it).load(Relaxed)).sum()
+    }
+
+    /// The totals of [`Meter::count_forwarded_write`].
+    pub fn forwarded_writes(&self) -> TimedWrites {
+        let completed = self.total(|it| &it.status.forwarded);
+        TimedWrites {
+            begun: completed,
+            completed,
+            took_us: self.total(|it| &it.status.forwarded_us),
+        }
     }
 
     /// The total of [`Meter::count_failed_write`].

@@ -258,9 +258,13 @@ impl Relay<'_> {
         } else {
             let command = op.and_then(|op| kv_request(op, parts, &params, &request));
             let links = &*self.destination.links;
+            let is_own_write = lists.is_some() && !request.is_read;
+            let begun = (is_own_write && self.is_timed(&route, &params)).then(Instant::now);
             let relayed = curia_link::relay_kv(links, &request, command.as_ref(), hold).await;
-            if relayed.is_err() && !request.is_read && lists.is_some() {
+            if is_own_write && relayed.is_err() {
                 context.meter.count_failed_write();
+            } else if let Some(begun) = begun {
+                context.meter.count_forwarded_write(begun.elapsed());
             }
             relayed?
         };
@@ -272,6 +276,17 @@ impl Relay<'_> {
             fallbacks::note_response(lists, &request, response.status());
         }
         Ok(answer)
+    }
+
+    /// Whether the status judges the duration of a write. Others, such as a login, may be slow in a healthy cluster.
+    fn is_timed(&self, route: &Route<'_>, params: &Params<'_>) -> bool {
+        matches!(
+            route,
+            Route::Kv(_) | Route::Txn | Route::Family(Family::Session, _)
+        ) && params
+            .dc
+            .as_deref()
+            .is_none_or(|dc| dc.is_empty() || dc == self.info.datacenter)
     }
 
     /// Runs a `?cached` read of a client agent, which has the last result to fall back on.

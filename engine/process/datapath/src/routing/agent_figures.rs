@@ -2,11 +2,7 @@
 //!
 //! A client agent measures its link only when it is asked, because a fleet's periodic probes would load the servers.
 
-use std::{
-    cell::{Cell, RefCell},
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use curia_link::Link;
 use curia_membership::status::{
@@ -14,7 +10,6 @@ use curia_membership::status::{
 };
 use curia_runtime::{
     clock::unix_time,
-    latch::Latch,
     timer::{self, sleep},
 };
 
@@ -70,57 +65,28 @@ impl Process {
 impl ClientRouter {
     /// Takes a sample in each interval, for ever.
     pub async fn sample_figures(&self) {
+        let cache = &self.process().event_loop.status_cache;
         loop {
             sleep(SAMPLE_INTERVAL).await;
-            self.process()
-                .event_loop
-                .status_cache
-                .recent()
-                .record(Sample {
-                    refusals: self.process().refusals(),
-                    ..Sample::default()
-                });
+            cache.recent().record(Sample {
+                commits: vec![cache.meter().meters().forwarded_writes()],
+                refusals: self.process().refusals(),
+                ..Sample::default()
+            });
         }
     }
 
     pub(super) async fn observe(&self) -> ClientAgent {
         let figures = self.process().figures();
-        let round_trip_ms = self
-            .link_timer
-            .round_trip_ms(self.upstream().current_link())
-            .await;
+        let link = self.upstream().current_link();
+        let measure = async move { Some(mean_round_trip_ms(&link?).await) };
+        let round_trip_ms = self.round_trip_ms.run(Duration::ZERO, measure).await;
         ClientAgent {
             name: self.process().info.borrow().node_name.clone(),
             standing: self.upstream().standing(),
             round_trip_ms,
             figures,
         }
-    }
-}
-
-/// Measures a link once for all requests that ask meanwhile.
-#[derive(Default)]
-pub(super) struct LinkTimer {
-    /// Set at the end of the running measurement.
-    ended: RefCell<Option<Latch>>,
-    mean_ms: Cell<Option<f64>>,
-}
-
-impl LinkTimer {
-    async fn round_trip_ms(self: &Rc<Self>, link: Option<Link>) -> Option<f64> {
-        let link = link?;
-        let is_running = self.ended.borrow().is_some();
-        let ended = self.ended.borrow_mut().get_or_insert_default().wait();
-        if !is_running {
-            let this = Rc::clone(self);
-            curia_runtime::spawn_local(async move {
-                this.mean_ms.set(Some(mean_round_trip_ms(&link).await));
-                this.ended.take().iter().for_each(Latch::set);
-            })
-            .detach();
-        }
-        ended.await;
-        self.mean_ms.get()
     }
 }
 

@@ -14,7 +14,7 @@ use curia_membership::clients::{ClientNodes, Standing};
 use curia_query::acl::Resolved;
 use wire::{ClusterStatus, Failure, PeerSet, Query, ShardId};
 
-use super::{agent_figures::LinkTimer, process::Process, upstream::Upstream};
+use super::{process::Process, shared_task::SharedTask, upstream::Upstream};
 use crate::reply::rows::Rows;
 
 /// A client agent's [`Cluster`](curia_gateway::Cluster).
@@ -22,7 +22,7 @@ use crate::reply::rows::Rows;
 pub struct ClientRouter {
     process: Rc<Process>,
     upstream: Rc<Upstream>,
-    pub(super) link_timer: Rc<LinkTimer>,
+    pub(super) round_trip_ms: Rc<SharedTask<Option<f64>>>,
 }
 
 impl ClientRouter {
@@ -32,7 +32,7 @@ impl ClientRouter {
         Self {
             process,
             upstream,
-            link_timer: Rc::default(),
+            round_trip_ms: Rc::default(),
         }
     }
 

@@ -115,7 +115,7 @@ impl Router {
             commit_wait_ms: cache.conditions().commit_wait_ns / 1_000_000,
             failovers: self.events().recent_failovers(),
             expects_peers: self.expects_peers(),
-            is_stopping: self.0.event_loop.is_draining(),
+            is_stopping: cache.is_stopping(),
             damaged_files: gauge("curia.scrub.damaged"),
             repaired_files: gauge("curia.scrub.repaired"),
             replication_error: self.replication_error(),

@@ -1,19 +1,21 @@
 //! Collects what [`confirm_stop`] needs.
 //!
-//! The server that is asked does so, because the leader may run an earlier release. The servers probe each other for
-//! this request, since their periodic probes would miss a path that has just been cut.
+//! The server that is asked does so, because the leader may run an earlier release.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{fs::File, io, path::Path, time::Duration};
 
 use bytes::Bytes;
+use curia_gateway::ClusterView;
 use curia_link::wan::parse;
 use curia_membership::{
     operator::{ClusterState, Operation, StopVerdict},
-    status::{Reach, Response, confirm_stop},
+    status::{Response, SelfTest, SelfTests, confirm_stop},
     survey::Topic,
 };
 use curia_query::json;
+use curia_runtime::{timer::timeout, worker_thread::WorkerThread};
 use futures_lite::future::zip;
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 use wire::{Failure, ShardId};
 
 use super::{
@@ -21,8 +23,8 @@ use super::{
     survey::{Asked, SURVEY_TIMEOUT},
 };
 
-/// How long a server waits for its probes, so that its report still arrives within [`SURVEY_TIMEOUT`].
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a server waits for its probes and its flush, so that its report still arrives within [`SURVEY_TIMEOUT`].
+const TEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Router {
     /// Runs an [`Operation::MayStop`], and confirms an approval.
@@ -34,30 +36,40 @@ impl Router {
             let executor = self.0.event_loop.executor_of(ShardId(0));
             let surveys = self.channels().ask(executor, |inner| {
                 let router = Self(inner);
-                Box::pin(async move { zip(router.observe_members(), router.survey_reach()).await })
+                Box::pin(
+                    async move { zip(router.observe_members(), router.survey_self_tests()).await },
+                )
             });
-            let (members, reach) = surveys.await.ok_or_else(stopping)?;
-            verdict = confirm_stop(verdict, &state, &members, &reach);
+            let (members, tests) = surveys.await.ok_or_else(stopping)?;
+            verdict = confirm_stop(verdict, &state, &members, &tests);
         }
         Ok(json(&verdict).into())
     }
 
-    /// The report on [`Topic::Reach`].
-    pub(super) async fn reached(&self) -> BTreeSet<u64> {
-        let probes = self.ask_others(Topic::Probe, PROBE_TIMEOUT).await;
+    /// The report on [`Topic::SelfTest`].
+    pub(super) async fn self_test(&self) -> SelfTest {
+        let data_dir = self.info().data_dir;
+        let flush = async move {
+            let worker = WorkerThread::new("curia-flush");
+            let flushed = worker
+                .run(move || touch_and_flush(&data_dir))
+                .await
+                .flatten();
+            flushed.inspect_err(|error| log::warn!(target: "agent.server", "cannot flush -data-dir: {error}; check its disk")).is_ok()
+        };
+        let flush = timeout(TEST_TIMEOUT, self.0.test_flush.run(Duration::ZERO, flush));
+        let (probes, flushed) = zip(self.ask_others(Topic::Probe, TEST_TIMEOUT), flush).await;
         let responses = probes.into_iter().map(|it| self.response_of(it));
-        responses
-            .filter(|(_, it)| !matches!(it, Response::Silent))
-            .map(|(id, _)| id)
-            .collect()
+        let reached = responses.filter(|(_, it)| !matches!(it, Response::Silent));
+        SelfTest {
+            reached: reached.map(|(id, _)| id).collect(),
+            has_flushed: flushed == Some(true),
+        }
     }
 
-    async fn survey_reach(&self) -> Reach {
-        let (own, others) = zip(
-            self.reached(),
-            self.ask_others(Topic::Reach, SURVEY_TIMEOUT),
-        )
-        .await;
+    async fn survey_self_tests(&self) -> SelfTests {
+        let others = self.ask_others(Topic::SelfTest, SURVEY_TIMEOUT);
+        let (own, others) = zip(self.self_test(), others).await;
         let responses = others.into_iter().map(|it| self.response_of(it));
         let reports = responses.map(|(id, response)| (id, response.decoded()));
         reports
@@ -73,4 +85,21 @@ impl Router {
         }
         (id.0, asked.response)
     }
+}
+
+/// Makes a durable write that needs no space. Unlike a given time, `UTIME_NOW` needs no ownership of the directory.
+fn touch_and_flush(directory: &Path) -> io::Result<()> {
+    let now = Timespec {
+        tv_sec: 0,
+        tv_nsec: UTIME_NOW,
+    };
+    let directory = File::open(directory)?;
+    futimens(
+        &directory,
+        &Timestamps {
+            last_access: now,
+            last_modification: now,
+        },
+    )?;
+    directory.sync_all()
 }

@@ -18,6 +18,7 @@ mod raises;
 mod readiness;
 pub mod router;
 mod sessions;
+mod shared_task;
 mod spanning;
 mod survey;
 pub mod token_refresh;

@@ -23,7 +23,7 @@ use curia_gateway::{
 use curia_link::{LocalFuture, wan::Wan};
 use curia_membership::{
     clients::{ClientNodes, Standing},
-    operator::Operation,
+    operator::{ClusterState, Operation},
 };
 use curia_query::{acl::Resolved, spanning::prefix_of};
 use curia_registry::events::UserEvent;
@@ -43,7 +43,7 @@ use super::{
     placement::{Placement, malformed},
     process::Process,
     raises::Raises,
-    readiness::LastStateRequest,
+    shared_task::SharedTask,
     spanning::deletes_in_all,
 };
 use crate::{
@@ -82,7 +82,10 @@ pub(super) struct Inner {
     wan: Rc<Wan>,
     pub(super) raises: Raises,
     pub(super) probes: Probes,
-    pub(super) last_state_request: LastStateRequest,
+    /// For the readiness of a non-voter.
+    pub(super) leader_state: SharedTask<Option<Rc<ClusterState>>>,
+    /// Whether a test flush has succeeded.
+    pub(super) test_flush: SharedTask<bool>,
 }
 
 /// The failure of a request to an executor that has ended.
@@ -108,7 +111,8 @@ impl Router {
             shards: Cell::new(0),
             raises: Raises::default(),
             probes: Probes::default(),
-            last_state_request: LastStateRequest::default(),
+            leader_state: SharedTask::default(),
+            test_flush: SharedTask::default(),
             hold,
             wan,
         }));

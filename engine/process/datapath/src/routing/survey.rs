@@ -24,6 +24,8 @@ use crate::{
 
 /// How long a survey waits for the other servers.
 pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The padding of a probe's answer. It exceeds Ethernet's MTU, so a path that drops only full packets shows.
+const PROBE_BYTES: usize = 2048;
 
 /// Another server's response to the request for a report.
 pub(super) struct Asked {
@@ -44,8 +46,8 @@ impl Router {
         Bytes::from(match topic {
             Topic::Resources => json(&self.resources(meters.uptime())),
             Topic::Status => json(&self.figures()),
-            Topic::Probe => json(&()),
-            Topic::Reach => json(&self.reached().await),
+            Topic::Probe => json(&" ".repeat(PROBE_BYTES)),
+            Topic::SelfTest => json(&self.self_test().await),
             Topic::Clients => json(&self.client_agents().versions()),
             Topic::Top => json(&meters.heaviest_clients()),
             Topic::Events => self.events().log().encode(),

@@ -3,10 +3,10 @@
 use super::{
     Certificate, ClientAgent, Figures, Problem, Status,
     Verdict::{Critical, Warning},
-    document::counted,
+    document::{SYMPTOMS, counted},
     ms_text,
     network_rules::slow_network,
-    symptom_rules::failed_writes,
+    symptom_rules::{failed_writes, slow_commits},
 };
 use crate::clients::Standing;
 
@@ -33,12 +33,14 @@ impl Certificate {
 impl Status {
     /// Adds the problems of the client agent that has fetched this status. Returns whether it has any.
     pub fn add_client_agent(&mut self, agent: &ClientAgent) -> bool {
-        // An outage of the cluster explains these.
+        // A symptom of the cluster explains these.
+        let is_explained = self.problems.iter().any(|it| SYMPTOMS.contains(&&*it.kind));
         let symptoms = [
-            failed_writes(agent.figures.refusals.failed_writes),
+            failed_writes(agent.figures.refusals.failed_writes)
+                .or_else(|| slow_commits(&agent.figures, &agent.name)),
             pending(&agent.standing),
         ];
-        let symptoms = symptoms.into_iter().filter(|_| self.verdict < Critical);
+        let symptoms = symptoms.into_iter().filter(|_| !is_explained);
         let causes = [
             refused(&agent.standing),
             agent

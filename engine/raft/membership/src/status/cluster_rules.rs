@@ -24,11 +24,19 @@ impl Cluster<'_> {
             leader.and_then(|it| self.unhealthy_server(it)),
             self.no_failure_tolerance(),
             self.frequent_elections(),
-            leader.and_then(stalled_sessions),
-            leader.and_then(|it| failing_backups(it).or_else(|| self.no_backup(it))),
+            self.current_reports().find_map(stalled_sessions),
+            self.current_reports()
+                .find_map(failing_backups)
+                .or_else(|| self.no_backup()),
             leader.and_then(failing_replication),
         ];
         all.into_iter().flatten()
+    }
+
+    /// The figures of the servers whose state is current. The leader's may be of an earlier release.
+    fn current_reports(&self) -> impl Iterator<Item = &Figures> {
+        self.reports()
+            .filter(|it| server_rules::behind(it).is_none())
     }
 
     /// Autopilot's limits are tighter than those of `server-unreachable` and `server-behind`.
@@ -77,7 +85,7 @@ impl Cluster<'_> {
     }
 
     /// Any server may make an archive, so the rule needs the figures of all.
-    fn no_backup(&self, leader: &Figures) -> Option<Problem> {
+    fn no_backup(&self) -> Option<Problem> {
         let all = self
             .members
             .iter()
@@ -91,7 +99,7 @@ impl Cluster<'_> {
             "Start the snapshot agent, or run `curia snapshot save`. If this cluster needs no backups, delete the key {SNAPSHOT_LOCK_KEY}."
         );
         let problem = Problem::new(Warning, "no-backup", message, &remedy);
-        (leader.has_had_snapshot_agent && seconds >= NO_BACKUP_S)
+        (self.current_reports().any(|it| it.has_had_snapshot_agent) && seconds >= NO_BACKUP_S)
             .then(|| problem.with_figure(seconds as f64, "seconds"))
     }
 }
@@ -100,18 +108,19 @@ fn is_current(member: &Observation) -> bool {
     member.responds() && member.figures().and_then(server_rules::behind).is_none()
 }
 
-fn stalled_sessions(leader: &Figures) -> Option<Problem> {
+fn stalled_sessions(figures: &Figures) -> Option<Problem> {
     let message = "for 10 s a shard has not applied the creations and ends of sessions".to_owned();
     let remedy = "Check that each shard has a leader with room on its disk, and that the servers reach each other.";
-    leader
+    figures
         .are_sessions_stalled
         .then(|| Problem::new(Warning, "stalled-sessions", message, remedy))
 }
 
-fn failing_backups(leader: &Figures) -> Option<Problem> {
+fn failing_backups(figures: &Figures) -> Option<Problem> {
     let message = "no snapshot agent saves its backups".to_owned();
-    let remedy = "See the snapshot agents' logs, or the checks of the service consul-snapshot. Deregister an agent that is gone for good.";
-    leader
+    let remedy = "See the snapshot agents' logs, or the checks of the service consul-snapshot. If the machine of one \
+                  is gone for good, run `curia force-leave -prune NODE`.";
+    figures
         .are_backups_failing
         .then(|| Problem::new(Warning, "backups-failing", message, remedy))
 }

@@ -161,10 +161,9 @@ pub struct Figures {
 pub struct SlowCommits {
     /// The mean of those samples.
     pub ms: f64,
-    /// The seconds that they stand for. A write that took several counts with all of them.
+    /// The seconds that they stand for. A write that took several counts with all of them, and older samples count
+    /// if all writes since were slow.
     pub seconds: u64,
-    /// Whether there are several, and no other sample has a write.
-    pub is_every_sample: bool,
 }
 
 /// The numbers of recent probes to one server.
@@ -182,7 +181,7 @@ pub struct Probes {
 pub struct Flush {
     /// The median of the samples.
     pub ms: f64,
-    /// The number of samples with a write.
+    /// The number of samples with a write. Older samples count if all writes since were slow.
     pub samples: usize,
 }
 

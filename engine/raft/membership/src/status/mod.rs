@@ -28,4 +28,4 @@ pub use figures::{
 };
 pub use network_rules::quorum_round_trip_ms;
 pub use recent::{Backups, Probe, Recent, SAMPLE_INTERVAL, Sample, TimedWrites};
-pub use stop::{Reach, confirm_stop};
+pub use stop::{SelfTest, SelfTests, confirm_stop};

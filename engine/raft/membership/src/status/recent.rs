@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use super::{Figures, Flush, Probes, Refusals, SlowCommits, symptom_rules::SLOW_COMMIT_MS};
+use super::{
+    Figures, Flush, Probes, Refusals, SlowCommits, server_rules::SLOW_FLUSH_MS,
+    symptom_rules::SLOW_COMMIT_MS,
+};
 
 /// The time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -117,6 +120,10 @@ pub struct Recent {
     refused_before: Refusals,
     /// The consecutive intervals in which a log had writes pending, and completed none.
     hung_intervals: u32,
+    /// The consecutive samples with slow flushes, not counting those without any. A quiet cluster has few recent ones.
+    slow_flush_samples: usize,
+    /// The consecutive samples with slow commits, counted in the same way.
+    slow_commit_samples: usize,
     /// The consecutive samples with snapshot agents of which none has succeeded.
     unsaved_samples: usize,
     /// The uptime of the last sample with a new archive.
@@ -138,6 +145,14 @@ impl Recent {
             .chain(hung_ms)
             .reduce(f64::max);
         let commit_ms = highest_mean_ms(&before.commits, &sample.commits);
+        for (ms, slow_ms, samples) in [
+            (flush_ms, SLOW_FLUSH_MS, &mut self.slow_flush_samples),
+            (commit_ms, SLOW_COMMIT_MS, &mut self.slow_commit_samples),
+        ] {
+            if let Some(ms) = ms {
+                *samples = if ms >= slow_ms { *samples + 1 } else { 0 };
+            }
+        }
         if sample.archives > before.archives {
             self.archived_at_s = sample.uptime_s;
         }
@@ -192,11 +207,11 @@ impl Recent {
 
     fn slow_commits(&self) -> Option<SlowCommits> {
         let all = self.intervals.iter().filter_map(|it| it.commit_ms);
-        let slow = Vec::from_iter(all.clone().filter(|ms| *ms >= SLOW_COMMIT_MS));
+        let slow = Vec::from_iter(all.filter(|ms| *ms >= SLOW_COMMIT_MS));
+        let seconds: u64 = slow.iter().map(|ms| (*ms as u64 / 1000).max(1)).sum();
         (!slow.is_empty()).then(|| SlowCommits {
             ms: slow.iter().sum::<f64>() / slow.len() as f64,
-            seconds: slow.iter().map(|ms| (*ms as u64 / 1000).max(1)).sum(),
-            is_every_sample: slow.len() > 1 && slow.len() == all.count(),
+            seconds: seconds.max(self.slow_commit_samples as u64),
         })
     }
 
@@ -220,7 +235,7 @@ impl Recent {
         all.sort_by(f64::total_cmp);
         Some(Flush {
             ms: all[all.len().checked_sub(1)? / 2],
-            samples: all.len(),
+            samples: all.len().max(self.slow_flush_samples),
         })
     }
 

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_fault::planted;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Figures, Observation, Response,
@@ -21,17 +22,26 @@ use crate::{
 /// The flush time from which a quorum cannot rely on a voter.
 pub(super) const HUNG_FLUSH_MS: f64 = 1000.0;
 
-/// By raft id: the servers that have just answered this server's probe.
-pub type Reach = BTreeMap<u64, Response<BTreeSet<u64>>>;
+/// What a server has just tried for this request. Its figures would miss a new fault, and a hung disk without writes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SelfTest {
+    /// The raft ids of the servers that have answered its probe.
+    pub reached: BTreeSet<u64>,
+    /// Whether its disk has completed a flush.
+    pub has_flushed: bool,
+}
+
+/// The tests of all servers, by raft id.
+pub type SelfTests = BTreeMap<u64, Response<SelfTest>>;
 
 /// The final verdict on a stop that the leader has `approved`. `state` is the leader's.
 pub fn confirm_stop(
     approved: StopVerdict,
     state: &ClusterState,
     members: &[Observation],
-    reach: &Reach,
+    tests: &SelfTests,
 ) -> StopVerdict {
-    let survey = Survey { members, reach };
+    let survey = Survey { members, tests };
     let (safe, reason) = match survey.obstacle(&approved.name, state) {
         Some(obstacle) => (false, obstacle),
         None if survey.has_untested_path(&approved.name, state) => {
@@ -66,7 +76,7 @@ fn expired_certificate(figures: &Figures) -> Option<&str> {
 
 struct Survey<'s> {
     members: &'s [Observation],
-    reach: &'s Reach,
+    tests: &'s SelfTests,
 }
 
 impl Survey<'_> {
@@ -78,8 +88,15 @@ impl Survey<'_> {
         self.member(server)?.figures()
     }
 
+    fn test(&self, server: &ServerState) -> Option<&SelfTest> {
+        match self.tests.get(&server.raft_id)? {
+            Response::Report(test) => Some(test),
+            Response::Unsupported | Response::Silent => None,
+        }
+    }
+
     fn is_earlier_release(&self, server: &ServerState) -> bool {
-        matches!(self.reach.get(&server.raft_id), Some(Response::Unsupported))
+        matches!(self.tests.get(&server.raft_id), Some(Response::Unsupported))
     }
 
     fn has_untested_path(&self, stopped: &str, state: &ClusterState) -> bool {
@@ -137,6 +154,9 @@ impl Survey<'_> {
         if !voter.healthy {
             return Some("is unhealthy");
         }
+        if self.test(voter).is_some_and(|it| !it.has_flushed) {
+            return Some("has not completed a flush of its disk");
+        }
         let figures = self.figures(voter)?;
         let faults = [
             (figures.is_stopping, "is shutting down"),
@@ -155,18 +175,25 @@ impl Survey<'_> {
             .find_map(|(applies, why)| applies.then_some(why))
     }
 
+    /// Whether the cluster loses messages. The few probes of one path can understate that, so a single late one counts then.
+    fn is_lossy(&self) -> bool {
+        let reports = self.members.iter().filter_map(Observation::figures);
+        let late: usize = reports
+            .flat_map(|it| it.probes.values())
+            .map(|it| it.late)
+            .sum();
+        late >= LATE_PROBES_MIN
+    }
+
     /// Why a quorum cannot rely on the path between two voters.
     fn path_fault(&self, one: &ServerState, other: &ServerState) -> Option<&'static str> {
-        let reaches = |from: &ServerState, to: &ServerState| match self.reach.get(&from.raft_id)? {
-            Response::Report(reached) => Some(reached.contains(&to.raft_id)),
-            Response::Unsupported | Response::Silent => None,
-        };
+        let reaches = |from, to: &ServerState| Some(self.test(from)?.reached.contains(&to.raft_id));
         match [reaches(one, other), reaches(other, one)] {
             [Some(false), _] | [_, Some(false)] => Some("do not reach each other"),
             [None, None] if !(self.is_earlier_release(one) && self.is_earlier_release(other)) => {
                 Some("have not confirmed that they reach each other")
             }
-            _ => (late_probes(self.member(one)?, self.member(other)?) >= LATE_PROBES_MIN)
+            _ => (late_probes(self.member(one)?, self.member(other)?) > 0 && self.is_lossy())
                 .then_some("have just lost messages to each other"),
         }
     }

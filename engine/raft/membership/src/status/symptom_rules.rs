@@ -49,6 +49,15 @@ pub(super) fn failed_writes(count: u64) -> Option<Problem> {
     (count > 0).then(|| problem.with_figure(count as f64, "writes"))
 }
 
+/// The problem of slow writes at the agent `name`.
+pub(super) fn slow_commits(figures: &Figures, name: &str) -> Option<Problem> {
+    let slow = figures
+        .slow_commits
+        .filter(|it| it.seconds >= SLOW_SECONDS_MIN)?;
+    let message = format!("writes take {} at {name}", ms_text(slow.ms));
+    Some(Problem::new(Warning, "slow-commits", message, SYMPTOM_REMEDY).with_figure(slow.ms, "ms"))
+}
+
 impl Cluster<'_> {
     /// The worst symptom of consensus, which implies the lesser ones, and the writes that found no room.
     pub(super) fn symptoms(&self) -> impl Iterator<Item = Problem> {
@@ -58,7 +67,7 @@ impl Cluster<'_> {
             .or_else(|| self.no_leader())
             .or_else(|| self.stalled_commits())
             .or_else(|| failed_writes(failed))
-            .or_else(|| self.slow_commits());
+            .or_else(|| self.slowest_commits());
         worst.into_iter().chain(self.refused_writes())
     }
 
@@ -111,20 +120,12 @@ impl Cluster<'_> {
         (ms >= STALLED_COMMIT_MS).then(|| problem.with_figure(ms as f64, "ms"))
     }
 
-    fn slow_commits(&self) -> Option<Problem> {
+    fn slowest_commits(&self) -> Option<Problem> {
         let all = self
             .members
             .iter()
-            .filter_map(|it| Some((&it.name, it.figures()?.slow_commits?)));
-        // With few writes, it is enough that they are slow repeatedly and without exception.
-        let (name, slow) = all
-            .filter(|(_, it)| it.seconds >= SLOW_SECONDS_MIN || it.is_every_sample)
-            .max_by(|(_, a), (_, b)| a.ms.total_cmp(&b.ms))?;
-        let message = format!("writes take {} at {name}", ms_text(slow.ms));
-        Some(
-            Problem::new(Warning, "slow-commits", message, SYMPTOM_REMEDY)
-                .with_figure(slow.ms, "ms"),
-        )
+            .filter_map(|it| slow_commits(it.figures()?, &it.name));
+        all.reduce(|one, other| if other.value > one.value { other } else { one })
     }
 
     /// The refusals that no full voter explains: a write may be too large, or the full server silent.

@@ -9,21 +9,38 @@ use crate::{
 struct Scene {
     state: ClusterState,
     members: Vec<Observation>,
-    reach: Reach,
+    tests: SelfTests,
 }
 
 impl Scene {
     /// In one direction.
     fn cut(&mut self, paths: &[(u64, u64)]) {
         for (from, to) in paths {
-            if let Some(Response::Report(reached)) = self.reach.get_mut(from) {
-                reached.remove(to);
+            if let Some(Response::Report(test)) = self.tests.get_mut(from) {
+                test.reached.remove(to);
             }
         }
     }
 
+    fn lose(&mut self, from: usize, to: u64, late: usize) {
+        self.of(from).probes.insert(
+            to,
+            Probes {
+                late,
+                unanswered: 0,
+            },
+        );
+    }
+
     fn of(&mut self, at: usize) -> &mut Figures {
         figures(&mut self.members[at])
+    }
+}
+
+fn passed(size: u64) -> SelfTest {
+    SelfTest {
+        reached: (0..size).collect(),
+        has_flushed: true,
     }
 }
 
@@ -43,8 +60,8 @@ fn check(size: u64, change: fn(&mut Scene), is_safe: bool, text: &str) {
             ..ClusterState::default()
         },
         members: cluster(size),
-        reach: (0..size)
-            .map(|id| (id, Response::Report((0..size).collect())))
+        tests: (0..size)
+            .map(|id| (id, Response::Report(passed(size))))
             .collect(),
     };
     change(&mut scene);
@@ -53,7 +70,7 @@ fn check(size: u64, change: fn(&mut Scene), is_safe: bool, text: &str) {
         safe: true,
         reason: "approved".into(),
     };
-    let verdict = confirm_stop(approved, &scene.state, &scene.members, &scene.reach);
+    let verdict = confirm_stop(approved, &scene.state, &scene.members, &scene.tests);
     assert!(
         verdict.safe == is_safe && verdict.reason.contains(text),
         "{verdict:?}"
@@ -70,16 +87,18 @@ fn all_of_a_quorum_must_reach_each_other() {
     check(5, |it| it.cut(&[(1, 2), (3, 4)]), false, "s3 and s4");
     check(5, |it| { it.cut(&[(1, 2)]); it.state.servers[4].healthy = false }, false, "s4 is unhealthy");
     check(wire::limits::VOTERS_MAX as u64, |it| it.cut(&[(1, 2), (3, 4), (5, 6)]), true, "approved");
-    check(3, |it| it.of(1).probes = [(2, Probes { late: LATE_PROBES_MIN, unanswered: 0 })].into(), false, "lost messages");
+    check(3, |it| it.lose(1, 2, LATE_PROBES_MIN - 1), true, "approved");
+    check(3, |it| it.lose(1, 0, LATE_PROBES_MIN), true, "approved");
+    check(3, |it| { it.lose(1, 2, 1); it.lose(0, 1, LATE_PROBES_MIN - 1) }, false, "s1 and s2 have just lost messages");
 }
 
 #[test]
 #[rustfmt::skip]
 fn one_end_can_confirm_a_path_and_an_untested_one_is_named() {
-    check(3, |it| it.reach.extend([(1, Response::Silent)]), true, "approved");
-    check(3, |it| { it.reach.extend([(1, Response::Unsupported)]); it.cut(&[(2, 1)]) }, false, "do not reach");
-    check(3, |it| it.reach.extend([(1, Response::Silent), (2, Response::Unsupported)]), false, "have not confirmed");
-    check(3, |it| it.reach.extend([(1, Response::Unsupported), (2, Response::Unsupported)]), true, "earlier release");
+    check(3, |it| it.tests.extend([(1, Response::Silent)]), true, "approved");
+    check(3, |it| { it.tests.extend([(1, Response::Unsupported)]); it.cut(&[(2, 1)]) }, false, "do not reach");
+    check(3, |it| it.tests.extend([(1, Response::Silent), (2, Response::Unsupported)]), false, "have not confirmed");
+    check(3, |it| it.tests.extend([(1, Response::Unsupported), (2, Response::Unsupported)]), true, "earlier release");
 }
 
 #[test]
@@ -87,6 +106,7 @@ fn one_end_can_confirm_a_path_and_an_untested_one_is_named() {
 fn only_the_problems_that_concern_the_stop_count() {
     check(3, |it| it.of(1).state_age_ms = Some(BEHIND_MS), false, "s1 is behind");
     check(3, |it| it.of(0).state_age_ms = None, true, "approved");
+    check(3, |it| it.tests.extend([(1, Response::Report(SelfTest { has_flushed: false, ..passed(3) }))]), false, "s1 has not completed a flush");
     check(3, |it| it.of(1).is_stopping = true, false, "s1 is shutting down");
     check(3, |it| it.of(1).flush = flush(HUNG_FLUSH_MS, 1), false, "s1 waits for its disk");
     check(3, |it| it.of(1).flush = flush(HUNG_FLUSH_MS - 1.0, SAMPLES_MAX), true, "approved");

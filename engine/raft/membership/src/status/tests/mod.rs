@@ -122,8 +122,8 @@ fn each_figure_causes_its_own_problem_from_its_threshold() {
     check(|it| it.time_ms = Some(NOW_MS - CLOCK_SKEW_MS), "warning clock-skew@s2");
     check(|it| it.refused_registrations = 1, "warning registrations-refused@s2");
     check(|it| it.failovers = FAILOVERS_MAX, "healthy");
-    // A follower's state may be old.
-    check(|it| { it.are_backups_failing = true; it.are_sessions_stalled = true }, "healthy");
+    check(|it| it.are_backups_failing = true, "warning backups-failing@");
+    check(|it| { it.are_backups_failing = true; it.state_age_ms = None }, "warning server-behind@s2 no-failure-tolerance@");
 }
 
 #[test]
@@ -188,6 +188,7 @@ fn a_client_agent_adds_its_own_problems() {
     check(|it| it.standing = Standing::Pending, "warning agent-not-registered@a");
     check(|it| it.standing = Standing::Forbidden("no token".into()), "critical agent-not-registered@a");
     check(|it| it.figures.refusals.failed_writes = 1, "warning failed-writes@a");
+    check(|it| it.figures.slow_commits = Some(SlowCommits { ms: SLOW_COMMIT_MS, seconds: SLOW_SECONDS_MIN }), "warning slow-commits@a");
     check(|it| it.figures.refusals.limits = 1, "warning requests-refused@a");
     check(|it| it.figures.time_ms = Some(0), "warning clock-skew@a");
     check(|it| it.figures.certificates = certificate(-1, true), "critical certificate-expired@a");

@@ -81,7 +81,8 @@ fn commits_are_slow_if_that_lasts_or_affects_every_write() {
         (&[1, SLOW, 1, SLOW, SLOW], true),
         (&[0, 2999, 0], false),
         (&[1, 3000, 1], true),
-        (&[SLOW, 0, 0, 0, 0, SLOW], true),
+        (&[SLOW, SLOW, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, SLOW], true),
+        (&[SLOW, SLOW, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, SLOW], false),
         (&[7000, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], false),
     ] {
         let measured = after(means_ms, |it, ms| {
@@ -97,6 +98,19 @@ fn commits_are_slow_if_that_lasts_or_affects_every_write() {
         };
         assert_eq!(found(&members), expected, "{means_ms:?}");
     }
+}
+
+#[test]
+fn rare_flushes_count_while_all_are_slow() {
+    let figures = after(0..=3 * SAMPLES_MAX, |it, at| {
+        let completed = (at / SAMPLES_MAX) as u64;
+        it.logs = vec![TimedWrites {
+            begun: completed,
+            completed,
+            took_us: completed * 50_000,
+        }];
+    });
+    assert_eq!(figures.flush, flush(SLOW_FLUSH_MS, 3));
 }
 
 #[test]
