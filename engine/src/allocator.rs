@@ -5,15 +5,16 @@
 
 use std::{
     alloc::{GlobalAlloc, Layout},
-    ffi::c_int,
+    ffi::{c_int, c_long},
     io, thread,
     time::Duration,
 };
 
 use libmimalloc_sys::{
     mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_arena_eager_commit,
-    mi_option_page_commit_on_demand, mi_option_purge_delay, mi_option_set, mi_realloc,
-    mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
+    mi_option_arena_purge_min_size, mi_option_arena_purge_mult, mi_option_page_commit_on_demand,
+    mi_option_purge_delay, mi_option_set, mi_realloc, mi_realloc_aligned, mi_zalloc,
+    mi_zalloc_aligned,
 };
 
 use crate::recent_blocks::SizeClass;
@@ -31,6 +32,17 @@ pub fn commit_on_demand() {
     unsafe {
         mi_option_set(mi_option_arena_eager_commit, 0);
         mi_option_set(mi_option_page_commit_on_demand, 1);
+    }
+}
+
+/// Returns freed memory to the system after a second, and in pieces of 64 KiB. The memory limits are sized for that,
+/// whereas mimalloc's defaults are four seconds and whole huge pages.
+pub fn configure_purging() {
+    const PIECE_KIB_MIN: c_long = 64;
+    // SAFETY: any thread may set an option at any time.
+    unsafe {
+        mi_option_set(mi_option_arena_purge_mult, 1);
+        mi_option_set(mi_option_arena_purge_min_size, PIECE_KIB_MIN);
     }
 }
 

@@ -29,6 +29,7 @@ static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 static BEFORE_MAIN: extern "C" fn() = prepare_heap;
 
 extern "C" fn prepare_heap() {
+    allocator::configure_purging();
     if rustix::process::getrlimit(rustix::process::Resource::Data)
         .current
         .is_some()
