@@ -84,6 +84,6 @@ function footer(key, { Next, Since = "0", Earlier }) {
     Earlier?.State === "unknown" && "What the key held then is unknown. ",
     "For older values, use a snapshot archive: ",
     restoreCommand(key, "-exact"),
-    ". This covers all keys with that prefix, and replaces a value only with -overwrite.",
+    ". This replaces a value only with -overwrite.",
   );
 }
