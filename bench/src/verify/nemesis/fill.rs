@@ -193,7 +193,7 @@ fn fill_and_empty(servers: &mut Servers, data: Data) -> Result<Filled> {
     })
 }
 
-/// Writes until each writer has been refused for two seconds. Returns the rows that were added.
+/// Writes until each writer has been refused for lack of memory for two seconds. Returns the rows that were added.
 fn fill(server: SocketAddr, data: Data, session: &str) -> Result<usize> {
     let (next, added) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let write = || -> Result<()> {
@@ -207,6 +207,7 @@ fn fill(server: SocketAddr, data: Data, session: &str) -> Result<usize> {
                 }
                 Ok(answer)
                     if answer.status == INSUFFICIENT_STORAGE
+                        && answer.text().contains("no memory left")
                         && accepted.elapsed().as_secs() >= 2 =>
                 {
                     return Ok(());
