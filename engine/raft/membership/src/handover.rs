@@ -39,7 +39,11 @@ impl DiskWatch {
         self.low_checks = if own.low { self.low_checks + 1 } else { 0 };
         if own.full || self.low_checks >= LOW_CHECKS_MIN {
             let to = successor(view, |it| it.reporting && !(own.low && it.disk.low))?;
-            return Some((to.id(), "this server's disk is full".to_owned()));
+            let why = match own.awaits_segment() {
+                true => "this server's disk is slow to prepare the next log segment",
+                false => "this server's disk is full",
+            };
+            return Some((to.id(), why.to_owned()));
         }
         let is_faster = |it: &Server| {
             let theirs = it.disk.write_us;

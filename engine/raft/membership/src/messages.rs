@@ -47,6 +47,13 @@ pub struct Disk {
     pub applied: u64,
 }
 
+impl Disk {
+    /// Whether the disk has room, and the log is full only until its next segment is prepared.
+    pub fn awaits_segment(&self) -> bool {
+        self.full && self.room_bytes.is_some_and(|room| room > 0)
+    }
+}
+
 /// The memory of a server that has a limit, bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

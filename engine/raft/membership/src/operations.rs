@@ -200,6 +200,7 @@ fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String
         _ if server.member.leader => return Ok(done()),
         _ if !server.member.voter => "it is not a voter",
         _ if !server.alive => "it does not respond",
+        _ if server.disk.awaits_segment() => "its next log segment is still being prepared",
         _ if server.disk.full => "its disk is full",
         _ if server.stalled => "it takes no new entries",
         _ if server.stopping => "it is shutting down",

@@ -77,6 +77,7 @@ fn server(text: &str) -> Server {
             ("unreported", _) => it.reporting = false,
             ("stopping", _) => it.stopping = true,
             ("full", _) => it.disk.full = true,
+            ("room", bytes) => it.disk.room_bytes = Some(bytes.parse().unwrap()),
             ("low", _) => it.disk.low = true,
             ("us", us) => it.disk.write_us = us.parse().unwrap(),
             ("last", index) => it.last_index = index.parse().unwrap(),

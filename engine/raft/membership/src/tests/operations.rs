@@ -175,6 +175,7 @@ fn transfer() {
         ("b: a leader; b nonvoter", "cannot transfer leadership to b: it is not a voter"),
         ("b: a leader; b silent", "cannot transfer leadership to b: it does not respond"),
         ("b: a leader; b full", "cannot transfer leadership to b: its disk is full"),
+        ("b: a leader; b full room=1", "cannot transfer leadership to b: its next log segment is still being prepared"),
         ("b: a leader; b stopping", "cannot transfer leadership to b: it is shutting down"),
     ], on(|name| Operation::Transfer((!name.is_empty()).then(|| named(name)))));
     table(&[

@@ -120,6 +120,11 @@ impl Admission {
         self.own.low || self.peer_is_stuck
     }
 
+    /// Whether disk space is lacking. A log that awaits its next segment has a slow disk, not a full one.
+    fn is_short(&self, room: &LogRoom) -> bool {
+        self.left() <= 0 || room.full.is_some() && !room.awaits_segment()
+    }
+
     /// The cause of a shortage, and its remedy.
     fn cause(&self, room: &LogRoom) -> String {
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
@@ -216,6 +221,11 @@ impl Shard {
                     .held
                     .push_front((since_ns, ticket, client, command));
             }
+            if room.awaits_segment() && !admission.is_short(room) {
+                let why = "the leader's disk is slow, and its next log segment is still being prepared; try again";
+                effects.fail(ticket, busy(why));
+                continue;
+            }
             admission.refused_total += 1;
             let why = format!(
                 "no space left for writes: {}. Reads go on",
@@ -249,7 +259,7 @@ impl Shard {
             let failure = Failure::new(FailureKind::OutcomeUnknown, why);
             self.proposals.abandon(&failure, effects);
         }
-        let is_short = admission.left() <= 0 || room.full.is_some();
+        let is_short = admission.is_short(room);
         let shard = self.shard;
         if lasts(&mut admission.short_since_ns, is_short) {
             if admission.logged_ns.replace(now_ns).is_none() {

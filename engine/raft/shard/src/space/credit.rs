@@ -41,8 +41,7 @@ impl AppliedBytes {
 
     /// What is left of a reported room at the last sample, bytes.
     pub fn left_of(&self, disk: &Disk) -> i64 {
-        // A full log with room only waits for its next segment.
-        if disk.full && disk.room_bytes.is_none_or(|room| room <= 0) {
+        if disk.full && !disk.awaits_segment() {
             return EXHAUSTED;
         }
         let (Some(room), Some((_, now))) = (disk.room_bytes, self.0.back()) else {

@@ -48,6 +48,11 @@ impl LogRoom {
         }
     }
 
+    /// Whether the log takes no entries only because its next segment is still being prepared.
+    pub fn awaits_segment(&self) -> bool {
+        self.full.is_some() && self.expected_bytes > 0
+    }
+
     /// Takes the room for an entry with this payload, unless none is left.
     #[inline]
     pub fn take(&mut self, payload_bytes: usize) -> bool {

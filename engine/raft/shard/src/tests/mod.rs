@@ -96,6 +96,7 @@ struct World {
     next_key: u64,
     acknowledged: BTreeSet<String>,
     refused: BTreeSet<String>,
+    last_refusal: Option<FailureKind>,
     leaders: BTreeMap<u64, usize>,
     loss_percent: u64,
     /// Whether messages and disk operations take a random time.
@@ -156,6 +157,7 @@ impl World {
             next_key: 0,
             acknowledged: BTreeSet::new(),
             refused: BTreeSet::new(),
+            last_refusal: None,
             leaders: BTreeMap::new(),
             loss_percent,
             has_delays: true,
@@ -433,7 +435,8 @@ impl World {
                 unreachable!("only writes go through tickets here")
             }
             Err(failure) if failure.kind == FailureKind::OutcomeUnknown => {}
-            Err(_) => {
+            Err(failure) => {
+                self.last_refusal = Some(failure.kind);
                 self.refused.insert(key);
             }
         }

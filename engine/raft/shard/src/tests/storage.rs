@@ -53,6 +53,12 @@ impl World {
         self.nodes[at].events.push(Event::DiskSpace(Some(bytes)));
     }
 
+    /// Keeps a server's background operations from ending in the next step.
+    fn delay_background(&mut self, at: usize) {
+        let later = &mut self.nodes[at].later;
+        later.iter_mut().for_each(|it| it.0 = self.now + 10 * MS);
+    }
+
     /// Deletes all keys, and checks that all servers then take a new one.
     fn delete_and_write(&mut self) {
         self.acknowledged.clear();
@@ -149,17 +155,10 @@ fn followers_that_wait_for_a_segment_cause_no_refusal() {
     world.steps(600);
     let leader = world.leading();
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    let finish_background_at = |world: &mut World, when_ns: u64| {
-        for at in followers {
-            let later = &mut world.nodes[at].later;
-            later.iter_mut().for_each(|done| done.0 = when_ns);
-        }
-    };
     // More than two segments, and then longer than a write waits for space.
     for step in 0..800 {
         world.load(leader, 1, usize::from(step < 300));
-        let soon_ns = world.now + 10 * MS;
-        finish_background_at(&mut world, soon_ns);
+        followers.iter().for_each(|at| world.delay_background(*at));
     }
     for at in followers {
         let log = world.core(at).log_mut();
@@ -167,6 +166,24 @@ fn followers_that_wait_for_a_segment_cause_no_refusal() {
     }
     world.settle();
     assert_eq!((world.acknowledged.len(), world.refused.len()), (300, 0));
+}
+
+#[test]
+fn a_leader_that_waits_for_a_segment_is_busy_and_not_full() {
+    let mut world = World::new(26, 1, 0, u64::MAX);
+    world.set_usable(0, 1 << 40);
+    world.steps(300);
+    for step in 0..800 {
+        world.load(0, 1, usize::from(step < 300));
+        world.delay_background(0);
+    }
+    assert_eq!(world.last_refusal, Some(FailureKind::Busy));
+    assert_eq!(world.shard(0).writes_refused(), 0);
+    world.kv(0, KvVerb::Set, "after", 2048);
+    world.settle();
+    assert!(world.acknowledged.contains("after"));
+    assert_eq!(world.acknowledged.len() + world.refused.len(), 301);
+    world.verify();
 }
 
 #[test]
