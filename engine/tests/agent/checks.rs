@@ -193,7 +193,7 @@ fn health_service(tls: Option<Arc<ServerConfig>>) -> SocketAddr {
 fn grpc_checks_report_the_serving_status() {
     let (authority, key, certificate) = certified("api.test");
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::tls_support::provider();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -386,7 +386,7 @@ fn services_of_configuration_files_are_registered_and_change_with_a_reload() {
 
 /// Answers HTTPS with `body`, as whoever holds this certificate.
 fn serve_tls(key: rcgen::KeyPair, certificate: rcgen::Certificate, body: &'static str) -> u16 {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::tls_support::provider();
     let chain = vec![certificate.der().clone()];
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
     let config = rustls::ServerConfig::builder_with_provider(provider)

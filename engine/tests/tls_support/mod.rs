@@ -36,7 +36,7 @@ pub fn proxy(
     clients: Option<&str>,
     to: SocketAddr,
 ) -> SocketAddr {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .unwrap();
@@ -91,4 +91,10 @@ fn pass_on(client: StreamOwned<ServerConnection, TcpStream>, to: SocketAddr) -> 
     io::copy(&mut server, &mut client)?;
     client.conn.send_close_notify();
     client.flush()
+}
+
+/// The cryptography that the agents use.
+#[expect(deprecated)]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustls::{
     CertificateError, DistinguishedName, ExtendedKeyPurpose,
-    crypto::{WebPkiSupportedAlgorithms, ring},
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring},
     pki_types::{CertificateDer, TrustAnchor, UnixTime},
 };
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
@@ -61,8 +61,14 @@ impl ExtendedKeyUsageValidator for Usage {
     }
 }
 
+// rustls prefers AWS-LC for its post-quantum key exchange, but that takes much longer to build.
+#[expect(deprecated)]
+pub(crate) fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    ring_provider().signature_verification_algorithms
 }
 
 /// Trusted certificates.

@@ -49,7 +49,7 @@ impl Default for Endpoint {
 
 impl Endpoint {
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = ring::default_provider();
+        let mut provider = crate::chain::ring_provider();
         provider.cipher_suites.retain(|suite| {
             suite.tls13().is_some()
                 || self.cipher_suites.is_empty()
