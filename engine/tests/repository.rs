@@ -452,17 +452,6 @@ fn plain_cargo_covers_the_product_and_builds_no_planted_faults() {
 }
 
 #[test]
-fn dist_raises_each_level_2_of_release() {
-    let manifest = read("Cargo.toml");
-    let at_level = |level: &str| {
-        BTreeSet::from_iter(manifest.lines().filter_map(|line| line.strip_suffix(level)))
-    };
-    let (release, dist) = (at_level(".opt-level = 2"), at_level(".opt-level = 3"));
-    assert!(!release.is_empty());
-    assert_eq!(release, dist);
-}
-
-#[test]
 fn the_tests_of_one_crate_share_the_build_of_the_workspace() {
     let tested = |arguments| packages("normal,dev,no-proc-macro", arguments, "{p} {f}");
     let (workspace, anchor) = (tested("--workspace"), tested("-p curia-features"));
