@@ -9,6 +9,16 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader."
 
+      - alert: CuriaAllServersDown
+        # Only servers export curia_raft_is_leader. The last line needs no earlier scrape.
+        expr: >-
+          max by (job) (up{job=~"curia.*"} and on (job, instance) last_over_time(curia_raft_is_leader[7d])) == 0
+          or max by (job) (up{job="curia"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No server of {{ $labels.job }} can be scraped."
+
       - alert: CuriaShardWithoutLeader
         expr: min_over_time(curia_session_outbox_pending[2m]) > 0
         for: 2m

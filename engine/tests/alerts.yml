@@ -36,6 +36,17 @@ tests:
         eval_time: 3h
         exp_samples: []
 
+  - name: the outage of all servers stays critical, although a client agent of their job runs
+    interval: 1m
+    input_series:
+      - {series: 'up{job="curia-dc2", instance="s1"}', values: '1 0x180'}
+      - {series: 'up{job="curia-dc2", instance="a1"}', values: '1x181'}
+      - {series: 'curia_raft_is_leader{job="curia-dc2", instance="s1"}', values: '1 stale'}
+    promql_expr_test:
+      - expr: group by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 3h
+        exp_samples: [{labels: '{alertname="CuriaAllServersDown"}', value: 1}]
+
   # In each further case, one alert fires and no other.
   - interval: 1m
     input_series: [{series: curia_raft_is_leader, values: '0x1'}]
@@ -44,7 +55,15 @@ tests:
     input_series: [{series: curia_session_outbox_pending, values: '1x2'}]
     promql_expr_test: [{expr: *fired, eval_time: 2m, exp_samples: [{labels: '{alertname="CuriaShardWithoutLeader"}', value: 1}]}]
   - interval: 1m
-    input_series: [{series: 'up{job="curia"}', values: '0x2'}]
+    input_series: [{series: 'up{job="curia"}', values: '0x1'}]
+    promql_expr_test: [{expr: *fired, eval_time: 1m, exp_samples: [{labels: '{alertname="CuriaAllServersDown"}', value: 1}]}]
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="curia", instance="s1"}', values: '0x2'}
+      - {series: 'up{job="curia", instance="s2"}', values: '1x2'}
+      - {series: 'curia_raft_is_leader{job="curia", instance="s1"}', values: '0 stale'}
+      - {series: 'curia_raft_is_leader{job="curia", instance="s2"}', values: '1x2'}
+      - {series: 'up{job="curia-clients"}', values: '0x2'}
     promql_expr_test: [{expr: *fired, eval_time: 2m, exp_samples: [{labels: '{alertname="CuriaServerDown"}', value: 1}]}]
   - interval: 1m
     input_series: [{series: consul_autopilot_healthy, values: '0x5'}]

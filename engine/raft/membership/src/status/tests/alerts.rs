@@ -11,7 +11,7 @@ const MANUAL: &str = include_str!("../../../../../../docs/operating/monitoring.m
 /// The problems that no alert has, with the reason.
 #[rustfmt::skip]
 const WITHOUT_ALERT: [(&str, &[&str]); 4] = [
-    ("the alert of a related problem fires", &["no-quorum", "certificate-expired"]),
+    ("the alert of a related problem fires", &["certificate-expired"]),
     ("the rules cover servers, and no client agents", &["no-server", "agent-not-registered"]),
     ("the alerts name causes, and leave latency and errors to each application", &["slow-commits", "stalled-commits", "failed-writes"]),
     ("no metric has the quantity", &["packet-loss", "clock-skew", "registrations-refused", "replication-failing"]),
@@ -45,6 +45,8 @@ fn pairs() -> Vec<Pair> {
     vec![
         ("CuriaNoLeader", "no-leader", same("is_leader) == 0\n"),
             |it| figures(&mut it[0]).leaders.fill(None)),
+        ("CuriaAllServersDown", "no-quorum", Other("the voters that a running server reaches"),
+            |it| { it[0].response = Response::Silent; it[2].response = Response::Silent }),
         ("CuriaShardWithoutLeader", "stalled-sessions", Other("whether the same change still waits"),
             |it| figures(&mut it[0]).are_sessions_stalled = true),
         ("CuriaServerDown", "server-unreachable", Other("the server port, and not the scrape"),
