@@ -134,11 +134,14 @@ groups:
           summary: "No snapshot agent of {{ $labels.job }} saves its archives."
 
       - alert: CuriaCertificateExpires
-        # A certificate of auto_encrypt lasts 72 hours, and counts only in its last hour.
-        expr: (consul_agent_tls_cert_expiry < 30 * 86400 and max_over_time(consul_agent_tls_cert_expiry[4d]) > 73 * 3600) or consul_agent_tls_cert_expiry < 3600 or curia_tls_ca_expiry < 30 * 86400
+        # An agent knows the lifetimes of its certificates. The other lines cover agents before release 0.8.
+        expr: >-
+          curia_tls_certificates_due > 0
+          or (consul_agent_tls_cert_expiry < 30 * 86400 and max_over_time(consul_agent_tls_cert_expiry[4d]) > 73 * 3600
+          or consul_agent_tls_cert_expiry < 3600 or curia_tls_ca_expiry < 30 * 86400) unless curia_tls_certificates_due
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of {{ $labels.instance }}, or its CA, expires within 30 days."
+          summary: "The certificate of {{ $labels.instance }}, or its CA, expires soon."
 
       - alert: CuriaAuditEventsDropped
         expr: increase(curia_audit_dropped[5m]) > 0

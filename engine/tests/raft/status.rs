@@ -164,7 +164,7 @@ fn a_small_disk_is_a_warning_and_a_full_one_critical() {
 }
 
 #[test]
-fn an_expired_certificate_is_critical_until_a_reload() {
+fn an_expired_certificate_is_critical_until_a_new_short_one_is_loaded() {
     let mut group = Group::new(1, &[]);
     let ca = Authority::new(group.home(), "ca");
     group.start_with(&ca.config(&ca.expired()));
@@ -174,7 +174,9 @@ fn an_expired_certificate_is_critical_until_a_reload() {
         2,
         "critical certificate-expired s1: the certificate ",
     );
-    group[0].configure(&ca.config(&ca.issue("-server")));
+    assert_eq!(group[0].metric("curia.tls.certificates_due"), 1.0);
+    group[0].configure(&ca.config(&ca.issue("-server -days=7")));
     group[0].put_ok("/v1/agent/reload", "");
     wait_for_command(&group[0], "", 0, "healthy");
+    assert_eq!(group[0].metric("curia.tls.certificates_due"), 0.0);
 }

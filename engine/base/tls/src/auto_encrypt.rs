@@ -28,7 +28,7 @@ use crate::{
 const CA_NAME: &str = "curia auto_encrypt CA";
 const CA_LIFETIME: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// How long before its issue a certificate is valid, for clocks that are behind.
-const CLOCK_SKEW: Duration = Duration::from_secs(60);
+pub(crate) const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// How long a certificate lasts unless `auto_encrypt.cert_ttl` says otherwise.
 pub const LIFETIME_DEFAULT: Duration = Duration::from_secs(72 * 3600);
 /// Names and addresses that a client may ask for.
@@ -224,6 +224,17 @@ mod tests {
         let request = SigningRequest::new(names, &[[10, 0, 0, 1].into()])?;
         let authority = Authority::generate("c1", NOW)?;
         request.identity(&authority.issue(&request.pem, "dc1", "consul", NOW, LIFETIME_DEFAULT)?)
+    }
+
+    #[test]
+    fn a_certificate_is_due_only_after_its_latest_renewal() {
+        let (identity, lifetime) = issue(&[]).unwrap();
+        let mut settings = Settings::default();
+        settings.rpc.identity = Some(identity);
+        let validity = &crate::expiry::validities(&settings)[0];
+        let is_due =
+            |percent: u32| validity.is_due((NOW + lifetime * percent / 100).as_secs() as i64);
+        assert_eq!([94, 95].map(is_due), [false, true]);
     }
 
     #[test]

@@ -4,12 +4,14 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
-use crate::{pem::Certificate, settings::Settings};
+use crate::{auto_encrypt, pem::Certificate, settings::Settings};
 
 /// How long before its expiry a certificate is warned of, seconds: 30 days.
 const NOTICE_S_MAX: i64 = 30 * 86_400;
 /// A short-lived certificate is warned of in the last of this many parts of its lifetime.
 const LIFETIME_PARTS: i64 = 5;
+/// The same for one of `auto_encrypt`, which its agent renews as late as at 90 % of its lifetime.
+const AUTO_ENCRYPT_LIFETIME_PARTS: i64 = 20;
 
 /// The validity of one certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,19 +22,23 @@ pub struct Validity {
     pub is_authority: bool,
     /// Whether it is that of the server port, and certificates are verified there.
     pub is_verified_by_peers: bool,
-    /// Its start, seconds since 1970.
-    pub not_before_s: i64,
+    /// How long before its end it should be replaced, seconds.
+    pub notice_s: i64,
     /// Its end, seconds since 1970.
     pub not_after_s: i64,
 }
 
 impl Validity {
+    /// Whether the certificate has expired or soon will. The log, the status and the alert share this rule.
+    pub fn is_due(&self, now_s: i64) -> bool {
+        self.not_after_s - now_s <= self.notice_s
+    }
+
     /// The warning for the log, if the certificate has expired or soon will.
     pub fn warning(&self, now_s: i64) -> Option<String> {
-        let notice_s = NOTICE_S_MAX.min((self.not_after_s - self.not_before_s) / LIFETIME_PARTS);
         let verb = match self.not_after_s - now_s {
             ..0 => "expired",
-            left_s if left_s <= notice_s => "expires soon,",
+            _ if self.is_due(now_s) => "expires soon,",
             _ => return None,
         };
         let end = UNIX_EPOCH + Duration::from_secs(self.not_after_s.max(0) as u64);
@@ -41,6 +47,15 @@ impl Validity {
             "{what} {verb} at {end}; replace it and run `curia reload`"
         ))
     }
+}
+
+/// [`Validity::notice_s`] for a certificate that is valid for `span_s`.
+fn notice_s(span_s: i64, is_auto_encrypt: bool) -> i64 {
+    let part_s = match is_auto_encrypt {
+        true => (span_s - auto_encrypt::CLOCK_SKEW.as_secs() as i64) / AUTO_ENCRYPT_LIFETIME_PARTS,
+        false => span_s / LIFETIME_PARTS,
+    };
+    part_s.clamp(0, NOTICE_S_MAX)
 }
 
 fn parse(certificates: &[Certificate]) -> Vec<X509Certificate<'_>> {
@@ -53,15 +68,20 @@ pub fn validities(settings: &Settings) -> Vec<Validity> {
     let mut found = Vec::new();
     let verifies = settings.rpc.verify_incoming || settings.verify_outgoing;
     for (endpoint, is_verified_by_peers) in [(&settings.rpc, verifies), (&settings.https, false)] {
-        let validity = |of: &X509Certificate<'_>, what, is_authority| Validity {
-            what,
-            is_authority,
-            is_verified_by_peers,
-            not_before_s: of.validity().not_before.timestamp(),
-            not_after_s: of.validity().not_after.timestamp(),
-        };
         let Some(identity) = &endpoint.identity else {
             continue;
+        };
+        let is_auto_encrypt = identity.chain().iter().any(auto_encrypt::is_issued);
+        let validity = |of: &X509Certificate<'_>, what, is_authority| {
+            let not_after_s = of.validity().not_after.timestamp();
+            let span_s = not_after_s - of.validity().not_before.timestamp();
+            Validity {
+                what,
+                is_authority,
+                is_verified_by_peers,
+                notice_s: notice_s(span_s, is_auto_encrypt),
+                not_after_s,
+            }
         };
         let (file, chain) = (identity.file.display(), parse(identity.chain()));
         let first_to_end = chain.iter().min_by_key(|it| it.validity().not_after);
@@ -90,7 +110,7 @@ mod tests {
                 what: "a.pem".into(),
                 is_authority: false,
                 is_verified_by_peers: false,
-                not_before_s: 0,
+                notice_s: super::notice_s(lifetime_s, false),
                 not_after_s: lifetime_s,
             };
             assert_eq!(validity.warning(lifetime_s - notice_s - 1), None);

@@ -131,7 +131,8 @@ impl Security {
         validities(self.policy().settings())
     }
 
-    /// The seconds until the first of the agent's certificates expires, and the first of their CAs.
+    /// The seconds until the first of the agent's certificates expires, and the first of their CAs, and how many of
+    /// both are due.
     pub fn gauges(&self) -> Vec<(String, f64)> {
         let validities = self.validities();
         let gauge = |(name, is_authority): (&str, bool)| {
@@ -145,7 +146,10 @@ impl Security {
             ("consul.agent.tls.cert.expiry", false),
             ("curia.tls.ca.expiry", true),
         ];
-        names.into_iter().filter_map(gauge).collect()
+        let due = validities.iter().filter(|it| it.is_due(now_s())).count();
+        let due =
+            (!validities.is_empty()).then(|| ("curia.tls.certificates_due".to_owned(), due as f64));
+        names.into_iter().filter_map(gauge).chain(due).collect()
     }
 
     /// Warns of certificates that have expired or soon will, for as long as the agent runs.

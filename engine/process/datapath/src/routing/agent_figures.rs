@@ -49,14 +49,11 @@ impl Process {
     fn certificates(&self) -> Vec<Certificate> {
         let now_s = unix_time().as_secs() as i64;
         let validities = self.event_loop.peers.greeter().security.validities();
-        let certificates = validities.into_iter().map(|it| {
-            let (left_s, lifetime_s) = (it.not_after_s - now_s, it.not_after_s - it.not_before_s);
-            Certificate {
-                what: it.what,
-                left_s,
-                is_due: left_s < Certificate::notice_s(lifetime_s, it.is_authority),
-                is_verified_by_peers: it.is_verified_by_peers,
-            }
+        let certificates = validities.into_iter().map(|it| Certificate {
+            left_s: it.not_after_s - now_s,
+            is_due: it.is_due(now_s),
+            is_verified_by_peers: it.is_verified_by_peers,
+            what: it.what,
         });
         certificates.collect()
     }

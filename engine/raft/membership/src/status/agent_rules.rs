@@ -12,23 +12,6 @@ use crate::clients::Standing;
 
 /// The difference of two clocks from which they are skewed. They are read up to 2 s apart.
 pub(super) const CLOCK_SKEW_MS: u64 = 10_000;
-/// The time before its expiry from which a certificate is due.
-pub(super) const CERTIFICATE_NOTICE_S: i64 = 30 * 86_400;
-/// A certificate with at most this lifetime is renewed by a program, like one of `auto_encrypt`.
-pub(super) const SHORT_LIFETIME_S: i64 = 73 * 3600;
-/// The time before its expiry from which such a certificate is due.
-pub(super) const SHORT_NOTICE_S: i64 = 3600;
-
-impl Certificate {
-    /// The time before its expiry from which a certificate should be replaced, seconds.
-    pub fn notice_s(lifetime_s: i64, is_authority: bool) -> i64 {
-        if is_authority || lifetime_s > SHORT_LIFETIME_S {
-            CERTIFICATE_NOTICE_S
-        } else {
-            SHORT_NOTICE_S
-        }
-    }
-}
 
 impl Status {
     /// Adds the problems of the client agent that has fetched this status. Returns whether it has any.

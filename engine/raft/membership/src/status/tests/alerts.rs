@@ -37,11 +37,6 @@ type Pair = (
 fn pairs() -> Vec<Pair> {
     use Threshold::{Other, Same};
     let same = |text: &str| Same(text.to_owned());
-    let (days, hours) = (CERTIFICATE_NOTICE_S / 86_400, SHORT_LIFETIME_S / 3600);
-    let expiry = format!(
-        "cert_expiry < {days} * 86400 and max_over_time(consul_agent_tls_cert_expiry[4d]) > {hours} * 3600) \
-         or consul_agent_tls_cert_expiry < {SHORT_NOTICE_S} or curia_tls_ca_expiry < {days} * 86400\n"
-    );
     vec![
         ("CuriaNoLeader", "no-leader", same("is_leader) == 0\n"),
             |it| figures(&mut it[0]).leaders.fill(None)),
@@ -79,7 +74,7 @@ fn pairs() -> Vec<Pair> {
             |it| figures(&mut it[0]).has_had_snapshot_agent = true),
         ("CuriaBackupsFail", "backups-failing", Same(format!("== 1\n        for: {}m\n", PENDING_BACKUP_SAMPLES_MAX / 60)),
             |it| figures(&mut it[0]).are_backups_failing = true),
-        ("CuriaCertificateExpires", "certificate-expiring", Same(expiry),
+        ("CuriaCertificateExpires", "certificate-expiring", same("certificates_due > 0\n"),
             |it| figures(&mut it[2]).certificates = certificate(1, true)),
         ("CuriaAuditEventsDropped", "audit-events-dropped", same(") > 0\n"),
             |it| figures(&mut it[2]).refusals.audit_events = 1),
@@ -132,15 +127,4 @@ fn each_problem_has_an_alert_or_a_reason_and_its_row_in_the_manual() {
             .map_or("| |".to_owned(), |it| format!("| `{it}` |"));
         assert!(row.is_some_and(|it| it.ends_with(&end)), "{kind}: {row:?}");
     }
-}
-
-#[test]
-fn only_a_short_lived_certificate_has_a_short_notice() {
-    let notices = [(0, false), (0, true), (1, false)].map(|(more_s, is_authority)| {
-        Certificate::notice_s(SHORT_LIFETIME_S + more_s, is_authority)
-    });
-    assert_eq!(
-        notices,
-        [SHORT_NOTICE_S, CERTIFICATE_NOTICE_S, CERTIFICATE_NOTICE_S]
-    );
 }
