@@ -180,3 +180,28 @@ fn an_expired_certificate_is_critical_until_a_new_short_one_is_loaded() {
     wait_for_command(&group[0], "", 0, "healthy");
     assert_eq!(group[0].metric("curia.tls.certificates_due"), 0.0);
 }
+
+#[test]
+fn a_removed_server_says_so_also_if_it_cannot_look_up_the_token() {
+    for (group, token) in [
+        (Group::healthy(3, &[]), ""),
+        (acl::guarded(3, json!({})), ROOT),
+    ] {
+        let address = format!("-address={}", group[2].server_address());
+        wait_for("the removal", || {
+            let outcome = run(
+                &group[0],
+                token,
+                &["operator", "raft", "remove-peer", &address],
+            );
+            check(
+                group[2].log_text().contains(wire::texts::SERVER_REMOVED),
+                || format!("{outcome:?}"),
+            )
+        });
+        for token in [token, "not-cached"] {
+            let shown = wait_for_command(&group[2], token, 2, "critical server-removed");
+            assert!(shown.contains("(1 problem)"), "{shown}");
+        }
+    }
+}

@@ -61,6 +61,8 @@ pub const NO_LEADER: &str = "No cluster leader";
 pub const NO_SERVERS: &str = "No known Consul servers";
 /// A route is not served on links. A server may also say this of a route that it lacks.
 pub const LOCAL_ROUTE: &str = "this endpoint is served only at an agent's own HTTP address";
+/// How the errors of a server that is no longer a member begin.
+pub const SERVER_REMOVED: &str = "this server was removed from the cluster";
 
 // Names that the tokio client shares with agents.
 

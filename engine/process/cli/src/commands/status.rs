@@ -89,7 +89,11 @@ fn fetch(client: &Client) -> Result<Vec<u8>, CliError> {
         500.. if reply.body.starts_with(wire::texts::NO_SERVERS.as_bytes()) => {
             Ok(json(Status::without_servers(&reply.refusal().0)))
         }
-        // A server that has restarted without a quorum cannot look up tokens.
+        // A removed server cannot look up tokens.
+        500.. if reply.refusal().0.contains(wire::texts::SERVER_REMOVED) => {
+            Ok(json(Status::at_removed_server("")))
+        }
+        // Nor can one that has restarted without a quorum.
         500.. if knows_no_leader() => {
             Ok(json(Status::without_figures(&reply.refusal().0)))
         }

@@ -217,7 +217,7 @@ impl EventLoop {
     /// Why this server refuses requests for a shard.
     pub fn refusal(&self, shard: ShardId) -> Option<String> {
         match self.directory().is_removed() {
-            true => Some(self.directory().removal().to_owned()),
+            true => Some(self.directory().removal()),
             false => (self.refusals.borrow().get(&self.executor_of(shard))).cloned(),
         }
     }

@@ -119,6 +119,7 @@ impl Router {
             damaged_files: gauge("curia.scrub.damaged"),
             repaired_files: gauge("curia.scrub.repaired"),
             replication_error: self.replication_error(),
+            is_removed: self.0.event_loop.directory().is_removed(),
             ..self.process().figures()
         }
     }

@@ -12,13 +12,7 @@ use std::{
 
 use curia_membership::{Admission, Directory, Greeting};
 use curia_runtime::{dial::DialError, security::Security, stream::Stream, timer};
-use wire::{FrameDecoder, Hello, Role};
-
-/// The error for the clients of a removed server.
-const REMOVED: &str = "this server was removed from the cluster and serves nothing; to add it again, stop it, \
-     move its data directory aside and start it with -retry-join";
-/// The same while it stops after it has left by its own request.
-const LEFT: &str = "this server was removed from the cluster at its own request, and is stopping";
+use wire::{FrameDecoder, Hello, Role, texts::SERVER_REMOVED};
 
 /// How long a member's old address has to answer before its new one is accepted. The member itself waits twice
 /// as long for the answer to its greeting.
@@ -62,7 +56,7 @@ impl SharedDirectory {
             && !shared.is_removed.swap(true, Ordering::AcqRel)
             && !shared.is_leaving.load(Ordering::Acquire)
         {
-            log::warn!(target: "agent.server", "{REMOVED}");
+            log::warn!(target: "agent.server", "{}", self.removal());
         }
         result
     }
@@ -78,10 +72,13 @@ impl SharedDirectory {
     }
 
     /// The error for clients once this server is removed.
-    pub fn removal(&self) -> &'static str {
+    pub fn removal(&self) -> String {
         match self.is_leaving() {
-            true => LEFT,
-            false => REMOVED,
+            true => format!("{SERVER_REMOVED} at its own request, and is stopping"),
+            false => format!(
+                "{SERVER_REMOVED} and serves nothing; to add it again, stop it, move its data directory aside \
+                 and start it with -retry-join"
+            ),
         }
     }
 

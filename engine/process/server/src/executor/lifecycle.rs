@@ -149,9 +149,7 @@ impl Executor {
             return Ok(());
         }
         if self.place.directory.is_removed() {
-            return Err(JoinError::Refused(
-                self.place.directory.removal().to_owned(),
-            ));
+            return Err(JoinError::Refused(self.place.directory.removal()));
         }
         let name = with_port(address);
         let greeted = contact(&self.config, &self.greeter, &name).await;

@@ -10,6 +10,12 @@ use crate::view::quorum;
 
 /// The status of the cluster whose `members` the server `answered_by` has observed.
 pub fn assess(answered_by: &str, members: &[Observation], shows_accessors: bool) -> Status {
+    let own = members.iter().filter(|it| it.name == answered_by);
+    let mut own = own.filter_map(Observation::figures);
+    // The members refuse a removed server, so their silence says nothing about them.
+    if own.clone().any(|it| it.is_removed) {
+        return Status::at_removed_server(answered_by);
+    }
     let cluster = Cluster::new(answered_by, members);
     let (mut servers, mut causes) = (Vec::new(), Vec::new());
     for member in members {
@@ -22,12 +28,9 @@ pub fn assess(answered_by: &str, members: &[Observation], shows_accessors: bool)
         problems
             .retain(|it| !["slow-commits", "failed-writes", "packet-loss"].contains(&&*it.kind));
     }
-    let own = members.iter().filter(|it| it.name == answered_by);
     let mut status = Status {
         answered_by: answered_by.to_owned(),
-        time_ms: own
-            .filter_map(Observation::figures)
-            .find_map(|it| it.time_ms),
+        time_ms: own.find_map(|it| it.time_ms),
         leader: cluster
             .leader()
             .map(|it| it.name.clone())

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The kinds of the problems that clients notice. They precede the others of their severity.
 pub(super) const SYMPTOMS: &[&str] = &[
     "no-server",
+    "server-removed",
     "no-quorum",
     "no-leader",
     "stalled-commits",

@@ -154,6 +154,8 @@ pub struct Figures {
     pub without_archive_s: u64,
     /// On the leader of a secondary datacenter: why replication fails now.
     pub replication_error: Option<String>,
+    /// Whether it is no longer a member. Release 0.7 reports neither this nor the following.
+    pub is_removed: bool,
 }
 
 /// The recent samples in which commits were slow.

@@ -18,6 +18,7 @@ pub(super) const STALLED_COMMIT_MS: u64 = 3000;
 
 const QUORUM_REMEDY: &str = "Start the missing servers or repair the network, and do not restart those that run. \
                              Only if they are lost for good, use `curia operator raft recover`.";
+const JOIN_REMEDY: &str = "Its log says what it waits for. Start the other servers, and check its retry_join and bootstrap_expect.";
 const SYMPTOM_REMEDY: &str = "If no other problem names the cause, see `curia operator events` and `curia operator top`, \
                               and check the servers' CPU load, disks and network.";
 
@@ -31,6 +32,22 @@ impl Status {
             message,
             QUORUM_REMEDY,
         )])
+    }
+
+    /// The status at a server that is no longer a member. `name` is empty if it is not known.
+    pub fn at_removed_server(name: &str) -> Self {
+        let message =
+            "the contacted server was removed from the cluster, and serves nothing".to_owned();
+        let remedy = "The cluster itself may be well: run `curia status` on a member. Stop this server. To add it again, \
+                      move its data directory aside, and start it with retry_join and without bootstrap.";
+        let problem = Problem {
+            server: name.to_owned(),
+            ..Problem::new(Critical, "server-removed", message, remedy)
+        };
+        Self {
+            answered_by: name.to_owned(),
+            ..Self::of(vec![problem])
+        }
     }
 
     /// The status at a client agent that no server serves. `why` is its error.
@@ -80,7 +97,13 @@ impl Cluster<'_> {
         if is_led || responding >= self.quorum() {
             return None;
         }
-        let message = match self.voters().count() {
+        let voters = self.voters().count();
+        let remedy = if voters == 0 {
+            JOIN_REMEDY
+        } else {
+            QUORUM_REMEDY
+        };
+        let message = match voters {
             0 => format!(
                 "{} has not formed or joined a cluster yet",
                 self.answered_by
@@ -93,7 +116,7 @@ impl Cluster<'_> {
             ),
         };
         Some(
-            Problem::new(Critical, "no-quorum", message, QUORUM_REMEDY)
+            Problem::new(Critical, "no-quorum", message, remedy)
                 .with_figure(responding as f64, "servers"),
         )
     }

@@ -250,6 +250,20 @@ fn without_a_leader_each_server_has_its_own_state() {
 }
 
 #[test]
+fn a_server_that_is_no_member_does_not_advise_outage_recovery() {
+    let mut members = cluster(3);
+    members[0].response = Response::Silent;
+    members[2].response = Response::Silent;
+    figures(&mut members[1]).is_removed = true;
+    assert_eq!(found(&members), "critical server-removed@s1");
+    assert!(
+        !assess("s1", &[], true).problems[0]
+            .remedy
+            .contains("recover")
+    );
+}
+
+#[test]
 fn the_leader_of_the_latest_term_counts_and_shows_that_there_is_a_quorum() {
     let mut members = cluster(5);
     figures(&mut members[2]).leaders.fill(Some(KnownLeader {
