@@ -14,6 +14,7 @@ use std::{
     collections::BTreeSet,
     env,
     ffi::{OsStr, OsString, c_int, c_ulong},
+    io::{self, Write},
     os::unix::process::CommandExt,
     process::{Command, ExitCode},
     ptr,
@@ -111,7 +112,7 @@ pub fn exec(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     }
     settings.apply();
     let error = command.args(args).exec();
-    eprint!("cannot run {program:?}: {error}");
+    let _ = write!(io::stderr(), "cannot run {program:?}: {error}");
     Some(ExitCode::from(NOT_STARTED))
 }
 

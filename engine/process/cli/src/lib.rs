@@ -6,6 +6,9 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+// These macros panic if the stream cannot be written. Use `format::output::{note, say}`.
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
 mod args;
 mod client;
 mod commands;
@@ -79,8 +82,7 @@ pub fn run<E: Display>(
     let parsed = match parse(args) {
         Ok(parsed) => parsed,
         Err(Stop::Shown(text)) => {
-            print!("{text}");
-            return ExitCode::SUCCESS;
+            return ended(output::write_out(text.as_bytes()).map(|()| ExitCode::SUCCESS));
         }
         Err(Stop::Wrong(text)) => {
             logging::print_error(&text);

@@ -9,7 +9,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use wire::secret;
 
 use super::flags::ClientFlags;
-use crate::{error::CliError, format::encoding::decode};
+use crate::{
+    error::CliError,
+    format::{encoding::decode, output::note},
+};
 
 /// The authentication headers.
 pub(super) fn headers(flags: &ClientFlags) -> Result<Vec<(&'static str, String)>, CliError> {
@@ -19,7 +22,11 @@ pub(super) fn headers(flags: &ClientFlags) -> Result<Vec<(&'static str, String)>
     let user = environment("CONSUL_HTTP_AUTH").unwrap_or_default();
     if let Err(defect) = secret::read(user.split_once(':').map_or(&*user, |it| it.1)) {
         static WARNED: Once = Once::new();
-        WARNED.call_once(|| eprintln!("Warning: the password in CONSUL_HTTP_AUTH {defect}"));
+        WARNED.call_once(|| {
+            note(format_args!(
+                "Warning: the password in CONSUL_HTTP_AUTH {defect}"
+            ))
+        });
     }
     let auth = basic_auth(&user).map(|auth| ("Authorization", auth));
     Ok(token.into_iter().chain(auth).collect())
@@ -44,7 +51,7 @@ fn chosen_token(
         (None, Some(token)) => {
             if let Err(defect) = secret::read(&token) {
                 static WARNED: Once = Once::new();
-                WARNED.call_once(|| eprintln!("Warning: -token (token) {defect}"));
+                WARNED.call_once(|| note(format_args!("Warning: -token (token) {defect}")));
             }
             token
         }

@@ -22,7 +22,7 @@ use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode
 use serde::{Serialize, de::DeserializeOwned};
 use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout, http::Response};
 
-use crate::error::CliError;
+use crate::{error::CliError, format::output::note};
 
 /// What is escaped in a path: everything but what RFC 3986 allows there.
 const PATH: &AsciiSet = &CONTROLS
@@ -437,7 +437,7 @@ impl Reply {
     /// Prints the server's warnings.
     pub(crate) fn warned(self) -> Self {
         for warning in &self.warnings {
-            eprintln!("Warning: {warning}");
+            note(format_args!("Warning: {warning}"));
         }
         self
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use ureq::http::HeaderMap;
 
 use super::{Client, Reply};
-use crate::error::CliError;
+use crate::{error::CliError, format::output::note};
 
 /// For the question whether the agent knows a leader, which a client agent holds while it reaches no server.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ impl Reply {
         let is_result = self.status == 200 || matches!(self.has_no_keys(), Ok(true));
         if self.may_be_filtered && is_result {
             WARNED.call_once(|| {
-                eprintln!(
+                note(
                     "Warning: ACLs may hide a part of this result; pass a token that may read all of it in -token or \
                      CONSUL_HTTP_TOKEN"
                 );
@@ -92,7 +92,7 @@ pub(super) fn lacks_leader(headers: &HeaderMap) -> bool {
 fn warn_of_no_leader() {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
-        eprintln!(
+        note(
             "Warning: this result may lack recent changes, because the agent that answered knows no leader; \
              `curia status` shows why"
         );

@@ -11,7 +11,7 @@ use crate::{
     format::{
         arguments::{key_value, reject_arguments},
         go_json::null_is_empty,
-        output::{columns, pairs, say, write_out},
+        output::{columns, note, pairs, say, write_out},
     },
 };
 
@@ -148,7 +148,7 @@ fn nodes(flags: &CatalogNodes) -> Result<(), CliError> {
     let mut seen = std::collections::HashSet::new();
     nodes.retain(|node| seen.insert(node.node.clone()));
     if nodes.is_empty() {
-        eprintln!("No nodes {NO_MATCH}");
+        note(format_args!("No nodes {NO_MATCH}"));
         return Ok(());
     }
     write_out(table(&nodes, flags.detailed).as_bytes())
@@ -204,7 +204,7 @@ fn services(flags: &CatalogServices) -> Result<(), CliError> {
         Some(node) => of_node(&client, node, &query)?,
     };
     if services.is_empty() {
-        eprintln!("No services {NO_MATCH}");
+        note(format_args!("No services {NO_MATCH}"));
         return Ok(());
     }
     let width = services.keys().map(|name| name.chars().count()).max();

@@ -9,7 +9,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         arguments::reject_arguments,
-        output::{Format, columns, indented, say},
+        output::{Format, columns, indented, note, say},
     },
 };
 
@@ -61,14 +61,14 @@ pub(crate) fn run(flags: &EventsFlags) -> Result<(), CliError> {
     let listing: Listing = serde_json::from_slice(&body)
         .context("unexpected response from the server")
         .context(getting)?;
-    eprintln!(
-        "Each server keeps only its newest events of each kind. Those of removed servers are gone."
+    note(
+        "Each server keeps only its newest events of each kind. Those of removed servers are gone.",
     );
     if !listing.unreachable.is_empty() {
         let names = escape_controls(&listing.unreachable.join(", "));
-        eprintln!(
+        note(format_args!(
             "Warning: the events of these servers are missing, because they did not answer: {names}"
-        );
+        ));
     }
     match is_json {
         true => say(indented(&String::from_utf8_lossy(&body), "    ")),

@@ -14,7 +14,7 @@ use crate::{
     format::{
         arguments::only,
         durations,
-        output::{Format, columns, indented, say},
+        output::{Format, columns, indented, note, say},
     },
 };
 
@@ -154,13 +154,15 @@ pub(crate) fn run(flags: &EndedFlags) -> Result<(), CliError> {
     reply.warn_if_partial();
     let is_missing = listing.sessions.is_empty() && !query.is_empty();
     if flags.args.is_empty() && !is_missing {
-        eprintln!(
+        note(
             "At most the newest 100 ends are listed. A server keeps ends until it restarts, and none of a session that \
-             was destroyed without keys."
+             was destroyed without keys.",
         );
     }
     if let Some(gap) = listing.gap() {
-        eprintln!("Warning: some ends may be unknown, because {gap}");
+        note(format_args!(
+            "Warning: some ends may be unknown, because {gap}"
+        ));
     }
     if is_json {
         say(indented(&String::from_utf8_lossy(&reply.body), "    "))?;

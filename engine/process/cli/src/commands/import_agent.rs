@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::{
     client::{Client, flags::ClientFlags, pair, path_of},
     error::CliError,
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// Copies an agent's node ID, services, checks and tokens from Consul's data directory into a new one.
@@ -59,13 +59,13 @@ fn import(flags: &ImportAgent) -> Result<(), String> {
         ));
     }
     for why in &imported.invalid {
-        eprintln!("Warning: left out {why}");
+        note(format_args!("Warning: left out {why}"));
     }
     if let Err(CliError(why)) = take_statuses(&mut imported, flags) {
-        eprintln!(
+        note(format_args!(
             "Warning: checks other than TTL checks keep their initial status until their first run: {why}; to avoid \
              that, name a curia server with -http-addr, this node with -node, and a token that may read it"
-        );
+        ));
     }
     (imported.write(to)).map_err(|error| {
         format!(

@@ -17,7 +17,7 @@ use curia_membership::describe_changes;
 use curia_wal::{Cut, LogConfig, LogIdentity};
 use wire::PeerSetChange;
 
-use crate::error::CliError;
+use crate::{error::CliError, format::output::say};
 
 /// A log and whose it is.
 pub(super) struct Found {
@@ -109,31 +109,35 @@ pub(crate) fn repair(flags: &LogRepair) -> Result<(), CliError> {
                 .into(),
         ));
     }
+    let mut printed = Ok(());
     for found in &logs {
         let disk = Dir::open(&found.path).map_err(|error| in_path(&found.path)(&error))?;
         let cut = curia_wal::repair_cut_tail(&disk, &LogConfig::default(), found.identity)
             .map_err(|error| in_path(&found.path)(&error))?;
-        match cut {
-            None => println!(
+        let report = match cut {
+            None => format!(
                 "{}: nothing is missing; nothing was changed",
                 found.path.display()
             ),
-            Some(cut) => print_cut(&found.path, &cut),
-        }
+            Some(cut) => describe_cut(&found.path, &cut),
+        };
+        // An unwritable output must not leave the other logs unrepaired.
+        printed = printed.and(say(report));
     }
-    Ok(())
+    printed
 }
 
-fn print_cut(path: &Path, cut: &Cut) {
-    println!(
+fn describe_cut(path: &Path, cut: &Cut) -> String {
+    let mut text = format!(
         "{}: the log now ends at {}; {} entries remain. Later data was removed from the log",
         path.display(),
         cut.at,
         cut.entries
     );
     for kept in &cut.kept {
-        println!("  removed bytes saved in: {}", path.join(kept).display());
+        text += &format!("\n  removed bytes saved in: {}", path.join(kept).display());
     }
+    text
 }
 
 /// The logs that a path means, and their locked data directory.

@@ -12,7 +12,7 @@ use crate::{
     format::{
         arguments::reject_arguments,
         go_json::null_is_empty,
-        output::{columns, pairs, write_out},
+        output::{columns, note, pairs, write_out},
     },
 };
 
@@ -142,9 +142,9 @@ pub(crate) fn members(flags: &MembersFlags) -> Result<ExitCode, CliError> {
     client.warn_if_cut_off();
     // An agent lists itself, so only ACLs can empty the unfiltered list.
     if members.is_empty() && query.is_empty() {
-        eprintln!(
+        note(
             "No member is visible: the ACL token may read no node. Pass one with node:read in -token or \
-             CONSUL_HTTP_TOKEN."
+             CONSUL_HTTP_TOKEN.",
         );
     }
     members.retain(|member| status.is_match(member.status()));

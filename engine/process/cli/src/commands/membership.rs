@@ -7,7 +7,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         arguments::{only, reject_arguments},
-        output::say,
+        output::{note, say},
     },
 };
 
@@ -89,7 +89,7 @@ pub(crate) fn join(flags: &JoinFlags) -> Result<(), CliError> {
         let reply = client.put(&path_of("/v1/agent/join", address), &query, b"");
         match reply.and_then(|reply| reply.success()) {
             Ok(_) => joined += 1,
-            Err(CliError(why)) => eprintln!("Error joining address '{address}': {why}"),
+            Err(CliError(why)) => note(format_args!("Error joining address '{address}': {why}")),
         }
     }
     match joined {

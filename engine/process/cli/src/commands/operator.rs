@@ -9,7 +9,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         arguments::reject_arguments,
-        output::{columns, say},
+        output::{columns, note, say, write_out},
     },
 };
 
@@ -78,11 +78,11 @@ fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
     let configuration: Configuration = serde_json::from_slice(&body)
         .context("unexpected response from the server")
         .context(getting)?;
-    print!("{}", table(&configuration));
+    write_out(table(&configuration).as_bytes())?;
     if configuration.servers.iter().any(|it| it.last_index == 0) {
-        eprintln!(
+        note(
             "Warning: a commit index of 0 is unknown: only a leader knows it, of the servers that have answered it. \
-             `curia status` asks each server"
+             `curia status` asks each server",
         );
     }
     Ok(())

@@ -5,6 +5,7 @@ use clap::Args;
 use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
+    format::output::say,
 };
 
 pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
@@ -12,8 +13,7 @@ pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
         .put("/v1/agent/reload", &[], b"")
         .and_then(|reply| reply.warned().success())
         .context("Error reloading")?;
-    println!("Configuration reload triggered");
-    Ok(())
+    say("Configuration reload triggered")
 }
 
 /// Reloads the configuration files of a running agent.

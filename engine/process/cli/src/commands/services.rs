@@ -15,7 +15,10 @@ use crate::{
     client::{Client, flags::ClientFlags, path_of},
     config,
     error::{CliError, Context},
-    format::{arguments::key_value, output::say},
+    format::{
+        arguments::key_value,
+        output::{note, say},
+    },
 };
 
 /// Registers and deregisters services.
@@ -132,7 +135,7 @@ fn register(flags: &ServicesRegister) -> Result<(), CliError> {
                 reply
                     .warnings
                     .iter()
-                    .for_each(|it| eprintln!("Warning: {it}"))
+                    .for_each(|it| note(format_args!("Warning: {it}")))
             })
             .and_then(|reply| reply.success())
             .context(format_args!("Error registering service {name:?}"))?;
@@ -210,7 +213,9 @@ fn files_at(paths: &[String]) -> Result<Vec<String>, CliError> {
 }
 
 fn report_no_services(file: &str) {
-    eprintln!("{file}: it defines no service: give service = {{...}} or services = [...]");
+    note(format_args!(
+        "{file}: it defines no service: give service = {{...}} or services = [...]"
+    ));
 }
 
 /// All services of some files.
@@ -227,7 +232,7 @@ fn definitions(paths: &[String]) -> Result<Vec<ServiceDefinition>, CliError> {
             report_no_services(file);
         }
         for warning in warnings {
-            eprintln!("{file}: {warning}");
+            note(format_args!("{file}: {warning}"));
         }
         services.extend(found);
     }

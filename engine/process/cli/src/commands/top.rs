@@ -10,7 +10,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         arguments::reject_arguments,
-        output::{Format, columns, indented, say},
+        output::{Format, columns, indented, note, say},
     },
 };
 
@@ -52,13 +52,15 @@ pub(crate) fn run(flags: &TopFlags) -> Result<(), CliError> {
         .context("unexpected response from the server")
         .context(getting)?;
     if listing.clients.len() >= TOP_CLIENTS_MAX {
-        eprintln!("Only the {TOP_CLIENTS_MAX} heaviest clients of the last minute are listed.");
+        note(format_args!(
+            "Only the {TOP_CLIENTS_MAX} heaviest clients of the last minute are listed."
+        ));
     }
     if !listing.unreachable.is_empty() {
         let names = escape_controls(&listing.unreachable.join(", "));
-        eprintln!(
+        note(format_args!(
             "Warning: the clients of these servers are missing, because they did not answer or are older than 0.5: {names}"
-        );
+        ));
     }
     match is_json {
         true => say(indented(&String::from_utf8_lossy(&body), "    ")),

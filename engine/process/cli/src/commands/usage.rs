@@ -10,7 +10,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         arguments::reject_arguments,
-        output::{columns_apart, say},
+        output::{columns_apart, note, say},
     },
 };
 
@@ -92,14 +92,14 @@ impl Document {
         match known.and_then(|reply| reply.json::<Vec<String>>()) {
             Ok(names) => {
                 for name in names.iter().filter(|it| !self.usage.contains_key(*it)) {
-                    eprintln!(
+                    note(format_args!(
                         "Warning: datacenter {name:?} is not counted, because it did not answer or refused the token"
-                    );
+                    ));
                 }
             }
-            Err(why) => eprintln!(
+            Err(why) => note(format_args!(
                 "Warning: datacenters may be missing, because their list cannot be read: {why}"
-            ),
+            )),
         }
     }
 

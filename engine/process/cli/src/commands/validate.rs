@@ -6,7 +6,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::{config, error::CliError};
+use crate::{
+    config,
+    error::CliError,
+    format::output::{note, say},
+};
 
 pub(crate) fn validate(flags: &ValidateFlags) -> Result<(), CliError> {
     if flags.paths.is_empty() {
@@ -18,9 +22,9 @@ pub(crate) fn validate(flags: &ValidateFlags) -> Result<(), CliError> {
         Ok(warnings) => {
             if !flags.quiet {
                 for warning in warnings {
-                    eprintln!("{warning}");
+                    note(warning);
                 }
-                println!("Configuration is valid!");
+                say("Configuration is valid!")?;
             }
             Ok(())
         }

@@ -2,7 +2,7 @@
 //!
 //! A closed pipe (`curia … | head`) ends the output, not the command.
 
-use std::{io, io::Write};
+use std::{fmt::Display, io, io::Write};
 
 use clap::Args;
 
@@ -44,6 +44,12 @@ pub(crate) fn write_out(out: &[u8]) -> Result<(), CliError> {
 pub(crate) fn say(text: impl AsRef<str>) -> Result<(), CliError> {
     let text = text.as_ref();
     write_out(format!("{text}\n").as_bytes())
+}
+
+/// Writes one line, or several, to standard error. A failure is ignored, because a full log disk or a closed terminal
+/// must not stop a command's work.
+pub(crate) fn note(text: impl Display) {
+    let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
 }
 
 /// Cells in columns, two spaces apart; the first row is the heading. An empty cell shows nothing.

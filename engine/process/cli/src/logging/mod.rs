@@ -7,11 +7,13 @@ mod writer;
 use curia_config::journal;
 use log::Level;
 
+use crate::format::output::note;
+
 /// Prints the error with which a command ends.
 pub(crate) fn print_error(text: &str) {
     match journal::receives(std::io::stderr()) {
-        true => eprint!("{}", journal::entries(Level::Error, text)),
-        false => eprintln!("{text}"),
+        true => note(journal::entries(Level::Error, text).trim_end_matches('\n')),
+        false => note(text),
     }
 }
 

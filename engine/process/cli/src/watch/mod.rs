@@ -25,6 +25,7 @@ use self::{
 use crate::{
     client::{Client, flags::ClientFlags},
     error::CliError,
+    format::output::note,
     process::{
         child,
         child::{Child, Event},
@@ -154,7 +155,10 @@ pub(crate) fn follow(
             }
             Err(CliError(why)) => {
                 let retry = plan.failed();
-                eprintln!("Watch errored: {why}; next try in {} s", retry.as_secs());
+                note(format_args!(
+                    "Watch errored: {why}; next try in {} s",
+                    retry.as_secs()
+                ));
                 thread::sleep(retry);
             }
         }

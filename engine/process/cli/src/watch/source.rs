@@ -17,7 +17,7 @@ use super::{
 use crate::{
     client::{Client, Reply, kv_path, kv_row::Row, pair, path_of},
     error::CliError,
-    format::output::compact,
+    format::output::{compact, note},
 };
 
 /// Longest wait of one question; servers answer then, and are asked again.
@@ -185,9 +185,9 @@ impl Source {
                 let events: Vec<&str> = events.iter().map(|event| event.get()).collect();
                 let events = newer(&events, asked);
                 if events.len() >= EVENTS_MAX {
-                    eprintln!(
+                    note(format_args!(
                         "Warning: earlier events may be missing, because an agent keeps only {EVENTS_MAX}"
-                    );
+                    ));
                 }
                 format!("[{}]", events.join(","))
             }

@@ -21,7 +21,7 @@ use curia_load::{
 use curia_membership::status::bytes_text;
 pub(crate) use flags::BenchmarkFlags;
 use keys::Keys;
-use progress::{Phase, note};
+use progress::Phase;
 use report::Report;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -30,7 +30,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         durations,
-        output::{say, write_out},
+        output::{note, say, write_out},
     },
     process::child::{Event, take_signals},
 };

@@ -1,8 +1,6 @@
 //! Prints a benchmark's rate each second, and stops it on a signal.
 
 use std::{
-    fmt::Display,
-    io::{self, Write},
     process,
     sync::mpsc::Receiver,
     time::{Duration, Instant},
@@ -11,7 +9,10 @@ use std::{
 use curia_load::benchmark::Control;
 
 use super::keys::Keys;
-use crate::process::child::{Event, ends};
+use crate::{
+    format::output::note,
+    process::child::{Event, ends},
+};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Signals within this time count as one, because `timeout` and a closing terminal send two.
@@ -25,11 +26,6 @@ pub(super) enum Phase {
     Measurement,
     Removal,
     End,
-}
-
-/// Prints a line to standard error. A closed terminal must not prevent the removal of the keys.
-pub(super) fn note(line: impl Display) {
-    let _ = writeln!(io::stderr(), "{line}");
 }
 
 /// The counters at one moment.

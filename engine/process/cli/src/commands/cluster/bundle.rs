@@ -19,6 +19,7 @@ use super::{
 use crate::{
     commands::tls::certificate,
     error::{CliError, Context},
+    format::output::note,
 };
 
 /// Writes one machine's configuration and secrets to standard output, for `curia cluster install`.
@@ -84,12 +85,12 @@ pub(super) fn run(flags: &BundleFlags) -> Result<(), CliError> {
         .and_then(|()| out.flush());
     written.context("Error: cannot write the bundle")?;
     if flags.replace {
-        eprintln!(
+        note(format_args!(
             "The next `curia cluster finish` revokes the old tokens of {name}, so install this bundle first."
-        );
+        ));
     }
     if flags.replace && machine.role == Role::Server {
-        eprintln!("{}", certificate_stays(&name));
+        note(certificate_stays(&name));
     }
     if machine.tokens.values().any(|token| !token.was_created) {
         let restore = if plan.phase == Phase::Rebuilding {
@@ -97,10 +98,10 @@ pub(super) fn run(flags: &BundleFlags) -> Result<(), CliError> {
         } else {
             ""
         };
-        eprintln!(
+        note(format_args!(
             "Next, when all machines are installed{restore}: curia cluster finish {}",
             folder.word()
-        );
+        ));
     }
     Ok(())
 }

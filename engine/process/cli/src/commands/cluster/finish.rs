@@ -24,7 +24,10 @@ use crate::{
     client::Client,
     commands::status,
     error::CliError,
-    format::{durations, output::say},
+    format::{
+        durations,
+        output::{note, say},
+    },
 };
 
 /// Between two attempts of a step.
@@ -78,10 +81,10 @@ pub(super) fn run(flags: &FinishFlags) -> Result<(), CliError> {
     folder.save()?;
     folder.unlock();
     for (accessor, description) in &unknown {
-        eprintln!(
+        note(format_args!(
             "Warning: the folder does not know the token {accessor}, {description:?}; use the folder's newest copy, or \
              delete that token"
-        );
+        ));
     }
     if !without_token.is_empty() {
         let commands = without_token
@@ -136,7 +139,7 @@ fn wait<T>(
             )));
         }
         if why != shown {
-            eprintln!("Waiting for {what}: {why}");
+            note(format_args!("Waiting for {what}: {why}"));
             shown = why;
         }
         thread::sleep(PAUSE);
@@ -273,10 +276,10 @@ fn warn_of_unknown_servers(folder: &Folder, client: &Client) -> Result<(), CliEr
         .flatten()
         .filter_map(|it| it["Node"].as_str());
     for name in names.filter(|name| !folder.plan.machines.contains_key(*name)) {
-        eprintln!(
+        note(format_args!(
             "Warning: the server {name:?} is not in the folder, and still receives all data; if you have removed it, \
              stop it, and run `curia force-leave -prune NAME`"
-        );
+        ));
     }
     Ok(())
 }

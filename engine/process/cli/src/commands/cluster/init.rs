@@ -11,7 +11,10 @@ use super::{
     plan::{Phase, Plan, check_label},
     shell_word,
 };
-use crate::{error::CliError, format::output::say};
+use crate::{
+    error::CliError,
+    format::output::{note, say},
+};
 
 /// Creates the private folder of a new cluster, with its CA and all its secrets.
 ///
@@ -107,10 +110,10 @@ fn create(flags: &InitFlags, servers: &[(String, IpAddr)]) -> Result<Folder, Cli
         }
         if servers.len().is_multiple_of(2) {
             let count = servers.len();
-            eprintln!(
+            note(format_args!(
                 "Warning: {count} servers tolerate no more failures than {}; 3 or 5 suit most clusters",
                 count - 1
-            );
+            ));
         }
         return Folder::create(
             &flags.folder,
@@ -140,13 +143,13 @@ fn rebuild(flags: &InitFlags, given: Vec<(String, IpAddr)>) -> Result<Folder, Cl
         given
     };
     if folder.plan.phase == Phase::New {
-        eprintln!(
-            "Warning: this copy of the folder is from before `curia cluster finish`, and lacks all later changes"
+        note(
+            "Warning: this copy of the folder is from before `curia cluster finish`, and lacks all later changes",
         );
     }
     if folder.plan.phase != Phase::Rebuilding || !folder.plan.has_servers(&servers) {
         for (name, address) in &known {
-            eprintln!("Checking that {name} is gone");
+            note(format_args!("Checking that {name} is gone"));
             let client = folder.client(*address, &folder.plan.bootstrap_secret)?;
             if client.get("/v1/status/leader", &[]).is_ok() {
                 return Err(CliError(format!(

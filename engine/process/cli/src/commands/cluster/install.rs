@@ -25,7 +25,10 @@ use crate::{
     commands::tls::{CLOCK_SKEW, certificate},
     config::{self, interfaces, sources},
     error::{CliError, Context},
-    format::{durations, output::say},
+    format::{
+        durations,
+        output::{note, say},
+    },
 };
 
 /// The age from which a server's certificate has expired.
@@ -69,10 +72,7 @@ pub(super) fn run(flags: &InstallFlags) -> Result<(), CliError> {
     if let DataDir::At(data_dir) = &config.data_dir {
         check_data(data_dir, manifest)?;
     }
-    config
-        .warnings
-        .iter()
-        .for_each(|warning| eprintln!("{warning}"));
+    config.warnings.iter().for_each(note);
     // With that file, a server that has lost its data could form a second cluster.
     if bundle.files.iter().all(|(path, _)| path != BOOTSTRAP) {
         target.retire(BOOTSTRAP)?;
@@ -122,7 +122,9 @@ fn check_clock(manifest: &Manifest, now: Duration) -> Result<(), CliError> {
         )));
     }
     if age > CLOCK_SKEW {
-        eprintln!("Warning: the bundle is {offset} old by this machine's clock; {remedy}");
+        note(format_args!(
+            "Warning: the bundle is {offset} old by this machine's clock; {remedy}"
+        ));
     }
     Ok(())
 }

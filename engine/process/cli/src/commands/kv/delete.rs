@@ -7,7 +7,7 @@ use super::{fail, key_of, number, report_outcome};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path},
     error::{CliError, Context},
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// Deletes a key, or all keys with a prefix.
@@ -110,9 +110,9 @@ fn dry_run(client: &Client, prefix: &str) -> Result<(), CliError> {
         say(format!("Delete: {}", quote(key)))?;
     }
     if may_be_filtered {
-        eprintln!(
+        note(
             "Warning: ACLs may hide further keys with this prefix, which are not counted; \
-             the delete needs a token that may write all of them"
+             the delete needs a token that may write all of them",
         );
     }
     let noun = if keys.len() == 1 { "key" } else { "keys" };

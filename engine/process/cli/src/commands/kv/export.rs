@@ -10,7 +10,7 @@ use super::{fail, key_of};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path, kv_row::Row},
     error::{CliError, Context},
-    format::output::write_out,
+    format::output::{note, write_out},
 };
 
 /// Prints all keys with a prefix as JSON, for `curia kv import`.
@@ -61,9 +61,9 @@ pub(super) fn run(flags: &KvExport) -> Result<(), CliError> {
         false => reply.json().context(querying)?,
     };
     if may_be_filtered || client.is_anonymous() {
-        eprintln!(
+        note(
             "Warning: this export may be incomplete, because ACLs hide the keys that its token cannot read; \
-             use a token with key_prefix read on the whole prefix"
+             use a token with key_prefix read on the whole prefix",
         );
     }
     let entries: Vec<Entry> = rows

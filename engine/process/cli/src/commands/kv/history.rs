@@ -15,7 +15,7 @@ use super::{
 use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
-    format::output::{Format, columns, indented, say, write_out},
+    format::output::{Format, columns, indented, note, say, write_out},
 };
 
 /// Most changes that one request may ask for.
@@ -110,9 +110,9 @@ pub(super) fn run(flags: &KvHistory) -> Result<(), CliError> {
     }
     let lacks_prefix = |it: &Item| it.op.as_deref() == Some("delete-tree") && it.prefix.is_none();
     if history.changes.iter().any(lacks_prefix) {
-        eprintln!("Warning: ACLs hide the prefix of a recursive delete from this token");
+        note("Warning: ACLs hide the prefix of a recursive delete from this token");
     }
-    eprintln!("{}", history.end());
+    note(history.end());
     Ok(())
 }
 

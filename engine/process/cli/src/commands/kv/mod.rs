@@ -18,7 +18,7 @@ use base64::{
 };
 use clap::Subcommand;
 
-use crate::error::CliError;
+use crate::{error::CliError, format::output::say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KvCommand {
@@ -59,8 +59,7 @@ fn report_outcome(done: bool, did: &str, did_not: String) -> Result<(), CliError
     if !done {
         return fail(did_not);
     }
-    println!("Success! {did}");
-    Ok(())
+    say(format!("Success! {did}"))
 }
 
 /// A number as Go's flags read it: `0x10` and `020` are 16.

@@ -10,7 +10,7 @@ use super::inspect::{self, Prefix, UNEXPECTED};
 use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::{CliError, Context},
-    format::output::{Format, columns, indented, say},
+    format::output::{Format, columns, indented, note, say},
 };
 
 /// For the sizes of the servers' states. That request waits up to 2 s for silent servers.
@@ -70,7 +70,7 @@ pub(super) fn run(flags: &KvUsage) -> Result<(), CliError> {
     let reply = inspect::get(&client, "usage", &query)?;
     let usage: Usage = serde_json::from_slice(&reply.body).context(UNEXPECTED)?;
     if reply.may_be_filtered {
-        eprintln!("Warning: ACLs may hide keys from this token, and those are not counted");
+        note("Warning: ACLs may hide keys from this token, and those are not counted");
     }
     if is_json {
         say(indented(&String::from_utf8_lossy(&reply.body), "    "))?;
@@ -84,7 +84,7 @@ pub(super) fn run(flags: &KvUsage) -> Result<(), CliError> {
         } else {
             state_bytes(client)
         };
-        eprintln!("{}", rest_of_state(state, usage.bytes));
+        note(rest_of_state(state, usage.bytes));
     }
     Ok(())
 }

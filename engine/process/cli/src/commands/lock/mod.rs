@@ -36,7 +36,10 @@ use super::ended_sessions::{explain_delay, explain_end, explain_loss, holder_of}
 use crate::{
     client::{Client, check_key, flags::ClientFlags},
     error::{CliError, Context},
-    format::{durations, output::say},
+    format::{
+        durations,
+        output::{note, say},
+    },
     process::{
         child,
         child::{Child, Event},
@@ -381,7 +384,7 @@ impl Holder<'_> {
         let lost = matches!(end, End::Lost(_));
         // Only now that the child has stopped, because the servers may be slow to answer.
         if lost {
-            eprintln!("{}", explain_loss(client, &session.id));
+            note(explain_loss(client, &session.id));
         }
         // A server that does not hear of the one will not hear of the other; the TTL does it then.
         if released.is_ok() || !lost {
@@ -435,14 +438,14 @@ impl Holder<'_> {
                 Event::News(News::Acquired(Ok(Some(held)))) => return Ok(held),
                 Event::News(News::Acquired(Err(CliError(why))) | News::Lost(why)) => {
                     if let Some(end) = explain_end(client, session) {
-                        eprintln!("{end}");
+                        note(end);
                     }
                     return failed(why);
                 }
                 Event::News(News::Acquired(Ok(None))) => {
                     let key = format!("{}/.lock", wanted.prefix);
                     if wanted.limit == 1 && matches!(holder_of(client, &key), Ok(None)) {
-                        eprintln!("{}", explain_delay(client, &key));
+                        note(explain_delay(client, &key));
                     }
                 }
                 Event::Signal(signal) if child::ends(signal) => {}
@@ -472,7 +475,7 @@ impl Holder<'_> {
         let child = match Child::start(command, group, self.events.clone()) {
             Ok(child) => child,
             Err(error) => {
-                eprintln!("Error executing handler: {error}");
+                note(format_args!("Error executing handler: {error}"));
                 return End::Child(false);
             }
         };
@@ -482,11 +485,14 @@ impl Holder<'_> {
                     let well = match child.reap() {
                         Ok(status) if status.success() => true,
                         Ok(status) => {
-                            eprintln!("Error running handler: {}", child::describe_exit(status));
+                            note(format_args!(
+                                "Error running handler: {}",
+                                child::describe_exit(status)
+                            ));
                             false
                         }
                         Err(error) => {
-                            eprintln!("Error running handler: {error}");
+                            note(format_args!("Error running handler: {error}"));
                             false
                         }
                     };
@@ -522,7 +528,7 @@ impl Holder<'_> {
                 child.id()
             ));
             if let Err(error) = child.signal(*signal) {
-                eprintln!("Failed to terminate {}: {error}", child.id());
+                note(format_args!("Failed to terminate {}: {error}", child.id()));
             }
             let until = Instant::now() + GRACE;
             let last = at + 1 == signals.len();
@@ -536,9 +542,9 @@ impl Holder<'_> {
                     Ok(Event::ChildEnded) => {
                         self.verbose("Child terminated");
                         if let Err(error) = child.reap_group(until) {
-                            eprintln!(
+                            note(format_args!(
                                 "Failed to terminate the child's remaining processes: {error}"
-                            );
+                            ));
                         }
                         return;
                     }

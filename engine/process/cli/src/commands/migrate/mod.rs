@@ -7,10 +7,7 @@ mod interrupt;
 mod switch;
 mod tokens;
 
-use std::{
-    io::{self, Write},
-    time::Duration,
-};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use curia_runtime::monitor::line::escape_controls;
@@ -23,7 +20,7 @@ use crate::{
         path_of,
     },
     error::CliError,
-    format::output::say,
+    format::output::{note, say},
 };
 
 const INTERRUPTED: &str = "interrupted by a signal";
@@ -169,11 +166,6 @@ fn remove(RemoveFlags { node, client }: &RemoveFlags) -> Result<String, CliError
 
 fn warn(lines: impl IntoIterator<Item = String>) {
     for line in lines {
-        note(&format!("Warning: {}", escape_controls(&line)));
+        note(format_args!("Warning: {}", escape_controls(&line)));
     }
-}
-
-/// Prints a line of progress. A closed terminal or pipe must not end the command before its abort or its fence.
-fn note(line: &str) {
-    let _ = writeln!(io::stderr(), "{line}");
 }

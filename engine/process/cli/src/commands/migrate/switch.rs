@@ -171,7 +171,7 @@ fn release(curia: &Client, standbys: &Nodes) -> Option<String> {
         }
         let attached = standbys.len() - missing.len();
         if std::mem::replace(&mut shown, attached) != attached {
-            note(&format!(
+            note(format_args!(
                 "Agents on curia: {attached} of {}",
                 standbys.len()
             ));

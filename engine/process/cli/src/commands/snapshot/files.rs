@@ -22,7 +22,7 @@ use super::{
     open,
     progress::Progress,
 };
-use crate::error::CliError;
+use crate::{error::CliError, format::output::note};
 
 /// Creates a file beside `file`, named `FILE.RANDOM.unverified`. An existing file is never used: it would
 /// keep its permissions, and another process may be writing to it.
@@ -91,7 +91,9 @@ fn set_aside(file: &Path, new: &Meta) -> Result<(), CliError> {
     kept.push(kept_suffix());
     fs::rename(file, &kept)
         .map_err(|error| CliError(format!("Error renaming {file:?} to {kept:?}: {error}")))?;
-    eprintln!("Warning: the previous archive is kept as {kept:?}: {why}");
+    note(format_args!(
+        "Warning: the previous archive is kept as {kept:?}: {why}"
+    ));
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use super::{TRANSFER_TIMEOUT, file_of, open, pipe::STANDARD, progress::Progress}
 use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// Replaces the cluster state with a snapshot saved by curia or Consul.
@@ -71,7 +71,7 @@ pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
         })
         .context("Error restoring snapshot")?;
     for warning in warnings {
-        eprintln!("Warning: {warning}");
+        note(format_args!("Warning: {warning}"));
     }
     say("Restored snapshot")
 }

@@ -9,7 +9,7 @@ use super::{TRANSFER_TIMEOUT, file_of, files::keep, pipe, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
     error::{CliError, Context},
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// Saves a snapshot of the cluster state to a file.
@@ -73,7 +73,7 @@ pub(super) fn run(flags: &Save) -> Result<(), CliError> {
     if let Some(stream) = stream {
         pipe::send(archive, &stream)?;
         progress.clear();
-        eprintln!("{saved}");
+        note(saved);
         return Ok(());
     }
     keep(&mut archive, Path::new(&file), &progress)?;

@@ -24,6 +24,7 @@ use crate::{
     client::Client,
     config,
     error::CliError,
+    format::output::note,
     process::{child, child::Event, signals},
     watch::{
         WatchFlags, follow, handle,
@@ -74,7 +75,7 @@ fn attend(
                     posting = Some(thread::spawn(move || {
                         if let Err(why) = post.send(&answer) {
                             let url = wire::secret::hide_userinfo(&post.url);
-                            eprintln!("http watch handler {url} failed: {why}");
+                            note(format_args!("http watch handler {url} failed: {why}"));
                         }
                         let _ = ask_again.send(());
                     }));
@@ -83,7 +84,7 @@ fn attend(
                 match handle(flags, &answer, events, news) {
                     Ok(Some(ended)) => return Ok(ended),
                     Ok(None) => {}
-                    Err(CliError(why)) => eprintln!("{why}"),
+                    Err(CliError(why)) => note(why),
                 }
                 let _ = ask_again.send(());
             }

@@ -26,7 +26,7 @@ use crate::{
     client::{Client, Reply, flags::ClientFlags},
     commands::snapshot::progress::Progress,
     error::{CliError, Context},
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// Between two attempts of a request.
@@ -120,7 +120,7 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
     }
     progress.clear();
     if plan.counts.differ > 0 {
-        eprintln!("Keys that differ stay as they are; -overwrite replaces them.");
+        note("Keys that differ stay as they are; -overwrite replaces them.");
     }
     match plan.counts.failed + done.failed {
         0 if flags.dry_run => say("Dry run: nothing was written"),
@@ -139,7 +139,7 @@ fn quoted(key: &[u8]) -> String {
 /// Names a key that cannot be restored.
 fn report_failure(key: &[u8], why: impl Display, progress: &Progress) {
     let line = format!("Failed: {} ({why})", quoted(key));
-    progress.suspend(|| eprintln!("{line}"));
+    progress.suspend(|| note(line));
 }
 
 /// Repeats a request through elections and rate limits.

@@ -19,7 +19,7 @@ use crate::{
     client::{Client, kv_row::Row},
     commands::{lock::RESERVED_FLAGS, snapshot::progress::Progress},
     error::{CliError, Context},
-    format::output::write_out,
+    format::output::{note, write_out},
 };
 
 /// Stands in the plan for the index of a key that is not written.
@@ -122,7 +122,7 @@ impl Plan {
         if current.may_be_filtered {
             let warning = "Warning: ACLs may hide keys of this prefix, which count as missing and cannot be restored; \
                            use a token with key_prefix write on the whole prefix";
-            progress.suspend(|| eprintln!("{warning}"));
+            progress.suspend(|| note(warning));
         }
         let indexes = indexes.into_inner().context(TEMPORARY)?;
         Ok(Self { indexes, counts })
