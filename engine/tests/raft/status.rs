@@ -205,3 +205,38 @@ fn a_removed_server_says_so_also_if_it_cannot_look_up_the_token() {
         }
     }
 }
+
+#[test]
+fn servers_that_have_bootstrapped_alone_are_critical_until_one_cluster_is_left() {
+    let mut group = Group::empty();
+    let join = format!(
+        "-retry-join={},{},{}",
+        group.ip(0),
+        group.ip(1),
+        group.ip(2)
+    );
+    for datacenter in ["dc1", "dc1", "dc2"] {
+        let server = group.add_plain(&[format!("-datacenter={datacenter}"), "-bootstrap".into()]);
+        server.start();
+        server.put_until_true("/v1/kv/owner", &server.name);
+    }
+    for at in [0, 1] {
+        group[at].stop();
+        group[at].flags.retain(|it| it != "-bootstrap");
+        group[at].flags.push(join.clone());
+        group[at].start();
+        let other = &group[1 - at];
+        let named = format!("locks: {} at {}", other.name, other.server_address());
+        let shown = wait_for_command(&group[at], "", 2, &format!("{named}\n"));
+        assert!(shown.contains("critical other-cluster s"), "{shown}");
+        group[at].wait_for_log(&named);
+    }
+    group[1].stop();
+    group[1].wipe();
+    group[1].start();
+    wait_for("the end of the problem", || {
+        let status = group[0].document(STATUS)?;
+        check(status["Verdict"] != "critical", || status.to_string())
+    });
+    assert_eq!(group[1].get_until_ok("/v1/kv/owner?raw").text(), "s1");
+}

@@ -78,7 +78,7 @@ use crate::{
         connector::Connector,
         discovery,
         error::{Context, StartError},
-        host,
+        host, other_clusters,
         recover::{ExecutorSpec, Opened, RepairTransport, profile, snapshot_config, tick},
         systemd,
     },
@@ -431,6 +431,11 @@ impl Executor {
         let has_leader = move || event_loop.leader(ShardId(0)).server.is_some();
         let search = discovery::find_members(self.config.clone(), self.greeter.clone(), has_leader);
         let _searching = curia_runtime::spawn_local(search);
+        let _watching = curia_runtime::spawn_local(other_clusters::watch(
+            self.config.clone(),
+            self.greeter.clone(),
+            self.router.clone(),
+        ));
         self.serve_shards(opened, &system, restarted).await
     }
 

@@ -221,6 +221,25 @@ impl Directory {
         }
     }
 
+    /// Whether the sender of `greeting` is a member of a cluster that takes writes independently of this one.
+    pub fn is_of_other_cluster(&self, greeting: &Greeting) -> bool {
+        let hello = &greeting.hello;
+        let is_member =
+            hello.has_state && hello.members.iter().any(|it| it.raft_id == hello.raft_id);
+        let Some(system) = self.system().filter(|_| is_member) else {
+            return false;
+        };
+        // A copied data directory and an outage recovery both keep the cluster's id.
+        let has_diverged = |details: &Details| {
+            let is_copy = hello.raft_id == self.own && details.process != self.process;
+            let sets = details.peer_sets();
+            is_copy || sets.iter().flatten().any(|it| it.epoch != system.epoch)
+        };
+        let has_leader = !hello.leader.is_empty();
+        hello.cluster_id != system.cluster_id
+            || has_leader && greeting.details.as_ref().is_some_and(has_diverged)
+    }
+
     /// Completes an [`Admission::Verify`]. `found` is the greeting of the server at the old address, if any.
     pub fn verified(&mut self, moved: &Greeting, found: Option<&Greeting>) -> Result<(), String> {
         let hello = &moved.hello;

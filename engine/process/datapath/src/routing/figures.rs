@@ -69,6 +69,12 @@ impl Router {
         }
     }
 
+    /// Sets [`Figures::servers_of_other_clusters`].
+    pub fn set_servers_of_other_clusters(&self, servers: Vec<String>) {
+        let cache = &self.0.event_loop.status_cache;
+        cache.recent().servers_of_other_clusters = servers;
+    }
+
     fn publish_gauges(&self) {
         let cache = &self.0.event_loop.status_cache;
         let mut voters = self.status().members;

@@ -33,6 +33,7 @@ pub(super) const CAUSES: &[&str] = &[
     "memory-low",
     "no-backup",
     "no-failure-tolerance",
+    "other-cluster",
     "packet-loss",
     "registrations-refused",
     "replication-failing",

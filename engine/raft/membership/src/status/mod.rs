@@ -28,4 +28,5 @@ pub use figures::{
 };
 pub use network_rules::quorum_round_trip_ms;
 pub use recent::{Backups, Probe, Recent, SAMPLE_INTERVAL, Sample, TimedWrites};
+pub use server_rules::other_cluster;
 pub use stop::{SelfTest, SelfTests, confirm_stop};

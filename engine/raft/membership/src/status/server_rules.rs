@@ -53,6 +53,7 @@ pub(super) fn own_problems(
     // No write depends on a non-voter.
     let if_full = if is_voter { Critical } else { Warning };
     let single = [
+        other_cluster(&figures.servers_of_other_clusters),
         memory(figures, if_full),
         disk_space(figures, if_full),
         slow_disk(figures),
@@ -77,6 +78,19 @@ pub(super) fn behind(figures: &Figures) -> Option<Problem> {
         ),
         None => Some(problem("it has not caught up since its start".to_owned())),
     }
+}
+
+/// The problem of [these servers](Figures::servers_of_other_clusters), which the log shows too.
+pub fn other_cluster(servers: &[String]) -> Option<Problem> {
+    let message = format!(
+        "retry_join names servers of another cluster of this datacenter, which has its own keys and locks: {}",
+        servers.join(", ")
+    );
+    let remedy = "Clusters cannot be merged, so choose the one to keep. Save the data of the others with `curia snapshot save`, \
+                  and stop all their servers. Then move their data directories aside, and start them with retry_join and without \
+                  bootstrap. If the clusters are meant to be separate, correct retry_join and restart this server.";
+    let problem = Problem::new(Critical, "other-cluster", message, remedy);
+    (!servers.is_empty()).then(|| problem.with_figure(servers.len() as f64, "servers"))
 }
 
 fn slow_disk(figures: &Figures) -> Option<Problem> {

@@ -54,6 +54,29 @@ fn a_removed_server_learns_it_from_a_greeting() {
 }
 
 #[test]
+fn only_a_member_that_can_take_other_writes_is_of_another_cluster() {
+    let foreign = |text| PeerSet {
+        cluster_id: Uuid([9; 16]),
+        ..peers(text)
+    };
+    let a = directory("a", 1, &peers("a"));
+    for (sender, process, set, leader, is_other) in [
+        ("b", 2, foreign("b"), "", true),
+        ("b", 2, foreign("c"), "", false),
+        ("b", 2, peers("a; b; set index=9"), "a", false),
+        ("a", 1, peers("a"), "a", false),
+        ("a", 2, peers("a"), "a", true),
+        ("b", 2, peers("b; set epoch=7"), "b", true),
+        ("b", 2, peers("a; b; set epoch=7"), "", false),
+    ] {
+        let mut theirs = greeting(sender, process, &set);
+        theirs.hello.leader = leader.to_owned();
+        assert_eq!(a.is_of_other_cluster(&theirs), is_other, "{theirs:?}");
+    }
+    assert!(!a.is_of_other_cluster(&Greeting::anonymous()));
+}
+
+#[test]
 fn refusals_name_their_cause() {
     let set = peers("a; b; set index=5");
     let foreign = PeerSet {
