@@ -69,7 +69,12 @@ fn refused(standing: &Standing) -> Option<Problem> {
 
 /// The problems that an agent's own figures show, without its name.
 pub(super) fn own_problems(figures: &Figures) -> impl Iterator<Item = Problem> {
-    let single = [limits(figures), audit(figures), registrations(figures)];
+    let single = [
+        limits(figures),
+        audit(figures),
+        registrations(figures),
+        ignored_settings(figures),
+    ];
     let due = figures.certificates.iter().filter(|it| it.is_due);
     single.into_iter().flatten().chain(due.map(expiry))
 }
@@ -107,6 +112,14 @@ fn registrations(figures: &Figures) -> Option<Problem> {
     let remedy = "Its log names them and the cause. Register them again with a token that allows it, or deregister them.";
     let problem = Problem::new(Warning, "registrations-refused", message, remedy);
     (count > 0).then(|| problem.with_figure(count as f64, "registrations"))
+}
+
+fn ignored_settings(figures: &Figures) -> Option<Problem> {
+    let keys = &figures.ignored_settings;
+    let message = format!("it does not apply these settings: {}", keys.join(", "));
+    let remedy = "Its log has the cause of each. Correct that or remove the setting, and run `curia reload` on that agent. \
+                  If the problem stays, restart the agent.";
+    (!keys.is_empty()).then(|| Problem::new(Warning, "ignored-settings", message, remedy))
 }
 
 fn limits(figures: &Figures) -> Option<Problem> {

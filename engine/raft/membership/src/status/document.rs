@@ -29,6 +29,7 @@ pub(super) const CAUSES: &[&str] = &[
     "disk-low",
     "frequent-elections",
     "heavy-client",
+    "ignored-settings",
     "memory-full",
     "memory-low",
     "no-backup",

@@ -156,6 +156,8 @@ pub struct Figures {
     pub replication_error: Option<String>,
     /// Whether it is no longer a member. Release 0.7 reports neither this nor the following.
     pub is_removed: bool,
+    /// The keys of its configuration that it does not apply.
+    pub ignored_settings: Vec<String>,
     /// The servers at its join addresses that are of other clusters of its datacenter, each as `NAME at ADDRESS`.
     pub servers_of_other_clusters: Vec<String>,
 }
