@@ -100,6 +100,7 @@ impl Authority {
         let certificate = |file: &Path| CertificateDer::from_pem_file(file).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&self.file)).unwrap();
+        #[expect(deprecated, reason = "ring is the only provider in the build")]
         let config = ClientConfig::builder().with_root_certificates(roots);
         let config = match own {
             None => config.with_no_client_auth(),

@@ -235,6 +235,7 @@ fn native_clients_need_a_certificate_and_no_key() {
 
 /// Opens connections that each make the server compute a signature, and then stall.
 fn stalled_handshakes(address: SocketAddr, count: usize) -> Vec<TcpStream> {
+    #[expect(deprecated, reason = "ring is the only provider in the build")]
     let config = rustls::ClientConfig::builder()
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth();

@@ -187,6 +187,7 @@ mod tests {
     fn a_self_signed_issuer_is_trusted_by_its_own_certificate_only() {
         let (certificate, key) = self_signed();
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        #[expect(deprecated, reason = "ring is the only provider in the build")]
         let config = ServerConfig::builder().with_no_client_auth();
         let config = Arc::new(
             config
