@@ -65,6 +65,16 @@ fn release_0_6_with_four_shards_opens() {
     opens("0.6", 4);
 }
 
+#[test]
+fn release_0_7_opens() {
+    opens("0.7", 1);
+}
+
+#[test]
+fn release_0_7_with_four_shards_opens() {
+    opens("0.7", 4);
+}
+
 fn opens(release: &str, shards: usize) {
     let mut group = Group::empty();
     let home = group.home().to_owned();
