@@ -369,8 +369,9 @@ impl Resolution<'_> {
             datacenter,
         });
         let kept = || slot.as_ref()?.get().filter(|it| is_young(it.read_at));
+        let own = || reusable().filter(|_| slot.as_ref().is_some_and(Slot::exists));
         let late = async {
-            if reusable().is_none() && kept().is_none() {
+            if own().is_none() && kept().is_none() {
                 std::future::pending::<()>().await;
             }
             sleep(CACHE_REFRESH).await;
@@ -395,7 +396,7 @@ impl Resolution<'_> {
                 }
                 fetched
             }
-            Err(error) => match (&error, kept(), reusable()) {
+            Err(error) => match (&error, kept(), own()) {
                 (ReadError::Failed(_), Some(kept), own)
                     if own.is_none_or(|it| it.read_at.get() < kept.read_at) =>
                 {
@@ -403,7 +404,9 @@ impl Resolution<'_> {
                 }
                 (ReadError::Failed(_), _, Some(own)) => return Ok(Rc::clone(&own.answer)),
                 _ => {
-                    slot.iter().for_each(Slot::clear);
+                    if !matches!(error, ReadError::Failed(_)) {
+                        slot.iter().for_each(|slot| slot.set_gone(started));
+                    }
                     cache.remove(&key);
                     return Err(error);
                 }

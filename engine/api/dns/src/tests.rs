@@ -395,6 +395,56 @@ fn in_an_outage_the_latest_result_of_a_service_answers_every_question_about_it()
 }
 
 #[test]
+fn an_outage_does_not_bring_back_a_name_that_was_seen_to_be_gone() {
+    on_executor(async || {
+        let mut tagged = instance(0, "10.0.0.1");
+        tagged["Service"]["Tags"] = json!(["V1"]);
+        let is_gone = Rc::new(Cell::new(false));
+        let shown = Rc::clone(&is_gone);
+        let fake = Fake::new(
+            move |target| match (target.contains("/node/"), shown.get()) {
+                (true, true) => Value::Null,
+                (true, false) => json!({"Node": tagged["Node"], "Services": {}}),
+                (false, true) => json!([]),
+                (false, false) => json!([tagged]),
+            },
+        );
+        let resolver = fake.resolver(|it| it.use_cache = true);
+        let is_found = async |name: &str, kind| {
+            let response = ask(&resolver, &format!("{name}.consul."), kind).await;
+            !response.answers.is_empty()
+        };
+        // The name that is found, the one that is then gone, and whether the first outlasts that.
+        let cases = [
+            ("a.service", "a.service", false),
+            ("v1.b.service", "b.service.dc1", false),
+            ("c.service", "v2.c.service", false),
+            ("d.connect", "d.connect", false),
+            ("n0.node", "n0.node", false),
+            ("v1.e.service.dc2", "e.service.dc2", false),
+            ("v1.f.service.dc2", "v1.f.service.dc2", false),
+            ("g.service.dc2", "v1.g.service.dc2", true),
+            ("v1.h.service.dc2", "v2.h.service.dc2", true),
+            ("i.service", "i.service.dc2", true),
+        ];
+        for (found, gone, _) in cases {
+            is_gone.set(false);
+            assert!(is_found(found, RecordType::A).await, "{found}");
+            is_gone.set(true);
+            assert!(!is_found(gone, RecordType::ANY).await, "{gone}");
+        }
+        sleep(CACHE_REFRESH).await;
+        fake.error
+            .replace(Some(ReadError::Failed("no server".into())));
+        // Twice, because a failed lookup must not erase the removal.
+        for (found, gone, outlasts) in cases.repeat(2) {
+            assert_eq!(is_found(found, RecordType::A).await, outlasts, "{found}");
+            assert!(!is_found(gone, RecordType::A).await, "{gone}");
+        }
+    });
+}
+
+#[test]
 fn an_outage_needs_no_cached_answer_and_other_tags_keep_no_further_result() {
     on_executor(async || {
         let fake = Fake::with_instances(2);
