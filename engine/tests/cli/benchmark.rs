@@ -44,6 +44,7 @@ fn report(agent: &Server, flags: &[&str]) -> Value {
     let outcome = run(agent, flags);
     assert_eq!(outcome.code, Some(0), "{flags:?}: {outcome:?}");
     assert!(outcome.err.contains("displace the watch history"));
+    assert!(outcome.err.contains("audit log"));
     assert!(outcome.err.contains("`curia kv history`"));
     serde_json::from_str(&outcome.out).unwrap()
 }

@@ -140,6 +140,10 @@ impl<'a> Plan<'a> {
              `curia kv history` shows, of all keys. A watch that is slow or reconnects may have to read all its keys \
              again. The load also replaces the figures of `curia operator top` and the dashboard's plots.",
         );
+        note(
+            "Warning: if the audit log is enabled, it records the benchmark too, and its rotation can erase all \
+             earlier events within seconds.",
+        );
     }
 
     /// Its connections are closed on return, so that the removal finds room for its own.
