@@ -3436,7 +3436,7 @@ components:
         ID: {type: string, description: Unique on its node. The default is the service's name.}
         Tags: {type: [array, 'null'], items: {type: string}, description: Labels by which lookups select instances.}
         Address: {type: string, description: Empty if it is the node's.}
-        Port: {type: integer, format: int64}
+        Port: {type: integer, format: int64, description: 'A request without it takes the default entry of Consul''s list `Ports`.'}
         SocketPath: {type: string, description: 'A Unix socket, in place of a port.'}
         TaggedAddresses:
           type: object

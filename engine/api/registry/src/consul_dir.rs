@@ -30,7 +30,7 @@ pub const UNFINISHED: &str = "import-unfinished";
 const WHOLE_TTL: i64 = i64::MAX;
 
 /// The fields of Consul's `NodeService` and `CheckType` that a registration has under the same name.
-const SERVICE_FIELDS: &str = "Kind ID Tags Address Port SocketPath TaggedAddresses Meta Weights \
+const SERVICE_FIELDS: &str = "Kind ID Tags Address Port Ports SocketPath TaggedAddresses Meta Weights \
                               EnableTagOverride Proxy Connect Locality";
 const CHECK_FIELDS: &str = "HTTP Header Method Body DisableRedirects TCP TCPUseTLS UDP GRPC GRPCUseTLS H2PING \
     OSService DockerContainerID AliasNode AliasService TLSServerName TLSSkipVerify Interval Timeout TTL \

@@ -1,5 +1,6 @@
 //! Converts parts of Consul's structures into parts of curia's records.
 
+use curia_definitions::service_fields::single_port;
 use curia_fsm::catalog::CATALOG_NAME_BYTES_MAX;
 use curia_state::records::{
     Check, NodeIdentity, PolicyLink, Service, ServiceAddress, ServiceIdentity, TemplateVariables,
@@ -29,6 +30,10 @@ pub(super) fn service_of(
         warning: 1.into(),
     });
     let addresses = given.tagged_addresses.into_iter();
+    let named = given
+        .ports
+        .iter()
+        .filter_map(|it| Some((it["Port"].as_u64()?, it["Default"] == true)));
     Some(Service {
         node,
         id: given.id,
@@ -43,7 +48,7 @@ pub(super) fn service_of(
             })
             .collect(),
         meta: given.meta,
-        port: losses.unsigned(PORT, given.port),
+        port: single_port(losses.unsigned(PORT, given.port), named),
         socket_path: given.socket_path,
         weights: Weights {
             passing: losses.unsigned("service weight", weights.passing),

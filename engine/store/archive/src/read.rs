@@ -595,8 +595,10 @@ impl Found {
         }
         let is_dropped = self.locate(&mut given.meta, given.locality.take());
         self.losses.add_if(is_dropped, Loss::Locality("services"));
-        self.losses
-            .add_if(!given.ports.is_empty(), Loss::Field("Ports of services"));
+        self.losses.add_if(
+            !given.ports.is_empty(),
+            Loss::Field("names and non-default Ports of services"),
+        );
         let id = given.id.clone();
         let service = service_of(node.to_owned(), given, &mut self.losses);
         let service = service.and_then(|service| RecordRow::new(service).ok());

@@ -11,6 +11,20 @@ use curia_syntax::{
 };
 use serde_json::{Map, Value};
 
+/// The one port that curia keeps of a service. `named` is Consul 1.22's `Ports`: each port, and whether it is the default.
+///
+/// That is `port` unless it is 0, or else the default entry, or else the first.
+pub fn single_port<P: Copy + Default + PartialEq>(
+    port: P,
+    named: impl IntoIterator<Item = (P, bool)>,
+) -> P {
+    let all = [(port, true)].into_iter().chain(named);
+    let given = all.filter(|(port, _)| *port != P::default());
+    given
+        .min_by_key(|(_, is_default)| !is_default)
+        .map_or(port, |(port, _)| port)
+}
+
 /// What a field holds.
 #[derive(Clone, Copy, Debug)]
 enum Holds {

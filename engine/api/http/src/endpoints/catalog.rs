@@ -335,6 +335,7 @@ pub(crate) struct ServiceBody {
     meta: BTreeMap<String, String>,
     locality: Option<LocalityBody>,
     port: u32,
+    ports: Vec<PortBody>,
     socketpath: String,
     weights: Option<WeightsBody>,
     enabletagoverride: bool,
@@ -368,6 +369,13 @@ pub(crate) fn stored_meta(
         locality::set(&mut meta, Locality { region, zone });
     }
     Ok(meta)
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PortBody {
+    port: u32,
+    default: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -461,6 +469,7 @@ impl ServiceBody {
             address: given.address,
             port: given.port.into(),
         };
+        let named = self.ports.iter().map(|it| (it.port, it.default));
         Ok(Service {
             node: String::new(),
             id: self.id,
@@ -474,7 +483,7 @@ impl ServiceBody {
                 .map(|(tag, given)| (tag, address(given)))
                 .collect(),
             meta: stored_meta("Service", self.meta, self.locality, level)?,
-            port: self.port.into(),
+            port: service_fields::single_port(self.port, named).into(),
             socket_path: self.socketpath,
             // Go's client always sends weights, 0 and 0 if none were set.
             weights: match self.weights {

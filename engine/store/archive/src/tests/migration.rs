@@ -155,6 +155,14 @@ fn what_has_no_effect_in_curia_is_counted() {
 }
 
 #[test]
+fn a_service_keeps_its_default_port() {
+    let ports = json!([{"Name": "a", "Port": 90}, {"Name": "b", "Port": 80, "Default": true}]);
+    let service = json!({"Node": "n", "Service": {"ID": "s", "Ports": ports}});
+    let (fsm, _) = restored(&[(REGISTER, json!({"Node": "n"})), (REGISTER, service)]);
+    assert_eq!(contents_of(&fsm)["services"][0]["Port"], 80);
+}
+
+#[test]
 fn failover_and_session_checks_are_restored_without_a_warning() {
     let check = json!({"CheckID": "c", "Status": "passing", "Type": "session"});
     let query = |n, failover: Value| {

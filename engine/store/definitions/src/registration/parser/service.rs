@@ -15,6 +15,7 @@ use super::{
 use crate::{
     fields::{Fields, Source, undecodable},
     registration::{CheckDefinition, ServiceDefinition, TAGS_BYTES_MAX, TAGS_MAX, Weights},
+    service_fields::single_port,
 };
 
 /// Fields of a service that mean nothing here.
@@ -29,7 +30,7 @@ pub(crate) fn service(fields: &Fields<'_>) -> Option<ServiceDefinition> {
         name,
         tags: fields.texts("tags"),
         address: fields.text("address"),
-        port: port(fields, |port| format!("Invalid service port {port}")),
+        port: service_port(fields),
         socket_path: fields.text("socket_path"),
         tagged_addresses: tagged_addresses(fields),
         meta: fields.pairs("meta"),
@@ -92,6 +93,23 @@ fn validate(service: &ServiceDefinition, fields: &Fields<'_>) {
             "port and socket_path exclude each other",
         );
     }
+}
+
+fn service_port(fields: &Fields<'_>) -> u16 {
+    let outside = |port| format!("Invalid service port {port}");
+    let plain = port(fields, outside);
+    let mut named = Vec::new();
+    for entry in fields.objects("ports") {
+        entry.text("name");
+        named.push((port(&entry, outside), entry.flag("default")));
+        entry.close(&[]);
+    }
+    let kept = single_port(plain, named.iter().copied());
+    if fields.in_file() && named.iter().any(|(port, _)| *port != kept) {
+        let why = format!("only port {kept} is registered: define a service for each other port");
+        fields.warn("ports", &why);
+    }
+    kept
 }
 
 fn port(fields: &Fields<'_>, outside: impl FnOnce(i64) -> String) -> u16 {
