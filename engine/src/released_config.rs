@@ -235,9 +235,13 @@ impl From<AgentConfig> for own::AgentConfig {
     fn from(released: AgentConfig) -> Self {
         let (membership, maintenance) = (released.raft.membership, released.log.maintenance);
         let security = released.acl.security;
+        let dns_chosen =
+            (released.http_rules.dns.addresses.iter()).any(|it| it.port() != own::dns::DNS_PORT);
         convert_agent!(released => Self {
             is_client: membership.is_client,
             dev_data_dir: None,
+            ignored_settings: Vec::new(),
+            dns_chosen: dns_chosen,
             standby: membership.standby,
             wan: membership.wan,
             membership: convert!(membership => own::MembershipOptions {
@@ -257,7 +261,8 @@ impl From<AgentConfig> for own::AgentConfig {
             }),
             dns: released.http_rules.dns,
             http_rules: convert!(released.http_rules => own::http_rules::HttpRules {
-                response_headers, block_endpoints, allow_write_http_from, ui
+                response_headers, block_endpoints, allow_write_http_from, ui;
+                discovery_max_stale: None
             }),
             services: released.services.into_iter().map(own_service).collect(),
             checks: released.checks.into_iter().map(own_check).collect(),
@@ -274,7 +279,7 @@ impl From<AgentConfig> for own::AgentConfig {
             }),
             audit: security.audit.map(|audit| convert!(audit => own::audit::AuditOptions {
                 writes_only, file, is_in_data_dir;
-                mode: Mode::Default(audit.mode)
+                mode: Mode::Default(audit.mode), omit_renewals: false
             }))
         })
     }

@@ -12,8 +12,13 @@ use std::{
     process::Command,
 };
 
-use curia_fsm::{acl::TokenDelete, records::RecordOp};
+use curia_fsm::{
+    acl::TokenDelete,
+    records::RecordOp,
+    sessions::{SessionRequest, SessionVerb},
+};
 use curia_harness::guard::ChildGuard;
+use curia_state::records::Session;
 use engine::client::{ClientOptions, PutOptions, blocking::Client};
 use serde_json::{Value, json};
 use wire::{KvVerb, ReadMode, ShardId, TxnOp, TxnOps, TxnVerb};
@@ -278,6 +283,50 @@ fn a_request_that_a_client_agent_cancels_ends_with_499() {
     });
     agent.kill();
     assert_eq!(recorded(server, "GET", "/v1/kv/abandoned").1, "499");
+}
+
+#[test]
+fn only_successful_renewals_are_omitted() {
+    let mut group = Group::new(1, &[]);
+    let config =
+        |omit| json!({"audit": {"enabled": true, "writes_only": true, "omit_renewals": omit}});
+    group.start_with(&config(true));
+    let server = &mut group[0];
+    let created = server
+        .put_until_ok("/v1/session/create", r#"{"TTL": "1h"}"#)
+        .json();
+    let live = created["ID"].as_str().unwrap();
+    let unknown = "00000000-0000-4000-8000-000000000001";
+    let seeds = vec![server.server_address()];
+    let mut native = Client::connect(ClientOptions {
+        seeds,
+        ..ClientOptions::default()
+    })
+    .unwrap();
+    for (omit, id, events) in [(true, live, 0), (true, unknown, 2), (false, live, 4)] {
+        server.configure(&config(omit));
+        server.put_ok("/v1/agent/reload", "");
+        let status = server
+            .put_any(&format!("/v1/session/renew/{id}"), "")
+            .status;
+        let session = Session {
+            id: id.to_owned(),
+            ..Session::default()
+        };
+        let op = SessionVerb::Renew;
+        let renewal = RecordOp::Session(SessionRequest { op, session }).encode();
+        let is_renewed = native.propose(ShardId(0), renewal).unwrap().ok;
+        assert_eq!([status == 200, is_renewed], [id == live; 2]);
+        let last = format!("/v1/kv/{events}");
+        server.put_true(&last, "");
+        end_of(server, "PUT", &last);
+        wait_for("the events", || {
+            let text = text_of(server);
+            let counts = ["/v1/session/renew/", r#""endpoint":"records""#]
+                .map(|it| text.matches(it).count());
+            check(counts == [events; 2], || text)
+        });
+    }
 }
 
 fn with_sink(sink: Value) -> Value {

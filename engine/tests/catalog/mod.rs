@@ -4,6 +4,8 @@ mod cache;
 mod dns;
 mod http;
 mod large_service;
+mod max_stale;
+mod named_ports;
 mod prepared_queries;
 mod statuses;
 mod summaries;

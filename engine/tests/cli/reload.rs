@@ -1,6 +1,6 @@
-//! Tests of `curia reload`: its warning, and its effect on the audit log.
+//! Tests of `curia reload`: its warning, and its effect on the audit log and on the status.
 
-use std::fs;
+use std::{fs, net::TcpListener};
 
 use serde_json::json;
 
@@ -53,4 +53,47 @@ fn a_reload_switches_the_audit_log_and_names_what_needs_a_restart() {
     server.stop();
     let text = fs::read_to_string(first).unwrap();
     assert_eq!(text.matches("/v1/kv/").count(), 6, "{text}");
+}
+
+#[test]
+fn the_status_names_the_settings_without_effect_until_they_are_corrected() {
+    let mut group = Group::new(1, &[]);
+    let _busy = [0, 1].map(|at| TcpListener::bind((group.ip(at), 8600)).unwrap());
+    group.start_with(&json!({"audit": {"enable": true}, "serf_lan_allowed_cidrs": ["10.0.0.0/8"]}));
+    let join = format!("-retry-join={}", group.ip(0));
+    let mut client = group.client(1, "c", "c", &[&join, "-dns-port=8600"]);
+    client.start();
+    let run = |command, address| finish(curia(&[command, &format!("-http-addr={address}")]), "");
+    let expect = |address, expected: &[&str]| {
+        let keys = [
+            "audit.enable",
+            "serf_lan_allowed_cidrs",
+            "ports.dns",
+            "log_json",
+            "raft_protocol",
+            "retry_join",
+        ];
+        wait_for("the status", || {
+            let status = run("status", address);
+            let named = keys.iter().filter(|key| status.out.contains(**key));
+            let is_right = named.eq(expected) && (expected.is_empty() || status.code != Some(0));
+            check(is_right && status.out.contains("s1"), || {
+                format!("{status:?}")
+            })
+        });
+    };
+    let server = group[0].http_address();
+    expect(server, &["audit.enable", "serf_lan_allowed_cidrs"]);
+    for (config, expected) in [
+        (json!({"log_json": true}), &["log_json"][..]),
+        (
+            json!({"raft_protocol": 3, "retry_join": [group.ip(2)]}),
+            &[],
+        ),
+    ] {
+        group[0].configure(&config);
+        run("reload", server).has(0, "triggered");
+        expect(server, expected);
+    }
+    expect(client.http_address(), &["ports.dns"]);
 }

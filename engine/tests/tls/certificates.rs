@@ -159,8 +159,47 @@ fn commands_trust_a_self_signed_certificate_and_checks_can_skip_any() {
 }
 
 #[test]
-fn an_agent_warns_at_each_start_that_its_key_is_gone() {
+fn a_server_that_has_lost_its_key_is_refused() {
+    const WHY: &str = "this server had a cluster key";
     let mut group = Group::new(1, &[]);
+    let none = json!({"server": true, "bind_addr": group.ip(0), "data_dir": group[0].data});
+    group.start_with(&merged(&none, json!({"encrypt": keygen()})));
+    let server = &mut group[0];
+    let file = server.data.with_extension("json");
+    let validate = || run(Command::new(CURIA).arg("validate").arg(&file));
+
+    server.configure(&none);
+    let reload = server.put_any("/v1/agent/reload", "");
+    assert!(
+        reload.status != 200 && reload.text().contains(WHY),
+        "{}",
+        reload.text()
+    );
+    server.kill();
+    let (status, log) = server.run_to_its_end();
+    assert!(
+        !status.success() && log.lines().last().unwrap().contains(WHY),
+        "{log}"
+    );
+    let (is_valid, said) = validate();
+    assert!(!is_valid && said.contains(WHY), "{said}");
+
+    for config in [merged(&none, json!({"encrypt": ""})), none] {
+        server.configure(&config);
+        assert!(validate().0, "{config}");
+        server.start();
+        server.get_until_ok("/v1/status/leader");
+        server.kill();
+    }
+}
+
+#[test]
+fn an_agent_without_an_open_port_warns_at_each_start_that_its_key_is_gone() {
+    let mut group = Group::empty();
+    let ca = Authority::new(group.home(), "ca");
+    let own = ca.issue("-server");
+    let tls = json!({"ca_file": ca.file, "cert_file": own.cert, "key_file": own.key, "verify_incoming": true});
+    group.add(1, &[&format!("-hcl={tls}")]);
     group.add_plain(&["-server=false".to_owned()]);
     let (key, none, declined) = (
         json!({"encrypt": keygen()}),

@@ -9,6 +9,8 @@ use crate::{log_file::Mode, options::LogFileOptions};
 pub struct AuditOptions {
     /// `writes_only`: reads are not recorded.
     pub writes_only: bool,
+    /// `omit_renewals`: successful renewals of sessions are not recorded.
+    pub omit_renewals: bool,
     /// The sink's `path` and `rotate_*`.
     pub file: LogFileOptions,
     /// Whether the path is relative to the data directory, and not to the working directory.
@@ -22,6 +24,7 @@ impl Default for AuditOptions {
     fn default() -> Self {
         Self {
             writes_only: false,
+            omit_renewals: false,
             file: LogFileOptions {
                 path: PathBuf::from("audit/audit.json"),
                 bytes_max: Some(64 << 20),

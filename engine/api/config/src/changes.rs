@@ -34,6 +34,19 @@ impl Changes {
 }
 
 impl AgentConfig {
+    /// The keys of `new` that a running agent fails to follow until it restarts.
+    ///
+    /// Keys that only form or find a cluster are left out, because they have done their work.
+    pub fn awaiting_restart(&self, new: &Self) -> Vec<&'static str> {
+        let (mut old, new) = (self.clone(), new.clone());
+        (old.bootstrap, old.shards) = (new.bootstrap, new.shards);
+        old.retry_join.clone_from(&new.retry_join);
+        old.join_programs.clone_from(&new.join_programs);
+        (old.acl.tokens.initial_management).clone_from(&new.acl.tokens.initial_management);
+        old.security.declines_key = new.security.declines_key;
+        old.reload(new).restart
+    }
+
     /// Takes over from `new` what can change while the server runs, and says what differed.
     pub fn reload(&mut self, new: Self) -> Changes {
         let mut changes = Changes::default();
@@ -76,6 +89,7 @@ impl AgentConfig {
             http,
             http_rules,
             mut dns,
+            dns_chosen: _,
             services,
             checks,
             outputs,
@@ -93,7 +107,9 @@ impl AgentConfig {
             watched_paths,
             log_file,
             warnings: _,
+            ignored_settings,
         } = new;
+        self.ignored_settings = ignored_settings;
         changes.restart("-dev", self.dev != dev);
         changes.restart("bootstrap, bootstrap_expect", self.bootstrap != bootstrap);
         changes.restart(
@@ -193,6 +209,11 @@ impl AgentConfig {
         changes.applied("max_query_time", old.wait_ms_max != http.wait_ms_max);
         changes.applied("ui_config", self.http_rules.ui != http_rules.ui);
         self.http_rules.ui = http_rules.ui;
+        changes.applied(
+            "discovery_max_stale",
+            self.http_rules.discovery_max_stale != http_rules.discovery_max_stale,
+        );
+        self.http_rules.discovery_max_stale = http_rules.discovery_max_stale;
         changes.restart(
             "addresses.dns, ports.dns",
             self.dns.addresses != dns.addresses,

@@ -1,10 +1,10 @@
 //! Consul's `http_config`: blocked endpoints, networks that may write, and response headers.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 
 use http::{HeaderName, HeaderValue, Method};
 
-/// `http_config` and `ui_config`.
+/// `http_config`, `ui_config` and `discovery_max_stale`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpRules {
     /// `response_headers`.
@@ -15,6 +15,8 @@ pub struct HttpRules {
     pub allow_write_http_from: Vec<Network>,
     /// `ui_config.enabled`: whether `/ui/` serves the dashboard.
     pub ui: bool,
+    /// `discovery_max_stale`: the `?max_stale` of catalog and health reads that choose no mode; not 0.
+    pub discovery_max_stale: Option<Duration>,
 }
 
 /// Checks a request against `rules` before anything is parsed. The error is the text of a 403.

@@ -222,6 +222,8 @@ pub struct AgentConfig {
     pub http_rules: HttpRules,
     /// The DNS interface.
     pub dns: dns::DnsOptions,
+    /// Whether `ports.dns` or `addresses.dns` was given: then `curia status` reports a port that cannot be opened.
+    pub dns_chosen: bool,
     /// `services`, `service`: to be registered at the start; ids differ.
     pub services: Vec<ServiceDefinition>,
     /// `checks`, `check`: to be registered at the start; ids differ.
@@ -256,6 +258,8 @@ pub struct AgentConfig {
     pub log_file: Option<LogFileOptions>,
     /// Warnings about accepted values, to be logged once logging has started.
     pub warnings: Vec<String>,
+    /// The names of the settings that the agent does not apply, unless that is harmless. `warnings` has the causes.
+    pub ignored_settings: Vec<String>,
 }
 
 impl AgentConfig {

@@ -50,6 +50,7 @@ use crate::{
     request::{
         body::Upload,
         class::Class,
+        discovery,
         params::Params,
         path,
         path::{Endpoint, Family, Route},
@@ -301,6 +302,11 @@ pub(crate) async fn reply_to<G: Gateway>(
     let rules = context.rules.borrow().clone();
     let (mut reply, finished) = 'answered: {
         let served = routes::place_of(&route);
+        // Over a link, the agent that received the request has applied its own setting.
+        let stale = (rules
+            .discovery_max_stale
+            .filter(|_| connection.origin().is_none()))
+        .and_then(|limit| discovery::with_max_stale(parts, &route, limit));
         let request = {
             let incoming = Incoming {
                 form: Form::Http(parts),
@@ -315,7 +321,7 @@ pub(crate) async fn reply_to<G: Gateway>(
                 Ok(admitted) => Request {
                     context,
                     connection,
-                    parts,
+                    parts: stale.as_deref().unwrap_or(parts),
                     admitted,
                 },
                 Err(Refusal { error, finished }) => {

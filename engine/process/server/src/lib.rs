@@ -6,6 +6,7 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 mod executor;
+mod ignored_settings;
 mod leader;
 mod link_routes;
 pub mod reload;

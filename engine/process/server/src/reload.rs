@@ -5,7 +5,7 @@
 //! changes nothing. Reading files blocks, so it is not done on an executor's thread; the lock is held for
 //! one reload and nowhere else.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use curia_config::{
     AgentConfig, Changes,
@@ -14,7 +14,7 @@ use curia_config::{
 use curia_gateway::audit::AuditLog;
 use curia_runtime::monitor;
 
-use crate::watch_handlers::Watches;
+use crate::{ignored_settings::IgnoredSettings, watch_handlers::Watches};
 
 /// The configuration in force, and where it comes from.
 pub struct Reload {
@@ -22,6 +22,8 @@ pub struct Reload {
     in_force: Mutex<InForce>,
     watches: Watches,
     audit: Arc<AuditLog>,
+    /// It has its own lock, so that an executor never waits for a reload.
+    ignored: Mutex<IgnoredSettings>,
 }
 
 impl Reload {
@@ -36,6 +38,10 @@ impl Reload {
             source,
             watches,
             audit,
+            ignored: Mutex::new(IgnoredSettings {
+                unusable: config.ignored_settings.clone(),
+                ..IgnoredSettings::default()
+            }),
             in_force: Mutex::new(InForce {
                 generation: 0,
                 config,
@@ -63,6 +69,7 @@ impl Reload {
         if let Some(why) = tls.objection_to(&new.security.settings, is_server) {
             return Err(why);
         }
+        new.check_cluster_key(tls.key.is_some())?;
         for warning in &new.warnings {
             log::warn!(target: "agent", "{warning}");
         }
@@ -71,12 +78,18 @@ impl Reload {
         if in_force.config.audit.is_some() && new.audit.is_none() {
             log::warn!(target: "agent.audit", "a reload has disabled the audit log");
         }
+        self.ignored().awaiting_restart = in_force.config.awaiting_restart(&new);
+        self.ignored().unusable.clone_from(&new.ignored_settings);
         let changes = in_force.config.reload(new);
         in_force.generation += 1;
         monitor::set_level(in_force.config.log_level);
         log_changes(&changes);
         self.watches.run(in_force.config.watches.clone());
         Ok((Arc::new(in_force.clone()), changes))
+    }
+
+    pub(crate) fn ignored(&self) -> MutexGuard<'_, IgnoredSettings> {
+        self.ignored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops the watches, so that they do not observe the shutdown. Does not wait.

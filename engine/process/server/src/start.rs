@@ -61,6 +61,7 @@ pub fn run_agent(
     signals: Signals,
     source: Source,
 ) -> Result<(), StartError> {
+    config.check_cluster_key(false)?;
     let descriptors = getrlimit(Resource::Nofile);
     let mut choice = host::prepare(config.executors, config.io_backend)?;
     let mut as_read = config.clone();
@@ -71,7 +72,7 @@ pub fn run_agent(
         (WhereData::Temporary, None) => unreachable!("a temporary directory was made"),
     };
     let source = Arc::new(source);
-    let mut ports = None;
+    let (mut ports, mut closed_ports) = (None, Vec::new());
     if let Some(record) = standby::record(&config, &path)? {
         https::serve_watches(&mut config, &path);
         let _pid_file = PidFile::write(config.pid_file.as_deref())?;
@@ -79,7 +80,7 @@ pub fn run_agent(
         if !standby::await_ports(&config, &signals.stop) {
             return Ok(());
         }
-        let (listeners, _) = ports.insert(listen(&mut config)?);
+        let (listeners, _) = ports.insert(listen(&mut config, &mut closed_ports)?);
         standby::require_dns(&as_read.dns.addresses, &config.dns.addresses)?;
         let setup = standby::Setup::new(&config, &path, listeners, &signals, &source)?;
         let Some(switched) = setup.run(record, choice.clone())? else {
@@ -115,7 +116,8 @@ pub fn run_agent(
         )));
     }
     https::serve_watches(&mut config, data.path());
-    let (listeners, _socket_files) = ports.map_or_else(|| listen(&mut config), Ok)?;
+    let (listeners, _socket_files) =
+        ports.map_or_else(|| listen(&mut config, &mut closed_ports), Ok)?;
     https::warn_of_exposure(&config);
     cluster_key::warn_if_removed(&config, data.path());
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
@@ -130,6 +132,7 @@ pub fn run_agent(
         watches.clone(),
         Arc::clone(&audit),
     );
+    reload.ignored().closed_ports = closed_ports;
     let status_cache = StatusCache::new(config.acl.enabled, config.executors);
     let event_file = (!config.is_client).then(|| status_cache.events().persist(data.path()));
     let event_file = (event_file.transpose()).context("cannot start a thread")?;
@@ -227,7 +230,11 @@ fn open_data_dir(path: &Path, config: &AgentConfig, logs: u16) -> Result<DataDir
 }
 
 /// Binds every port and socket of the configuration, and replaces port 0 by the chosen port.
-fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), StartError> {
+/// Adds to `closed` the keys of configured ports that the agent must do without.
+fn listen(
+    config: &mut AgentConfig,
+    closed: &mut Vec<&'static str>,
+) -> Result<(Listeners, Vec<UnixSocketFile>), StartError> {
     let mut listeners = Listeners {
         server: Vec::new(),
         http: Vec::new(),
@@ -272,15 +279,22 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
         .wan
         .port
         .filter(|port| Some(*port) != config.gossip_port);
-    for (port, flag) in [
-        (config.gossip_port, "-serf-lan-port"),
-        (wan_port, "-serf-wan-port"),
+    for (port, key, flag) in [
+        (config.gossip_port, "ports.serf_lan", "-serf-lan-port"),
+        (wan_port, "ports.serf_wan", "-serf-wan-port"),
     ] {
-        listeners
-            .server
-            .extend(listen_for_gossip(config, port, flag));
+        if let Some(port) = port.filter(|_| !config.is_client) {
+            match listen_for_gossip(config, port, flag) {
+                Some(listener) => listeners.server.push(listener),
+                None => closed.push(key),
+            }
+        }
     }
+    let wanted = config.dns.addresses.len();
     listeners.dns = listen_for_dns(config);
+    if config.dns_chosen && listeners.dns.len() < wanted {
+        closed.push("ports.dns");
+    }
     Ok((listeners, files))
 }
 
@@ -288,12 +302,8 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
 /// was configured. The default gossip port is left to a Consul agent that this machine may run, and a
 /// server that joins by it finds this one anyway (`startup::discovery`). A port in use does not fail the
 /// start.
-fn listen_for_gossip(
-    config: &AgentConfig,
-    port: Option<u16>,
-    flag: &'static str,
-) -> Option<TcpListener> {
-    let address = SocketAddr::new(config.server_bind.ip(), port.filter(|_| !config.is_client)?);
+fn listen_for_gossip(config: &AgentConfig, port: u16, flag: &'static str) -> Option<TcpListener> {
+    let address = SocketAddr::new(config.server_bind.ip(), port);
     match bind_after_others(address, flag) {
         Ok(listener) => Some(listener),
         Err(error) => {

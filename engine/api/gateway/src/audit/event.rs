@@ -45,6 +45,8 @@ pub struct AuditedRequest<'r> {
     pub token: Option<&'r str>,
     /// The HTTP method, or the kind of a native request.
     pub operation: &'r str,
+    /// Whether it renews a session.
+    pub is_renewal: bool,
     /// What it concerns.
     pub endpoint: &'r str,
     /// The address of its sender.

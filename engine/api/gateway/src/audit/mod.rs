@@ -110,6 +110,7 @@ impl Auditor {
             uncached: None,
             request: RefCell::default(),
             is_start_recorded: Cell::new(false),
+            is_withheld: request.is_renewal && self.log.omits_renewals(),
             objects: Cell::default(),
             effect: Cell::new(if is_write {
                 Effect::Write
@@ -222,6 +223,8 @@ struct Entry {
     uncached: Option<String>,
     request: RefCell<Described>,
     is_start_recorded: Cell<bool>,
+    /// Both events wait for the end, and are recorded only if the request has not succeeded.
+    is_withheld: bool,
     objects: Cell<Vec<Object>>,
     effect: Cell<Effect>,
     /// The time and status of the response.
@@ -270,7 +273,7 @@ impl Entry {
     }
 
     fn record_start(&self) {
-        if !self.is_start_recorded.replace(true) {
+        if !self.is_withheld && !self.is_start_recorded.replace(true) {
             self.record(self.id, &self.began, None);
         }
     }
@@ -312,11 +315,14 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let (time, status) = self.end.get().unwrap_or((self.began, STATUS_ABANDONED));
+        let effect = self.effect.get();
+        let has_effect = !matches!(effect, Effect::Rejected(_));
+        if std::mem::take(&mut self.is_withheld) && status == 200 && has_effect {
+            return;
+        }
         self.settle_token(status);
         self.record_start();
         let objects = self.objects.take();
-        let effect = self.effect.get();
-        let has_effect = !matches!(effect, Effect::Rejected(_));
         let objects = objects::json(&objects, self.secret(), status, has_effect);
         self.record(
             self.id.wrapping_add(1),

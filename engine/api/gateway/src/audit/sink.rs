@@ -50,6 +50,7 @@ pub struct AuditLog {
 struct Shared {
     covers_reads: AtomicBool,
     covers_writes: AtomicBool,
+    omits_renewals: AtomicBool,
     /// The options that the thread has yet to take.
     new_options: Mutex<Option<AuditOptions>>,
     /// By executor.
@@ -113,6 +114,10 @@ impl AuditLog {
         if let Some(options) = options {
             self.write_to(options.clone())?;
         }
+        let omits_renewals = options.is_some_and(|it| it.omit_renewals);
+        self.shared
+            .omits_renewals
+            .store(omits_renewals, Ordering::Release);
         let covers_reads = options.is_some_and(|it| !it.writes_only);
         self.shared
             .covers_reads
@@ -151,6 +156,10 @@ impl AuditLog {
         if let Some(writer) = self.writer.get() {
             writer.unpark();
         }
+    }
+
+    pub(super) fn omits_renewals(&self) -> bool {
+        self.shared.omits_renewals.load(Ordering::Acquire)
     }
 
     /// Whether it has ever been enabled.

@@ -80,8 +80,15 @@ pub(super) fn of_http(
     begin: BeginAudit<'_>,
 ) -> Audited {
     let path = decoded(parts.uri.path());
-    let endpoint = endpoint(&path, served.map(|at| ROUTES[at].pattern));
-    describe(parts, connection, &endpoint, begin)
+    let pattern = served.map(|at| ROUTES[at].pattern);
+    let is_renewal = parts.method == Method::PUT
+        && pattern.is_some_and(|it| it.starts_with("/v1/session/renew/"));
+    describe(parts, connection, &endpoint(&path, pattern), |request| {
+        begin(&AuditedRequest {
+            is_renewal,
+            ..*request
+        })
+    })
 }
 
 /// Adds what the status of an HTTP request shows to be harmless.

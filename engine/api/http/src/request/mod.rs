@@ -3,6 +3,7 @@
 pub(crate) mod body;
 pub(crate) mod class;
 pub(crate) mod command;
+pub(crate) mod discovery;
 pub(crate) mod head;
 pub(crate) mod ids;
 pub(crate) mod json_text;

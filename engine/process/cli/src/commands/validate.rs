@@ -18,8 +18,15 @@ pub(crate) fn validate(flags: &ValidateFlags) -> Result<(), CliError> {
             "Must specify at least one config file or directory".into(),
         ));
     }
-    match config::validate(&flags.paths, flags.config_format.as_deref()) {
-        Ok(warnings) => {
+    match config::validated(&flags.paths, flags.config_format.as_deref()) {
+        Ok(config) => {
+            let mut warnings = config.warnings;
+            if !config.ignored_settings.is_empty() {
+                warnings.push(format!(
+                    "`curia status` will report that these settings have no effect: {}",
+                    config.ignored_settings.join(", ")
+                ));
+            }
             if !flags.quiet {
                 for warning in warnings {
                     note(warning);

@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::{
     definitions::Findings,
     layer::{Layer, Sourced},
+    warnings::Warnings,
 };
 
 /// The keys of a sink that have only one valid value.
@@ -22,12 +23,9 @@ const FIXED: [(&str, &str); 3] = [
 /// For a sink without a limit of size or age, as in Consul's `log_rotate_duration`.
 const AGE_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOptions> {
+pub(super) fn audit(layer: &Layer, warnings: &mut Warnings) -> Option<AuditOptions> {
     layer.flag("audit.enabled").filter(|it| it.value)?;
-    let mut found = Findings {
-        errors: Vec::new(),
-        warnings: Vec::new(),
-    };
+    let mut found = Findings::default();
     let mut sinks = BTreeMap::new();
     for Sourced { value, origin } in &layer.audit_sinks {
         match value.as_object() {
@@ -46,12 +44,9 @@ pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOp
             Some(_) => found.error(format!("{at}: there can be only one sink")),
         }
     }
-    warnings.extend(
-        found
-            .errors
-            .iter()
-            .map(|why| format!("{why}: the value is ignored")),
-    );
+    for why in found.errors {
+        warnings.ignore("audit.sink", format!("{why}: the value is ignored"));
+    }
     if chosen.is_none() && !layer.audit_sinks.is_empty() {
         warnings.push(
             "audit: no sink is usable, so events go to audit/audit.json in -data-dir".to_owned(),
@@ -59,6 +54,7 @@ pub(super) fn audit(layer: &Layer, warnings: &mut Vec<String>) -> Option<AuditOp
     }
     Some(AuditOptions {
         writes_only: layer.is_on("audit.writes_only"),
+        omit_renewals: layer.is_on("audit.omit_renewals"),
         ..chosen.unwrap_or_default()
     })
 }
@@ -98,7 +94,7 @@ fn sink(fields: &Fields<'_>) -> Option<AuditOptions> {
         },
         is_in_data_dir: false,
         mode: mode.map_or(AuditOptions::default().mode, Mode::Exact),
-        writes_only: false,
+        ..AuditOptions::default()
     })
 }
 
@@ -111,7 +107,7 @@ mod tests {
         layer.set_all(super::super::parse_hcl(text).unwrap(), &str::to_owned);
         assert_eq!(layer.errors, [], "{text}");
         let mut warnings = layer.warnings.clone();
-        (audit(&layer, &mut warnings), warnings)
+        (audit(&layer, &mut warnings), warnings.texts)
     }
 
     #[test]
@@ -127,6 +123,7 @@ mod tests {
         }"#;
         let expected = AuditOptions {
             writes_only: true,
+            omit_renewals: false,
             file: LogFileOptions {
                 path: "logs/a.json".into(),
                 bytes_max: Some(1000),

@@ -43,6 +43,7 @@ use super::{
     scripts::check_scripts,
     security::security,
     wan::wan,
+    warnings::Warnings,
     watches::watches,
 };
 
@@ -91,9 +92,15 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     check_scripts(&config, &mut out);
     super::tokens::examine(&layer, config.acl.enabled, &mut out);
     out.warnings.extend(missing_agent_token(&config));
+    super::unsupported::examine(&layer, &config, &mut out.warnings);
+    // An agent checks this when it starts or reloads. After another error, the key may only be unread.
+    if purpose == Purpose::Validate && out.errors.is_empty() {
+        out.or(config.check_cluster_key(false).map_err(ConfigError), ());
+    }
     match out.errors.is_empty() {
         true => Ok(AgentConfig {
-            warnings: out.warnings,
+            warnings: out.warnings.texts,
+            ignored_settings: Vec::from_iter(out.warnings.ignored),
             ..config
         }),
         false => Err(out.errors),
@@ -180,7 +187,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         membership,
         wan,
         bootstrap,
-        retry_join: without_gossip(joined, gossip_port, server_port, &mut out.warnings),
+        retry_join: without_gossip(joined, gossip_port, server_port, &mut out.warnings.texts),
         join_programs,
         retry_interval: out.or(
             duration(
@@ -231,6 +238,8 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         http: limits(layer, out),
         http_rules: http_rules(layer, out),
         dns: super::dns::dns(layer, &mut out.warnings),
+        dns_chosen: layer.number("ports.dns").is_some()
+            || layer.nonempty_text("addresses.dns").is_some(),
         services: definitions.services,
         checks: definitions.checks,
         outputs: outputs(layer, out),
@@ -250,6 +259,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         watched_paths: watched_paths(layer),
         log_file: log_file(layer, out),
         warnings: Vec::new(),
+        ignored_settings: Vec::new(),
     }
 }
 
@@ -314,7 +324,7 @@ fn check_role(layer: &Layer, all_read: bool) -> Result<(), ConfigError> {
 fn bootstrap(
     layer: &Layer,
     dev: bool,
-    warnings: &mut Vec<String>,
+    warnings: &mut Warnings,
 ) -> Result<BootstrapMode, ConfigError> {
     let alone = layer.flag("bootstrap").filter(|bootstrap| bootstrap.value);
     let many = layer.number("bootstrap_expect");
@@ -489,9 +499,10 @@ fn limits(layer: &Layer, out: &mut Findings) -> HttpLimits {
         if let Some(Sourced { value, origin }) = &given
             && *value > max as i64
         {
-            out.warnings.push(format!(
-                "{origin}: {value} exceeds the maximum: using {max}"
-            ));
+            out.warnings.ignore(
+                key,
+                format!("{origin}: {value} exceeds the maximum: using {max}"),
+            );
         }
         let found = out.or(range(given, 1, i64::MAX), None);
         found.map(|bytes| max.min(bytes as usize))
@@ -585,7 +596,7 @@ fn session_ttl_min(layer: &Layer) -> Result<Duration, ConfigError> {
     Ok(ttl)
 }
 
-fn node_name(layer: &Layer, warnings: &mut Vec<String>) -> Result<String, ConfigError> {
+fn node_name(layer: &Layer, warnings: &mut Warnings) -> Result<String, ConfigError> {
     let Some(Sourced { value, origin }) = layer.nonempty_text("node_name") else {
         let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         return match name.trim() {
@@ -690,7 +701,7 @@ fn data_dir(
     layer: &Layer,
     dev: bool,
     purpose: Purpose,
-    warnings: &mut Vec<String>,
+    warnings: &mut Warnings,
 ) -> Result<DataDir, ConfigError> {
     match layer.text("data_dir") {
         // As in Consul, whose images give -dev a data directory that it keeps nothing in.

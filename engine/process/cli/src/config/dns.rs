@@ -16,6 +16,7 @@ use super::{
     addresses::{expanded, one_ip, port},
     check::{duration, err, range},
     layer::{Layer, Sourced},
+    warnings::Warnings,
 };
 
 /// The port of a recursor that is given without one.
@@ -26,10 +27,13 @@ const DOMAIN_BYTES_MAX: usize = 128;
 const TTL_S_MAX: i64 = i32::MAX as i64;
 
 /// Reads the options.
-pub(super) fn dns(layer: &Layer, warnings: &mut Vec<String>) -> DnsOptions {
+pub(super) fn dns(layer: &Layer, warnings: &mut Warnings) -> DnsOptions {
     let default = DnsOptions::default();
     let addresses = addresses(layer).unwrap_or_else(|why| {
-        warnings.push(format!("{why}; DNS is not served"));
+        warnings.ignore(
+            "addresses.dns, ports.dns",
+            format!("{why}; DNS is not served"),
+        );
         Vec::new()
     });
     let mut keys = Keys { layer, warnings };
@@ -49,7 +53,12 @@ pub(super) fn dns(layer: &Layer, warnings: &mut Vec<String>) -> DnsOptions {
         cache_max_age: keys.time("dns_config.cache_max_age"),
         node_ttl_s: keys.time("dns_config.node_ttl").map_or(0, ttl_s),
         service_ttls_s: (layer.map("dns_config.service_ttl"))
-            .filter_map(|(name, ttl)| Some((name.to_ascii_lowercase(), keys.usable(ttl_of(ttl))?)))
+            .filter_map(|(name, ttl)| {
+                Some((
+                    name.to_ascii_lowercase(),
+                    keys.usable("dns_config.service_ttl", ttl_of(ttl))?,
+                ))
+            })
             .collect(),
         only_passing: layer.is_on("dns_config.only_passing"),
         enable_truncate: layer.is_on("dns_config.enable_truncate"),
@@ -129,23 +138,26 @@ fn recursor(text: &str, origin: &str) -> Result<SocketAddr, ConfigError> {
 /// Reads keys, and warns of unusable values.
 struct Keys<'a> {
     layer: &'a Layer,
-    warnings: &'a mut Vec<String>,
+    warnings: &'a mut Warnings,
 }
 
 impl Keys<'_> {
-    fn usable<T>(&mut self, found: Result<T, ConfigError>) -> Option<T> {
-        let warn = |why| self.warnings.push(format!("{why}: the value is ignored"));
+    fn usable<T>(&mut self, key: &str, found: Result<T, ConfigError>) -> Option<T> {
+        let warn = |why| {
+            self.warnings
+                .ignore(key, format!("{why}: the value is ignored"))
+        };
         found.map_err(warn).ok()
     }
 
     /// A duration, unless it is absent or 0.
     fn time(&mut self, key: &'static str) -> Option<Duration> {
         let given = duration(self.layer.number(key), Duration::ZERO, Duration::ZERO);
-        self.usable(given).filter(|time| !time.is_zero())
+        self.usable(key, given).filter(|time| !time.is_zero())
     }
 
     fn number(&mut self, key: &'static str, default: u32) -> u32 {
-        let given = self.usable(range(self.layer.number(key), 0, TTL_S_MAX));
+        let given = self.usable(key, range(self.layer.number(key), 0, TTL_S_MAX));
         given.flatten().map_or(default, |number| number as u32)
     }
 
@@ -165,20 +177,25 @@ impl Keys<'_> {
             (1..=63).contains(&label.len()) && label.bytes().all(allowed)
         };
         let is_valid = domain.len() <= DOMAIN_BYTES_MAX && domain.split('.').all(is_label);
-        self.usable(match is_valid {
-            true => Ok(domain),
-            false => err(format!(
-                "{origin}: {value:?} is not a DNS name of at most {DOMAIN_BYTES_MAX} bytes"
-            )),
-        })
+        self.usable(
+            key,
+            match is_valid {
+                true => Ok(domain),
+                false => err(format!(
+                    "{origin}: {value:?} is not a DNS name of at most {DOMAIN_BYTES_MAX} bytes"
+                )),
+            },
+        )
     }
 
     fn recursors(&mut self) -> Vec<SocketAddr> {
         let mut recursors = Vec::new();
         for Sourced { value, origin } in self.layer.texts("recursors") {
-            let texts = self.usable(expanded(value, origin)).unwrap_or_default();
+            let texts = self
+                .usable("recursors", expanded(value, origin))
+                .unwrap_or_default();
             for text in texts.split_whitespace() {
-                let address = self.usable(recursor(text, origin));
+                let address = self.usable("recursors", recursor(text, origin));
                 recursors.extend(address.filter(|address| !recursors.contains(address)));
             }
         }
@@ -196,7 +213,7 @@ impl Keys<'_> {
             "sequential" => Ok(false),
             _ => err(format!("{origin}: {value:?} is not sequential or random")),
         };
-        self.usable(shuffle).unwrap_or(false)
+        self.usable(&origin, shuffle).unwrap_or(false)
     }
 }
 
@@ -211,7 +228,7 @@ mod tests {
         layer.set_all(file, &|key| key.to_owned());
         assert_eq!(layer.errors, []);
         let mut warnings = layer.warnings.clone();
-        (dns(&layer, &mut warnings), warnings)
+        (dns(&layer, &mut warnings), warnings.texts)
     }
 
     fn texts(addresses: &[SocketAddr]) -> Vec<String> {

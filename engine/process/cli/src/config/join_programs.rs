@@ -86,7 +86,9 @@ pub(super) fn join_programs(
     }
     match needs_one && problems.len() == entries.len() {
         true => problems.into_iter().for_each(|why| out.error(why)),
-        false => out.warnings.extend(problems),
+        false => problems
+            .into_iter()
+            .for_each(|why| out.warnings.ignore(key, why)),
     }
     programs
 }

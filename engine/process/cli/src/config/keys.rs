@@ -1,7 +1,8 @@
 //! The table of all configuration keys and how each is parsed.
 //!
 //! A key that is not in the table is an error. A Consul key that has no meaning here is accepted with a
-//! warning. A key that requests a protection this build does not provide is rejected: a server must not
+//! warning, and `curia status` reports it unless that is harmless.
+//! A key that requests a protection this build does not provide is rejected: a server must not
 //! appear protected when it is not.
 
 /// How a key is read.
@@ -34,15 +35,28 @@ pub(super) enum Kind {
     Object,
     /// The old name of a key.
     Old(&'static str),
-    /// Consul's, without meaning here.
+    /// Consul's, and harmless without effect.
     Ignored,
+    /// Consul's, without effect, and reported by `curia status` where that matters.
+    Unsupported(Missing),
     /// A way of Consul's to distribute certificates that curia lacks: only accepted when switched off.
     Protection,
 }
 
+/// A feature of Consul that protects a cluster, or keeps it available or monitored, and that curia lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Missing {
+    AddressFilter,
+    AddressTranslation,
+    MeshGateways,
+    MetricsSink,
+    Partitions,
+    RateLimit,
+}
+
 use Kind::{
     Checks, Duration, Entries, Flag, Ignored, Number, Object, Old, Protection, Rate, Services,
-    Text, TextMap, Texts, Watches,
+    Text, TextMap, Texts, Unsupported, Watches,
 };
 
 /// Every key, with the path to it.
@@ -87,6 +101,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("audit", Object),
     ("audit.enabled", Flag),
     ("audit.writes_only", Flag),
+    ("audit.omit_renewals", Flag),
     ("audit.sink", Kind::AuditSinks),
     ("audit.rpc_enabled", Ignored),
     ("standby", Object),
@@ -176,10 +191,11 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("limits.rpc_handshake_timeout", Duration),
     ("limits.rpc_max_burst", Ignored),
     ("limits.rpc_max_conns_per_client", Ignored),
-    ("limits.rpc_rate", Ignored),
+    ("limits.rpc_rate", Unsupported(Missing::RateLimit)),
     ("session_ttl_min", Duration),
     ("default_query_time", Duration),
     ("max_query_time", Duration),
+    ("discovery_max_stale", Duration),
     // HTTP.
     ("http_config", Object),
     ("http_config.allow_write_http_from", Texts),
@@ -198,6 +214,14 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     // The dashboard.
     ("ui_config", Object),
     ("ui_config.enabled", Flag),
+    ("ui_config.content_path", Ignored),
+    ("ui_config.dashboard_url_templates", Ignored),
+    ("ui_config.dir", Ignored),
+    ("ui_config.hcp_enabled", Ignored),
+    ("ui_config.metrics_provider", Ignored),
+    ("ui_config.metrics_provider_files", Ignored),
+    ("ui_config.metrics_provider_options_json", Ignored),
+    ("ui_config.metrics_proxy", Ignored),
     ("ui", Old("ui_config.enabled")),
     // DNS.
     ("domain", Text),
@@ -291,7 +315,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("telemetry.filter_default", Flag),
     ("telemetry.prefix_filter", Texts),
     ("telemetry.circonus_api_app", Ignored),
-    ("telemetry.circonus_api_token", Ignored),
+    (
+        "telemetry.circonus_api_token",
+        Unsupported(Missing::MetricsSink),
+    ),
     ("telemetry.circonus_api_url", Ignored),
     ("telemetry.circonus_broker_id", Ignored),
     ("telemetry.circonus_broker_select_tag", Ignored),
@@ -302,7 +329,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("telemetry.circonus_check_search_tag", Ignored),
     ("telemetry.circonus_check_tags", Ignored),
     ("telemetry.circonus_submission_interval", Ignored),
-    ("telemetry.circonus_submission_url", Ignored),
+    (
+        "telemetry.circonus_submission_url",
+        Unsupported(Missing::MetricsSink),
+    ),
     ("telemetry.disable_compat_1.9", Ignored),
     ("telemetry.disable_per_tenancy_usage_metrics", Ignored),
     ("telemetry.dogstatsd_addr", Text),
@@ -310,7 +340,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("telemetry.enable_host_metrics", Ignored),
     ("telemetry.retry_failed_connection", Ignored),
     ("telemetry.statsd_address", Text),
-    ("telemetry.statsite_address", Ignored),
+    (
+        "telemetry.statsite_address",
+        Unsupported(Missing::MetricsSink),
+    ),
     // TLS and the cluster key.
     ("tls", Object),
     ("tls.defaults", Object),
@@ -395,7 +428,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("disable_kv_key_validation", Ignored),
     ("disable_remote_exec", Ignored),
     ("disable_update_check", Ignored),
-    ("discovery_max_stale", Ignored),
     ("enable_central_service_config", Ignored),
     ("enable_debug", Ignored),
     ("experiments", Ignored),
@@ -408,9 +440,9 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("license_update_base_time", Ignored),
     ("license_update_max_time", Ignored),
     ("log_sublevels", Ignored),
-    ("partition", Ignored),
+    ("partition", Unsupported(Missing::Partitions)),
     ("peering", Ignored),
-    ("primary_gateways", Ignored),
+    ("primary_gateways", Unsupported(Missing::MeshGateways)),
     ("primary_gateways_interval", Ignored),
     ("protocol", Ignored),
     ("raft_boltdb", Ignored),
@@ -427,10 +459,16 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("segment_name_limit", Ignored),
     ("segments", Ignored),
     ("serf_lan", Ignored),
-    ("serf_lan_allowed_cidrs", Ignored),
+    (
+        "serf_lan_allowed_cidrs",
+        Unsupported(Missing::AddressFilter),
+    ),
     ("serf_lan_bind", Ignored),
     ("serf_wan", Ignored),
-    ("serf_wan_allowed_cidrs", Ignored),
+    (
+        "serf_wan_allowed_cidrs",
+        Unsupported(Missing::AddressFilter),
+    ),
     ("serf_wan_bind", Ignored),
     ("server_name", Ignored),
     ("server_rejoin_age_max", Ignored),
@@ -438,7 +476,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("sync_coordinate_interval_min", Ignored),
     ("sync_coordinate_rate_target", Ignored),
     ("tls_prefer_server_cipher_suites", Ignored),
-    ("translate_wan_addrs", Ignored),
+    (
+        "translate_wan_addrs",
+        Unsupported(Missing::AddressTranslation),
+    ),
     ("ui_content_path", Ignored),
     ("ui_dir", Ignored),
     ("use_streaming_backend", Ignored),
@@ -452,6 +493,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 /// configuration files must keep working.
 pub(super) const LENIENT: &[&str] = &[
     "auto_reload_config",
+    "discovery_max_stale",
     "enable_syslog",
     "syslog_facility",
     "telemetry.dogstatsd_addr",
@@ -501,13 +543,55 @@ pub(super) fn find(key: &str) -> Option<(&'static str, Kind)> {
 mod tests {
     use super::*;
 
+    const MANUAL: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../docs/reference/configuration.md"
+    );
+
+    /// The settings that `curia status` reports at a server with this key.
+    fn reported(key: &str, value: &str) -> Vec<String> {
+        let line = ["curia", "agent", "-dev", &format!("-set={key}={value}")];
+        crate::parse_agent(line.map(Into::into))
+            .unwrap()
+            .ignored_settings
+    }
+
+    #[test]
+    fn each_key_without_effect_is_reported_unless_it_is_harmless() {
+        for (key, kind) in KEYS {
+            match kind {
+                Ignored => assert_eq!(reported(key, "7"), [""; 0], "{key}"),
+                Unsupported(_) => {
+                    assert_eq!(reported(key, "7"), [*key]);
+                    assert_eq!(reported(key, "false"), [""; 0], "{key}");
+                }
+                _ if LENIENT.contains(key) || LENIENT_TREES.contains(key) => {
+                    assert_eq!(reported(key, "[7]"), [*key]);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    #[test]
+    fn the_manual_lists_exactly_the_unsupported_keys() {
+        let manual = std::fs::read_to_string(MANUAL).unwrap();
+        let (_, table) = manual.split_once("| Key | Reported if |").unwrap();
+        let rows = table.lines().skip(2).take_while(|row| !row.is_empty());
+        let cells = rows.map(|row| row.split('|').nth(1).unwrap());
+        let mut listed = Vec::from_iter(cells.flat_map(|it| it.split('`').skip(1).step_by(2)));
+        let unsupported = KEYS
+            .iter()
+            .filter(|(_, kind)| matches!(kind, Unsupported(_)));
+        let mut unsupported = Vec::from_iter(unsupported.map(|(key, _)| *key));
+        listed.sort();
+        unsupported.sort();
+        assert_eq!(listed, unsupported);
+    }
+
     #[test]
     fn the_manual_lists_exactly_the_ignored_keys() {
-        let manual = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../../docs/reference/configuration.md"
-        );
-        let manual = std::fs::read_to_string(manual).unwrap();
+        let manual = std::fs::read_to_string(MANUAL).unwrap();
         let (_, table) = manual.split_once("| Object | Keys |\n|---|---|\n").unwrap();
         let mut listed = Vec::new();
         for row in table.lines().take_while(|row| !row.is_empty()) {
@@ -545,7 +629,10 @@ mod tests {
             if let Old(new) = kind {
                 let read = find(new).map(|(_, kind)| kind);
                 assert!(
-                    !matches!(read, None | Some(Old(_) | Object | Ignored | Protection)),
+                    !matches!(
+                        read,
+                        None | Some(Old(_) | Object | Ignored | Unsupported(_) | Protection)
+                    ),
                     "{key} is the old name of {new}, which is not read"
                 );
             }

@@ -14,6 +14,7 @@ use super::{
     keys::{KEYS, Kind, LENIENT, LENIENT_TREES, find},
     secrets,
     tree::Tree,
+    warnings::Warnings,
 };
 
 /// A value and where it came from: `-bind`, `curia.json: bind_addr`.
@@ -60,9 +61,13 @@ pub(super) struct Layer {
     pub(super) entries: Vec<Sourced<Value>>,
     /// Objects of audit sinks, unread.
     pub(super) audit_sinks: Vec<Sourced<Value>>,
+    /// The values of the [`Kind::Unsupported`] keys.
+    pub(super) unsupported: BTreeMap<&'static str, Sourced<Value>>,
     /// Keys that were warned of: each once, in however many files it stands.
     warned: BTreeSet<String>,
-    pub(super) warnings: Vec<String>,
+    /// Whether the key that is being set is in one of [`LENIENT_TREES`].
+    is_lenient: bool,
+    pub(super) warnings: Warnings,
     pub(super) errors: Vec<ConfigError>,
 }
 
@@ -207,22 +212,27 @@ impl Layer {
             Err(why) => return (self.errors).push(ConfigError(format!("{}: {why}", origin(key)))),
         };
         let earlier = self.errors.len();
+        let was_lenient = self.is_lenient;
+        self.is_lenient |= find(key).is_some_and(|(key, _)| LENIENT_TREES.contains(&key));
         self.set_strictly(key, value, origin);
-        if find(key).is_some_and(|(key, _)| LENIENT_TREES.contains(&key)) {
-            let mistakes = self.errors.drain(earlier..);
-            self.warnings
-                .extend(mistakes.map(|why| format!("{why}: the value is ignored")));
+        if std::mem::replace(&mut self.is_lenient, was_lenient) {
+            for why in self.errors.drain(earlier..) {
+                self.warnings
+                    .ignore(key, format!("{why}: the value is ignored"));
+            }
         }
     }
 
     fn set_strictly(&mut self, key: &str, value: Value, origin: &dyn Fn(&str) -> String) {
         let Some((key, kind)) = find(key) else {
-            // Consul has many keys here, and all of them concern only its own UI.
+            let why = unknown(key, &origin(key));
+            // Earlier releases accept any key here, also with `-set`.
             if key.starts_with("ui_config.") {
-                let warning = format!("{}: has no effect on a curia agent", origin(key));
-                return self.warn(key, warning);
+                return self
+                    .warnings
+                    .ignore(key, format!("{why}: the value is ignored"));
             }
-            return self.errors.push(unknown(key, &origin(key)));
+            return self.errors.push(why);
         };
         // As in Consul, nothing is said by `null`.
         if value.is_null() {
@@ -260,6 +270,11 @@ impl Layer {
             Kind::Ignored if key.starts_with("ports.") && value.as_i64() == Some(-1) => {}
             Kind::Ignored => {
                 self.warn(key, format!("{at}: has no effect on a curia agent"));
+            }
+            // Lists are joined, so an empty one takes nothing back.
+            Kind::Unsupported(_) if value.is_array() && off(&value) && self.unsupported.contains_key(key) => {}
+            Kind::Unsupported(_) => {
+                self.unsupported.insert(key, Sourced::new(value, &at));
             }
             Kind::Protection if off(&value) => {}
             Kind::Protection => self.errors.push(ConfigError(format!(
@@ -301,7 +316,7 @@ impl Layer {
     /// Reports a value of the wrong type: as a warning for a [`LENIENT`] key, otherwise as an error.
     fn wrong_type(&mut self, key: &str, at: &str, wanted: &str, value: &Value) {
         match LENIENT.contains(&key) {
-            true => self.warn(
+            true => self.warnings.ignore(
                 key,
                 format!(
                     "{at}: must be {wanted}, not {}: the value is ignored",
@@ -321,7 +336,7 @@ impl Layer {
                     self.texts.entry(key).or_default().extend(sourced);
                 }
                 None if LENIENT.contains(&key) => {
-                    self.warn(
+                    self.warnings.ignore(
                         key,
                         format!("{at}: must be a list of strings: the value is ignored"),
                     );
@@ -422,7 +437,7 @@ fn text(value: &Value) -> Option<String> {
 }
 
 /// Whether a value asks for nothing.
-fn off(value: &Value) -> bool {
+pub(super) fn off(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
@@ -513,7 +528,7 @@ mod tests {
             let layer = layer(&[file.clone(), file]);
             assert!(layer.errors.is_empty(), "{key}: {:?}", layer.errors);
             assert_eq!(
-                layer.warnings,
+                layer.warnings.texts,
                 [format!("0.json: {key}: has no effect on a curia agent")]
             );
         }
@@ -547,7 +562,7 @@ mod tests {
     fn ports_that_are_not_wanted_are_not_warned_of() {
         let layer = layer(&[json!({"ports": {"dns": -1, "grpc": -1, "rpc": 8400}})]);
         assert_eq!(
-            layer.warnings,
+            layer.warnings.texts,
             ["0.json: ports.rpc: has no effect on a curia agent"]
         );
     }
@@ -571,7 +586,7 @@ mod tests {
             let layer = layer(&[file.clone(), file]);
             assert!(layer.errors.is_empty(), "{key}: {:?}", layer.errors);
             assert_eq!(
-                layer.warnings,
+                layer.warnings.texts,
                 [format!(
                     "0.json: {key}: The '{key}' field is deprecated. Use the '{new}' field instead."
                 )]

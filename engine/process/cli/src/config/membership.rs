@@ -10,6 +10,7 @@ use super::{
     ConfigError,
     addresses::to_join,
     layer::{Layer, Sourced},
+    warnings::Warnings,
 };
 
 /// Shortest `reconnect_timeout`: the silence after which a server counts as failed.
@@ -75,7 +76,7 @@ pub(super) fn membership(
     layer: &Layer,
     bootstrap: &mut BootstrapMode,
     can_join: bool,
-    warnings: &mut Vec<String>,
+    warnings: &mut Warnings,
 ) -> MembershipOptions {
     let is_client = is_client(layer);
     if is_client {
@@ -99,9 +100,11 @@ pub(super) fn membership(
             read_replica = false;
             "the key is ignored; to use it, replace -dev, bootstrap or bootstrap_expect with retry_join"
         };
-        warnings.push(format!(
-            "{origin}: a read replica cannot bootstrap a cluster: {consequence}"
-        ));
+        let text = format!("{origin}: a read replica cannot bootstrap a cluster: {consequence}");
+        match read_replica {
+            true => warnings.push(text),
+            false => warnings.ignore(&origin, text),
+        }
     }
     MembershipOptions {
         read_replica,
@@ -128,7 +131,7 @@ pub(super) fn client_failure_timeout(layer: &Layer) -> Result<Option<Duration>, 
 
 /// 0 is the default, as in Consul. So is a value that is too short, because the minimum would remove servers
 /// during a restart.
-fn reconnect_timeout(layer: &Layer, warnings: &mut Vec<String>) -> Duration {
+fn reconnect_timeout(layer: &Layer, warnings: &mut Warnings) -> Duration {
     let default = MembershipOptions::default().reconnect_timeout;
     let Some(Sourced { value, origin }) = layer.number("reconnect_timeout") else {
         return default;
@@ -137,11 +140,14 @@ fn reconnect_timeout(layer: &Layer, warnings: &mut Vec<String>) -> Duration {
         return Duration::from_nanos(value as u64);
     }
     if value != 0 {
-        warnings.push(format!(
-            "{origin}: too short: it must be at least {}s; using {}h",
-            RECONNECT_TIMEOUT_MIN.as_secs(),
-            default.as_secs() / 3600
-        ));
+        warnings.ignore(
+            &origin,
+            format!(
+                "{origin}: too short: it must be at least {}s; using {}h",
+                RECONNECT_TIMEOUT_MIN.as_secs(),
+                default.as_secs() / 3600
+            ),
+        );
     }
     default
 }

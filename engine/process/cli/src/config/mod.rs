@@ -22,6 +22,8 @@
 //!   scripts        script checks
 //!   watches        watch definitions
 //!   entries        config entries
+//!   unsupported    Consul's keys whose lack of effect may matter
+//! warnings       the warnings, and the settings that `curia status` reports
 //! ```
 //!
 //! Sources are applied in this order: files as given, `-set`, flags, `-hcl`. Each error names the origin
@@ -50,7 +52,9 @@ mod standby;
 mod templates;
 mod tokens;
 mod tree;
+mod unsupported;
 mod wan;
+mod warnings;
 mod watches;
 
 use std::path::{Path, PathBuf};
@@ -100,7 +104,7 @@ pub(crate) fn services(
     let found = definitions(&layer, &mut out);
     out.errors.extend(found.unusable);
     match out.errors.is_empty() {
-        true => Ok((found.services, out.warnings)),
+        true => Ok((found.services, out.warnings.texts)),
         false => Err(out.errors),
     }
 }
@@ -152,15 +156,7 @@ pub(crate) fn build(flags: &AgentFlags) -> Result<AgentConfig, Vec<ConfigError>>
     check(layer, Purpose::Run)
 }
 
-/// Checks files and directories as [`build`] does when no other flag is given. Gives back the warnings.
-pub(crate) fn validate(
-    paths: &[PathBuf],
-    config_format: Option<&str>,
-) -> Result<Vec<String>, Vec<ConfigError>> {
-    validated(paths, config_format).map(|config| config.warnings)
-}
-
-/// The same, and gives back the configuration.
+/// Checks files and directories as [`build`] does when no other flag is given.
 pub(crate) fn validated(
     paths: &[PathBuf],
     config_format: Option<&str>,
@@ -275,7 +271,7 @@ pub(crate) fn keys_read() -> impl Iterator<Item = &'static str> {
     let is_read = |kind: &Kind| {
         !matches!(
             kind,
-            Kind::Object | Kind::Ignored | Kind::Protection | Kind::Old(_)
+            Kind::Object | Kind::Ignored | Kind::Unsupported(_) | Kind::Protection | Kind::Old(_)
         )
     };
     KEYS.iter()

@@ -192,7 +192,7 @@ pub(super) fn telemetry(layer: &Layer, out: &mut Findings) -> TelemetryOptions {
             Some(("+", prefix)) if !prefix.is_empty() => prefix_filter.push((prefix.into(), true)),
             Some(("-", prefix)) if !prefix.is_empty() => prefix_filter.push((prefix.into(), false)),
             // As to Consul, no reason not to start.
-            _ => out.warnings.push(format!(
+            _ => out.warnings.ignore(origin, format!(
                 "{origin}: Filter rule must begin with either '+' or '-', and name a prefix: {value:?} \
                  has no effect"
             )),
@@ -240,6 +240,10 @@ fn ui_enabled(layer: &Layer, out: &mut Findings) -> bool {
 pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
     let mut rules = HttpRules {
         ui: ui_enabled(layer, out),
+        discovery_max_stale: (layer
+            .number("discovery_max_stale")
+            .filter(|it| it.value > 0))
+        .map(|it| Duration::from_nanos(it.value as u64)),
         ..HttpRules::default()
     };
     for (name, Sourced { value, origin }) in layer.map("http_config.response_headers") {

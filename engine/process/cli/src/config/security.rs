@@ -22,6 +22,7 @@ use super::{
     definitions::Findings,
     keys::find,
     layer::{Layer, Sourced},
+    warnings::Warnings,
 };
 
 /// Shortest `auto_encrypt.cert_ttl`.
@@ -96,7 +97,7 @@ impl<'a> Section<'a> {
         files.any(|name| self.text(name).is_some())
     }
 
-    fn authorities(self, warnings: &mut Vec<String>) -> Result<Vec<Certificate>, ConfigError> {
+    fn authorities(self, warnings: &mut Warnings) -> Result<Vec<Certificate>, ConfigError> {
         let (found, given) = match (self.text("ca_file"), self.text("ca_path")) {
             (Some(file), _) => (pem::authorities(Path::new(file.value)), file),
             (None, Some(dir)) => (pem::authorities_in(Path::new(dir.value)), dir),
@@ -179,10 +180,7 @@ pub(super) fn security(
     };
     let (rpc, https) = (section("internal_rpc", "rpc"), section("https", "https"));
     // Both sections report what is wrong with a key that they share.
-    let mut found = Findings {
-        errors: Vec::new(),
-        warnings: Vec::new(),
-    };
+    let mut found = Findings::default();
     let https_addresses = https_listeners(https, http, &mut found);
     let mut settings = Settings {
         rpc: rpc.endpoint(&mut found),
@@ -210,7 +208,8 @@ pub(super) fn security(
         }
     }
     extend_once(&mut out.errors, found.errors);
-    extend_once(&mut out.warnings, found.warnings);
+    extend_once(&mut out.warnings.texts, found.warnings.texts);
+    out.warnings.ignored.extend(found.warnings.ignored);
     SecurityOptions {
         https_addresses,
         settings,
@@ -240,7 +239,7 @@ fn read_auto_encrypt(layer: &Layer, is_server: bool, settings: &mut Settings, ou
     };
     if is_server && settings.rpc.identity.is_none() {
         // Nothing is exposed: a client agent that asks for a certificate is refused.
-        return out.warnings.push(format!(
+        return out.warnings.ignore(&origin, format!(
             "{origin}: has no effect, because this server has no certificate of its own: set cert_file and key_file"
         ));
     }
@@ -377,7 +376,9 @@ fn https_listeners(
     let is_local = exposed_http.is_none() && !addresses.iter().any(is_exposed);
     let is_test_server = is_local && layer.number("ports.serf_lan").is_some() && !http.is_empty();
     match is_test_server && !https.is_used() && https.flag("verify_incoming").is_none() {
-        true => out.warnings.push(why + "; the port stays closed"),
+        true => out
+            .warnings
+            .ignore(&port.origin, why + "; the port stays closed"),
         false => out.error(why),
     }
     Vec::new()

@@ -4,14 +4,17 @@
 
 use curia_config::options::{StatsdSink, SyslogOptions};
 
-use super::layer::{Layer, Sourced};
+use super::{
+    layer::{Layer, Sourced},
+    warnings::Warnings,
+};
 
 /// By their numbers; a dash has no name.
 const FACILITIES: &str = "KERN USER MAIL DAEMON AUTH SYSLOG LPR NEWS UUCP CRON AUTHPRIV FTP - - - - \
                           LOCAL0 LOCAL1 LOCAL2 LOCAL3 LOCAL4 LOCAL5 LOCAL6 LOCAL7";
 const LOCAL0: u8 = 16;
 
-pub(super) fn syslog(layer: &Layer, warnings: &mut Vec<String>) -> Option<SyslogOptions> {
+pub(super) fn syslog(layer: &Layer, warnings: &mut Warnings) -> Option<SyslogOptions> {
     let Sourced { origin, .. } = layer.flag("enable_syslog").filter(|flag| flag.value)?;
     let socket = layer
         .nonempty_text("syslog_socket")
@@ -22,24 +25,27 @@ pub(super) fn syslog(layer: &Layer, warnings: &mut Vec<String>) -> Option<Syslog
              syslog_socket"
         ));
     }
-    let facility =
-        layer
-            .nonempty_text("syslog_facility")
-            .map_or(LOCAL0, |Sourced { value, origin }| {
-                let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
-                let found = FACILITIES.split_whitespace().position(is_named);
-                found.map(|number| number as u8).unwrap_or_else(|| {
-                    warnings.push(format!(
+    let facility = layer.nonempty_text("syslog_facility").map_or(
+        LOCAL0,
+        |Sourced { value, origin }| {
+            let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
+            let found = FACILITIES.split_whitespace().position(is_named);
+            found.map(|number| number as u8).unwrap_or_else(|| {
+                warnings.ignore(
+                    &origin,
+                    format!(
                         "{origin}: {value:?} is no syslog facility, such as DAEMON; using LOCAL0"
-                    ));
-                    LOCAL0
-                })
-            });
+                    ),
+                );
+                LOCAL0
+            })
+        },
+    );
     let socket = socket.into();
     Some(SyslogOptions { facility, socket })
 }
 
-pub(super) fn statsd(layer: &Layer, warnings: &mut Vec<String>) -> Vec<StatsdSink> {
+pub(super) fn statsd(layer: &Layer, warnings: &mut Warnings) -> Vec<StatsdSink> {
     let tags = layer.texts("telemetry.dogstatsd_tags").iter();
     let tags = tags.map(|tag| tag.value.clone()).collect();
     let keys = [

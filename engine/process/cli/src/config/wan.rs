@@ -9,13 +9,14 @@ use curia_config::wan::WanOptions;
 use super::{
     addresses::addresses_to_join,
     layer::{Layer, Sourced},
+    warnings::Warnings,
 };
 
 /// Shortest `reconnect_timeout_wan`. A shorter one would forget servers during their restart.
 const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Reads the options. An address without a port gets `server_port`, as in `retry_join`.
-pub(super) fn wan(layer: &Layer, server_port: u16, warnings: &mut Vec<String>) -> WanOptions {
+pub(super) fn wan(layer: &Layer, server_port: u16, warnings: &mut Warnings) -> WanOptions {
     let mut wan = WanOptions::default();
     if let Some(Sourced { value, origin }) = layer.number("ports.serf_wan") {
         wan.enabled = value >= 0;
@@ -23,9 +24,10 @@ pub(super) fn wan(layer: &Layer, server_port: u16, warnings: &mut Vec<String>) -
             .ok()
             .filter(|port| ![0, server_port].contains(port));
         if value > u16::MAX.into() {
-            warnings.push(format!(
-                "{origin}: {value} is not a port: the value is ignored"
-            ));
+            warnings.ignore(
+                &origin,
+                format!("{origin}: {value} is not a port: the value is ignored"),
+            );
         }
     }
     if server_port == 0 {
@@ -34,12 +36,15 @@ pub(super) fn wan(layer: &Layer, server_port: u16, warnings: &mut Vec<String>) -
     let given = layer.texts("retry_join_wan").iter();
     for given in given.filter(|given| !given.value.trim().is_empty()) {
         match addresses_to_join([given], server_port) {
-            _ if !wan.enabled => warnings.push(format!(
-                "{}: is ignored, because ports.serf_wan or ports.server is -1",
-                given.origin
-            )),
+            _ if !wan.enabled => warnings.ignore(
+                &given.origin,
+                format!(
+                    "{}: is ignored, because ports.serf_wan or ports.server is -1",
+                    given.origin
+                ),
+            ),
             Ok(addresses) => wan.retry_join.extend(addresses),
-            Err(error) => warnings.push(format!("{error}; the value is ignored")),
+            Err(error) => warnings.ignore(&given.origin, format!("{error}; the value is ignored")),
         }
     }
     wan.retry_join.sort();
@@ -49,9 +54,10 @@ pub(super) fn wan(layer: &Layer, server_port: u16, warnings: &mut Vec<String>) -
             Duration::from_nanos(given.value as u64)
         }
         Some(Sourced { value, origin }) if value != 0 => {
-            warnings.push(format!(
-                "{origin}: too short: it must be at least {least:?}; using {default:?}"
-            ));
+            warnings.ignore(
+                &origin,
+                format!("{origin}: too short: it must be at least {least:?}; using {default:?}"),
+            );
             default
         }
         _ => default,
@@ -83,7 +89,7 @@ mod tests {
         layer.set_all(file, &|key| key.to_owned());
         assert!(layer.errors.is_empty(), "{:?}", layer.errors);
         let mut warnings = layer.warnings.clone();
-        (wan(&layer, 8300, &mut warnings), warnings)
+        (wan(&layer, 8300, &mut warnings), warnings.texts)
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub type Pending<E, T = ()> = Pin<Box<dyn Future<Output = Result<T, E>>>>;
 pub trait Control {
     /// Reloads the configuration.
     fn reload(&self) -> Pending<String, curia_config::Changes>;
+    /// The names of the settings that the agent does not apply.
+    fn ignored_settings(&self) -> Vec<String>;
     /// Contacts a server, so that the one without a cluster joins the other.
     fn join(&self, address: String) -> Pending<JoinError>;
     /// Leaves the cluster, and stops.
@@ -61,6 +63,11 @@ impl Process {
 
     pub(super) fn control(&self) -> &dyn Control {
         &**self.control.get().expect("it is set before any request")
+    }
+
+    /// The names of the settings that the agent does not apply, as of its last reload.
+    pub fn ignored_settings(&self) -> Vec<String> {
+        self.control().ignored_settings()
     }
 
     /// The counters and gauges of the whole process.

@@ -73,6 +73,11 @@ impl Control for WeakExecutor {
         Box::pin(async { executor.ok_or(STOPPING)?.read_configuration_again().await })
     }
 
+    fn ignored_settings(&self) -> Vec<String> {
+        let executor = self.0.upgrade();
+        executor.map_or_else(Vec::new, |it| it.reload.ignored().names())
+    }
+
     fn join(&self, address: String) -> Pending<JoinError> {
         let executor = self.0.upgrade();
         let stopping = || JoinError::Refused(STOPPING.to_owned());

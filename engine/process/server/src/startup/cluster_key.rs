@@ -1,30 +1,31 @@
 //! Warns when an agent that had a cluster key starts without one.
 //!
 //! Consul keeps the key in its data directory, so its users remove `encrypt` from their files. curia keeps only
-//! an empty file, which records that there was a key.
+//! an empty file, which records that there was a key. A server whose port would be open does not get this far
+//! ([`AgentConfig::check_cluster_key`]).
 
 use std::path::Path;
 
-use curia_config::AgentConfig;
+use curia_config::{AgentConfig, security::KEY_MARKER_FILE};
 use curia_io::{Dir, Disk, replace_file};
-
-const MARKER_FILE: &str = "had-cluster-key";
 
 /// Records whether the agent has a key, and warns if the key is gone without `encrypt = ""`.
 pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
-    let (security, marker) = (&config.security, data_dir.join(MARKER_FILE));
+    let (security, marker) = (&config.security, data_dir.join(KEY_MARKER_FILE));
     let recorded = match (
         security.settings.key.is_some(),
         marker.try_exists().unwrap_or(true),
     ) {
-        (true, false) => Dir::open(data_dir).and_then(|dir| replace_file(&dir, MARKER_FILE, b"")),
+        (true, false) => {
+            Dir::open(data_dir).and_then(|dir| replace_file(&dir, KEY_MARKER_FILE, b""))
+        }
         (false, true) if security.declines_key => {
-            Dir::open(data_dir).and_then(|dir| dir.remove(MARKER_FILE))
+            Dir::open(data_dir).and_then(|dir| dir.remove(KEY_MARKER_FILE))
         }
         (false, true) => {
             let consequence = match config.is_client {
                 true => "it attaches to servers without the key, and those with the key refuse it",
-                false => "agents without the key can join it, and servers with the key refuse it",
+                false => "only TLS keeps other agents out, and servers with the key refuse it",
             };
             log::warn!(
                 target: "agent",

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, net::SocketAddr};
 
-use curia_fsm::LogCommand;
+use curia_fsm::{LogCommand, records::RecordOp, sessions::SessionVerb};
 use curia_gateway::audit::{Audited, AuditedRequest, Object, Protocol, text_of};
 use curia_query::RecordQuery;
 use wire::{Command, QueryBody, TxnOps};
@@ -26,12 +26,23 @@ pub(super) fn describe(
         protocol: Protocol::Native,
         token: request.token().unwrap_or(request.connection_token),
         operation: &operation,
+        is_renewal: is_renewal(request),
         endpoint: &endpoint,
         remote_addr: &client.map(|it| it.to_string()).unwrap_or_default(),
         ..AuditedRequest::default()
     });
     audited.name(objects);
     audited
+}
+
+fn is_renewal(request: &NativeRequest<'_>) -> bool {
+    let Ok(NativeContent::Command(Command::Record(record))) = request.content() else {
+        return false;
+    };
+    matches!(
+        request.record_command(*record),
+        Ok(LogCommand::Record(RecordOp::Session(it))) if it.op == SessionVerb::Renew
+    )
 }
 
 /// The operation, the endpoint and the objects.

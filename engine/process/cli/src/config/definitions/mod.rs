@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::{
     ConfigError,
     layer::{Layer, Sourced},
+    warnings::Warnings,
 };
 
 /// Services and checks to register.
@@ -64,7 +65,7 @@ fn collect<T>(
         out.warnings.extend(parsed.warnings);
         for why in parsed.unusable {
             out.warnings
-                .push(format!("{why}; the {what} is not registered"));
+                .ignore(origin, format!("{why}; the {what} is not registered"));
             unusable.push(ConfigError(why));
         }
         let Some(definition) = parsed.definition else {
@@ -88,7 +89,7 @@ fn collect<T>(
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) errors: Vec<ConfigError>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Warnings,
 }
 
 impl Findings {

@@ -87,7 +87,7 @@ fn a_block_is_a_list_of_one_and_names_are_ids() {
     }));
     assert!(out.errors.is_empty(), "{out:?}");
     assert_eq!(
-        out.warnings,
+        out.warnings.texts,
         ["service[0].connect.sidecar_service: has no effect on a curia agent",]
     );
     let sent = service_request(&found.services[0]);
@@ -115,7 +115,7 @@ fn of_two_services_with_one_id_the_later_counts() {
         {"name": "a", "port": 1}, {"name": "a", "port": 2}, {"name": "a", "id": "b"},
     ]}));
     assert_eq!(
-        out.warnings,
+        out.warnings.texts,
         ["services[1]: replaces an earlier service with the id \"a\""]
     );
     let ports: Vec<_> = found.services.iter().map(|s| (&*s.id, s.port)).collect();
@@ -296,7 +296,7 @@ fn what_the_agent_would_not_register_is_left_out_with_a_warning() {
          https://host/…",
     ];
     assert_eq!(
-        out.warnings,
+        out.warnings.texts,
         reasons.map(|why| format!("{why}; the service is not registered"))
     );
     assert_eq!(found.unusable, reasons.map(|why| ConfigError(why.into())));
