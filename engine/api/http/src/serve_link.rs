@@ -74,9 +74,12 @@ fn start<G: Gateway>(
         };
         let routes = Rc::clone(routes);
         return Box::pin(async move {
-            if call.name != "heartbeat" {
-                pacing::enter(Work::OtherRequest).await;
-            }
+            // A late answer to a heartbeat makes its client agent dial again, so it waits for no watcher.
+            let work = match call.name.as_str() {
+                "heartbeat" => Work::Renewal,
+                _ => Work::OtherRequest,
+            };
+            pacing::enter(work).await;
             internal_response(routes.answer(call).await)
         });
     }

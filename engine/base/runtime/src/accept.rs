@@ -3,7 +3,7 @@
 //! An [`Acceptor`] accepts them one by one; [`accept`] does so for the life of the server.
 //!
 //! Invariants: however many clients connect at once, the executor's other tasks, and so the heartbeats,
-//! run after every `ACCEPTS_AT_ONCE` connections; and clients leave [descriptors](crate::fd_limit) for
+//! run after a bounded number of them; and clients leave [descriptors](crate::fd_limit) for
 //! the log and for the other servers.
 
 use std::{
@@ -27,6 +27,8 @@ use crate::{
 
 /// Connections that are accepted one after the other before everything else has its turn.
 const ACCEPTS_AT_ONCE: usize = 32;
+/// The same on the server port. The kernel's queue has no priority for peers, so a crowd must not stay in it.
+const SERVER_ACCEPTS_AT_ONCE: usize = 128;
 
 /// Between two lines of log about connections that cannot be accepted.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,10 +82,17 @@ impl Acceptor {
     }
 }
 
-/// Accepts connections for ever, and lets everything else run between `ACCEPTS_AT_ONCE` of them:
+/// Accepts the connections of the server port for ever, and lets everything else run between them:
 /// clients that keep coming would hold up the heartbeats.
 pub async fn accept(acceptor: Acceptor, serve: impl Fn(Socket)) {
-    accept_while(fd_limit::suffice_for_anyone, acceptor, serve, |_| {}).await;
+    accept_while(
+        fd_limit::suffice_for_anyone,
+        SERVER_ACCEPTS_AT_ONCE,
+        acceptor,
+        serve,
+        |_| {},
+    )
+    .await;
 }
 
 /// As [`accept`], for a port of clients only. While descriptors are short, `make_room` says whether it has closed other
@@ -98,11 +107,12 @@ pub async fn accept_clients(
         fd_limit::suffice_for_client(socket)
             || make_room(socket) && fd_limit::suffice_for_anyone(socket)
     };
-    accept_while(suffice, acceptor, serve, refuse).await;
+    accept_while(suffice, ACCEPTS_AT_ONCE, acceptor, serve, refuse).await;
 }
 
 async fn accept_while(
     descriptors_suffice: impl Fn(&Socket) -> bool,
+    at_once_max: usize,
     mut acceptor: Acceptor,
     serve: impl Fn(Socket),
     refuse: impl Fn(Socket),
@@ -125,7 +135,7 @@ async fn accept_while(
                     complain(&SHORT);
                 }
                 at_once += 1;
-                if at_once == ACCEPTS_AT_ONCE {
+                if at_once == at_once_max {
                     at_once = 0;
                     reactor::let_others_run().await;
                 }
@@ -156,7 +166,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         // Fewer than a listener's queue holds, so that all of them are there at the first accept.
-        let waiting = 3 * ACCEPTS_AT_ONCE;
+        let waiting = 3 * SERVER_ACCEPTS_AT_ONCE;
+        socket2::SockRef::from(&listener)
+            .listen(2 * waiting as i32)
+            .unwrap();
         let clients: Vec<_> = (0..waiting)
             .map(|_| TcpStream::connect(address).unwrap())
             .collect();
@@ -185,7 +198,7 @@ mod tests {
         .unwrap();
         // A task that was just spawned may have two turns before the others have one.
         assert!(
-            most_at_once <= 2 * ACCEPTS_AT_ONCE,
+            most_at_once <= 2 * SERVER_ACCEPTS_AT_ONCE,
             "{most_at_once} at once"
         );
         drop(clients);

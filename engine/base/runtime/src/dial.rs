@@ -48,6 +48,17 @@ pub enum DialError {
     Refused(String),
 }
 
+impl DialError {
+    /// Whether the server may have been too busy. One that is down, or refuses the caller, answers at once.
+    pub fn may_be_overload(&self) -> bool {
+        match self {
+            Self::Timeout | Self::Closed => true,
+            Self::Io(error) => error.kind() == io::ErrorKind::ConnectionReset,
+            Self::Wire(_) | Self::Unexpected(_) | Self::Refused(_) => false,
+        }
+    }
+}
+
 /// Connects from `bind`; gives the socket (for the write half) and the stream.
 pub async fn dial(
     address: SocketAddr,

@@ -62,6 +62,11 @@ pub fn set_limit(limit: u64, executors: u16) {
     let _ = BOUNDS.set(Bounds::of(limit, own));
 }
 
+/// An upper bound on the connections of clients.
+pub fn clients_max() -> usize {
+    BOUNDS.get().map_or(usize::MAX, |it| it.clients as usize)
+}
+
 /// Whether a client may keep this new connection.
 pub fn suffice_for_client(socket: &Socket) -> bool {
     let bounds = BOUNDS.get();

@@ -10,7 +10,7 @@ use std::{
     mem::MaybeUninit,
     os::fd::{AsRawFd, RawFd},
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
 };
 
@@ -64,6 +64,10 @@ impl RawStream {
     /// The socket itself.
     pub(crate) fn socket(&self) -> &Socket {
         &self.socket
+    }
+
+    pub(crate) fn weak_socket(&self) -> Weak<Socket> {
+        Arc::downgrade(&self.socket)
     }
 
     fn fd(&self) -> RawFd {

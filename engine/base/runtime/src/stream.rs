@@ -93,6 +93,11 @@ impl Stream {
         self.raw.socket()
     }
 
+    /// Lets another task shut the socket down, without a descriptor of its own.
+    pub(crate) fn weak_socket(&self) -> std::sync::Weak<Socket> {
+        self.raw.weak_socket()
+    }
+
     /// Makes writes wait for the reader. The kernel would otherwise take megabytes for one that never reads.
     /// Bytes in transit do not count, so a distant reader is no slower.
     pub fn limit_unsent(&self) {

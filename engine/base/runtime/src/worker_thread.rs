@@ -74,6 +74,14 @@ impl WorkerThread {
         taken.try_recv().ok().flatten().ok_or_else(ended)
     }
 
+    /// Waits for the jobs that have been handed over so far.
+    pub(crate) async fn catch_up(self: &Rc<Self>) {
+        if !self.waiting.borrow().is_empty() {
+            // A thread that has ended has no jobs.
+            let _ = self.run(|| ()).await;
+        }
+    }
+
     fn start(self: &Rc<Self>) -> io::Result<Lane> {
         let event = Event::new()?;
         let (jobs, inbox) = channel::<Job>();

@@ -138,6 +138,9 @@ pub struct Details {
     /// The connection is a link for HTTP requests. In an answer: the link is accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<LinkDetails>,
+    /// In that answer: as [`ServerReport::is_fit`](crate::clients::ServerReport::is_fit). Releases before 0.8 do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_fit: Option<bool>,
     /// The connection asks for a client agent's certificate, and ends with the answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_request: Option<CertificateRequest>,

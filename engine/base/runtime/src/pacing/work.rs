@@ -62,9 +62,9 @@ impl Work {
             Self::Shard => u64::MAX,
             Self::Renewal | Self::KeyRequest => 3_000_000,
             Self::Native | Self::Link => 2_000_000,
-            Self::OtherRequest | Self::Dns => 1_000_000,
+            Self::OtherRequest | Self::Dns | Self::Greeting => 1_000_000,
             Self::KeyWatch | Self::BlockingQuery | Self::Read | Self::Acl => 500_000,
-            Self::Handshake | Self::Greeting | Self::Check => 250_000,
+            Self::Handshake | Self::Check => 250_000,
         }
     }
 

@@ -4,7 +4,7 @@
 //! set. A refused connection is told why, and both sides log it.
 
 use std::{
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -19,11 +19,13 @@ use socket2::Socket;
 use wire::{Frame, FrameDecoder};
 
 use super::{
-    Security,
+    Place, Security,
     challenge::{challenge, encoded, is_challenge, nonce_in, proof_in, refusal},
+    handshake::handshake,
 };
 use crate::{
     dial::{DialError, read_frame},
+    pacing::{Paced, Work},
     stream::{Detached, Stream},
     timer,
 };
@@ -67,30 +69,63 @@ impl Caller {
 }
 
 impl Security {
-    /// Completes the handshake of a connection to the HTTPS port. A failure is logged.
+    /// Completes the handshake of a connection to the HTTPS port, in a task that is not paced. A failure is logged.
     pub async fn accept_https(&self, socket: Socket) -> Option<Detached> {
         socket.set_tcp_nodelay(true).ok()?;
         let (from, mut stream) = (remote_address(&socket), Stream::new(socket).ok()?);
-        let policy = self.policy();
+        let timeout = self.policy().settings().https.handshake_timeout;
         let accept = async {
-            if stream.peek().await?.ok_or(DialError::Closed)? != HANDSHAKE_RECORD {
-                stream.write_all(NOT_HTTPS).await?;
-                let why = "plain text on the HTTPS port; connect with https://";
-                return Err(DialError::Refused(why.into()));
-            }
-            let session = policy.accept(Port::Https).map_err(DialError::Refused)?;
-            self.https_handshakes.accept(&mut stream, session).await
+            let place = self.https_callers.wait(&mut stream, None, timeout).await?;
+            let handshake = timer::timeout(timeout, self.https_handshake(&mut stream));
+            place.pace(handshake).await.ok_or(DialError::Timeout)?
         };
-        let timeout = policy.settings().https.handshake_timeout;
-        let late = || Err(late_handshake(timeout, "https"));
-        let accept = async { timer::timeout(timeout, accept).await.unwrap_or_else(late) };
-        match self.https_handshakes.bounded(accept).await {
-            Ok(()) => stream.detach().ok(),
-            Err(error) => {
-                self.end(Port::Https, from, &mut stream, error).await;
-                None
-            }
+        let error = match accept.await {
+            Ok(()) => return stream.detach().ok(),
+            Err(DialError::Timeout) => late_handshake(timeout, "https"),
+            Err(error) => error,
+        };
+        Paced::new(
+            Work::Handshake,
+            self.end(Port::Https, from, &mut stream, error),
+        )
+        .await;
+        None
+    }
+
+    async fn https_handshake(&self, stream: &mut Stream) -> Result<(), DialError> {
+        if stream.peek().await?.ok_or(DialError::Closed)? != HANDSHAKE_RECORD {
+            stream.write_all(NOT_HTTPS).await?;
+            let why = "plain text on the HTTPS port; connect with https://";
+            return Err(DialError::Refused(why.into()));
         }
+        let session = self
+            .policy()
+            .accept(Port::Https)
+            .map_err(DialError::Refused)?;
+        handshake(stream, session, Some(&self.https_callers)).await
+    }
+
+    /// Waits until a connection to the server port may begin its handshake, in a task that is not paced.
+    ///
+    /// # Errors
+    /// [`DialError::Timeout`] if the caller stays silent, and [`DialError::Closed`] if it has gone or is not served.
+    pub async fn wait_for_turn(
+        &self,
+        stream: &mut Stream,
+        from: Option<IpAddr>,
+    ) -> Result<Place, DialError> {
+        let timeout = self.policy().settings().rpc.handshake_timeout;
+        self.rpc_callers.wait(stream, from, timeout).await
+    }
+
+    /// Lets the callers from a server's address begin their handshakes before others.
+    pub fn note_server(&self, address: IpAddr) {
+        (self.rpc_callers.order.borrow_mut()).note_server(address.to_canonical());
+    }
+
+    /// Whether a caller of the server port has waited long, or one was closed unserved since the last call.
+    pub fn take_backlog(&self) -> bool {
+        self.rpc_callers.take_backlog()
     }
 
     /// Completes the TLS handshake and the challenge of a connection to the server port, as far as the caller
@@ -112,8 +147,7 @@ impl Security {
                     Err(why) => return Err(refuse(stream, why).await),
                 };
                 is_handshaking.set(true);
-                let handshake = self.rpc_handshakes.accept(stream, session);
-                self.rpc_handshakes.bounded(handshake).await?;
+                handshake(stream, session, Some(&self.rpc_callers)).await?;
                 is_handshaking.set(false);
             } else if let Err(why) = policy.authorize(Claim::NativeClient, &Credentials::default())
             {

@@ -3,6 +3,8 @@
 //! | file | purpose |
 //! |---|---|
 //! | `failures` | throttles the log lines about refused connections |
+//! | `order` | decides which callers of a port begin their handshakes, and which are closed |
+//! | `callers` | lets accepted connections wait by those rules |
 //! | `handshake` | runs TLS handshakes, those of incoming connections on a worker thread |
 //! | `challenge` | the frames that prove the cluster key |
 //! | `outgoing` | dials a server port, up to the exchange of Hello frames |
@@ -10,10 +12,12 @@
 //!
 //! Invariant: no Hello is acted on before its sender has shown the credentials that the settings require.
 
+mod callers;
 mod challenge;
 mod failures;
 mod handshake;
 mod incoming;
+pub mod order;
 mod outgoing;
 
 use std::{
@@ -23,6 +27,8 @@ use std::{
 };
 
 use crate::timer::sleep;
+use callers::Callers;
+pub use callers::Place;
 pub use curia_tls::{Claim, auto_encrypt};
 use curia_tls::{
     Endpoint, Policy, Settings,
@@ -30,8 +36,6 @@ use curia_tls::{
     pem::Identity,
 };
 use futures_lite::FutureExt;
-pub use handshake::HANDSHAKES_MAX;
-use handshake::Handshakes;
 pub use incoming::Caller;
 pub use outgoing::Answered;
 
@@ -53,8 +57,9 @@ pub struct Security {
     /// Of both together.
     policy: RefCell<Rc<Policy>>,
     /// Each port has its own, so that HTTPS clients cannot delay peers.
-    https_handshakes: Handshakes,
-    rpc_handshakes: Handshakes,
+    https_callers: Rc<Callers>,
+    rpc_callers: Rc<Callers>,
+    handshakes_dialled: Cell<u64>,
     reloaded: Signal,
 }
 
@@ -66,8 +71,9 @@ impl Security {
             issued: RefCell::default(),
             was_refused: Cell::new(false),
             policy: RefCell::new(Rc::new(Policy::new(settings.clone()))),
-            https_handshakes: Handshakes::new("tls-https"),
-            rpc_handshakes: Handshakes::new("tls-rpc"),
+            https_callers: Callers::of_https(),
+            rpc_callers: Callers::of_server_port(),
+            handshakes_dialled: Cell::new(0),
             reloaded: Signal::default(),
         })
     }

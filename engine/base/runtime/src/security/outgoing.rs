@@ -3,6 +3,7 @@
 //! Every connection from an agent to a server port is made here.
 
 use std::{
+    cell::Cell,
     net::{IpAddr, SocketAddr},
     time::Instant,
 };
@@ -51,7 +52,13 @@ impl Security {
         datacenter: Option<&str>,
         hello: &Frame,
     ) -> Result<Answered, DialError> {
-        let answered = Self::dial_with(&self.policy(), address, bind, datacenter, hello).await;
+        // Only the servers of this datacenter are dialled by its name, and they will dial back.
+        if datacenter.is_some() {
+            self.note_server(address.ip());
+        }
+        let answered = self
+            .dial_with(&self.policy(), address, bind, datacenter, hello)
+            .await;
         if let Err(DialError::Refused(_)) = answered {
             self.was_refused.set(true);
         }
@@ -71,11 +78,17 @@ impl Security {
         hello: &Frame,
     ) -> Result<Frame, DialError> {
         let policy = Policy::new(self.settings.borrow().clone());
-        let answered = Self::dial_with(&policy, address, Some(bind), Some(datacenter), hello);
+        let answered = self.dial_with(&policy, address, Some(bind), Some(datacenter), hello);
         Ok(answered.await?.hello)
     }
 
+    /// The number of outgoing TLS handshakes that this side has completed.
+    pub fn handshakes_dialled(&self) -> u64 {
+        self.handshakes_dialled.get()
+    }
+
     async fn dial_with(
+        &self,
         policy: &Policy,
         address: SocketAddr,
         bind: Option<IpAddr>,
@@ -83,7 +96,7 @@ impl Security {
         hello: &Frame,
     ) -> Result<Answered, DialError> {
         let (_, stream) = dial(address, bind).await?;
-        let answered = introduce(policy, stream, datacenter, hello).await;
+        let answered = introduce(policy, stream, datacenter, hello, &self.handshakes_dialled).await;
         let answered = answered.map_err(|error| match &error {
             DialError::Io(io) if lacks_client_ca(policy, io) => {
                 DialError::Refused(CLIENT_CA_UNKNOWN.to_owned())
@@ -115,10 +128,12 @@ async fn introduce(
     mut stream: Stream,
     datacenter: Option<&str>,
     hello: &Frame,
+    handshakes: &Cell<u64>,
 ) -> Result<Answered, DialError> {
     if let Some(session) = policy.connect(datacenter).map_err(DialError::Refused)? {
         let done = timer::timeout(DIAL_TIMEOUT, handshake(&mut stream, session, None)).await;
         done.ok_or(DialError::Timeout)??;
+        handshakes.update(|count| count + 1);
         // Before anything is sent: the CA of `auto_encrypt` may have been put into `ca_file`.
         if let Some(certificate) = stream
             .remote_certificate()

@@ -22,7 +22,7 @@ use curia_runtime::{
     fd_limit,
     log_throttle::{LogThrottle, left_out},
     pacing::{self, Account, Work},
-    security::Claim,
+    security::{Claim, Place},
     shares,
     stream::Stream,
     write_buffer::WriteBuffer,
@@ -37,7 +37,7 @@ use super::{
     connection::{Remote, turn_away},
     dispatch::Serving,
     link,
-    slots::{CLIENTS_MAX, LINKS_MAX, STRANGERS_MAX, Slot, Slots},
+    slots::{CLIENTS_MAX, LINKS_MAX, Slot, Slots},
 };
 use crate::{
     routing::router::Router,
@@ -94,7 +94,7 @@ pub struct RpcListener {
     pub(super) greeter: Greeter,
     channels: Rc<CoreChannels>,
     fronts: Arc<Fronts>,
-    /// Only the first executor's are used. Each holds a descriptor of its connection, to close it.
+    /// Only the first executor's are used. That of a peer holds a descriptor of its connection, to close it.
     slots: Arc<Slots<Socket>>,
     refusals: LogThrottle,
     issuer: RefCell<Option<Rc<dyn CertificateIssuer>>>,
@@ -192,8 +192,8 @@ impl RpcListener {
     pub fn spawn(self: Rc<Self>, socket: Socket) {
         let address = socket.peer_addr().ok().and_then(|at| at.as_socket());
         let address = address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
-        let admit = async move { self.log_end(address, self.admit(socket, address).await) };
-        pacing::spawn(Work::Greeting, admit);
+        let admit = async move { self.log_end(address, self.admit_in_turn(socket, address).await) };
+        curia_runtime::spawn_local(admit).detach();
     }
 
     pub(super) fn log_end(&self, address: Option<SocketAddr>, result: Result<(), End>) {
@@ -219,30 +219,30 @@ impl RpcListener {
         }
     }
 
-    /// A slot for a connection that has not identified itself.
-    fn stranger(&self, socket: Socket) -> Slot<Socket> {
-        let (slot, evicted) = self.slots.arrive(socket);
-        if let Some(evicted) = evicted {
-            close(&evicted.connection);
-            if evicted.first {
-                log::warn!(
-                    target: "agent.server.rpc",
-                    "more than {STRANGERS_MAX} connections that have not introduced themselves: \
-                     the oldest are closed"
-                );
-            }
-        }
-        slot
-    }
-
-    async fn admit(
+    async fn admit_in_turn(
         self: &Rc<Self>,
         socket: Socket,
         address: Option<SocketAddr>,
     ) -> Result<(), End> {
-        socket.set_tcp_nodelay(true)?;
-        let mut slot = self.stranger(socket.try_clone()?);
-        let mut stream = Stream::new(socket)?;
+        let (mut stream, from) = (Stream::new(socket)?, address.map(|address| address.ip()));
+        let place = self
+            .greeter
+            .security
+            .wait_for_turn(&mut stream, from)
+            .await?;
+        // Boxed, so that a waiting caller takes little memory.
+        place
+            .pace(Box::pin(self.admit(stream, address, &place)))
+            .await
+    }
+
+    async fn admit(
+        self: &Rc<Self>,
+        mut stream: Stream,
+        address: Option<SocketAddr>,
+        place: &Place,
+    ) -> Result<(), End> {
+        stream.socket().set_tcp_nodelay(true)?;
         stream.limit_unsent();
         // A client has a client's frame size limit; a peer's connection is recognised by its Hello.
         let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
@@ -266,12 +266,8 @@ impl RpcListener {
             return Ok(stream.write_all(&encoded).await?);
         }
         let (mut answer, is_peer) = self.answer(&theirs).await;
-        let link = (theirs.link()).map(|link| {
-            (
-                link,
-                self.admit_link(&stream, address, &mut slot, &mut answer),
-            )
-        });
+        let link =
+            (theirs.link()).map(|link| (link, self.admit_link(&stream, address, &mut answer)));
         caller.answer(&answer.frame(), &mut encoded);
         stream.write_all(&encoded).await?;
         if hello.protocol != limits::PROTOCOL_VERSION {
@@ -281,36 +277,43 @@ impl RpcListener {
                 limits::PROTOCOL_VERSION
             )));
         }
-        let remote = match (link, hello.role) {
-            (Some((link, admitted)), _) => {
-                admitted?;
+        let (remote, slot) = match (link, hello.role) {
+            (Some((link, slot)), _) => {
+                let slot = slot?;
                 end_with_machine(stream.socket())?;
-                Remote::Link {
+                let remote = Remote::Link {
                     is_authenticated: security.is_agent(&caller, &link.datacenter),
                     server_of: link.is_server.then(|| link.datacenter.clone()),
-                }
+                };
+                (remote, slot)
             }
             (None, Role::Probe) => {
                 let write_buffer = WriteBuffer::new(&stream)?;
                 let result = self
-                    .probe(&mut stream, &mut decoder, &write_buffer, &mut slot)
+                    .probe(&mut stream, &mut decoder, &write_buffer, place)
                     .await;
                 write_buffer.close();
                 return result;
             }
             (None, Role::Peer) => {
                 is_peer?;
-                slot.peer(hello.raft_id).iter().for_each(close);
-                Remote::Peer(Box::new(hello.clone()))
-            }
-            (None, Role::Client) if self.admit_client(&stream, address, &mut slot)? => {
-                Remote::Client(hello.token.clone())
+                // A peer may dial from another address than the one that it advertises.
+                if let Some(address) = address {
+                    security.note_server(address.ip());
+                }
+                let (slot, abandoned) =
+                    self.slots.peer(hello.raft_id, stream.socket().try_clone()?);
+                abandoned.iter().for_each(close);
+                (Remote::Peer(Box::new(hello.clone())), slot)
             }
             (None, Role::Client) => {
-                let write_buffer = WriteBuffer::new(&stream)?;
-                let result = turn_away(&mut stream, &mut decoder, &write_buffer).await;
-                write_buffer.close();
-                return result;
+                let Some(slot) = self.admit_client(&stream, address)? else {
+                    let write_buffer = WriteBuffer::new(&stream)?;
+                    let result = turn_away(&mut stream, &mut decoder, &write_buffer).await;
+                    write_buffer.close();
+                    return result;
+                };
+                (Remote::Client(hello.token.clone()), slot)
             }
         };
         let (to, connection) = (self.executor_for(hello, &remote), stream.detach()?);
@@ -364,27 +367,26 @@ impl RpcListener {
         (serving.event_loop.status_cache.meter()).account("", address.map(|it| it.ip()))
     }
 
-    /// Whether a native client has got a slot.
+    /// The slot of a native client, if one is free.
     fn admit_client(
         &self,
         stream: &Stream,
         address: Option<SocketAddr>,
-        slot: &mut Slot<Socket>,
-    ) -> Result<bool, End> {
+    ) -> Result<Option<Slot<Socket>>, End> {
         let account = self.account_at(address);
         if !has_descriptors(stream, &account) {
             return Err(End::Refused(
                 "the last descriptors are kept for the log and for other servers".to_owned(),
             ));
         }
-        let admitted = slot.client(&account);
+        let admitted = self.slots.client(&account);
         if admitted.as_ref().is_err_and(|full| full.first) {
             log::warn!(
                 target: "agent.server.rpc",
                 "more than {CLIENTS_MAX} native clients are connected: further ones are refused"
             );
         }
-        Ok(admitted.is_ok())
+        Ok(admitted.ok())
     }
 
     /// Decides on a link, and writes the decision into `answer`.
@@ -392,23 +394,25 @@ impl RpcListener {
         &self,
         stream: &Stream,
         address: Option<SocketAddr>,
-        slot: &mut Slot<Socket>,
         answer: &mut Greeting,
-    ) -> Result<(), End> {
+    ) -> Result<Slot<Socket>, End> {
         let account = self.account_at(address);
         let admitted = match &*self.phase() {
             _ if !has_descriptors(stream, &account) => Err(
                 "this server is out of file descriptors; raise its limit (ulimit -n)".to_owned(),
             ),
             Phase::Serving(serving) => match serving.router.accepts_clients() {
-                Ok(()) if slot.link(&account) => Ok(()),
-                Ok(()) => Err(format!("this server has {LINKS_MAX} links; add servers")),
+                Ok(()) => (self.slots.link(&account))
+                    .ok_or_else(|| format!("this server has {LINKS_MAX} links; add servers")),
                 Err(failure) => Err(failure.message),
             },
             phase => Err(not_serving(phase).to_owned()),
         };
         let details = answer.details.get_or_insert_default();
         details.refusal = admitted.as_ref().err().cloned();
+        if let Phase::Serving(serving) = &*self.phase() {
+            details.is_fit = Some(serving.router.client_agents().server_report().is_fit);
+        }
         details.link = admitted.is_ok().then(|| LinkDetails {
             is_server: true,
             node: answer.hello.name.clone(),

@@ -4,19 +4,15 @@ use std::rc::Rc;
 
 use curia_gateway::ServerRequests;
 use curia_membership::operator::Operation;
-use curia_runtime::{stream::Stream, timer, write_buffer::WriteBuffer};
-use socket2::Socket;
+use curia_runtime::{security::Place, stream::Stream, timer, write_buffer::WriteBuffer};
 use wire::{
     Bootstrap, BootstrapAnswer, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder,
     FrameKind, Index, ReplyBody,
 };
 
-use super::{
-    listener::{
-        BootstrapHandler, End, HELLO_TIMEOUT, Phase, RpcListener, end_with_machine, next,
-        not_serving, unexpected,
-    },
-    slots::Slot,
+use super::listener::{
+    BootstrapHandler, End, HELLO_TIMEOUT, Phase, RpcListener, end_with_machine, next, not_serving,
+    unexpected,
 };
 use crate::reply::forwarded::without_meta;
 
@@ -26,11 +22,11 @@ impl RpcListener {
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
         write_buffer: &Rc<WriteBuffer>,
-        slot: &mut Slot<Socket>,
+        place: &Place,
     ) -> Result<(), End> {
         let mut promised = None;
         let result = self
-            .answer_proposals(stream, decoder, write_buffer, slot, &mut promised)
+            .answer_proposals(stream, decoder, write_buffer, place, &mut promised)
             .await;
         if let Some((bootstrap_state, proposal)) = promised {
             bootstrap_state.released(&proposal);
@@ -44,7 +40,7 @@ impl RpcListener {
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
         write_buffer: &Rc<WriteBuffer>,
-        slot: &mut Slot<Socket>,
+        place: &Place,
         promised: &mut Option<(Rc<dyn BootstrapHandler>, Bootstrap)>,
     ) -> Result<(), End> {
         loop {
@@ -73,7 +69,7 @@ impl RpcListener {
                     let answer = bootstrap_state.propose(&proposal);
                     if answer.accepted {
                         *promised = Some((bootstrap_state, proposal));
-                        slot.trusted();
+                        place.leave();
                         end_with_machine(stream.socket())?;
                     }
                     push(

@@ -1,9 +1,7 @@
 //! Limits the connections to the server port, separately for each kind.
 //!
-//! Peers, clients and unidentified connections have their own slots, so that no kind can lock out the
-//! others. A new connection is a *stranger* until it has identified itself. When the strangers' slots are
-//! full, the one that has been silent longest is closed, so a server that identifies itself at once gets
-//! in past any number of idle connections. At the limit of *clients* or *links*, the [heaviest](shares) gives way. When a *peer*
+//! Peers, clients and links have their own slots, so that no kind can lock out the others. A connection gets its slot
+//! once it has identified itself. At the limit of *clients* or *links*, the [heaviest](shares) gives way. When a *peer*
 //! has too many connections its oldest is closed: that server has abandoned it.
 
 use std::{
@@ -12,6 +10,7 @@ use std::{
 };
 
 use curia_budget::{Budget, Charge, ClientId};
+pub use curia_runtime::security::order::STRANGERS_MAX;
 use curia_runtime::{
     pacing::Account,
     shares::{self, Limit, Rank},
@@ -21,8 +20,6 @@ use wire::ServerId;
 /// The memory of a native client's connection or a link with its buffers and TLS session, bytes.
 pub(super) const CONNECTION_BYTES: usize = 32 * 1024;
 
-/// Connections that have not identified themselves, and probes that have proposed nothing.
-pub const STRANGERS_MAX: usize = 1024;
 /// Identified native clients.
 pub const CLIENTS_MAX: usize = 4096;
 /// Links of client agents and of servers in other datacenters.
@@ -60,42 +57,28 @@ pub struct Slots<C>(Mutex<Taken<C>>);
 #[derive(Debug)]
 struct Taken<C> {
     next: u64,
-    strangers: ByArrival<C>,
     clients: usize,
     links: usize,
     /// By address.
     assured_links: BTreeMap<ClientId, usize>,
     peers: BTreeMap<ServerId, ByArrival<C>>,
-    crowd: Episode,
     full: Episode,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    Stranger,
     Client,
     AssuredLink(ClientId),
     FurtherLink,
-    Peer(ServerId),
-    Trusted,
+    Peer { server: ServerId, arrival: u64 },
 }
 
 /// A connection's slot, which is freed on drop.
 #[derive(Debug)]
 pub struct Slot<C> {
     slots: Arc<Slots<C>>,
-    arrival: u64,
     kind: Kind,
-    charge: Option<Charge>,
-}
-
-/// A connection that lost its slot and must be closed.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Evicted<C> {
-    /// The connection.
-    pub connection: C,
-    /// Whether it is the first of its episode, and so is logged.
-    pub first: bool,
+    _charge: Option<Charge>,
 }
 
 /// All client slots are taken.
@@ -110,12 +93,10 @@ impl<C> Slots<C> {
     pub fn new() -> Arc<Self> {
         Arc::new(Self(Mutex::new(Taken {
             next: 0,
-            strangers: ByArrival::new(),
             clients: 0,
             links: 0,
             assured_links: BTreeMap::new(),
             peers: BTreeMap::new(),
-            crowd: Episode::default(),
             full: Episode::default(),
         })))
     }
@@ -124,26 +105,59 @@ impl<C> Slots<C> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a stranger. If no slot is free, it takes the slot of the one that has waited longest.
-    pub fn arrive(self: &Arc<Self>, connection: C) -> (Slot<C>, Option<Evicted<C>>) {
+    fn slot(self: &Arc<Self>, kind: Kind, charge: Option<Charge>) -> Slot<C> {
+        Slot {
+            slots: Arc::clone(self),
+            kind,
+            _charge: charge,
+        }
+    }
+
+    /// The slot of a native client.
+    ///
+    /// # Errors
+    /// When there are too many.
+    pub fn client(self: &Arc<Self>, account: &Arc<Account>) -> Result<Slot<C>, Full> {
+        let mut taken = self.taken();
+        let has_slot = taken.clients < CLIENTS_MAX
+            || shares::make_room(Limit::NativeConnections, account, Rank::Idle, 1);
+        let Some(charge) = has_slot.then(|| charge(account)).flatten() else {
+            let first = taken.full.begins();
+            return Err(Full { first });
+        };
+        taken.clients += 1;
+        Ok(self.slot(Kind::Client, Some(charge)))
+    }
+
+    /// The slot of a link; `None` if there are too many.
+    pub fn link(self: &Arc<Self>, account: &Arc<Account>) -> Option<Slot<C>> {
+        let mut taken = self.taken();
+        let has_slot =
+            taken.links < LINKS_MAX || shares::make_room(Limit::Links, account, Rank::Idle, 1);
+        let charge = has_slot.then(|| charge(account))??;
+        taken.links += 1;
+        let assured = taken.assured_links.entry(account.id()).or_default();
+        let kind = if *assured < ASSURED_LINKS_MAX {
+            *assured += 1;
+            Kind::AssuredLink(account.id())
+        } else {
+            Kind::FurtherLink
+        };
+        Some(self.slot(kind, Some(charge)))
+    }
+
+    /// The slot of a server of this cluster, and that server's oldest connection if it has too many.
+    pub fn peer(self: &Arc<Self>, server: ServerId, connection: C) -> (Slot<C>, Option<C>) {
         let mut taken = self.taken();
         let arrival = taken.next;
         taken.next += 1;
-        let evicted = match taken.strangers.len() >= STRANGERS_MAX {
-            true => taken.strangers.pop_first().map(|(_, connection)| Evicted {
-                connection,
-                first: taken.crowd.begins(),
-            }),
+        let of_server = taken.peers.entry(server).or_default();
+        let evicted = match of_server.len() >= PEER_CONNECTIONS_MAX {
+            true => of_server.pop_first().map(|(_, connection)| connection),
             false => None,
         };
-        taken.strangers.insert(arrival, connection);
-        let slot = Slot {
-            slots: Arc::clone(self),
-            arrival,
-            kind: Kind::Stranger,
-            charge: None,
-        };
-        (slot, evicted)
+        of_server.insert(arrival, connection);
+        (self.slot(Kind::Peer { server, arrival }, None), evicted)
     }
 }
 
@@ -153,112 +167,40 @@ fn charge(account: &Arc<Account>) -> Option<Charge> {
 }
 
 impl<C> Slot<C> {
-    /// The stranger is a client.
-    ///
-    /// # Errors
-    /// When there are too many; then it is still a stranger.
-    pub fn client(&mut self, account: &Arc<Account>) -> Result<(), Full> {
-        let mut taken = self.slots.taken();
-        let has_slot = taken.clients < CLIENTS_MAX
-            || shares::make_room(Limit::NativeConnections, account, Rank::Idle, 1);
-        self.charge = has_slot.then(|| charge(account)).flatten();
-        if self.charge.is_none() {
-            let first = taken.full.begins();
-            return Err(Full { first });
-        }
-        taken.free(self.kind, self.arrival);
-        taken.clients += 1;
-        self.kind = Kind::Client;
-        Ok(())
-    }
-
-    /// The stranger is a link. Returns `false` if there are too many; then it is still a stranger.
-    pub fn link(&mut self, account: &Arc<Account>) -> bool {
-        let mut taken = self.slots.taken();
-        let has_slot =
-            taken.links < LINKS_MAX || shares::make_room(Limit::Links, account, Rank::Idle, 1);
-        self.charge = has_slot.then(|| charge(account)).flatten();
-        let has_room = self.charge.is_some();
-        if has_room {
-            taken.free(self.kind, self.arrival);
-            taken.links += 1;
-            let assured = taken.assured_links.entry(account.id()).or_default();
-            self.kind = if *assured < ASSURED_LINKS_MAX {
-                *assured += 1;
-                Kind::AssuredLink(account.id())
-            } else {
-                Kind::FurtherLink
-            };
-        }
-        has_room
-    }
-
     /// Whether it is a link that counts for its address at the shared limits.
     pub fn may_give_way(&self) -> bool {
         self.kind == Kind::FurtherLink
     }
-
-    /// The stranger is a server of this cluster. Returns that server's oldest connection, if it has too many.
-    pub fn peer(&mut self, server: ServerId) -> Option<C> {
-        let mut taken = self.slots.taken();
-        let connection = taken.free(self.kind, self.arrival)?;
-        let of_server = taken.peers.entry(server).or_default();
-        let evicted = match of_server.len() >= PEER_CONNECTIONS_MAX {
-            true => of_server.pop_first().map(|(_, connection)| connection),
-            false => None,
-        };
-        of_server.insert(self.arrival, connection);
-        self.kind = Kind::Peer(server);
-        evicted
-    }
-
-    /// The stranger proposes a cluster, and is no longer closed for other strangers.
-    pub fn trusted(&mut self) {
-        self.slots.taken().free(self.kind, self.arrival);
-        self.kind = Kind::Trusted;
-    }
 }
 
 impl<C> Taken<C> {
-    fn free(&mut self, kind: Kind, arrival: u64) -> Option<C> {
+    fn free(&mut self, kind: Kind) {
         match kind {
-            Kind::Stranger => {
-                let connection = self.strangers.remove(&arrival);
-                self.crowd.update(self.strangers.len(), STRANGERS_MAX);
-                connection
-            }
             Kind::Client => {
                 self.clients -= 1;
                 self.full.update(self.clients, CLIENTS_MAX);
-                None
             }
             Kind::AssuredLink(address) => {
                 self.links -= 1;
                 if let Some(count @ 2..) = self.assured_links.remove(&address) {
                     self.assured_links.insert(address, count - 1);
                 }
-                None
             }
-            Kind::FurtherLink => {
-                self.links -= 1;
-                None
-            }
-            Kind::Peer(server) => {
-                let of_server = self.peers.get_mut(&server)?;
-                let connection = of_server.remove(&arrival);
+            Kind::FurtherLink => self.links -= 1,
+            Kind::Peer { server, arrival } => {
+                let of_server = self.peers.entry(server).or_default();
+                of_server.remove(&arrival);
                 if of_server.is_empty() {
                     self.peers.remove(&server);
                 }
-                connection
             }
-            Kind::Trusted => None,
         }
     }
 }
 
 impl<C> Drop for Slot<C> {
     fn drop(&mut self) {
-        self.slots.taken().free(self.kind, self.arrival);
+        self.slots.taken().free(self.kind);
     }
 }
 
@@ -268,62 +210,28 @@ mod tests {
 
     #[test]
     fn links_have_their_own_limit() {
-        let slots = Slots::new();
-        let mut links: Vec<_> = (0..LINKS_MAX)
-            .map(|_| {
-                let mut slot = slots.arrive(()).0;
-                assert!(slot.link(&Arc::default()));
-                slot
-            })
-            .collect();
+        let slots = Slots::<()>::new();
+        let link = || slots.link(&Arc::default());
+        let mut links: Vec<_> = (0..LINKS_MAX).map(|_| link().unwrap()).collect();
         let _held = [shares::Use::Link; 4].map(shares::Holding::of_task);
-        let mut another = slots.arrive(()).0;
-        assert!(!another.link(&Arc::default()));
-        assert!(slots.arrive(()).0.client(&Arc::default()).is_ok());
+        assert!(link().is_none());
+        assert!(slots.client(&Arc::default()).is_ok());
         links.pop();
-        assert!(another.link(&Arc::default()));
+        links.push(link().unwrap());
         assert_eq!(
             links.iter().position(Slot::may_give_way),
             Some(ASSURED_LINKS_MAX)
         );
         let quiet = Account::new(ClientId::new(0, 1, 0), "", None);
-        assert!(slots.arrive(()).0.link(&quiet));
+        assert!(slots.link(&quiet).is_some());
         drop(links);
         assert!(slots.taken().assured_links.is_empty());
-    }
-
-    /// Idle connections must not take all slots, or a restarted server could neither be reached nor reach
-    /// the others until they have gone.
-    #[test]
-    fn a_peer_gets_in_through_any_number_of_strangers_and_clients() {
-        let slots = Slots::new();
-        let mut held = Vec::new();
-        for at in 0..CLIENTS_MAX {
-            let (mut slot, evicted) = slots.arrive(at);
-            assert_eq!((slot.client(&Arc::default()), evicted), (Ok(()), None));
-            held.push(slot);
-        }
-        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|at| slots.arrive(at)).collect();
-        assert!(crowd.iter().all(|(_, evicted)| evicted.is_none()));
-        let (mut slot, evicted) = slots.arrive(9999);
-        let oldest = Some(Evicted {
-            connection: 0,
-            first: true,
-        });
-        assert_eq!(evicted, oldest, "who waited longest goes");
-        assert_eq!(slot.peer(ServerId(7)), None);
-        // The slot that the peer had as a stranger is free again.
-        assert_eq!(slots.arrive(1).1, None);
     }
 
     #[test]
     fn the_oldest_connection_of_a_peer_goes_and_no_other_server_s() {
         let slots = Slots::new();
-        let enter = |server, at| {
-            let (mut slot, _) = slots.arrive(at);
-            let evicted = slot.peer(ServerId(server));
-            (slot, evicted)
-        };
+        let enter = |server, at| slots.peer(ServerId(server), at);
         let (_other, _) = enter(8, 0);
         let first: Vec<_> = (1..=PEER_CONNECTIONS_MAX).map(|at| enter(7, at)).collect();
         assert!(first.iter().all(|(_, evicted)| evicted.is_none()));
@@ -335,11 +243,8 @@ mod tests {
 
     #[test]
     fn too_many_clients_are_logged_once_until_a_quarter_has_left() {
-        let slots = Slots::new();
-        let client = || {
-            let (mut slot, _) = slots.arrive(());
-            slot.client(&Arc::default()).map(|()| slot)
-        };
+        let slots = Slots::<()>::new();
+        let client = || slots.client(&Arc::default());
         let mut held: Vec<_> = (0..CLIENTS_MAX).map(|_| client().unwrap()).collect();
         assert_eq!(client().unwrap_err(), Full { first: true });
         assert_eq!(client().unwrap_err(), Full { first: false });
@@ -349,15 +254,5 @@ mod tests {
         held.truncate(CLIENTS_MAX / 4 * 3);
         held.extend((0..CLIENTS_MAX / 4).map(|_| client().unwrap()));
         assert_eq!(client().unwrap_err(), Full { first: true });
-        assert!(slots.taken().strangers.is_empty());
-    }
-
-    #[test]
-    fn an_authenticated_connection_is_not_evicted_as_unidentified() {
-        let slots = Slots::new();
-        let (mut slot, _) = slots.arrive(0);
-        slot.trusted();
-        let crowd: Vec<_> = (1..=STRANGERS_MAX + 5).map(|at| slots.arrive(at)).collect();
-        assert_eq!(crowd.last().unwrap().1.as_ref().unwrap().connection, 5);
     }
 }

@@ -13,7 +13,6 @@ use curia_datapath::{
 use curia_runtime::{
     cpu_usage::Sample,
     fd_limit::Descriptor,
-    pacing::{self, Work},
     stream::{Detached, Stream},
     timer::sleep,
     worker_thread::WorkerThread,
@@ -65,11 +64,12 @@ impl Executor {
         let to = self.place.fronts.for_http();
         let seat = self.place.fronts.seat(to);
         self.core_channels.run_on(to, move |executor: Rc<Self>| {
-            pacing::spawn(Work::Handshake, async move {
+            curia_runtime::spawn_local(async move {
                 if let Some(connection) = executor.greeter.security.accept_https(socket).await {
                     executor.serve_http(connection, descriptor, ticket, seat);
                 }
-            });
+            })
+            .detach();
         });
     }
 

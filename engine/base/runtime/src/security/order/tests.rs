@@ -1,0 +1,70 @@
+//! Tests the order of handshakes at each of its limits.
+
+use super::*;
+
+const START: Duration = Duration::ZERO;
+
+fn enqueue(order: &mut HandshakeOrder, count: usize) -> Vec<Ticket> {
+    let one = |_| {
+        let ticket = order.arrive(None);
+        order.enqueue(ticket, START);
+        ticket
+    };
+    (0..count).map(one).collect()
+}
+
+#[test]
+fn the_newest_begin_in_batches_that_shrink_with_slow_steps() {
+    for (step, size) in [
+        (None, BATCH_CALLERS_MAX),
+        (Some(BATCH_TIME_MAX / 4), 4),
+        (Some(BATCH_TIME_MAX * 9), 1),
+    ] {
+        let mut order = HandshakeOrder::default();
+        step.into_iter().for_each(|took| order.note_step(took));
+        let newest = enqueue(&mut order, 100).into_iter().rev().take(size);
+        assert_eq!(order.next_batch(START), Vec::from_iter(newest));
+    }
+}
+
+#[test]
+fn a_crowd_closes_its_own_oldest_and_no_begun_handshake() {
+    let mut order = HandshakeOrder::default();
+    enqueue(&mut order, 1);
+    order.next_batch(START);
+    let waiting = enqueue(&mut order, WAITING_MAX + 1);
+    assert_eq!(order.take_evicted(), [(waiting[0], Eviction::Unserved)]);
+    assert!(order.take_backlog(START));
+    let silent = Vec::from_iter((0..STRANGERS_MAX).map(|_| order.arrive(None)));
+    assert_eq!(order.take_evicted(), [(silent[0], Eviction::Stalled)]);
+    assert!(!order.take_backlog(START), "silent callers are no backlog");
+    assert!(order.take_backlog(BACKLOG_AFTER));
+}
+
+#[test]
+fn stalled_handshakes_give_way_at_begun_max() {
+    let mut order = HandshakeOrder::default();
+    let stalled = enqueue(&mut order, BEGUN_MAX);
+    while !order.next_batch(START).is_empty() {}
+    assert!(!order.has_waiting());
+    let last = enqueue(&mut order, 1);
+    assert!(order.next_batch(STALLED_AFTER / 2).is_empty());
+    assert_eq!(order.next_batch(STALLED_AFTER), last);
+    assert_eq!(order.take_evicted(), [(stalled[0], Eviction::Stalled)]);
+}
+
+#[test]
+fn the_priority_of_servers_is_bounded_for_each_address_and_in_addresses() {
+    let mut order = HandshakeOrder::default();
+    let address = |number: usize| IpAddr::from([192, 0, 2, number as u8]);
+    (0..=SERVER_ADDRESSES_MAX).for_each(|number| order.note_server(address(number)));
+    let with_priority = |order: &mut HandshakeOrder, number| {
+        Some(order.arrive(Some(address(number)))).filter(|ticket| order.has_priority(*ticket))
+    };
+    assert_eq!(with_priority(&mut order, 0), None);
+    let crowd = Vec::from_iter((0..100).filter_map(|_| with_priority(&mut order, 1)));
+    assert_eq!(crowd.len(), SERVER_CALLERS_MAX);
+    assert!(with_priority(&mut order, 2).is_some());
+    order.leave(crowd[0]);
+    assert!(with_priority(&mut order, 1).is_some());
+}
