@@ -10,6 +10,7 @@ mod client_identity;
 mod client_kv;
 mod datacenters;
 mod deltas;
+mod outages;
 mod routes;
 mod server_trouble;
 mod survey;

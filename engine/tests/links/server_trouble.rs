@@ -26,7 +26,12 @@ use crate::cluster::{
 const ENFORCING: &str = "-set=limits.request_limits.mode=enforcing";
 
 /// Client agents that are all attached to one of three servers.
-fn agents_of(network: &Network, group: &Group, server: usize, count: usize) -> Vec<Server> {
+pub(super) fn agents_of(
+    network: &Network,
+    group: &Group,
+    server: usize,
+    count: usize,
+) -> Vec<Server> {
     let start = |slot| {
         for other in (0..3).filter(|it| *it != server) {
             network.cut(group.ip(slot), group.ip(other));
@@ -42,7 +47,7 @@ fn agents_of(network: &Network, group: &Group, server: usize, count: usize) -> V
 }
 
 /// A watch that has begun.
-fn watch(agent: &Server) -> BufReader<TcpStream> {
+pub(super) fn watch(agent: &Server) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(agent.http_address()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream
@@ -53,7 +58,7 @@ fn watch(agent: &Server) -> BufReader<TcpStream> {
     events
 }
 
-fn expect_line(events: &mut BufReader<TcpStream>, text: &str) {
+pub(super) fn expect_line(events: &mut BufReader<TcpStream>, text: &str) {
     assert!(
         events.lines().any(|line| line.unwrap().contains(text)),
         "the watch has ended before {text}"

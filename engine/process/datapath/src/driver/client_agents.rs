@@ -479,6 +479,7 @@ impl ClientAgents {
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),
             token_changes: None,
+            allowance: Default::default(),
             further_leaders: (1..self.shards())
                 .map(|shard| status_cache.status(ShardId(shard)).leader)
                 .collect(),

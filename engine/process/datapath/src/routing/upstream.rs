@@ -51,6 +51,8 @@ pub struct Upstream {
     tokens: Arc<Tokens>,
     hold: Duration,
     link: RefCell<Option<Link>>,
+    /// A link whose server is late, with the standing that the node has there.
+    suspended: Cell<Option<(Link, Standing)>>,
     /// Since when there is no link.
     lost_at: Cell<Option<Instant>>,
     spares: RefCell<Option<Weak<dyn Spares>>>,
@@ -71,6 +73,7 @@ impl Upstream {
             tokens,
             hold,
             link: RefCell::default(),
+            suspended: Cell::new(None),
             lost_at: Cell::new(Some(Instant::now())),
             spares: RefCell::default(),
             problem: RefCell::default(),
@@ -119,10 +122,30 @@ impl Upstream {
 
     /// Replaces the link, and returns the previous one, retired.
     pub fn set_link(&self, link: Option<Link>) -> Option<Link> {
+        let previous = self.replace_link(link);
+        let suspended = self.suspended.take().map(|(link, _)| link);
+        previous.or(suspended).inspect(Link::retire)
+    }
+
+    /// Takes the link away from new requests. Those on it stay there until it is replaced.
+    pub fn suspend_link(&self) {
+        let standing = self.standing();
+        (self.suspended).set(self.replace_link(None).map(|link| (link, standing)));
+    }
+
+    /// Undoes [`Self::suspend_link`].
+    pub fn resume_link(&self) {
+        if let Some((link, standing)) = self.suspended.take() {
+            self.replace_link(Some(link));
+            self.set_standing(standing);
+        }
+    }
+
+    fn replace_link(&self, link: Option<Link>) -> Option<Link> {
         let lost_at = self.lost_at.get().unwrap_or_else(Instant::now);
         self.lost_at.set(link.is_none().then_some(lost_at));
         self.set_standing(Standing::Pending);
-        self.link.replace(link).inspect(Link::retire)
+        self.link.replace(link)
     }
 
     /// Sends new requests on `link`. Those on the previous link stay there, and the node keeps its standing.

@@ -149,7 +149,12 @@ impl Control {
                     },
                     false => self.agent_tokens().await.unwrap_or_default(),
                 });
-                let why = match self.search.any("", last).await {
+                let why = match self
+                    .search
+                    .any("", last)
+                    .await
+                    .map_err(|failure| failure.why)
+                {
                     Ok(Dialled { link, answer, .. }) => {
                         last = Some(answer.address);
                         (self.search.known.borrow_mut()).learn(

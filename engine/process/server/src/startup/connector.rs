@@ -1,9 +1,10 @@
 //! Keeps a client agent attached to one server.
 //!
-//! The client sends heartbeats and takes the server's news. It moves at once when the link breaks, a heartbeat
-//! goes unanswered or the server stops. From a server that has lost the leader it moves only to one that has
-//! not, because stale reads still work during an outage. [`choice`] decides when it leaves a silent server or one with
-//! too many clients, and [`KnownServers`] which cluster it may attach to.
+//! The client sends heartbeats and takes the server's news. It searches for another server when the link breaks, a
+//! heartbeat goes unanswered or the server stops. [`Backoff`] paces the searches, and [`KnownServers`] decides which
+//! cluster it may attach to. The module `moves` has the reasons to leave a server that still answers.
+
+mod moves;
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,12 +20,12 @@ use curia_datapath::{
 };
 use curia_fault::planted;
 use curia_io::random::random_u64;
-use curia_link::{Link, LinkBody, LinkRequest, Links, LocalFuture, open};
+use curia_link::{Broken, Link, LinkBody, LinkRequest, LocalFuture, open};
 use curia_membership::clients::{
     ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Incarnation, KNOWN_SERVERS_FILE,
-    KnownServers, News, SERVER_LOST_AFTER, Standing, TokenChanges,
+    KnownServers, News, Standing, TokenChanges,
     advice::{self, AclMode},
-    choice::{self, SILENT_AFTER, Silence},
+    backoff::{Backoff, SHORT_PAUSE_MAX, Setback},
 };
 use curia_runtime::latch::Latch;
 use curia_runtime::{
@@ -37,17 +38,13 @@ use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
 
+use self::moves::Cause;
 use super::{
     retry_join::Seed,
-    server_search::{Dialled, ServerSearch},
-    silence::Monitored,
-    spare_links::{SpareLinks, report_of},
+    server_search::{Dialled, NoServer, ServerSearch},
+    spare_links::SpareLinks,
 };
 
-/// First and longest pause between two searches for a server. The clients of a dead leader have another server by the
-/// time that its successor is elected.
-const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(40);
-const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Heartbeats leave at multiples of this time, so that a server wakes up once for those of many clients.
 const HEARTBEAT_SLOT: Duration = Duration::from_millis(100);
 /// Between two log lines about the same problem.
@@ -84,15 +81,28 @@ struct Server {
     address: SocketAddr,
     advertised: SocketAddr,
     incarnation: Incarnation,
+    /// Whether it was known to be fit when the client chose it.
+    was_fit: bool,
     link: Link,
 }
 
-/// Why the client leaves a server for another one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    LostLeader,
-    Silence,
-    Surplus,
+impl Server {
+    fn of(dialled: &Dialled) -> Self {
+        Self {
+            address: dialled.answer.address,
+            advertised: dialled.answer.advertised,
+            incarnation: dialled.answer.incarnation,
+            was_fit: dialled.is_fit,
+            link: dialled.link.clone(),
+        }
+    }
+}
+
+/// Why the heartbeats on a link have ended.
+enum Interruption {
+    /// A heartbeat is unanswered, and the link is still open.
+    Late,
+    Lost(String),
 }
 
 /// A link with its heartbeat stream.
@@ -199,34 +209,68 @@ impl Connector {
     }
 
     async fn stay_attached(&self) {
-        let (id, mut last, mut pause) = (self.agent.node().id, None, SEARCH_PAUSE_MIN);
+        let (mut last, mut problem, mut backoff) = (None, None, Backoff::WITHOUT_SERVER);
         loop {
+            let attached = self.find_server(last, problem, &mut backoff).await;
             let begun = Instant::now();
+            let (address, why) = self.follow_and_move(attached).await;
+            if begun.elapsed() > SHORT_PAUSE_MAX {
+                backoff = Backoff::WITHOUT_SERVER;
+            }
+            self.install(None);
+            (last, problem) = (Some(address), Some(format!("{address}: {why}").into()));
+        }
+    }
+
+    /// Searches until the client is attached. It begins with a pause if there is a `problem` with the `last` server.
+    async fn find_server(
+        &self,
+        mut last: Option<SocketAddr>,
+        mut problem: Option<NoServer>,
+        backoff: &mut Backoff,
+    ) -> Attached {
+        let (id, begun) = (self.agent.node().id, Instant::now());
+        loop {
+            if let Some(NoServer {
+                why,
+                may_be_overload,
+            }) = problem.take()
+            {
+                self.warn_throttled(format!("not attached to a server: {why}"));
+                self.upstream.set_problem(why);
+                let pause = self.pause(backoff, may_be_overload, begun);
+                timer::timeout(pause, self.search_now.notified()).await;
+            }
             let attached = match self.search.any(&id, last).await {
                 Ok(dialled) => {
                     last = Some(dialled.answer.address);
                     self.attach(dialled).await
                 }
                 Err(_) if self.forget_if_deleted().await => continue,
-                Err(why) => Err(why),
+                Err(failure) => Err(failure),
             };
-            let problem = match attached {
-                Ok(attached) => {
-                    let (address, why) = self.follow_and_move(attached).await;
-                    last = Some(address);
-                    if begun.elapsed() > SEARCH_PAUSE_MAX {
-                        pause = SEARCH_PAUSE_MIN;
-                    }
-                    format!("{address}: {why}")
-                }
-                Err(why) => why,
-            };
-            self.install(None);
-            self.warn_throttled(format!("not attached to a server: {problem}"));
-            self.upstream.set_problem(problem);
-            timer::timeout(jittered(pause), self.search_now.notified()).await;
-            pause = (2 * pause).min(SEARCH_PAUSE_MAX);
+            match attached {
+                Ok(attached) => return attached,
+                Err(failure) => problem = Some(failure),
+            }
         }
+    }
+
+    fn pause(
+        &self,
+        backoff: &mut Backoff,
+        may_be_overload: bool,
+        searched_since: Instant,
+    ) -> Duration {
+        let setback = Setback {
+            may_be_overload,
+            searched_for: searched_since.elapsed(),
+        };
+        backoff.pause(
+            setback,
+            self.upstream.cluster(|cluster| cluster.allowance),
+            random_u64(),
+        )
     }
 
     /// Stays attached, to this server or to better ones. Returns the last one, and why it was lost.
@@ -238,17 +282,7 @@ impl Connector {
             self.spares.set_own(server.advertised, &server.link);
             timer::timeout(STORE_TIMEOUT, stored).await;
             self.switch_to(&server.link, left.take());
-            let lost = async { Err(self.follow(attached).await) };
-            let moved = async {
-                let better = self.with_leader(server.address).await?;
-                Ok((better, Cause::LostLeader))
-            };
-            let moved = moved
-                .or(async { Ok((self.with_all_leaders(&server).await, Cause::LostLeader)) })
-                .or(async { Ok((self.after_silence(&server).await, Cause::Silence)) })
-                .or(async { Ok((self.less_loaded(&server).await, Cause::Surplus)) });
-            let outcome = lost.or(Box::pin(moved)).await;
-            match outcome {
+            match self.until_replaced(attached).await {
                 Ok((better, cause)) => {
                     attached = better;
                     left = Some((server, cause));
@@ -258,14 +292,55 @@ impl Connector {
         }
     }
 
+    /// Stays with one server. Returns the next one, or why this one is lost.
+    async fn until_replaced(&self, mut attached: Attached) -> Result<(Attached, Cause), String> {
+        let server = attached.server.clone();
+        loop {
+            let interrupted = async { Err(self.follow(&mut attached).await) };
+            let moved = async {
+                self.better_server(&server)
+                    .await
+                    .map_err(Interruption::Lost)
+            };
+            match interrupted.or(Box::pin(moved)).await {
+                Ok(better) => return Ok(better),
+                Err(Interruption::Lost(why)) => return Err(why),
+                Err(Interruption::Late) => {}
+            }
+            if let Some(other) = Box::pin(self.while_late(&mut attached)).await? {
+                return Ok((other, Cause::LateHeartbeat));
+            }
+        }
+    }
+
+    /// Searches for a server, and keeps the late link for as long as requests would wait for a new one. A busy server
+    /// catches up sooner without a handshake and repeated queries. Returns `None` if it has answered after all.
+    async fn while_late(&self, attached: &mut Attached) -> Result<Option<Attached>, String> {
+        let (address, mut backoff) = (attached.server.address, Backoff::WITHOUT_SERVER);
+        let why = format!("no answer to a heartbeat within {HEARTBEAT_TIMEOUT:?}");
+        let problem = Some(format!("{address}: {why}").into());
+        self.upstream.suspend_link();
+        let answered = async {
+            let line = attached.news.next().await.map_err(broken_link)?;
+            log::info!(target: "agent.client", "server {} answers again", attached.server.link.server());
+            self.upstream.resume_link();
+            self.upstream.set_problem(String::new());
+            send_heartbeat(&attached.heartbeats);
+            self.take_line(attached.server.incarnation, &line)
+                .map(|()| None)
+        };
+        let replaced = async {
+            Ok(Some(
+                self.find_server(Some(address), problem, &mut backoff).await,
+            ))
+        };
+        let outcome = timer::timeout(self.upstream.hold(), answered.or(replaced)).await;
+        outcome.unwrap_or(Err(why))
+    }
+
     /// Sends new requests on `link`, and deals with those at the server that was `left`.
     fn switch_to(&self, link: &Link, left: Option<(Server, Cause)>) {
-        let why = match &left {
-            None => "",
-            Some((_, Cause::LostLeader)) => ", because the last one does not follow a leader",
-            Some((_, Cause::Silence)) => ", because the last one is silent",
-            Some((_, Cause::Surplus)) => ", because the last one has too many client agents",
-        };
+        let why = left.as_ref().map_or("", |(_, cause)| cause.clause());
         log::info!(target: "agent.client", "attached to server {}{why}", link.server());
         match left {
             Some((former, Cause::Surplus)) => {
@@ -276,7 +351,9 @@ impl Connector {
                 self.install(Some(link.clone()));
                 former.link.close();
             }
-            Some((_, Cause::LostLeader)) | None => self.install(Some(link.clone())),
+            Some((_, Cause::LostLeader | Cause::LateHeartbeat | Cause::OldState)) | None => {
+                self.install(Some(link.clone()))
+            }
         }
         self.upstream.set_problem(String::new());
     }
@@ -288,33 +365,16 @@ impl Connector {
     }
 
     /// Attaches to a server that a search has found.
-    async fn attach(&self, dialled: Dialled) -> Result<Attached, String> {
-        let server = Server {
-            address: dialled.answer.address,
-            advertised: dialled.answer.advertised,
-            incarnation: dialled.answer.incarnation,
-            link: dialled.link,
-        };
-        let attached = self.open_heartbeats(server).await?;
+    async fn attach(&self, dialled: Dialled) -> Result<Attached, NoServer> {
+        let attached = self.open_heartbeats(Server::of(&dialled)).await?;
         if let Some(warning) = dialled.warning {
             log::warn!(target: "agent.client", "{warning}");
         }
         Ok(attached)
     }
 
-    /// Attaches on the spare link to a peer of `current`.
-    async fn attach_spare(&self, current: &Server, address: SocketAddr) -> Option<Attached> {
-        let server = Server {
-            address,
-            advertised: address,
-            incarnation: current.incarnation,
-            link: self.spares.link_to(address)?,
-        };
-        Box::pin(self.open_heartbeats(server)).await.ok()
-    }
-
     /// Opens the heartbeat stream, and waits for the first news.
-    async fn open_heartbeats(&self, server: Server) -> Result<Attached, String> {
+    async fn open_heartbeats(&self, server: Server) -> Result<Attached, NoServer> {
         let Server { link, address, .. } = &server;
         let token = self.upstream.agent_token();
         let request = LinkRequest::internal("heartbeat", Bytes::new(), false).with_token(&token);
@@ -331,12 +391,17 @@ impl Connector {
                 _ => Err(STOPPING.to_owned()),
             }
         };
-        let late = || Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"));
         let opened = timer::timeout(HEARTBEAT_TIMEOUT, opened).await;
-        let opened = opened
-            .unwrap_or_else(late)
-            .inspect_err(|_| self.upstream.give_up(link.clone()));
-        let (news, cluster) = opened.map_err(|why| format!("{address}: {why}"))?;
+        let may_be_overload = opened.is_none();
+        let late = || Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"));
+        let (news, cluster) = opened.unwrap_or_else(late).map_err(|why| {
+            self.upstream.give_up(link.clone());
+            let why = format!("{address}: {why}");
+            NoServer {
+                why,
+                may_be_overload,
+            }
+        })?;
         Ok(Attached {
             server,
             token,
@@ -346,19 +411,15 @@ impl Connector {
         })
     }
 
-    /// Sends heartbeats and takes news. Returns why the server is given up.
-    async fn follow(&self, mut attached: Attached) -> String {
+    /// Sends heartbeats and takes news.
+    async fn follow(&self, attached: &mut Attached) -> Interruption {
         let (incarnation, has_answered) = (attached.server.incarnation, Cell::new(false));
         let listen = async {
             loop {
-                let line = match attached.news.next().await {
-                    Ok(line) => line,
-                    Err(broken) => return format!("the link broke: {broken}"),
-                };
+                let line = attached.news.next().await.map_err(broken_link);
                 has_answered.set(true);
-                if let Some(Err(why)) = News::parse(&line).map(|news| self.take(incarnation, news))
-                {
-                    return why;
+                if let Err(why) = line.and_then(|line| self.take_line(incarnation, &line)) {
+                    return Interruption::Lost(why);
                 }
             }
         };
@@ -367,26 +428,29 @@ impl Connector {
             sleep(to_slot(HEARTBEAT_INTERVAL.mul_f64(random_fraction()))).await;
             loop {
                 if attached.token != self.upstream.agent_token() {
-                    return "the agent token has changed".to_owned();
+                    return Interruption::Lost("the agent token has changed".to_owned());
                 }
                 has_answered.set(false);
-                // `listen` reports a stream that has ended.
-                let _ = (attached.heartbeats).unbounded_send(Bytes::from_static(b"\n"));
+                send_heartbeat(&attached.heartbeats);
                 sleep(HEARTBEAT_TIMEOUT).await;
                 if !has_answered.get() && !planted!(SilentServerKept) {
-                    return format!("no answer to a heartbeat within {HEARTBEAT_TIMEOUT:?}");
+                    return Interruption::Late;
                 }
                 sleep(to_slot(HEARTBEAT_INTERVAL - HEARTBEAT_TIMEOUT)).await;
             }
         };
         let retired = async {
             attached.server.link.unusable().await;
-            "the link was closed".to_owned()
+            Interruption::Lost("the link was closed".to_owned())
         };
         listen.or(beat).or(retired).await
     }
 
-    fn take(&self, incarnation: Incarnation, news: News) -> Result<(), String> {
+    /// Takes a line of the heartbeat stream. The error is why the server is given up.
+    fn take_line(&self, incarnation: Incarnation, line: &[u8]) -> Result<(), String> {
+        let Some(news) = News::parse(line) else {
+            return Ok(());
+        };
         match news {
             News::Cluster(cluster) if cluster.is_stopping => return Err(STOPPING.into()),
             News::Cluster(cluster) => drop(self.learn(incarnation, cluster)),
@@ -476,112 +540,6 @@ impl Connector {
         }
     }
 
-    /// Waits until the current server is silent, and another one can take its place.
-    async fn after_silence(&self, current: &Server) -> Attached {
-        let monitored = Monitored {
-            link: &current.link,
-            server: current.advertised,
-            own_streams: 1,
-            leaders: &|| self.upstream.cluster(ClusterNews::leaders),
-        };
-        let successor = async |silence: &Silence| {
-            let others = self.spares.survey(SILENT_AFTER).await;
-            let chosen = silence.successor(&others, random_u64())?;
-            self.attach_spare(current, chosen).await
-        };
-        loop {
-            // The server may have become a leader, whose link is pinged sooner.
-            let changed = async {
-                self.upstream.changed().await;
-                None
-            };
-            if !self.upstream.replaces_silent_links() || planted!(SilentServerKept) {
-                changed.await;
-            } else if let Some(attached) = changed
-                .or(async { Some(monitored.while_silent(&successor).await) })
-                .await
-            {
-                return attached;
-            }
-        }
-    }
-
-    /// Waits until the current server has more than its share of the clients, and another one has less.
-    async fn less_loaded(&self, current: &Server) -> Attached {
-        let mut all_clients = 0;
-        loop {
-            sleep(choice::balance_pause(all_clients, random_u64())).await;
-            let servers = self.upstream.cluster(|cluster| cluster.servers.len());
-            if servers > 1
-                && let Some(own) = Box::pin(report_of(&current.link)).await
-            {
-                all_clients = own.all_clients;
-                if choice::has_surplus(&own, servers)
-                    && let others = self.spares.survey(HEARTBEAT_TIMEOUT).await
-                    && let Some(chosen) = choice::less_loaded(&own, &others)
-                    && let Some(attached) = self.attach_spare(current, chosen).await
-                {
-                    return attached;
-                }
-            }
-        }
-    }
-
-    /// Waits until the current server has been without the leader of a further shard for longer than an election takes,
-    /// and another one has all leaders.
-    async fn with_all_leaders(&self, current: &Server) -> Attached {
-        let until_lost = async |is_lost: bool| {
-            while (self.upstream).cluster(|it| it.further_leaders.iter().any(String::is_empty))
-                != is_lost
-            {
-                self.upstream.changed().await;
-            }
-        };
-        loop {
-            until_lost(true).await;
-            let found_again = async {
-                until_lost(false).await;
-                None
-            };
-            let moved = async {
-                sleep(SERVER_LOST_AFTER).await;
-                let others = self.spares.survey(HEARTBEAT_TIMEOUT).await;
-                let chosen = choice::with_all_leaders(&others, random_u64())?;
-                self.attach_spare(current, chosen).await
-            };
-            if let Some(attached) = found_again.or(moved).await {
-                return attached;
-            }
-        }
-    }
-
-    /// Waits until the current server has lost the leader, and another one has not.
-    async fn with_leader(&self, current: SocketAddr) -> Result<Attached, String> {
-        loop {
-            if self.upstream.cluster(|cluster| cluster.reaches_leader) {
-                self.upstream.changed().await;
-                continue;
-            }
-            match self.search.with_leader(current).await {
-                Ok(dialled) => {
-                    if let Ok(attached) = self.attach(dialled).await
-                        && attached.cluster.reaches_leader
-                    {
-                        return Ok(attached);
-                    }
-                }
-                Err(_) if self.forget_if_deleted().await => {
-                    return Err("it has no leader".to_owned());
-                }
-                Err(Some(other)) => {
-                    self.warn_throttled(format!("this agent's server has no leader; {other}"))
-                }
-                Err(None) => {}
-            }
-            sleep(jittered(SEARCH_PAUSE_MAX)).await;
-        }
-    }
-
     fn warn_throttled(&self, text: String) {
         let is_new = self.last_complaint.replace(text.clone()) != text;
         if self.log_throttle.admit(Instant::now()).is_some() || is_new {
@@ -590,16 +548,20 @@ impl Connector {
     }
 }
 
+fn send_heartbeat(heartbeats: &mpsc::UnboundedSender<Bytes>) {
+    // The reader of the news reports a stream that has ended.
+    let _ = heartbeats.unbounded_send(Bytes::from_static(b"\n"));
+}
+
+fn broken_link(broken: Broken) -> String {
+    format!("the link broke: {broken}")
+}
+
 /// Rounds a wait so that it ends at a multiple of [`HEARTBEAT_SLOT`] on the wall clock.
 fn to_slot(wait: Duration) -> Duration {
     let now = unix_time();
     let beyond = (now + wait + HEARTBEAT_SLOT / 2).as_nanos() % HEARTBEAT_SLOT.as_nanos();
     (wait + HEARTBEAT_SLOT / 2).saturating_sub(Duration::from_nanos(beyond as u64))
-}
-
-/// A random time between half of `pause` and all of it.
-fn jittered(pause: Duration) -> Duration {
-    pause.mul_f64(0.5 + random_fraction() / 2.0)
 }
 
 fn random_fraction() -> f64 {

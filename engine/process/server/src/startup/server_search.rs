@@ -2,7 +2,7 @@
 //!
 //! Candidates are dialled in random order, which spreads the clients, and in parallel with a delay between two,
 //! so that dead servers cost little time (as in RFC 8305). The first server of the client's own cluster ends a
-//! search. [`KnownServers`] decides on any other, after all candidates have answered or failed.
+//! search, unless it is catching up. [`KnownServers`] decides on any other, after all candidates have answered or failed.
 
 use std::{
     cell::{Cell, RefCell},
@@ -52,8 +52,37 @@ pub(crate) struct Dialled {
     pub(crate) answer: ServerAnswer,
     /// The leader that it knows; empty for none.
     leader: String,
+    /// Whether it reaches the leader and has caught up.
+    pub(super) is_fit: bool,
     /// To be logged if the client goes on to use this server.
     pub(super) warning: Option<String>,
+}
+
+impl Dialled {
+    /// Whether another server is likely to be fitter. Without a leader none is, and each dial delays the election.
+    fn is_catching_up(&self) -> bool {
+        !self.is_fit && self.has_leader()
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        !self.leader.is_empty()
+    }
+}
+
+/// Why a client has no server.
+pub(crate) struct NoServer {
+    pub(crate) why: String,
+    /// Whether a server may have been too busy to answer.
+    pub(crate) may_be_overload: bool,
+}
+
+impl From<String> for NoServer {
+    fn from(why: String) -> Self {
+        Self {
+            why,
+            may_be_overload: false,
+        }
+    }
 }
 
 /// The result of dialling all candidates without finding the server that was wanted.
@@ -63,9 +92,18 @@ struct Round {
     others: Vec<Dialled>,
     /// Why the other candidates have not.
     failures: Vec<String>,
+    may_be_overload: bool,
 }
 
 impl Round {
+    /// The first server that will do after all.
+    fn fall_back(mut self, will_do: impl Fn(&Dialled) -> bool) -> Result<Dialled, Self> {
+        match self.others.iter().position(will_do) {
+            Some(at) => Ok(self.others.swap_remove(at)),
+            None => Err(self),
+        }
+    }
+
     fn answers(&self) -> Vec<ServerAnswer> {
         self.others.iter().map(|it| it.answer.clone()).collect()
     }
@@ -174,19 +212,27 @@ impl ServerSearch {
     }
 
     /// Dials a server that the client with the node id `id` may use, `last` only after all others.
-    pub(crate) async fn any(&self, id: &str, last: Option<SocketAddr>) -> Result<Dialled, String> {
+    pub(crate) async fn any(
+        &self,
+        id: &str,
+        last: Option<SocketAddr>,
+    ) -> Result<Dialled, NoServer> {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.sort_by_key(|address| Some(*address) == last);
         let is_own = |it: &Dialled| known.recognises(&it.answer, &candidates);
-        let dialled = match self.first(&candidates, known.is_empty(), is_own).await {
+        let dialled = match self.fittest(&candidates, known.is_empty(), is_own).await {
             Ok(dialled) => dialled,
             Err(mut round) => {
                 for other in round.others.iter_mut().filter(|_| !known.is_empty()) {
                     other.answer.has_restored_node = has_restored_node(&other.link, id).await;
                 }
                 let choice = known.choose(&round.answers());
-                round.take(choice, &known)?
+                let may_be_overload = round.may_be_overload;
+                (round.take(choice, &known)).map_err(|why| NoServer {
+                    why,
+                    may_be_overload,
+                })?
             }
         };
         if known.servers().contains(&dialled.answer.address) || dialled.answer.members.len() <= 1 {
@@ -199,7 +245,7 @@ impl ServerSearch {
         }
         members.sort_by_key(|address| Some(*address) == last);
         let is_peer = |it: &Dialled| it.answer.incarnation == dialled.answer.incarnation;
-        Ok(match self.first(&members, false, is_peer).await {
+        Ok(match self.fittest(&members, false, is_peer).await {
             Ok(peer) => Dialled {
                 warning: dialled.warning,
                 ..peer
@@ -214,19 +260,18 @@ impl ServerSearch {
         Some(self.first(&[address], false, is_own).await.ok()?.link)
     }
 
-    /// Dials a server of the client's cluster other than `current` that knows a leader. If there is none, the error
-    /// names a server that has a leader in another cluster.
-    pub(super) async fn with_leader(&self, current: SocketAddr) -> Result<Dialled, Option<String>> {
+    /// Dials a server of the client's cluster that knows a leader, except at the `skipped` addresses. If there is none,
+    /// the error has the servers that have answered.
+    pub(super) async fn with_leader(
+        &self,
+        skipped: impl Fn(SocketAddr) -> bool,
+    ) -> Result<Dialled, Vec<Dialled>> {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
-        candidates.retain(|address| *address != current);
-        let has_leader = |it: &Dialled| !it.leader.is_empty();
-        let is_better = |it: &Dialled| has_leader(it) && known.recognises(&it.answer, &candidates);
-        let found = self.first(&candidates, false, is_better).await;
-        found.map_err(|round| {
-            let others = round.others.iter().filter(|it| has_leader(it));
-            others.map(|it| known.refusal(&it.answer)).min()
-        })
+        candidates.retain(|address| !skipped(*address));
+        let is_better = |it: &Dialled| it.has_leader() && known.recognises(&it.answer, &candidates);
+        let found = self.fittest(&candidates, false, is_better).await;
+        found.map_err(|round| round.others)
     }
 
     /// The known servers, and then the seeds.
@@ -246,6 +291,18 @@ impl ServerSearch {
         candidates
     }
 
+    /// As [`Self::first`], but a server that is catching up is taken only if no other is wanted.
+    async fn fittest(
+        &self,
+        candidates: &[SocketAddr],
+        may_be_clients: bool,
+        is_wanted: impl Fn(&Dialled) -> bool,
+    ) -> Result<Dialled, Round> {
+        let is_current = |server: &Dialled| is_wanted(server) && !server.is_catching_up();
+        let found = self.first(candidates, may_be_clients, is_current).await;
+        found.or_else(|round| round.fall_back(is_wanted))
+    }
+
     /// The first candidate that accepts a link and is wanted. With `may_be_clients`, no candidate is known to be
     /// a server.
     async fn first(
@@ -257,8 +314,10 @@ impl ServerSearch {
         if let Some(enrolment) = &self.enrolment
             && let Err(failures) = enrolment.ensure(candidates).await
         {
-            let others = Vec::new();
-            return Err(Round { others, failures });
+            return Err(Round {
+                failures,
+                ..Round::default()
+            });
         }
         let (results, mut finished) = mpsc::unbounded();
         let start = |(position, &address): (u32, &SocketAddr)| {
@@ -273,6 +332,7 @@ impl ServerSearch {
         drop(results);
         let mut round = Round::default();
         while let Some((address, result)) = finished.next().await {
+            round.may_be_overload |= result.as_ref().is_err_and(DialError::may_be_overload);
             let why = match result {
                 Ok((_, theirs)) if theirs.hello.datacenter != self.own.datacenter => format!(
                     "it is in datacenter {}, and this agent in {}; check -datacenter",
@@ -283,6 +343,7 @@ impl ServerSearch {
                         link,
                         answer: ServerAnswer::of(address, &theirs),
                         leader: theirs.hello.leader.clone(),
+                        is_fit: theirs.details.and_then(|details| details.is_fit) != Some(false),
                         warning: None,
                     };
                     if is_wanted(&dialled) {

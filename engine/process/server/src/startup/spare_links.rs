@@ -1,7 +1,7 @@
 //! A client agent's links to the servers other than its own.
 //!
-//! A spare link is dialled when a request was refused or a move is considered, or it is left over from rebalancing. It
-//! has no heartbeats, so a task asks for its server's [`ServerReport`] instead, and closes it once it is unused.
+//! A spare link is dialled when a request was refused or a move is considered, or it is left over from rebalancing or a search.
+//! It has no heartbeats, so a task asks for its server's [`ServerReport`] instead, and closes it once it is unused.
 
 use std::{
     cell::{Cell, RefCell},
@@ -102,9 +102,28 @@ impl SpareLinks {
         self.find(address)?.link()
     }
 
+    /// Whether a [`Candidate`] has reported that it is fit.
+    pub(super) fn is_fit(&self, address: SocketAddr) -> bool {
+        let candidate = self.find(address).and_then(|spare| spare.candidate());
+        candidate.is_some_and(|candidate| candidate.report.is_fit)
+    }
+
     /// The other servers that report within `patience`. A later report counts for the next call.
     pub(super) async fn survey(self: &Rc<Self>, patience: Duration) -> Vec<Candidate> {
-        let spares = self.wanted();
+        self.survey_of(self.wanted(), patience).await
+    }
+
+    /// As [`Self::survey`], but only on the links that are open. It dials no server.
+    pub(super) async fn survey_open(&self, patience: Duration) -> Vec<Candidate> {
+        let mut spares = self.spares.borrow().clone();
+        spares.retain(|spare| spare.link().is_some() && Some(spare.address) != self.own.get());
+        for spare in &spares {
+            spare.wanted_at.set(Instant::now());
+        }
+        self.survey_of(spares, patience).await
+    }
+
+    async fn survey_of(&self, spares: Vec<Rc<Spare>>, patience: Duration) -> Vec<Candidate> {
         let is_ready =
             |spare: &&Rc<Spare>| spare.asked_at.get().is_none() && spare.link().is_some();
         for spare in spares.iter().filter(is_ready) {
@@ -151,7 +170,7 @@ impl SpareLinks {
         spares.iter().rfind(|it| it.address == address).cloned()
     }
 
-    /// Keeps the client's former link for as long as it has open streams.
+    /// Keeps a link for as long as it has open streams, or is surveyed.
     pub(super) fn adopt(self: &Rc<Self>, address: SocketAddr, link: Link) {
         self.start(address, Some(link));
     }
@@ -215,7 +234,13 @@ impl SpareLinks {
             if is_over {
                 return;
             }
-            timer::timeout(HEARTBEAT_INTERVAL, spare.report_due.notified()).await;
+            // Without a leader, the client's surveys ask as often as its back-off allows.
+            let pause = if self.is_own_fit() {
+                HEARTBEAT_INTERVAL
+            } else {
+                IDLE_MAX
+            };
+            timer::timeout(pause, spare.report_due.notified()).await;
         }
     }
 

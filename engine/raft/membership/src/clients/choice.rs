@@ -96,7 +96,20 @@ impl Silence {
     }
 }
 
-/// The server to move to from one that has lost the leader of a shard.
+/// The server to move to from one that does not reach the leader. If none is fit, one that is catching up will do,
+/// because it passes the client's heartbeats on.
+pub fn with_leader(others: &[Candidate], random: u64) -> Option<SocketAddr> {
+    let knows_leader = |other: &&Candidate| {
+        other
+            .report
+            .leaders
+            .first()
+            .is_some_and(|leader| !leader.is_empty())
+    };
+    with_all_leaders(others, random).or_else(|| draw(others.iter().filter(knows_leader), random))
+}
+
+/// The server to move to from one that has lost the leader of a shard, or is catching up.
 pub fn with_all_leaders(others: &[Candidate], random: u64) -> Option<SocketAddr> {
     draw(others.iter().filter(|it| it.serves_all_shards()), random)
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use wire::WireError;
 
-use super::advice::AclMode;
+use super::{advice::AclMode, backoff::Allowance};
 use crate::messages::{pack, unpack};
 
 /// Set on an Event frame between servers: the payload is a [`PresenceMessage`].
@@ -68,6 +68,8 @@ pub struct ClusterNews {
     /// The leader of each shard after the first, as in `leader`. Releases before 0.6 do not send them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub further_leaders: Vec<String>,
+    /// How long the client may pause between its searches. Releases before 0.8 neither send nor read it.
+    pub allowance: Allowance,
 }
 
 impl ClusterNews {

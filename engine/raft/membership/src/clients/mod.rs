@@ -13,6 +13,7 @@
 
 pub mod admission;
 pub mod advice;
+pub mod backoff;
 pub mod choice;
 mod known_servers;
 mod liveness;

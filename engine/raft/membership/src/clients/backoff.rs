@@ -1,0 +1,119 @@
+//! The pauses of a client agent between its searches for a server.
+//!
+//! A server that is down costs nothing to dial, but each dial of a busy one delays the fleet. So only searches that
+//! may have met a busy server lead to long pauses. Those could pass for silence, and therefore need the servers'
+//! [`Allowance`], for which the leader waits after an overload or an outage.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The first pause. The clients of a dead leader have another server by the time that its successor is elected.
+const PAUSE_MIN: Duration = Duration::from_millis(40);
+/// The longest pause without an allowance.
+pub const SHORT_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The longest pause with one.
+const LONG_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// An allowance has a second for so many clients, which keeps the rate of their dials the same for any fleet.
+const CLIENTS_PER_SECOND: usize = 2000;
+
+/// The servers' permission to pause for longer than [`SHORT_PAUSE_MAX`]. The default permits nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Allowance {
+    pause_s: u64,
+    /// How long a client must have searched. Calm servers have failed it by then, so the pause costs it no lock.
+    after_s: u64,
+}
+
+impl Allowance {
+    /// The allowance of a fleet whose clients are failed after a silence of `failed_after`.
+    pub fn of(live_clients: usize, failed_after: Duration) -> Self {
+        Self {
+            pause_s: (live_clients / CLIENTS_PER_SECOND) as u64,
+            after_s: failed_after.as_secs(),
+        }
+    }
+
+    /// The longest pause of any client.
+    pub fn pause_max(self) -> Duration {
+        Duration::from_secs(self.pause_s).clamp(SHORT_PAUSE_MAX, LONG_PAUSE_MAX)
+    }
+}
+
+/// A search that has failed.
+#[derive(Clone, Copy, Debug)]
+pub struct Setback {
+    /// Whether a server may have been too busy to answer.
+    pub may_be_overload: bool,
+    /// The time since the client lost its server, or that server its leader.
+    pub searched_for: Duration,
+}
+
+/// The pauses of one client, which double up to their bound.
+#[derive(Clone, Copy, Debug)]
+pub struct Backoff {
+    next: Duration,
+}
+
+impl Backoff {
+    /// For a client that has lost its server.
+    pub const WITHOUT_SERVER: Self = Self { next: PAUSE_MIN };
+    /// For a client whose server has lost the leader.
+    pub const WITHOUT_LEADER: Self = Self {
+        next: SHORT_PAUSE_MAX,
+    };
+
+    /// The pause before the next search.
+    pub fn pause(&mut self, setback: Setback, allowance: Allowance, random: u64) -> Duration {
+        let is_allowed =
+            setback.may_be_overload && setback.searched_for.as_secs() >= allowance.after_s;
+        let bound = self.next.min(match is_allowed {
+            true => allowance.pause_max(),
+            false => SHORT_PAUSE_MAX,
+        });
+        self.next = 2 * bound;
+        // Full jitter spreads a crowd most evenly. For short pauses, it would only add dials.
+        let least = if bound > SHORT_PAUSE_MAX {
+            Duration::ZERO
+        } else {
+            bound / 2
+        };
+        least + (bound - least).mul_f64(random as f64 / u64::MAX as f64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::FAILED_AFTER;
+
+    #[test]
+    fn a_long_pause_needs_an_overload_a_long_search_and_an_allowance() {
+        let fleet = |clients| Allowance::of(clients, FAILED_AFTER);
+        let short = [SHORT_PAUSE_MAX / 2, SHORT_PAUSE_MAX];
+        let long = |bound| [Duration::ZERO, bound];
+        for (may_be_overload, searched_for, allowance, range) in [
+            (
+                true,
+                FAILED_AFTER,
+                fleet(5 * CLIENTS_PER_SECOND),
+                long(Duration::from_secs(5)),
+            ),
+            (true, FAILED_AFTER, fleet(usize::MAX), long(LONG_PAUSE_MAX)),
+            (false, FAILED_AFTER, fleet(100_000), short),
+            (true, FAILED_AFTER / 2, fleet(100_000), short),
+            (true, FAILED_AFTER, fleet(100), short),
+            (true, FAILED_AFTER, Allowance::default(), short),
+        ] {
+            let setback = Setback {
+                may_be_overload,
+                searched_for,
+            };
+            let mut backoff = Backoff::WITHOUT_SERVER;
+            let mut pause = |random| backoff.pause(setback, allowance, random);
+            assert!((0..20).all(|_| pause(u64::MAX) <= range[1]));
+            assert_eq!([0, u64::MAX].map(pause), range, "{setback:?} {allowance:?}");
+        }
+    }
+}
