@@ -7,7 +7,10 @@ use curia_runtime::{
     executor::{self, Backend, ExecutorError, MEMLOCK_BYTES_MIN},
     fd_limit,
 };
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::{
+    fs::{IFlags, ioctl_getflags},
+    process::{Resource, Rlimit, getrlimit, setrlimit},
+};
 
 use super::error::StartError;
 
@@ -175,14 +178,40 @@ pub(crate) fn io_uring_error(error: &io::Error) -> String {
 
 /// Logs a warning if the data directory's file system weakens the log's guarantees.
 pub(crate) fn check_file_system(data_dir: &Path) {
-    let found = rustix::fs::statfs(data_dir).ok();
-    if let Some((name, risk)) = found.and_then(|found| file_system_risk(found.f_type as u32)) {
+    let Ok(found) = rustix::fs::statfs(data_dir) else {
+        return;
+    };
+    let kind = found.f_type as u32;
+    let alternative = match kind {
+        BTRFS if overwrites_in_place(data_dir) => return,
+        BTRFS => ", or use a directory that got `chattr +C` while it was empty",
+        _ => "",
+    };
+    if let Some((name, risk)) = file_system_risk(kind) {
         log::warn!(
             target: "agent",
-            "data directory {} is on {name}: {risk}; put -data-dir on ext4 or XFS",
+            "data directory {} is on {name}: {risk}; put -data-dir on ext4 or XFS{alternative}",
             data_dir.display()
         );
     }
+}
+
+/// Whether `directory` and its entries have the attribute of `chattr +C`. Only entries that are created later inherit it.
+fn overwrites_in_place(directory: &Path) -> bool {
+    let has_attribute = |path: &Path| {
+        let file = fs::File::open(path).ok();
+        file.and_then(|file| ioctl_getflags(file).ok())
+            .is_some_and(|flags| flags.contains(IFlags::NOCOW))
+    };
+    let paths = fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    has_attribute(directory)
+        && paths
+            .filter(|path| path.is_file() || path.is_dir())
+            .all(|path| has_attribute(&path))
 }
 
 /// The name of a file system type that does not suit the log, and the reason.
