@@ -2,6 +2,7 @@
 
 mod autopilot;
 mod cluster_events;
+mod failed_writes;
 mod follower_reads;
 mod histories;
 mod kills;

@@ -21,6 +21,8 @@ pub struct HttpError {
     pub(crate) line: Option<NonZeroU32>,
     /// It comes from a failure that [rules out an effect](is_rejection).
     pub(crate) is_rejection: bool,
+    /// The failure in this datacenter that it reports, if any.
+    pub(crate) cause: Option<FailureKind>,
 }
 
 impl HttpError {
@@ -32,6 +34,7 @@ impl HttpError {
             close: false,
             line: None,
             is_rejection: false,
+            cause: None,
         }
     }
 
@@ -146,6 +149,7 @@ impl From<Failure> for HttpError {
             }
         };
         refusal.is_rejection = is_rejection(&failure);
+        refusal.cause = Some(failure.kind);
         if failure.retry_after_ms > 0 {
             refusal.retry_after_s = Some(failure.retry_after_ms.div_ceil(1000));
         }

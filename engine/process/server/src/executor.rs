@@ -449,6 +449,7 @@ impl Executor {
         Phase::Serving(Serving {
             event_loop: Rc::clone(&self.event_loop),
             router: self.router.clone(),
+            meter: Rc::new(self.event_loop.status_cache.meter().clone()),
             admission: Admission::shared(AdmissionLimits::default(), &self.place.native_requests),
             acl_resolver: self.service.acl_resolver(),
             service: self.service.clone(),

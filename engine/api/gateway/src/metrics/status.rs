@@ -8,6 +8,7 @@ use std::{
 };
 
 use curia_membership::status::TimedWrites;
+use wire::FailureKind;
 
 use super::{Block, Counted, Meter, Meters, Timed, add};
 
@@ -46,9 +47,22 @@ impl Meter {
         add(&counters.forwarded, 1);
     }
 
-    /// Counts a write that has found no leader or server, or whose outcome is unknown.
-    pub fn count_failed_write(&self) {
-        add(&self.block().status.failed_writes, 1);
+    /// Counts a client's write that has ended with `kind`, if that shows trouble which no other counter has.
+    ///
+    /// The server that answers the client or its agent calls this, and not the leader behind it. A client agent calls it
+    /// only if no server has answered. Refusals at the limits of an HTTP address are [counted apart](Meters::http_refusals).
+    #[cold]
+    pub fn count_failed_write(&self, kind: FailureKind) {
+        use FailureKind::*;
+        match kind {
+            NoLeader | OutcomeUnknown | Busy => add(&self.block().status.failed_writes, 1),
+            // The shard counts these by their cause.
+            DiskFull => {}
+            // These send the client to another server, as in each planned restart.
+            NotLeader | NotMember | ShuttingDown => {}
+            // These concern one request.
+            Invalid | TooLarge | SpansShards | Refused | Forbidden | Internal => {}
+        }
     }
 
     /// Sets the number of the agent's services and checks that the catalog refuses.

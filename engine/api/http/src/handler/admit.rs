@@ -90,6 +90,8 @@ pub(crate) struct Admitted<G: Gateway> {
     timer: Option<usize>,
     is_server_error: bool,
     is_kv: bool,
+    /// By its method, until a transaction turns out to only read.
+    pub(crate) is_write: Cell<bool>,
     /// The client index of the command that it has applied; 0 if none was noted.
     pub(super) applied_index: Cell<u64>,
     pub(super) audited: Option<Audited>,
@@ -127,6 +129,7 @@ pub(crate) fn admit<G: Gateway>(
         timer: (request.served).and_then(|served| TIMED_ROUTES.name(served, request.method)),
         is_server_error: false,
         is_kv: matches!(request.route, Route::Kv(_)),
+        is_write: Cell::new(!request.method.is_safe()),
         applied_index: Cell::new(0),
         audited: context.audit(!request.method.is_safe(), |begin| request.audit(begin)),
         line: request.access_log_line(),
@@ -255,6 +258,9 @@ impl<G: Gateway> Admitted<G> {
 
     /// Notes the error that a request ends with. Only a request for a key is known to have no other command.
     pub(crate) fn note_error(&self, error: &HttpError) {
+        if let Some(kind) = error.cause.filter(|_| self.is_write.get()) {
+            self.context.meter.count_failed_write(kind);
+        }
         if self.is_kv && error.is_rejection {
             self.note(Effect::Rejected(0));
         }

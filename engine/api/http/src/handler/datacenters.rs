@@ -50,7 +50,11 @@ pub(crate) fn forward<'a, G: Gateway>(
         parts.uri = target(parts.uri.path(), parts.uri.query())
             .parse()
             .map_err(|error| HttpError::bad(format!("Invalid request path: {error}")))?;
-        relay(request, &parts, body, &destination, None).await
+        let relayed = relay(request, &parts, body, &destination, None).await;
+        relayed.map_err(|error| HttpError {
+            cause: None,
+            ..error
+        })
     })
 }
 

@@ -22,7 +22,7 @@ use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts,
 };
-use wire::KvRow;
+use wire::{FailureKind, KvRow};
 
 use super::{
     account::application_at,
@@ -260,13 +260,11 @@ impl Relay<'_> {
             let links = &*self.destination.links;
             let is_own_write = lists.is_some() && !request.is_read;
             let begun = (is_own_write && self.is_timed(&route, &params)).then(Instant::now);
-            let relayed = curia_link::relay_kv(links, &request, command.as_ref(), hold).await;
-            if is_own_write && relayed.is_err() {
-                context.meter.count_failed_write();
-            } else if let Some(begun) = begun {
+            let answer = curia_link::relay_kv(links, &request, command.as_ref(), hold).await?;
+            if let Some(begun) = begun {
                 context.meter.count_forwarded_write(begun.elapsed());
             }
-            relayed?
+            answer
         };
 
         if let Answer::Response(response) = &answer
@@ -392,7 +390,7 @@ impl Relay<'_> {
     ) -> Result<Response<LinkBody>, HttpError> {
         let deadline = Instant::now() + self.info.hold;
         let link = self.destination.links.link(deadline).await;
-        let link = link.map_err(HttpError::internal)?;
+        let link = link.map_err(LinkError::NotActedOn)?;
         if let Some(length) = parts.headers.get(header::CONTENT_LENGTH)
             && parts.method == Method::PUT
         {
@@ -453,6 +451,13 @@ fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) {
 
 impl From<LinkError> for HttpError {
     fn from(error: LinkError) -> Self {
-        Self::internal(error.to_string())
+        let kind = match error {
+            LinkError::NotActedOn(_) => FailureKind::NoLeader,
+            LinkError::OutcomeUnknown(_) => FailureKind::OutcomeUnknown,
+        };
+        Self {
+            cause: Some(kind),
+            ..Self::internal(error.to_string())
+        }
     }
 }

@@ -589,3 +589,31 @@ fn every_failure_of_the_cluster_has_its_status() {
         }
     }
 }
+
+#[test]
+fn only_writes_that_the_cluster_has_failed_count_for_the_status() {
+    let meter = curia_gateway::metrics::Meter::default();
+    let shared = meter.clone();
+    let server = Server::with(Default::default(), move |state| state.meter = Some(shared));
+    for kind in FailureKind::ALL {
+        let before = meter.meters().failed_writes();
+        server.state().failure = Some(failure(kind, "why"));
+        server.get("/v1/kv/k");
+        server.put("/v1/kv/k", "v");
+        for verb in ["get", "set"] {
+            server.put(
+                "/v1/txn",
+                json!([{"KV": {"Verb": verb, "Key": "k"}}]).to_string(),
+            );
+        }
+        let counts = matches!(
+            kind,
+            FailureKind::NoLeader | FailureKind::OutcomeUnknown | FailureKind::Busy
+        );
+        assert_eq!(
+            meter.meters().failed_writes() - before,
+            2 * u64::from(counts),
+            "{kind:?}"
+        );
+    }
+}

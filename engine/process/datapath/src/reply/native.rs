@@ -16,6 +16,7 @@ use curia_gateway::{
     audit::{Audited, Effect},
     deletions::Deletions,
     flow_control::Window,
+    metrics::Meter,
     open_views::OpenView,
 };
 use curia_runtime::{
@@ -109,10 +110,15 @@ pub struct NativeSink {
     pub audited: Cell<Option<Audited>>,
     /// Its recursive deletes, until the answer begins.
     pub deletions: Cell<Deletions>,
+    /// Counts the failure of a client's write; `None` for other requests.
+    pub write_meter: Option<Rc<Meter>>,
 }
 
 impl NativeSink {
     fn push(&self, reply: &WireReply) {
+        if let (ReplyBody::Failed(failure), Some(meter)) = (&reply.body, &self.write_meter) {
+            meter.count_failed_write(failure.kind);
+        }
         self.deletions.take().finish(|| was_applied(reply));
         if let Some(audited) = self.audited.take() {
             complete_audit(audited, reply);

@@ -385,23 +385,10 @@ impl Router {
         };
         if self.awaits_shards(shard, &command) {
             // Boxed, so that it does not enlarge the future of other writes.
-            return Box::pin(self.change_session(command))
-                .await
-                .inspect_err(|it| self.count_failure(it));
+            return Box::pin(self.change_session(command)).await;
         }
         self.hold(shard, || self.try_write(shard, command.clone()))
             .await
-            .inspect_err(|it| self.count_failure(it))
-    }
-
-    #[cold]
-    fn count_failure(&self, failure: &Failure) {
-        if matches!(
-            failure.kind,
-            FailureKind::NoLeader | FailureKind::OutcomeUnknown
-        ) {
-            self.meter().count_failed_write();
-        }
     }
 
     /// [`ClusterRequests::write`] for a command that has its class.

@@ -494,6 +494,10 @@ impl Carrier {
 
     /// Answers a flight that has ended. The caller flushes.
     fn fail(&self, id: RequestId, flight: Flight, why: Failure) {
+        // `Busy` is the answer of a server, which has counted it.
+        if flight.is_write && why.kind != FailureKind::Busy {
+            self.caller.meter().count_failed_write(why.kind);
+        }
         let reply = without_meta(Index(0), ReplyBody::Failed(why));
         if let Some(audited) = flight.admitted.audited {
             complete_audit(audited, &reply);

@@ -19,6 +19,7 @@ use curia_gateway::{
     ClusterView,
     auth::AclResolver,
     flow_control::{Window, Windows, may_be_long},
+    metrics::Meter,
 };
 use curia_http::{HttpService, NativeAdmitted, NativeCaller, NativeRequest};
 use curia_link::LinkRoutes;
@@ -36,8 +37,8 @@ use futures_channel::{
 };
 use futures_lite::StreamExt;
 use wire::{
-    ClusterStatus, FLAG_NO_FORWARD, Failure, Frame, Index, QueryBody, ReplyBody, RequestId, Token,
-    limits,
+    ClusterStatus, FLAG_NO_FORWARD, Failure, Frame, FrameKind, Index, QueryBody, ReplyBody,
+    RequestId, Token, limits,
 };
 
 use super::{displaced::ShardQueries, slots, upgrade};
@@ -257,7 +258,7 @@ impl Dispatcher {
     ) -> Result<(), Failure> {
         let mut received = NativeRequest::new(frame, token);
         let mut admitted = received.admit(&serving.service, self.address, self.caller.as_ref())?;
-        match self.accept_from_client(serving, &mut received, &mut admitted) {
+        let taken = match self.accept_from_client(serving, &mut received, &mut admitted) {
             Ok(Some(accepted)) => self.route(serving, frame, accepted, admitted),
             Ok(None) => {
                 self.name_leader(&serving.router, frame);
@@ -265,7 +266,18 @@ impl Dispatcher {
                 Ok(())
             }
             Err(why) => Err(admitted.refuse(why)),
+        };
+        if let Err(why) = &taken
+            && let Some(meter) = self.write_meter(serving, frame)
+        {
+            meter.count_failed_write(why.kind);
         }
+        taken
+    }
+
+    /// What counts the failure of a request, if that is a client's write. A peer counts those that it has forwarded.
+    fn write_meter<'s>(&self, serving: &'s Serving, frame: &Frame) -> Option<&'s Rc<Meter>> {
+        (self.is_client() && frame.kind == FrameKind::Propose).then_some(&serving.meter)
     }
 
     fn take_from_peer(&self, serving: &Serving, frame: &Frame) -> Result<(), Failure> {
@@ -301,6 +313,8 @@ pub fn refuse(write_buffer: &Rc<WriteBuffer>, frame: &Frame, why: Failure) {
 pub struct Serving {
     /// The executor's event loop.
     pub event_loop: Rc<EventLoop>,
+    /// The executor's metrics. Each write holds them, and a clone of the `Meter` would touch a counter of all executors.
+    pub meter: Rc<Meter>,
     /// Routes requests to the shards.
     pub router: Router,
     /// Admission control of all native clients together.

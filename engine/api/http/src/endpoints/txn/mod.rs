@@ -179,6 +179,7 @@ async fn put<G: Gateway>(
     }
     if !errors.is_empty() {
         let reads_only = items.iter().all(KvItem::reads);
+        request.admitted.is_write.set(!reads_only);
         return refused(context, params, &errors, reads_only, style).await;
     }
     let ops: Vec<_> = parsed.iter().map(Parsed::op).collect();
@@ -186,6 +187,7 @@ async fn put<G: Gateway>(
     let command = Command::Txn(ops).encode();
     rate_limit::take(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
+        request.admitted.is_write.set(false);
         let _stopwatch = context.meter.begin(Timed::TxnRead);
         return read(context, principal, params, command, style).await;
     }
@@ -320,6 +322,7 @@ async fn mixed<G: Gateway>(
             }),
         }
     }
+    request.admitted.is_write.set(!reads_only);
     if errors.is_empty() {
         errors = auth::wrong_ops(&context.gateway, principal, &ops).await?;
     }

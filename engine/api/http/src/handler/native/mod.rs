@@ -16,7 +16,7 @@ use std::{
 };
 
 use curia_config::http_limits::HttpLimits;
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, metrics::Meter};
 use curia_link::LocalFuture;
 use curia_runtime::write_buffer::WriteBuffer;
 use futures_lite::AsyncRead;
@@ -49,6 +49,11 @@ impl<G: Gateway> NativeCaller<G> {
     /// The present limits of the HTTP API.
     pub fn limits(&self) -> HttpLimits {
         self.context.limits()
+    }
+
+    /// The metrics of its executor.
+    pub fn meter(&self) -> &Meter {
+        &self.context.meter
     }
 
     /// The write half of an upgraded connection.

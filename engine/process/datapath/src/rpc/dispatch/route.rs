@@ -69,6 +69,7 @@ impl Dispatcher {
             before_writes: Cell::new(self.before_writes(request)),
             audited: Cell::new(admitted.audited),
             deletions: Cell::new(accepted.deletions),
+            write_meter: self.write_meter(serving, frame).cloned(),
         };
         match route {
             Route::Shard => self.ask_shard(serving, frame, accepted.request, waiting, sink),
