@@ -1,6 +1,6 @@
 //! A seeded test that a client agent's lists and DNS answers, and a server's cached results, equal what the catalog holds.
 //!
-//! Each run draws a seed and prints it. `SEED=n` repeats its actions.
+//! Each run draws a seed and prints it. `SEED=n` repeats its actions. An odd seed sets `use_cache` at the client agent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +31,9 @@ const WEB: &str = "/v1/health/service/web";
 const NODES: u8 = 40;
 /// The cached results of so small a limit have 4 MiB.
 const MEMORY: &str = "-set=limits.memory_mb=64";
-/// Lists of about 100 KB that are more than that.
-const EVICTING_LISTS: usize = 60;
+/// Lists of 50 to 100 KB that are far more than that.
+const EVICTING_LISTS_MAX: usize = 400;
+const EVICTIONS_MIN: usize = 10;
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -42,7 +43,10 @@ enum Action {
     Deny(BTreeSet<u8>),
     Save,
     Restore,
+    /// Lists that are read once take the room of the unused ones.
     Evict,
+    /// Lists in use take that room, and keep it.
+    Fill,
     /// The token is deleted, and another takes its place.
     Revoke,
     /// The agent's server is restarted.
@@ -105,10 +109,14 @@ fn write(server: &Server, path: &str, body: Value) {
     server.put_until_ok(&acl::with(path, ROOT), body.to_string());
 }
 
-fn actions() -> Vec<Action> {
+fn seed() -> u64 {
     let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
     let seed = env::var("SEED").map_or_else(|_| now(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
+    seed
+}
+
+fn actions(seed: u64) -> Vec<Action> {
     let mut runner = TestRunner::new(ProptestConfig {
         rng_seed: RngSeed::Fixed(seed),
         ..ProptestConfig::default()
@@ -117,6 +125,7 @@ fn actions() -> Vec<Action> {
     let mut actions = drawn.unwrap().current();
     actions.extend([
         Action::Evict,
+        Action::Fill,
         Action::Deregister(0),
         Action::Revoke,
         Action::Move,
@@ -161,6 +170,33 @@ fn uncached(number: usize) -> String {
     format!("{WEB}?filter=Service.Port!={}", 1000 + number)
 }
 
+/// Reads the list without the nodes that the bits of `subset` select. Equal rows would be one list at the agent.
+fn read_subset(agent: &Server, model: &Model, subset: u64, parameters: &str) {
+    let (mut terms, mut expected) = (vec!["Service.Port==80".to_owned()], Vec::new());
+    for (bit, (node, status)) in model.visible().enumerate() {
+        match subset >> bit & 1 {
+            0 => expected.push((json!(name(node)), json!(status))),
+            _ => terms.push(format!("Node.Node!={}", name(node))),
+        }
+    }
+    let path = format!("{WEB}?filter={}{parameters}", terms.join("%20and%20"));
+    let list = agent.get_until_ok(&acl::with(&path, &model.token));
+    assert_eq!(statuses(&list.json()), expected, "{path}");
+}
+
+/// Reads new lists until the agent has evicted [`EVICTIONS_MIN`] others.
+fn evict(agent: &Server, model: &Model, subsets: impl Iterator<Item = u64>, parameters: &str) {
+    let evictions = || agent.log_text().matches("evicted an unused list").count();
+    let wanted = evictions() + EVICTIONS_MIN;
+    let has_evicted = subsets.take(EVICTING_LISTS_MAX).any(|subset| {
+        read_subset(agent, model, subset, parameters);
+        evictions() >= wanted
+    });
+    assert!(has_evicted, "{} of {wanted} evictions", evictions());
+    // The first subset is the first to be evicted.
+    read_subset(agent, model, 1, "");
+}
+
 #[test]
 fn a_client_agent_answers_as_a_server_through_changes_evictions_revocations_restores_and_moves() {
     let mut group = acl::guarded_with(3, json!({}), &[MEMORY]);
@@ -176,12 +212,19 @@ fn a_client_agent_answers_as_a_server_through_changes_evictions_revocations_rest
         let token = acl::token(server, links.clone());
         token["SecretID"].as_str().unwrap().to_owned()
     };
+    let seed = seed();
+    let use_cache = seed % 2 == 1;
     let agent = client(
         &group,
         4,
         "a",
         0,
-        &[&format!("-set=acl.tokens.agent={ROOT}"), MEMORY],
+        &[
+            &format!("-set=acl.tokens.agent={ROOT}"),
+            &format!("-set=dns_config.use_cache={use_cache}"),
+            "-log-level=debug",
+            MEMORY,
+        ],
     );
 
     let mut model = Model {
@@ -201,7 +244,10 @@ fn a_client_agent_answers_as_a_server_through_changes_evictions_revocations_rest
     let mut saved = save(&group[0], &model);
     let mut numbers = 0..;
     let mut last = wait_for_model(&group, &model, numbers.next().unwrap());
-    let actions = actions();
+    let actions = actions(seed);
+    // What DNS may answer: with `use_cache`, also what it should have answered earlier.
+    let mut dns_answers = Vec::new();
+    let mut subsets = 1..;
     for (step, action) in actions.iter().enumerate() {
         let so_far = &actions[..=step];
         let (server, token) = (&group[0], model.token.clone());
@@ -237,13 +283,8 @@ fn a_client_agent_answers_as_a_server_through_changes_evictions_revocations_rest
                 server.put_ok(&acl::with("/v1/snapshot", ROOT), &saved.0);
                 model = saved.1.clone();
             }
-            Action::Evict => {
-                // A repeated list is in use, and takes the room of the others.
-                for number in numbers.by_ref().take(EVICTING_LISTS) {
-                    agent
-                        .get_until_ok(&acl::with(&format!("{}&index=0", uncached(number)), &token));
-                }
-            }
+            Action::Evict => evict(&agent, &model, &mut subsets, ""),
+            Action::Fill => evict(&agent, &model, &mut subsets, "&index=0"),
             Action::Revoke => {
                 let path = format!("/v1/acl/token/{}", acl::accessor(server, &token));
                 assert!(acl::delete(server, &path, ROOT).is_true());
@@ -279,9 +320,30 @@ fn a_client_agent_answers_as_a_server_through_changes_evictions_revocations_rest
         }
         let healthy = model.visible().filter(|(_, status)| *status != "critical");
         let addresses = Vec::from_iter(healthy.map(|(node, _)| address(node)));
-        for asked in [&group[0], &agent] {
-            let (_, found) = lookup(asked, "web.service.consul.", Transport::Tcp).unwrap();
-            assert_eq!(found, addresses, "{so_far:?}");
+        let resolve = |asked| {
+            lookup(asked, "web.service.consul.", Transport::Tcp)
+                .unwrap()
+                .1
+        };
+        assert_eq!(resolve(&group[0]), addresses, "{so_far:?}");
+        if !use_cache {
+            dns_answers.clear();
         }
+        dns_answers.push(addresses.clone());
+        // A cached answer lasts a second, so only rare actions wait for its end.
+        let must_be_current = matches!(action, Action::Evict | Action::Move | Action::Restore);
+        wait_for("a current DNS answer", || {
+            let found = resolve(&agent);
+            let position = dns_answers.iter().position(|answer| *answer == found);
+            dns_answers.drain(..position.unwrap_or_else(|| panic!("{found:?} after {so_far:?}")));
+            check(found == addresses || !must_be_current, || {
+                format!("{found:?}")
+            })
+        });
     }
+    // The agent asks again after a wrong delta, so no result shows one.
+    assert!(
+        !agent.log_text().contains("does not match its digest"),
+        "{actions:?}"
+    );
 }

@@ -8,7 +8,11 @@
 //!
 //! Invariant: a new list evicts only unused ones. The others leave only when other kinds of memory need their room.
 
-use std::{collections::BTreeMap, rc::Rc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
 
 use curia_budget::{Budget, IDLE_MAX, Kind, Lru};
 use curia_query::shared::digest;
@@ -22,7 +26,7 @@ pub(super) const EVICTED_REQUESTS_MAX: usize = 16_384;
 /// Lists in use are evicted once their kind should free this fraction of its memory. One new list is less.
 const EXCESS_DIVISOR: usize = 8;
 
-/// By the [key](super::key) of their requests. No key is in two maps.
+/// By the [key](super::key) of their requests. No key is both in use and unused.
 pub(super) struct Bases {
     /// By the number of the request.
     held: BTreeMap<u64, Rc<List>>,
@@ -108,8 +112,10 @@ impl Bases {
         let budget = self.unused.budget().clone();
         let unused_max = budget.unused_bytes_max(Kind::Views);
         while (self.unused_tally.bytes() > unused_max || !budget.has_room(Kind::Views))
-            && let Some((key, _)) = self.unused.pop()
+            && let Some((key, entry)) = self.unused.pop()
         {
+            // Without the key, which has a token.
+            log::debug!(target: "agent.cache", "evicted an unused list: bytes={}", entry.list.bytes());
             self.evicted.insert(digest(&key), (), 0);
             if self.evicted.len() > EVICTED_REQUESTS_MAX {
                 self.evicted.pop();
@@ -136,5 +142,17 @@ impl Bases {
             .sweep_by(|key, _, idle| idle <= IDLE_MAX && !is_void(key));
         self.evicted.sweep_by(|_, (), idle| idle <= IN_USE_MAX);
         self.trim();
+    }
+
+    /// Panics if the maps disagree with each other, with the tally or with their limit.
+    pub(super) fn check_invariants(&self) {
+        let in_use = BTreeSet::from_iter(self.in_use.iter().map(|(key, _)| key));
+        assert!(
+            self.unused.iter().all(|(key, _)| !in_use.contains(key)),
+            "broken invariant: no key is both in use and unused"
+        );
+        assert!(self.evicted.len() <= EVICTED_REQUESTS_MAX);
+        let unused = self.unused.iter().map(|(_, entry)| entry);
+        self.unused_tally.check_recount("unused lists", unused);
     }
 }

@@ -21,7 +21,7 @@ pub enum Content {
 }
 
 /// What identifies a [`List`] at an agent.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Id {
     /// A server's name for it.
     Name(u64),
@@ -43,6 +43,18 @@ impl Index {
         let list = List::new(content, Some((id, Rc::clone(self))));
         self.0.borrow_mut().insert(id, Rc::downgrade(&list));
         list
+    }
+
+    /// Panics unless each entry is a list that exists and has that id.
+    pub(super) fn check_invariants(&self) {
+        for (id, list) in self.0.borrow().iter() {
+            let own_id = list.upgrade().and_then(|list| Some(list.place.as_ref()?.0));
+            assert_eq!(
+                own_id,
+                Some(*id),
+                "broken invariant: the index has only existing lists"
+            );
+        }
     }
 }
 
@@ -128,6 +140,21 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn bytes(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// Panics unless it counts exactly these entries. `what` names them.
+    pub(super) fn check_recount<'e>(&self, what: &str, entries: impl Iterator<Item = &'e Counted>) {
+        let (mut holders, mut bytes) = (AHashMap::new(), 0);
+        for entry in entries {
+            let count = holders.entry(Rc::as_ptr(&entry.list)).or_insert(0);
+            *count += 1;
+            bytes += entry.own_bytes + if *count == 1 { entry.list.bytes } else { 0 };
+        }
+        assert_eq!(
+            (self.bytes(), &*self.holders.borrow()),
+            (bytes, &holders),
+            "broken invariant: the tally of {what} equals its recount"
+        );
     }
 
     /// Counts an entry with this list, and with `heap_bytes` of its own.

@@ -59,8 +59,8 @@ struct Holder {
 
 struct Entry {
     fallback: Rc<Fallback>,
-    /// For its holder, and among all results.
-    _counted: [Counted; 2],
+    for_holder: Counted,
+    among_all: Counted,
 }
 
 /// The results, by interface, token and request.
@@ -109,7 +109,8 @@ impl OutageResults {
                 });
             let count = |tally: &Rc<Tally>| tally.count(Rc::clone(&fallback.list), bytes);
             let entry = Entry {
-                _counted: [&holder.tally, &self.tally].map(count),
+                for_holder: count(&holder.tally),
+                among_all: count(&self.tally),
                 fallback: Rc::new(fallback),
             };
             holder.results.insert(key.into(), entry, bytes);
@@ -149,6 +150,22 @@ impl OutageResults {
                 });
             }
         });
+    }
+
+    /// Panics unless each tally equals its recount.
+    pub(super) fn check_invariants(&self) {
+        let holders = self.holders.borrow();
+        let holders = holders
+            .iter()
+            .flat_map(|of_interface| of_interface.values());
+        for holder in holders.clone() {
+            let entries = holder.results.iter().map(|(_, entry)| &entry.for_holder);
+            holder.tally.check_recount("a token's results", entries);
+        }
+        let results = holders.flat_map(|holder| holder.results.iter());
+        let entries = results.map(|(_, entry)| &entry.among_all);
+        self.tally
+            .check_recount("the results for an outage", entries);
     }
 
     /// Runs `change`, and then evicts what is beyond the share.

@@ -12,7 +12,7 @@ use curia_acl::ANONYMOUS_SECRET;
 use curia_budget::{Budget, Kind};
 use curia_gateway::json_elements::Elements;
 use curia_query::shared::{ENDPOINTS_CHUNK_BYTES_MAX, Listing, apply_delta, digest};
-use curia_runtime::latch::Latch;
+use curia_runtime::{latch::Latch, log_throttle::BurstThrottle};
 use http::{Response, header};
 
 use super::{
@@ -31,6 +31,7 @@ pub struct Lists {
     bases: RefCell<Bases>,
     /// The names of the lists that are being received. Each is set when that has ended.
     arriving: RefCell<AHashMap<u64, Latch>>,
+    mismatches: BurstThrottle,
     /// The results that answer while no server does.
     pub outage: OutageResults,
 }
@@ -65,7 +66,7 @@ enum Received {
     List(Rc<List>),
     /// There is no room for it, and its body is the unread text.
     PassesThrough,
-    /// Its base was evicted, its body has broken off, or its digest differs.
+    /// Its base was evicted, its body has broken off, or its rows are not those described.
     Unusable,
 }
 
@@ -77,6 +78,7 @@ impl Lists {
             index: Rc::default(),
             bases: Bases::new(budget).into(),
             arriving: RefCell::default(),
+            mismatches: BurstThrottle::default(),
             outage: OutageResults::new(budget),
         }
     }
@@ -174,27 +176,40 @@ impl Lists {
         let rows = if described.is_delta {
             let delta = body.whole(DELTA_BYTES_MAX).await.ok();
             let base = self.bases.borrow().base(claim);
-            (base.zip(delta)).and_then(|(base, delta)| {
-                apply_delta(base.rows()?, &delta, bytes, chunk_bytes_max, budget)
-            })
+            let Some((base, delta)) = base.zip(delta) else {
+                return Received::Unusable;
+            };
+            base.rows()
+                .and_then(|rows| apply_delta(rows, &delta, bytes, chunk_bytes_max, budget))
         } else {
             self.bases.borrow_mut().trim();
             let Some(_while_it_arrives) = budget.try_charge(Kind::Views, bytes) else {
                 return Received::PassesThrough;
             };
             let text = std::mem::take(body).into();
-            match Elements::after(text, described.head_bytes).await {
-                Ok(elements) => (elements.into_rows(bytes, chunk_bytes_max, budget).await).ok(),
-                Err(_) => None,
-            }
+            let Ok(elements) = Elements::after(text, described.head_bytes).await else {
+                return Received::Unusable;
+            };
+            let Ok(rows) = elements.into_rows(bytes, chunk_bytes_max, budget).await else {
+                return Received::Unusable;
+            };
+            Some(rows)
         };
-        rows.filter(is_described)
-            .map_or(Received::Unusable, |rows| {
-                Received::List(
-                    self.index
-                        .add(Id::Name(described.name), Content::Rows(rows)),
-                )
-            })
+        let Some(rows) = rows.filter(is_described) else {
+            if let Some(suffix) = self.mismatches.admit(Instant::now()) {
+                log::warn!(
+                    target: "agent.cache",
+                    "a list from the server does not match its digest, and is read again in full; report this as a \
+                     bug: delta={}{suffix}",
+                    described.is_delta
+                );
+            }
+            return Received::Unusable;
+        };
+        Received::List(
+            self.index
+                .add(Id::Name(described.name), Content::Rows(rows)),
+        )
     }
 
     /// The list that a response of [`Self::relay`] has as its body, if the table still has it.
@@ -216,13 +231,18 @@ impl Lists {
     }
 
     /// At each [`SWEEP_INTERVAL`](curia_budget::SWEEP_INTERVAL): drops idle lists, and those of deleted tokens.
-    /// `has_server` is false while a client agent has none.
+    /// `has_server` is false while a client agent has none. Builds with assertions then recount the table.
     pub fn sweep(&self, has_server: bool, is_deleted: impl Fn(&str) -> bool) {
         self.outage.sweep(has_server, &is_deleted);
         self.bases.borrow_mut().sweep(|key| {
             let token = key.split(|byte| *byte == b'\n').next().unwrap_or_default();
             str::from_utf8(token).is_ok_and(&is_deleted)
         });
+        if cfg!(debug_assertions) {
+            self.index.check_invariants();
+            self.bases.borrow().check_invariants();
+            self.outage.check_invariants();
+        }
     }
 }
 

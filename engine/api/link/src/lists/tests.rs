@@ -293,6 +293,17 @@ fn evicted_requests_max_is_reached() {
     );
 }
 
+#[test]
+#[should_panic(expected = "equals its recount")]
+fn a_recount_finds_an_entry_that_is_in_no_map() {
+    let (tally, list) = (
+        Rc::<list::Tally>::default(),
+        List::of_rows(listing("web", 0)),
+    );
+    let entries = [1, 2].map(|bytes| tally.count(Rc::clone(&list), bytes));
+    tally.check_recount("two entries", entries.iter().take(1));
+}
+
 fn offer(server: &SentLists, name: &'static str, base: u64, listing: &Listing) -> Option<Offer> {
     let mut headers = HeaderMap::new();
     headers.insert(name, header_of(format!("{base:x}")));
@@ -424,6 +435,7 @@ proptest! {
                 servers[server].state.version.set(version / 20 * 20);
                 servers[server].answer(&lists, &service, &request(&service, &token)).await;
                 assert_eq!(servers[server].state.sent.take().len(), 1, "no second request");
+                lists.sweep(true, |_| false);
             }
         });
     }
