@@ -41,4 +41,4 @@ pub use messages::{
     AgentToken, CertificateRequest, Details, Disk, Greeting, LinkDetails, Memory, Profile, Report,
 };
 pub use roster::{Progress, Roster, Settings};
-pub use view::{Server, View};
+pub use view::{Server, View, quorum};

@@ -109,7 +109,7 @@ pub(crate) enum Obstacle {
 }
 
 /// Votes needed among `voters`.
-pub(crate) fn quorum(voters: usize) -> usize {
+pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 

@@ -77,16 +77,23 @@ pub(crate) fn is_wanted<R: RowStream>(
 ) -> bool {
     let qualifies = |bytes| bytes >= GZIP_BYTES_MIN && is_for(connection, asked);
     match &reply.content {
-        // A listing of settings may begin with a key or a certificate.
         Content::Whole(body) => {
-            qualifies(body.len()) && (is_repetitive(body) || is_repetitive(&body[body.len() / 2..]))
+            qualifies(body.len()) && is_compressible(body.len(), |offset| &body[offset..])
         }
         Content::Shared(shared) => qualifies(shared.text().len()),
         Content::Deferred(text) => {
-            qualifies(text.len()) && is_repetitive(&text.start(SAMPLE_BYTES))
+            qualifies(text.len())
+                && is_compressible(text.len(), |offset| text.sample(offset, SAMPLE_BYTES))
         }
         _ => false,
     }
+}
+
+/// Judges a body by its start and its middle, because a listing of settings may begin with a key or a certificate.
+fn is_compressible<S: AsRef<[u8]>>(body_bytes: usize, sample_at: impl Fn(usize) -> S) -> bool {
+    [0, body_bytes / 2]
+        .into_iter()
+        .any(|offset| is_repetitive(sample_at(offset).as_ref()))
 }
 
 /// Whether at least one in 32 sequences of four bytes at the start of `body` has occurred before. Deflate saves little

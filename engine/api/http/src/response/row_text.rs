@@ -114,15 +114,21 @@ impl RowText {
         self.take(ANSWER_PIECE_BYTES)
     }
 
-    /// About the first `bytes`, which stay in the queue.
-    pub(crate) fn start(&self, bytes: usize) -> Vec<u8> {
+    /// About `bytes` from about `offset` on. They stay in the queue, and nothing before them is rendered.
+    pub(crate) fn sample(&self, mut offset: usize, bytes: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(bytes);
-        for part in &self.parts {
-            if out.len() >= bytes || !part.clone().render(bytes - out.len(), &mut out) {
+        for mut part in self.parts.iter().cloned() {
+            offset = part.skip(offset);
+            if out.len() >= bytes || !part.render(bytes - out.len(), &mut out) {
                 return out;
             }
         }
-        out.extend(self.tail.iter().take(bytes.saturating_sub(out.len())));
+        out.extend(
+            self.tail
+                .iter()
+                .skip(offset)
+                .take(bytes.saturating_sub(out.len())),
+        );
         out
     }
 
@@ -166,6 +172,27 @@ impl RowText {
 }
 
 impl Part {
+    /// Drops about `bytes` of the part's text. Returns how many of them lie beyond its end.
+    fn skip(&mut self, bytes: usize) -> usize {
+        match self {
+            Self::Text(text) => bytes - text.split_to(bytes.min(text.len())).len(),
+            Self::Value {
+                batch,
+                row,
+                from,
+                is_base64,
+            } => {
+                let rest = batch.row(*row).value.len() - *from;
+                let (skipped, text_bytes) = match is_base64 {
+                    true => (bytes / 4 * 3, rest.div_ceil(3) * 4),
+                    false => (bytes, rest),
+                };
+                *from += skipped.min(rest);
+                bytes.saturating_sub(text_bytes)
+            }
+        }
+    }
+
     /// Appends about `bytes` of the part; whether that was the last of it.
     fn render(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         match self {
@@ -238,8 +265,22 @@ mod tests {
             }
             assert!(text.tail.len() < 1024);
             assert!(text.clone().whole() == expected);
-            let start = text.start(2048);
-            assert!((2048..2052).contains(&start.len()) && expected.starts_with(&start));
+            for offset in [
+                0,
+                5,
+                70_001,
+                133_000,
+                expected.len() / 2,
+                expected.len() - 2048,
+            ] {
+                let sample = text.sample(offset, 2048);
+                assert!((2048..2052).contains(&sample.len()));
+                // Base64 is entered at a group of four characters.
+                assert!(
+                    (offset.saturating_sub(3)..=offset)
+                        .any(|at| expected[at..].starts_with(&sample))
+                );
+            }
             assert!(pieces(text) == expected);
         }
         assert!(pieces(RowText::raw(batch.clone(), 2)) == batch[2].value);

@@ -117,10 +117,13 @@ fn a_listing_that_only_begins_with_ciphertext_is_compressed() {
     let mut client = server.client();
     let mut random = fastrand::Rng::with_seed(1);
     client.put("/v1/kv/a", Vec::from_iter((0..2000).map(|_| random.u8(..))));
-    for number in 0..100 {
-        client.put(&format!("/v1/kv/b/{number}"), "setting");
+    // The longer values are rendered as they are sent.
+    for repeats in [1, 200] {
+        for number in 0..100 {
+            client.put(&format!("/v1/kv/b/{number}"), "setting".repeat(repeats));
+        }
+        assert!(get(&mut client, "/v1/kv/?recurse").1, "{repeats}");
     }
-    assert!(get(&mut client, "/v1/kv/?recurse").1);
 }
 
 #[test]

@@ -5,7 +5,10 @@
 use std::time::Duration;
 
 use curia_gateway::{Gateway, ServerRequests};
-use curia_membership::operator::{ClusterState, Operation, Selector, ServerState, StopVerdict};
+use curia_membership::{
+    operator::{ClusterState, Operation, Selector, ServerState, StopVerdict},
+    quorum,
+};
 use curia_state::records::{AutopilotConfig, catalog::SILENCE_NS_MAX};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -109,7 +112,7 @@ fn state_of(status: &ClusterStatus, config: &AutopilotConfig) -> ClusterState {
     let healthy_voters = voters.clone().filter(|server| server.healthy).count();
     ClusterState {
         healthy: servers.iter().all(|server| server.healthy),
-        failure_tolerance: healthy_voters.saturating_sub(voters.count() / 2 + 1),
+        failure_tolerance: healthy_voters.saturating_sub(quorum(voters.count())),
         term: status.term.0,
         servers,
         ..ClusterState::default()

@@ -4,10 +4,11 @@
 
 use std::net::SocketAddr;
 
+use curia_config::SERVER_PORT;
+
 use super::plan::{Machine, Phase, Plan, Purpose, Role};
 
 pub(super) const HTTPS_PORT: u16 = 8501;
-const SERVER_PORT: u16 = 8300;
 
 /// The two directories below `/etc`.
 pub(super) const AGENT_DIR: &str = "curia.d";
