@@ -100,7 +100,7 @@ fn update(view: &View, server: &Server) -> Option<Change> {
 }
 
 /// Removes or demotes a server whose replacement is in place.
-fn retire(view: &View, server: &Server) -> Option<Change> {
+pub(crate) fn retire(view: &View, server: &Server) -> Option<Change> {
     let id = server.id();
     let is_replaced = |successor: &Server| successor.member.voter || !server.member.voter;
     if let Some(successor) = view.successor_of(server)

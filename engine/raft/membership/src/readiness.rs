@@ -1,8 +1,8 @@
 //! Decides whether an agent is ready, so that an orchestrator may send it requests and stop the next server.
 //!
-//! A voter decides from what it knows itself. A non-voter also needs the leader's [`ClusterState`], to which it
-//! applies autopilot's own rule of promotion, so the leader may run an earlier release. The failure of another server
-//! makes no voter unready while a quorum remains, or one failure would take all servers out of service.
+//! A voter decides from what it knows itself. A non-voter or a replacement also needs the leader's [`ClusterState`], to
+//! which it applies autopilot's own rules, so the leader may run an earlier release. The failure of another server
+//! makes no voter but the newest unready while a quorum remains, or one failure would take all servers out of service.
 //!
 //! Invariant: a cause names no server and no token, because callers without a token read it.
 
@@ -12,13 +12,15 @@ use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId, ShardId};
 
 use crate::{
-    Profile, Server, View, autopilot,
+    Change, Profile, Server, View, autopilot,
     clients::{ClusterNews, Standing},
-    operator::ClusterState,
+    operator::{ClusterState, ServerState},
 };
 
 /// The key of the node meta that holds a server's zone in [`stable_view`].
 const ZONE_TAG: &str = "zone";
+/// The silence from which an unhealthy server may be down, and not only behind: the default `last_contact_threshold`.
+pub(crate) const SILENT_MS: u64 = 200;
 
 /// Why an agent is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,9 +37,9 @@ pub enum NotReady {
     Behind(ShardId),
     /// It has yet to get its vote in this shard.
     AwaitsVote(ShardId),
-    /// This shard still lists an earlier incarnation of it.
+    /// This shard still lists an earlier incarnation of it, or a voter that it replaces.
     Predecessor(ShardId),
-    /// It has no vote, and only the leader's state can show whether it is meant to have one.
+    /// Only the leader's state can show whether autopilot is done with it.
     NeedsState,
     /// A client agent has no server that reaches the leader.
     NoServer,
@@ -69,11 +71,11 @@ impl fmt::Display for NotReady {
             ),
             Self::Predecessor(shard) => write!(
                 f,
-                "shard {shard} still lists an earlier server with this name or node id; if this lasts, remove that \
+                "shard {shard} still lists a server that this one replaces; if this lasts, remove that \
                  one with `curia force-leave`"
             ),
             Self::NeedsState => f.write_str(
-                "this server has no vote, and the leader has not answered whether it is to get one; try again",
+                "the leader has not answered whether this server is to take over a vote; try again",
             ),
             Self::NoServer => f.write_str(
                 "this client agent has no server that reaches the leader; check -retry-join and the servers",
@@ -119,6 +121,25 @@ pub fn of_server(
     require(
         &|it| !has_predecessor(own, &it.peers),
         NotReady::Predecessor,
+    )?;
+    // The peer set does not record who supersedes a voter. The newest one does, unless a spare has stepped in.
+    if system
+        .voters()
+        .last()
+        .is_none_or(|newest| newest.raft_id != own)
+    {
+        return Ok(());
+    }
+    let is_superseded = |member: &Member| system.superseded.contains(&member.raft_id);
+    if system.voters().any(is_superseded)
+        && retires_silent_voter(own, system, state.ok_or(NotReady::NeedsState)?)
+    {
+        return Err(NotReady::Predecessor(ShardId(0)));
+    }
+    let has_claim = |voter: &Member| system.is_voter(voter.raft_id) || is_superseded(voter);
+    require(
+        &|shard| shard.peers.voters().all(has_claim),
+        NotReady::Predecessor,
     )
 }
 
@@ -141,20 +162,51 @@ fn has_predecessor(own: ServerId, peers: &PeerSet) -> bool {
     successors.any(|it| it.raft_id == own)
 }
 
-/// Whether autopilot leaves `own` without a vote even when it is stable.
+/// Whether autopilot leaves `own` without a vote even when it is stable, whether the silent servers return or fail.
 fn stays_non_voter(own: ServerId, peers: &PeerSet, state: &ClusterState) -> bool {
-    let view = stable_view(own, peers, state);
-    view.server(own)
-        .is_some_and(|it| it.profile.is_some() && autopilot::promote(&view, it).is_none())
+    let views = [
+        stable_view(own, peers, state, |server| server.failed),
+        stable_view(own, peers, state, |server| is_silent(server, own, state)),
+    ];
+    views.iter().all(|view| {
+        view.server(own)
+            .is_some_and(|it| it.profile.is_some() && autopilot::promote(view, it).is_none())
+    })
 }
 
-/// The leader's view, as far as promotions depend on it, once `own` and the healthy servers are stable.
-fn stable_view(own: ServerId, peers: &PeerSet, state: &ClusterState) -> View {
+/// Whether autopilot will take the vote of a silent server, unless that returns.
+fn retires_silent_voter(own: ServerId, peers: &PeerSet, state: &ClusterState) -> bool {
+    let view = stable_view(own, peers, state, |server| is_silent(server, own, state));
+    view.voters().filter(|voter| voter.failed).any(|voter| {
+        matches!(
+            autopilot::retire(&view, voter),
+            Some(Change::Remove(_) | Change::Demote(_))
+        )
+    })
+}
+
+/// Whether `server` may be down. One that was stopped just before `own` started can still count as healthy.
+fn is_silent(server: &ServerState, own: ServerId, state: &ClusterState) -> bool {
+    let own = state.servers.iter().find(|seen| seen.raft_id == own.0);
+    server.last_contact_ms.is_none_or(|silent_ms| {
+        !server.healthy && silent_ms >= SILENT_MS
+            || own.is_some_and(|own| silent_ms > own.stable_ms)
+    })
+}
+
+/// The leader's view, as far as votes depend on it, once `own` and the healthy servers are stable. `fails` selects the
+/// servers that have failed by then.
+fn stable_view(
+    own: ServerId,
+    peers: &PeerSet,
+    state: &ClusterState,
+    fails: impl Fn(&ServerState) -> bool,
+) -> View {
     let server = |member: &Member| {
         let seen = (state.servers.iter()).find(|it| it.raft_id == member.raft_id.0);
         let seen = seen.cloned().unwrap_or_default();
-        let healthy = seen.healthy || member.raft_id == own;
-        let failed = seen.failed && !healthy;
+        let failed = member.raft_id != own && fails(&seen);
+        let healthy = member.raft_id == own || seen.healthy && !failed;
         let profile = Profile {
             version: seen.upgrade_version,
             read_replica: seen.read_replica,

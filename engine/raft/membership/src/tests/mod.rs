@@ -56,6 +56,7 @@ fn server(text: &str) -> Server {
         alive: true,
         healthy: true,
         stable: true,
+        last_contact_ns: Some(0),
         ..Server::default()
     };
     for word in words {
@@ -66,6 +67,7 @@ fn server(text: &str) -> Server {
             ("flapping", _) => it.flapping = true,
             ("behind", _) => (it.healthy, it.stable) = (false, false),
             ("silent" | "failed" | "absent" | "expired", _) => {
+                it.last_contact_ns = None;
                 it.absent = matches!(word, "absent" | "expired");
                 (it.reporting, it.alive, it.healthy, it.stable) = (false, false, false, false);
                 (it.silent, it.failed, it.expired) = (true, word != "silent", word == "expired");
@@ -74,6 +76,8 @@ fn server(text: &str) -> Server {
                 (it.reporting, it.alive, it.healthy, it.stable) = (false, false, false, false);
                 (it.starting, it.member.voter) = (true, false);
             }
+            ("contact_ms", ms) => it.last_contact_ns = Some(ms.parse::<u64>().unwrap() * 1_000_000),
+            ("stable_ms", ms) => it.stable_ns = ms.parse::<u64>().unwrap() * 1_000_000,
             ("unreported", _) => it.reporting = false,
             ("stopping", _) => it.stopping = true,
             ("full", _) => it.disk.full = true,

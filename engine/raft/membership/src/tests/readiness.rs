@@ -7,7 +7,7 @@ use crate::{
     autopilot::state,
     clients::{ClusterNews, Standing},
     operator::ClusterState,
-    readiness::{NotReady, ShardFacts, of_client, of_server},
+    readiness::{NotReady, SILENT_MS, ShardFacts, of_client, of_server},
 };
 
 fn in_words(verdict: Result<(), NotReady>) -> String {
@@ -78,7 +78,7 @@ fn a_non_voter_is_ready_only_if_autopilot_will_not_promote_it() {
         ("a leader zone=x; b zone=y; c nonvoter zone=y", AWAITS),
         ("a leader zone=x; b zone=y; c nonvoter zone=z; set zones", AWAITS),
         ("a leader zone=x; b zone=y; c zone=z failed; d nonvoter zone=z; set zones", AWAITS),
-        ("a leader zone=x; b zone=y; c zone=z silent; c' nonvoter zone=z; set zones", "predecessor @0"),
+        ("a leader zone=x; b zone=y; c zone=z silent; c' nonvoter zone=z; set zones", AWAITS),
         // Upgrade migration.
         ("a leader; b; c; d nonvoter v=2", "ready"),
         ("a leader; b; c; d nonvoter build=2; set version_tag", "ready"),
@@ -86,7 +86,7 @@ fn a_non_voter_is_ready_only_if_autopilot_will_not_promote_it() {
         ("a leader; b; c; d nonvoter v=2 unstable; e nonvoter v=2; f nonvoter v=2 unstable", AWAITS),
         ("a leader; b; c; d nonvoter v=2 behind; e nonvoter v=2; f nonvoter v=2", "ready"),
         ("d leader v=2; e v=2; f v=2; a nonvoter", "ready"),
-        ("a leader; b; c silent; c' nonvoter v=2", "predecessor @0"),
+        ("a leader; b; c silent; c' nonvoter v=2", AWAITS),
         ("a leader; b; c failed; c' nonvoter v=2", AWAITS),
         ("a leader; b; c' nonvoter v=2 unstable; set left=c", AWAITS),
         ("a leader; b; c; d nonvoter v=2 unstable flapping; set superseded=d", AWAITS),
@@ -95,6 +95,34 @@ fn a_non_voter_is_ready_only_if_autopilot_will_not_promote_it() {
         (&format!("{all_but_one}; b; c nonvoter"), "ready"),
         (&format!("{all_but_one}; b failed; c nonvoter"), AWAITS),
         (&format!("{all_but_one}; b failed; c nonvoter; set no_cleanup"), "ready"),
+    ], verdict);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_replacement_is_ready_once_it_votes_and_the_stopped_server_does_not() {
+    const AWAITS: &str = "awaits vote @0";
+    let behind = |ms| format!("a leader; b; c behind contact_ms={ms}; d nonvoter v=2 stable_ms=9000");
+    table(&[
+        ("a leader; b; c silent; d nonvoter v=2", AWAITS),
+        ("a leader v=2; b v=2; c v=2 silent; d nonvoter", AWAITS),
+        ("a leader zone=x; b zone=y; c zone=z silent; d nonvoter zone=z; set zones", AWAITS),
+        (&format!("a leader; {}; c silent; d nonvoter", many("v", VOTERS_MAX - 2, "")), AWAITS),
+        ("a leader; b; c contact_ms=90; d nonvoter v=2 stable_ms=89", AWAITS),
+        (&behind(SILENT_MS), AWAITS),
+        // Spares that autopilot will not need.
+        (&behind(SILENT_MS - 1), "ready"),
+        ("a leader; b; c contact_ms=900; d nonvoter v=2 stable_ms=900", "ready"),
+        ("a leader; b; c silent; d nonvoter replica", "ready"),
+        ("a leader; b; c; d nonvoter silent; e nonvoter v=2", "ready"),
+        ("a leader zone=x; b zone=y; c zone=z silent; d nonvoter zone=z; e nonvoter zone=y; set zones", "ready"),
+        // After the promotion.
+        ("a leader; b; c silent; d; set superseded=c", "predecessor @0"),
+        ("a leader; b; c failed; d; set superseded=c zones", "predecessor @0"),
+        ("a leader; b; d | a leader; b; c failed; d", "predecessor @1"),
+        ("a leader; b; c failed; d; set superseded=c no_cleanup", "ready"),
+        ("a leader; b; c; d v=2; set superseded=c", "ready"),
+        ("a leader; b; c nonvoter absent; d; set superseded=c | a leader; b; c absent; d", "ready"),
     ], verdict);
 }
 
