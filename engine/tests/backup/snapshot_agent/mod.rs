@@ -163,6 +163,26 @@ fn an_agent_that_cannot_save_says_so_and_hands_over() {
 }
 
 #[test]
+fn an_agent_takes_over_its_registration_after_a_crash_of_its_machine() {
+    let mut group = Group::formed(1, &[]);
+    let path = format!("-local-path={}", group.home().display());
+    let start = |group: &Group, log: &str| {
+        Running::start(agent(&group[0], &[&path]), group.home().join(log))
+    };
+    let mut crashed = start(&group, "crashed.out");
+    wait_for_checks(&group[0], 2, &["passing"]);
+    crashed.signal(libc::SIGKILL);
+    crashed.wait();
+    group[0].kill();
+    group[0].start();
+    group[0].get_until_ok("/v1/catalog/nodes");
+
+    // Its former session still has the lock, so it is a standby.
+    let _restarted = start(&group, "restarted.out");
+    wait_for_checks(&group[0], 1, &[]);
+}
+
+#[test]
 fn a_directory_that_fails_does_not_stop_the_other_destinations() {
     let group = Group::formed(1, &[]);
     let folders = ["first", "second"].map(|name| group.home().join(name));

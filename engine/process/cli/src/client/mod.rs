@@ -323,7 +323,7 @@ impl Client {
         self.read(request.call(), self.timeout)
     }
 
-    fn url(&self, path: &str, query: &[String]) -> String {
+    pub(crate) fn url(&self, path: &str, query: &[String]) -> String {
         let mut url = format!("{}{path}", self.address.base());
         for (at, pair) in self.query.iter().chain(query).enumerate() {
             url.push(if at == 0 { '?' } else { '&' });

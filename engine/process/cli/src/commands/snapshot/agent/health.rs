@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::LOG;
+use super::{LOG, service_id};
 use crate::{
     client::{Client, path_of},
     error::CliError,
@@ -95,12 +95,7 @@ impl Reporter {
 
 impl Service {
     fn maintain(&self, updates: &mpsc::Receiver<Status>) {
-        // Several agents may register at one server.
-        let id = format!(
-            "{}:{:016x}",
-            self.name,
-            getrandom::u64().unwrap_or_default()
-        );
+        let (id, _reservation) = service_id::reserve(&self.name, &self.client.url("", &[]));
         let (mut status, mut registered, mut last_error) = (Status::default(), None, None);
         loop {
             let error = self.update(&id, &status, &mut registered).err();

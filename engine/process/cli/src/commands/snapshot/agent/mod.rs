@@ -4,6 +4,7 @@
 //! config     flags and files, validated
 //! daemon     the main thread: election, schedule, signals
 //!   health     the service and its checks
+//!     service_id an ID that survives a crash
 //!   backup     one backup: download, verify, store, delete old archives
 //!     retention  which archives may be deleted
 //!     storage    what a destination can do, the names of archives, and which of them expire
@@ -22,6 +23,7 @@ mod health;
 mod local;
 mod retention;
 mod s3;
+mod service_id;
 mod storage;
 
 use clap::Args;
