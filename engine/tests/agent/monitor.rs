@@ -322,3 +322,22 @@ fn a_stop_uses_up_no_grace_however_many_wait() {
         assert!(answer.starts_with("HTTP/1.1 "), "{answer:?}");
     }
 }
+
+#[test]
+fn every_stream_tells_a_proxy_not_to_buffer_it() {
+    let group = Group::formed(1, &[]);
+    let client = crate::links::client_agents::client(&group, 4, "a", 0, &[]);
+    for agent in [&group[0], &client] {
+        for target in [
+            "/v1/kv/a?watch",
+            "/v1/agent/monitor",
+            "/v1/agent/metrics/stream",
+        ] {
+            let head = Following::of(agent, target).head.to_lowercase();
+            assert!(
+                head.contains("\r\nx-accel-buffering: no\r\n"),
+                "{target}: {head}"
+            );
+        }
+    }
+}

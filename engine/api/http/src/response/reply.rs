@@ -46,6 +46,7 @@ use crate::{
 
 const X_CONSUL_EFFECTIVE_CONSISTENCY: HeaderName =
     HeaderName::from_static("x-consul-effective-consistency");
+const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 
 /// Bytes of a result that are rendered before its response starts. The rest is streamed.
@@ -135,6 +136,14 @@ impl<R: RowStream> Reply<R> {
         let mut reply = Self::new(StatusCode::OK, content);
         reply.common.media = Some(Media::Json);
         reply
+    }
+
+    /// A stream without an end. Unless it is told not to, nginx holds the events back until its buffer is full.
+    pub(crate) fn events(body: EventsBody, content_type: &'static str) -> Self {
+        Self::new(StatusCode::OK, Content::Events(body))
+            .header(header::CONTENT_TYPE, HeaderValue::from_static(content_type))
+            .header(header::CACHE_CONTROL, HeaderValue::from_static("no-store"))
+            .header(X_ACCEL_BUFFERING, HeaderValue::from_static("no"))
     }
 
     /// `true` or `false`, and the index that decided it.

@@ -397,9 +397,7 @@ pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
         let line = source.line();
         Some((Ok(line), (source, lifeline, true)))
     });
-    let body = Content::Events(EventsBody::of(body));
-    let no_store = HeaderValue::from_static("no-store");
-    Ok(Reply::json(body).header(header::CACHE_CONTROL, no_store))
+    Ok(Reply::events(EventsBody::of(body), "application/json"))
 }
 
 /// The source of every format. It reports the whole process, on whichever executor it is read.

@@ -8,18 +8,13 @@
 use curia_gateway::Gateway;
 use curia_runtime::monitor::{Form, Monitor, parse_level};
 use futures_lite::stream;
-use http::{HeaderValue, StatusCode, header};
 use log::LevelFilter;
 
 use crate::{
     connection::admission::Demand,
     error::HttpError,
     handler::call::{Call, Outcome},
-    response::{
-        reply::{Content, Reply},
-        sse::EventsBody,
-        streams::Lifeline,
-    },
+    response::{reply::Reply, sse::EventsBody, streams::Lifeline},
 };
 
 /// The state of a log stream.
@@ -66,8 +61,5 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
         Form::Text => "text/plain; charset=utf-8",
         Form::Json => "application/json",
     };
-    let content = Content::Events(EventsBody::of(body));
-    Ok(Reply::new(StatusCode::OK, content)
-        .header(header::CONTENT_TYPE, HeaderValue::from_static(kind))
-        .header(header::CACHE_CONTROL, HeaderValue::from_static("no-store")))
+    Ok(Reply::events(EventsBody::of(body), kind))
 }

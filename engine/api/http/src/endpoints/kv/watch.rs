@@ -34,7 +34,7 @@ use curia_gateway::{
 use curia_runtime::{reactor::let_others_run, timer::timeout};
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::{FutureExt, stream};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName};
 use wire::{
     Cursor, Failure, FailureKind, Index, KvChanges, Query, QueryBody, ReadMode, Wait, WatchFrom,
     limits,
@@ -48,7 +48,7 @@ use crate::{
     handler::context::Context,
     request::{params::Params, reads},
     response::{
-        reply::{Content, Meta, Reply},
+        reply::{Meta, Reply},
         rows::Incomplete,
         sse,
         sse::{EventsBody, Place},
@@ -175,12 +175,7 @@ pub(crate) async fn watch<G: Gateway>(
         None => meta.index = feed.start().await?.0,
     }
     let body = EventsBody::of(stream::unfold(feed, Feed::next));
-    let event_stream = HeaderValue::from_static("text/event-stream; charset=utf-8");
-    let no_store = HeaderValue::from_static("no-store");
-    Ok(Reply::new(StatusCode::OK, Content::Events(body))
-        .header(header::CONTENT_TYPE, event_stream)
-        .header(header::CACHE_CONTROL, no_store)
-        .meta(meta))
+    Ok(Reply::events(body, "text/event-stream; charset=utf-8").meta(meta))
 }
 
 const OTHER_HISTORY: &str = "this id is of another cluster or of another shard, or the token's permissions have changed: start over";
