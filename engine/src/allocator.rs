@@ -11,10 +11,10 @@ use std::{
 };
 
 use libmimalloc_sys::{
-    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_arena_eager_commit,
-    mi_option_arena_purge_min_size, mi_option_arena_purge_mult, mi_option_page_commit_on_demand,
-    mi_option_purge_delay, mi_option_set, mi_realloc, mi_realloc_aligned, mi_zalloc,
-    mi_zalloc_aligned,
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_allow_thp,
+    mi_option_arena_eager_commit, mi_option_arena_purge_min_size, mi_option_arena_purge_mult,
+    mi_option_is_enabled, mi_option_page_commit_on_demand, mi_option_purge_delay, mi_option_set,
+    mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
 use crate::recent_blocks::SizeClass;
@@ -24,6 +24,12 @@ const BLOCK_ALIGN_BYTES: usize = size_of::<usize>();
 
 /// The time between two returns of freed memory to the system.
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// False with `MIMALLOC_ALLOW_THP=0`.
+pub fn allows_huge_pages() -> bool {
+    // SAFETY: any thread may read an option at any time.
+    unsafe { mi_option_is_enabled(mi_option_allow_thp) }
+}
 
 /// Makes memory writable only when it is used. `RLIMIT_DATA` counts all that is writable, which by default is twice
 /// as much. Call it before the first allocation.

@@ -65,7 +65,9 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), StartError> {
     refuse_planted_faults()?;
     allocator::limit_libc_arenas();
     if curia_server::uses_huge_pages(&config) {
-        restore_huge_pages();
+        if allocator::allows_huge_pages() {
+            restore_huge_pages();
+        }
     } else if !config.is_client {
         allocator::purge_promptly();
     }

@@ -289,6 +289,19 @@ fn a_data_directory_on_tmpfs_gets_one_warning() {
     agent.end(libc::SIGTERM);
 }
 
+#[test]
+fn mimalloc_allow_thp_keeps_a_server_off_huge_pages() {
+    let dir = dir();
+    let flags = ["-bootstrap", "-set=limits.memory_mb=4096"];
+    let (agent, _) = server(dir.path(), &dir.path().join("data"), &flags, |command| {
+        command.env("MIMALLOC_ALLOW_THP", "0");
+    });
+    agent.wait_for_log("serving: ");
+    let status = fs::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+    agent.end(libc::SIGTERM);
+}
+
 /// `path` and everything below it, with their modes.
 fn modes(path: &Path) -> Vec<(PathBuf, u32)> {
     // A running server renames its temporary files.

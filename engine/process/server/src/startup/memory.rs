@@ -12,6 +12,7 @@ use curia_config::{AgentConfig, WATCH_HISTORY_BYTES_MIN};
 use curia_runtime::{memory::limit_bytes, timer::sleep, worker_thread::WorkerThread};
 use curia_shard::{Core, Enforcement, ServerMemory, budget_bytes};
 use curia_state::HISTORY_BYTES_DEFAULT;
+use rustix::thread::transparent_huge_pages_are_disabled;
 
 use super::error::{Context, StartError};
 
@@ -118,8 +119,10 @@ impl MemoryLimit {
             );
         }
         let bytes = limit_of(config);
+        let has_huge_pages =
+            uses_huge_pages(config) && transparent_huge_pages_are_disabled() != Ok(true);
         let executors_bytes =
-            u64::from(config.executors) * EXECUTOR_BYTES[usize::from(uses_huge_pages(config))];
+            u64::from(config.executors) * EXECUTOR_BYTES[usize::from(has_huge_pages)];
         // A server's budget shrinks once its shards are known.
         if bytes > 0 {
             Budget::process().set_bytes(budget_bytes(bytes, 0, executors_bytes) as usize);
