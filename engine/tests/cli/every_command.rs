@@ -1,8 +1,18 @@
 //! Runs every command against `agent -dev`, where it works or says what it needs.
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::ErrorKind,
+    net::TcpListener,
+    path::Path,
+    process::Command,
+};
 
-use crate::cli_support::{Dev, curia, finish};
+use crate::{
+    cli_support::{Dev, Outcome, curia, finish},
+    cluster::group::Group,
+};
 
 /// A command line, its exit code, and a part of its output. `{id}` stands for the last id that a `create` has printed.
 type Row = (&'static str, i32, &'static str);
@@ -46,12 +56,15 @@ const ROWS: &[Row] = &[
     ("kv export app/", 0, "\"key\": \"app/a\""),
     ("kv import @keys.json", 0, "Imported: b"),
     ("snapshot save a.snap", 0, "Saved and verified"),
+    ("snapshot save -", 0, "Saved and verified"),
     ("kv delete app/a", 0, "Deleted key: app/a"),
     ("kv restore a.snap app", 0, "1 created"),
     ("snapshot inspect a.snap", 0, "KVS"),
     ("snapshot decode a.snap", 0, "app/a"),
     ("snapshot agent -interval=0", 0, "Saved snapshot"),
     ("lock job echo inside", 0, "inside"),
+    ("lock -child-exit-code job false", 2, "exit status 1"),
+    ("lock -timeout=5s job echo released", 0, "released"),
     ("watch -type=key -key=app/a", 0, "\"Key\": \"app/a\""),
     ("session create", 0, "-"),
     ("session list", 0, "{id}"),
@@ -144,24 +157,40 @@ const ACL_ROWS: &[Row] = &[
     ("acl set-agent-token dns secret", 0, "set successfully"),
 ];
 
-/// Runs rows in the agent's folder, and returns those with another result.
-fn failures(dev: &Dev, token: &str, rows: impl IntoIterator<Item = Row>) -> Vec<String> {
+fn write_files(dir: &Path) {
     for (name, text) in FILES {
-        fs::write(dev.dir().join(name), text).unwrap();
+        fs::write(dir.join(name), text).unwrap();
     }
+}
+
+/// Runs a command whose standard error is on a full disk.
+fn finish_without_stderr(mut command: Command) -> Outcome {
+    let full = File::options().write(true).open("/dev/full").unwrap();
+    let output = command.stderr(full).output().unwrap();
+    Outcome {
+        code: output.status.code(),
+        out: String::from_utf8_lossy(&output.stdout).into_owned(),
+        err: String::new(),
+    }
+}
+
+/// Runs rows in the agent's folder. Returns the outcome of each, and the text that it must print.
+fn run_rows(
+    (dev, token): &(Dev, String),
+    rows: &[Row],
+    run: fn(Command) -> Outcome,
+) -> Vec<(Outcome, String)> {
+    write_files(dev.dir());
     let address = dev.address();
     let (ip, _) = address.rsplit_once(':').unwrap();
-    let (mut id, mut failures) = ("1234".to_owned(), Vec::new());
-    for (line, code, text) in rows {
+    let (mut id, mut outcomes) = ("1234".to_owned(), Vec::new());
+    for (line, _, text) in rows {
         let [line, text] = [line, text].map(|it| it.replace("{ip}", ip).replace("{id}", &id));
         let mut command = dev.command(&Vec::from_iter(line.split(' ')));
         command
             .current_dir(dev.dir())
             .env("CONSUL_HTTP_TOKEN", token);
-        let done = finish(command, "");
-        if done.code != Some(code) || !format!("{}{}", done.out, done.err).contains(&text) {
-            failures.push(format!("{line}: {done:?}"));
-        }
+        let done = run(command);
         let printed = done
             .out
             .split_whitespace()
@@ -169,35 +198,115 @@ fn failures(dev: &Dev, token: &str, rows: impl IntoIterator<Item = Row>) -> Vec<
         if let Some(printed) = printed.filter(|_| line.contains(" create")) {
             printed.clone_into(&mut id);
         }
+        outcomes.push((done, text));
     }
-    failures
+    outcomes
+}
+
+/// Checks the rows at two agents, each with its token. At the second, standard error cannot be written.
+fn check_rows([first, second]: &[(Dev, String); 2], rows: &[Row]) {
+    let usual = run_rows(first, rows, |command| finish(command, ""));
+    let without_stderr = run_rows(second, rows, finish_without_stderr);
+    let mut failures = Vec::new();
+    for (at, (line, code, _)) in rows.iter().enumerate() {
+        let is_on_stderr = usual[at].0.err.contains(&usual[at].1);
+        for (how, (done, text)) in [("", &usual[at]), (" 2>/dev/full", &without_stderr[at])] {
+            if done.code != Some(*code) || !(is_on_stderr || done.out.contains(text)) {
+                failures.push(format!("{line}{how}: {done:?}"));
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
 fn every_command_works_or_says_what_it_needs() {
-    let dev = Dev::start();
-    let status = dev.run(&["status"]);
-    assert!(status.out.contains("Leader: dev"), "{status:?}");
+    let agents = [(); 2].map(|()| (Dev::start(), String::new()));
+    let dev = &agents[0].0;
+    for status in [
+        dev.run(&["status"]),
+        finish_without_stderr(dev.command(&["status"])),
+    ] {
+        assert!(
+            status.out.contains("Leader: dev") && matches!(status.code, Some(0..=2)),
+            "{status:?}"
+        );
+    }
     let monitor = dev.start_command("monitor", &["monitor"]);
     let without_acls = ACL_ROWS
         .iter()
         .map(|(line, ..)| (*line, 1, "-set=acl.enabled=true"));
-    let failures = failures(&dev, "", without_acls.chain(ROWS.iter().copied()));
-    assert!(failures.is_empty(), "{failures:#?}");
+    check_rows(
+        &agents,
+        &Vec::from_iter(without_acls.chain(ROWS.iter().copied())),
+    );
     monitor.wait_for_output("[INFO]");
 }
 
 #[test]
 fn the_commands_for_acls_reach_an_agent_that_has_them() {
-    let dev = Dev::start_with_acls();
-    let root: serde_json::Value =
-        serde_json::from_str(&dev.run(&["acl", "bootstrap", "-format=json"]).out).unwrap();
-    let failures = failures(
-        &dev,
-        root["SecretID"].as_str().unwrap(),
-        ACL_ROWS.iter().copied(),
-    );
-    assert!(failures.is_empty(), "{failures:#?}");
+    let agents = [(); 2].map(|()| {
+        let dev = Dev::start_with_acls();
+        let root: serde_json::Value =
+            serde_json::from_str(&dev.run(&["acl", "bootstrap", "-format=json"]).out).unwrap();
+        (dev, root["SecretID"].as_str().unwrap().to_owned())
+    });
+    check_rows(&agents, ACL_ROWS);
+}
+
+fn all_lines() -> impl Iterator<Item = &'static str> {
+    ROWS.iter()
+        .chain(ACL_ROWS)
+        .map(|row| row.0)
+        .chain(TESTED_APART)
+}
+
+#[test]
+fn a_help_flag_after_the_arguments_changes_nothing() {
+    let (group, dir) = (Group::empty(), tempfile::tempdir().unwrap());
+    write_files(dir.path());
+    let agent = TcpListener::bind((group.ip(0), 0)).unwrap();
+    agent.set_nonblocking(true).unwrap();
+    let address = agent.local_addr().unwrap();
+    // The rows of `lock` end with the child's command line.
+    let lines = all_lines().filter(|line| !line.starts_with("lock "));
+    let flags = ["--help", "-help", "-h"].into_iter().cycle();
+    for (line, flag) in lines.chain(["lock job"]).zip(flags) {
+        let line = format!("{line} {flag}").replace("{ip}", &address.ip().to_string());
+        let mut command = curia(&Vec::from_iter(line.split(' ')));
+        command
+            .current_dir(&dir)
+            .env("CONSUL_HTTP_ADDR", address.to_string());
+        let done = finish(command, "");
+        assert!(done.out.contains("Usage: curia "), "{line}: {done:?}");
+        assert_eq!(done.code, Some(done.err.contains("`--`").into()), "{line}");
+        let connection = agent.accept().map(drop).map_err(|error| error.kind());
+        assert_eq!(connection, Err(ErrorKind::WouldBlock), "{line}");
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), FILES.len(), "{line}");
+    }
+}
+
+#[test]
+fn a_help_flag_is_a_value_only_after_two_dashes_or_for_a_child() {
+    #[rustfmt::skip]
+    const LINES: &[Row] = &[
+        ("kv put -- k --help", 0, "Success"),
+        ("kv put k -h", 1, "put `--` before"),
+        ("kv put -token -h k v", 1, "write --token=-h"),
+        ("kv put -h k -h", 0, "Usage: curia kv put"),
+        ("kv get k", 0, "--help\n"),
+        ("kv put k -- -h", 0, "Success"),
+        ("kv get k", 0, "-h\n"),
+        ("kv put k --", 0, "Success"),
+        ("kv get k", 0, "--\n"),
+        ("lock job -verbose -h", 1, "Usage: curia lock"),
+        ("lock job echo child -h -- -h", 0, "child -h -- -h\n"),
+        ("watch -type=nodes echo child -h ; false", 1, "child -h\n"),
+    ];
+    let dev = Dev::start();
+    for (line, code, text) in LINES {
+        dev.run(&Vec::from_iter(line.split(' '))).has(*code, text);
+    }
 }
 
 /// The commands at and below `path` that have no subcommands, according to the help.
@@ -227,12 +336,7 @@ fn every_command_has_a_row() {
         missing.len() >= 100,
         "the help was not understood: {missing:?}"
     );
-    let lines = ROWS
-        .iter()
-        .chain(ACL_ROWS)
-        .map(|row| row.0)
-        .chain(TESTED_APART);
-    for line in lines {
+    for line in all_lines() {
         missing.retain(|command| !format!("{line} ").starts_with(&format!("{command} ")));
     }
     assert!(missing.is_empty(), "add rows for {missing:?}");

@@ -4,17 +4,49 @@
 //! first argument that is not a flag ends the flags, so `curia kv put key -5` writes "-5". Every flag is
 //! rewritten to `--flag=value`, and `--` is inserted before the positional arguments. Switches take Go's
 //! booleans, such as `-flag=f` and `-flag=TRUE`. An unknown flag is rejected here, by name.
+//!
+//! A help flag never becomes an argument or a flag's value, except after `--` and in a child's command line.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::{ArgAction, Command};
 use curia_syntax::{go_compat::parse_bool, suggest::nearest};
+
+/// A command line in clap's syntax.
+pub(crate) struct Line {
+    pub(crate) args: Vec<OsString>,
+    /// The error to print after the help, if the help flag may have been meant as a value.
+    pub(crate) refusal: Option<String>,
+}
+
+impl Line {
+    fn new(args: Vec<OsString>) -> Self {
+        Self {
+            args,
+            refusal: None,
+        }
+    }
+
+    fn help(path: &str, flag: &str) -> Self {
+        Self::new(path.split(' ').chain([flag]).map(Into::into).collect())
+    }
+
+    fn refused(path: &str, flag: &str, remedy: &str) -> Self {
+        let refusal = format!(
+            "Error: `{path}` did nothing, because it was given a help flag; if that is a value, {remedy}"
+        );
+        Self {
+            refusal: Some(refusal),
+            ..Self::help(path, flag)
+        }
+    }
+}
 
 /// Rewrites a command line, the program's name first.
 pub(crate) fn normalise(
     args: impl IntoIterator<Item = OsString>,
     curia: &Command,
-) -> Result<Vec<OsString>, String> {
+) -> Result<Line, String> {
     let mut args = args.into_iter();
     let mut out: Vec<OsString> = args.next().into_iter().collect();
     let mut command = curia;
@@ -40,8 +72,19 @@ pub(crate) fn normalise(
                 return Err(unknown_command(text, &path, command));
             }
             out.push("--".into());
-            out.extend((text != "--").then_some(arg));
-            out.extend(args);
+            if text == "--" {
+                out.extend(args);
+                break;
+            }
+            let mut rest = Vec::from_iter([arg].into_iter().chain(args));
+            if let Some((at, flag)) = help_among(&rest, &path).filter(|_| help_flag.is_none()) {
+                // `--` among the arguments is a value, unless it precedes a help flag.
+                let Some(separator) = rest[..at].iter().position(|it| it == "--") else {
+                    return Ok(Line::refused(&path, flag, "put `--` before the arguments"));
+                };
+                rest.remove(separator);
+            }
+            out.extend(rest);
             break;
         }
         let name_value = text.trim_start_matches('-');
@@ -50,15 +93,11 @@ pub(crate) fn normalise(
             None => (name_value, None),
         };
         if matches!(name, "h" | "help") {
-            let flag = if name == "h" { "-h" } else { "--help" };
-            match command.has_subcommands() {
-                true => help_flag = Some(flag),
-                false => out.push(flag.into()),
-            }
+            help_flag = Some(if name == "h" { "-h" } else { "--help" });
             continue;
         }
         if command.get_name() == "curia" && matches!(name, "v" | "V" | "version") {
-            return Ok(vec![out[0].clone(), "version".into()]);
+            return Ok(Line::new(vec![out[0].clone(), "version".into()]));
         }
         let takes = takes(name, &path, command)?;
         out.push(match (value, takes) {
@@ -73,6 +112,10 @@ pub(crate) fn normalise(
                 let value = args.next().ok_or_else(|| {
                     format!("Error: flag -{name} needs a value: -{name}=VALUE; see {path} -help")
                 })?;
+                if let Some(flag) = as_help_flag(&value) {
+                    let remedy = format!("write --{name}={}", value.display());
+                    return Ok(Line::refused(&path, flag, &remedy));
+                }
                 let mut joined = OsString::from(format!("--{name}="));
                 joined.push(value);
                 joined
@@ -81,9 +124,30 @@ pub(crate) fn normalise(
     }
     match help_flag {
         // `curia help kv get` and `curia -help kv get` are `curia kv get -help`.
-        Some(flag) => Ok(path.split(' ').chain([flag]).map(Into::into).collect()),
-        None => Ok(out),
+        Some(flag) => Ok(Line::help(&path, flag)),
+        None => Ok(Line::new(out)),
     }
+}
+
+/// clap's spelling of `arg`, if that is a help flag.
+fn as_help_flag(arg: &OsStr) -> Option<&'static str> {
+    match arg.to_str()? {
+        "-h" | "--h" => Some("-h"),
+        "-help" | "--help" => Some("--help"),
+        _ => None,
+    }
+}
+
+/// The first help flag among a command's arguments that is not meant for its child, and its position.
+fn help_among(args: &[OsString], path: &str) -> Option<(usize, &'static str)> {
+    let is_flag = |arg: &&OsString| arg.as_encoded_bytes().starts_with(b"-");
+    let own = match path {
+        // The child's program is the first word after the prefix that is not a flag.
+        "curia lock" => 1 + args[1..].iter().take_while(is_flag).count(),
+        "curia watch" => 0,
+        _ => args.len(),
+    };
+    (0..own).find_map(|at| Some((at, as_help_flag(&args[at])?)))
 }
 
 /// The flag's name at the start of `text`. The rest may be a secret.

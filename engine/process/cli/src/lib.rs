@@ -81,8 +81,9 @@ pub fn run<E: Display>(
     let name = Name::of(&args);
     let parsed = match parse(args) {
         Ok(parsed) => parsed,
-        Err(Stop::Shown(text)) => {
-            return ended(output::write_out(text.as_bytes()).map(|()| ExitCode::SUCCESS));
+        Err(Stop::Shown(text, refusal)) => {
+            let shown = output::write_out(text.as_bytes()).map(|()| ExitCode::SUCCESS);
+            return ended(refusal.map_or(shown, |why| Err(CliError(why))));
         }
         Err(Stop::Wrong(text)) => {
             logging::print_error(&text);
@@ -157,7 +158,7 @@ pub fn parse_agent(args: impl IntoIterator<Item = OsString>) -> Result<AgentConf
             command: Command::Agent(flags),
         }) => agent_config(&flags),
         Ok(_) => Err(CliError("Error: not a `curia agent` command line".into())),
-        Err(Stop::Shown(text) | Stop::Wrong(text)) => Err(CliError(text)),
+        Err(Stop::Shown(text, _) | Stop::Wrong(text)) => Err(CliError(text)),
     }
 }
 
@@ -173,8 +174,8 @@ fn agent_config(flags: &config::flags::AgentFlags) -> Result<AgentConfig, CliErr
 
 /// Why there is nothing to run.
 enum Stop {
-    /// Help was asked for and is to be shown.
-    Shown(String),
+    /// Help was asked for and is to be shown, with the error of [`args::Line::refusal`].
+    Shown(String, Option<String>),
     /// The command line is wrong.
     Wrong(String),
 }
@@ -189,12 +190,12 @@ fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Curia, Stop> {
     let name = Name::of(&args);
     let mut curia = definition().bin_name(name.as_str());
     let wrong = |text: String| Stop::Wrong(wire::secret::hide(text.trim_end()));
-    let args = args::normalise(args, &curia).map_err(wrong)?;
+    let args::Line { args, refusal } = args::normalise(args, &curia).map_err(wrong)?;
     let matches = curia.try_get_matches_from_mut(args);
     matches
         .and_then(|matches| Curia::from_arg_matches(&matches))
         .map_err(|error| match error.exit_code() {
-            0 => Stop::Shown(name.in_examples(error.to_string(), &curia)),
+            0 => Stop::Shown(name.in_examples(error.to_string(), &curia), refusal),
             _ => wrong(error.to_string()),
         })
 }

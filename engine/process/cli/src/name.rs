@@ -44,7 +44,7 @@ mod tests {
 
     fn printed(line: &[&str]) -> String {
         match parse(line.iter().map(Into::into)) {
-            Err(Stop::Shown(text) | Stop::Wrong(text)) => text,
+            Err(Stop::Shown(text, _) | Stop::Wrong(text)) => text,
             Ok(_) => panic!("{line:?} would run"),
         }
     }
