@@ -286,7 +286,7 @@ fn one_that_waits_can_be_stopped() {
 
 /// The holder is killed so that it can tell nobody: the session ends after two TTLs of 15 s and
 /// at most 3 s more, and the lock-delay of 15 s keeps the next one out until then. The orphaned
-/// child is ended by the kernel at once.
+/// child is terminated at once.
 #[test]
 fn a_holder_that_is_killed_loses_the_lock_after_ttl_and_lock_delay() {
     let dev = Dev::start();
@@ -316,6 +316,72 @@ fn a_holder_that_is_killed_loses_the_lock_after_ttl_and_lock_delay() {
     let (status, said) = second.wait();
     assert!(status.success(), "{said}");
     sessions(&dev, 0);
+}
+
+/// Starts `line` with a job that the shell does not replace itself with. Returns the job's process ID too.
+fn start_job(dev: &Dev, line: &str, wrapper: &str, trap: &str) -> (Running, String) {
+    let script = format!("{wrapper} sh -c '{trap} echo $$; exec sleep 300' && true");
+    let args = Vec::from_iter(line.split(' ').chain([&*script]));
+    let running = dev.start_command(line, &args);
+    running.wait_for_output("\n");
+    let pid = running.output().trim().to_owned();
+    assert!(runs(&pid), "{line}: {pid}");
+    (running, pid)
+}
+
+fn runs(pid: &str) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
+    stat.is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+#[test]
+fn no_process_of_a_job_outlives_a_killed_command() {
+    let dev = Dev::start();
+    let ignore = "trap \"\" TERM;";
+    let jobs = [
+        ("lock a", "", ""),
+        ("lock b", "", ignore),
+        // `timeout` leaves the process group.
+        ("lock c", "timeout 300", ""),
+        ("lock -pass-stdin d", "", ignore),
+        ("watch -type=nodes", "", ""),
+    ];
+    let jobs = jobs.map(|(line, wrapper, trap)| {
+        let (running, pid) = start_job(&dev, line, wrapper, trap);
+        running.signal(libc::SIGKILL);
+        (line, pid)
+    });
+    for (line, pid) in jobs {
+        wait_for("the job's end", || check(!runs(&pid), || line.to_owned()));
+    }
+}
+
+#[test]
+fn a_lost_lock_ends_processes_outside_the_childs_group() {
+    let dev = Dev::start();
+    for (line, wrapper) in [("lock -pass-stdin a", ""), ("lock b", "timeout 300")] {
+        let (mut lock, pid) = start_job(&dev, line, wrapper, "");
+        dev.run(&["session", "destroy", &sessions(&dev, 1)[0]]);
+        assert_eq!(lock.wait().0.code(), Some(1));
+        assert!(!runs(&pid), "{line}");
+    }
+}
+
+#[test]
+fn what_a_finished_job_leaves_behind_runs_on() {
+    let dev = Dev::start();
+    let curia = quoted(env!("CARGO_BIN_EXE_curia"));
+    let script = format!(
+        "(while kill -0 $PPID; do sleep 0.05; done; sleep 0.2; {curia} kv put runs/it yes) &"
+    );
+    assert_eq!(
+        dev.start_command("lock", &["lock", "p", &script])
+            .wait()
+            .0
+            .code(),
+        Some(0)
+    );
+    holds(&dev, "it");
 }
 
 /// The server goes away for good: the lock counts as lost after the retries, not never.

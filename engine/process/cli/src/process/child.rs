@@ -5,7 +5,7 @@
 //! one that sends signals, has seen the exit.
 
 use std::{
-    env, io,
+    env, fs, io,
     os::unix::process::CommandExt,
     process,
     process::{Command, ExitStatus},
@@ -18,8 +18,8 @@ use curia_runtime::inherited;
 use rustix::{
     io::Errno,
     process::{
-        Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group,
-        set_parent_process_death_signal, test_kill_process_group, waitid,
+        Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group,
+        set_parent_process_death_signal, test_kill_process, test_kill_process_group, waitid,
     },
 };
 use signal_hook::{
@@ -27,8 +27,11 @@ use signal_hook::{
     iterator::Signals,
 };
 
+use super::guard::Guard;
 use crate::error::CliError;
 
+/// How long a child may take to end by itself, after SIGTERM and before SIGKILL.
+pub(crate) const GRACE: Duration = Duration::from_secs(5);
 /// How often to check whether a process group has ended, for which there is no notification.
 const GROUP_POLL: Duration = Duration::from_millis(20);
 
@@ -105,17 +108,34 @@ pub(crate) fn describe_exit(status: ExitStatus) -> String {
     }
 }
 
+/// The processes below `pid`. One whose parent has ended is not found.
+fn descendants(pid: Pid) -> Vec<Pid> {
+    let mut found = Vec::new();
+    let threads = fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero()));
+    for thread in threads.into_iter().flatten().flatten() {
+        let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        let children = children.split_whitespace();
+        for child in children.filter_map(|id| Pid::from_raw(id.parse().ok()?)) {
+            found.push(child);
+            found.extend(descendants(child));
+        }
+    }
+    found
+}
+
 /// A running child.
 pub(crate) struct Child {
     process: process::Child,
     pid: Pid,
     group: bool,
+    /// The descendants that the signals of [`Self::stop`] have not reached.
+    unsignalled: Vec<Pid>,
+    guard: Option<Guard>,
 }
 
 impl Child {
     /// Starts `command`; its end becomes an event. With `group` the child leads a process group of
-    /// its own, and signals reach what it has started too. Called on the main thread: should this
-    /// process be killed, the kernel sends SIGTERM to the child when the thread that started it ends.
+    /// its own, and signals reach what it has started too. If this process is killed, a [`Guard`] terminates them.
     pub(crate) fn start<T: Send + 'static>(
         mut command: Command,
         group: bool,
@@ -124,12 +144,20 @@ impl Child {
         if group {
             command.process_group(0);
         }
-        // SAFETY: between fork and exec, one system call that allocates nothing and takes no lock.
-        unsafe {
-            command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
+        let guard = Guard::start(&mut command, GRACE).ok();
+        if guard.is_none() {
+            // As in a container without a shell. The signal comes when the calling thread ends, which is the main one.
+            // SAFETY: between fork and exec, one system call that allocates nothing and takes no lock.
+            unsafe {
+                command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
+            }
         }
         let child = Self::spawn(command, events)?;
-        Ok(Self { group, ..child })
+        Ok(Self {
+            group,
+            guard,
+            ..child
+        })
     }
 
     /// Starts `command`, which runs on should this process end before it; its end becomes an event. No signal is
@@ -163,6 +191,8 @@ impl Child {
             process,
             pid,
             group: false,
+            unsignalled: Vec::new(),
+            guard: None,
         })
     }
 
@@ -187,21 +217,48 @@ impl Child {
         Ok(())
     }
 
-    /// Sees the rest of the child's group off, once [`Event::ChildEnded`] has told of the child's own
-    /// end: what a shell had started may still be tidying up. What is there at `until` is killed.
-    pub(crate) fn reap_group(mut self, until: Instant) -> io::Result<()> {
-        self.process.wait()?;
-        while self.group && test_kill_process_group(self.pid).is_ok() {
-            if Instant::now() >= until {
-                return Ok(kill_process_group(self.pid, Signal::KILL)?);
+    /// As [`Self::signal`], for a signal that is to end the child. Records its descendants for [`Self::reap_all`],
+    /// because they cannot be found after its end.
+    pub(crate) fn stop(&mut self, signal: i32) -> io::Result<()> {
+        self.unsignalled
+            .retain(|pid| test_kill_process(*pid).is_ok());
+        for pid in descendants(self.pid) {
+            let is_reached = self.group && getpgid(Some(pid)) == Ok(self.pid);
+            if !is_reached && !self.unsignalled.contains(&pid) {
+                self.unsignalled.push(pid);
             }
+        }
+        self.signal(signal)
+    }
+
+    /// Ends what the child had started, once [`Event::ChildEnded`] has followed [`Self::stop`]. Those processes may
+    /// still be cleaning up, so they are killed only at `until`.
+    pub(crate) fn reap_all(mut self, until: Instant) -> io::Result<()> {
+        self.process.wait()?;
+        let mut others = self.unsignalled;
+        others.retain(|pid| kill_process(*pid, Signal::TERM).is_ok());
+        let group_exists = || self.group && test_kill_process_group(self.pid).is_ok();
+        while (group_exists() || !others.is_empty()) && Instant::now() < until {
             thread::sleep(GROUP_POLL);
+            others.retain(|pid| test_kill_process(*pid).is_ok());
+        }
+        for pid in others
+            .into_iter()
+            .flat_map(|pid| [vec![pid], descendants(pid)].concat())
+        {
+            // It may have ended meanwhile.
+            let _ = kill_process(pid, Signal::KILL);
+        }
+        if group_exists() {
+            kill_process_group(self.pid, Signal::KILL)?;
         }
         Ok(())
     }
 
     /// How the child ended, once [`Event::ChildEnded`] has told that it did.
     pub(crate) fn reap(mut self) -> io::Result<ExitStatus> {
+        // First, because the ID of a reaped child may be reused.
+        drop(self.guard.take());
         self.process.wait()
     }
 }

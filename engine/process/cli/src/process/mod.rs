@@ -1,4 +1,5 @@
 //! Child processes and signals.
 
 pub(crate) mod child;
+mod guard;
 pub mod signals;

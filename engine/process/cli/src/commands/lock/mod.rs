@@ -42,15 +42,13 @@ use crate::{
     },
     process::{
         child,
-        child::{Child, Event},
+        child::{Child, Event, GRACE},
     },
 };
 
 /// The flags that mark the keys of Consul's locks and semaphores.
 pub(super) const RESERVED_FLAGS: [u64; 2] = [mutex::FLAGS, semaphore::FLAGS];
 
-/// How long a child may take to end by itself, after SIGTERM and before SIGKILL.
-const GRACE: Duration = Duration::from_secs(5);
 /// Between a look at the held lock that failed and the next.
 const MONITOR_RETRY: Duration = Duration::from_secs(1);
 /// Longest wait of one look at the held lock; short enough to notice a connection that hangs.
@@ -76,6 +74,7 @@ const TOKEN_VARIABLE: &str = "CURIA_LOCK_FENCING_TOKEN";
 /// SIGQUIT) is followed by SIGTERM and SIGKILL, 5 seconds apart, and then the lock is released. The
 /// command runs in its own process group and signals go to the whole group, unless -pass-stdin
 /// keeps it attached to the terminal. The cause of a lost lock is printed once the command has ended.
+/// If `curia lock` is killed, the command and its descendants are terminated too.
 ///
 /// Exit code: 0 if the lock was held until the command exited, whatever the command's own exit
 /// code; 1 if the lock was not acquired or was lost; 2 if the command failed and -child-exit-code
@@ -521,17 +520,17 @@ impl Holder<'_> {
 
     /// Sends the signals, a grace period apart, until the child has ended. When the lock is lost on
     /// the way there is no time left for gentle ones.
-    fn kill(&self, child: Child, signals: &[i32]) {
+    fn kill(&self, mut child: Child, signals: &[i32]) {
         for (at, signal) in signals.iter().enumerate() {
             self.verbose(format!(
                 "Sending signal {signal} to child pid {}",
                 child.id()
             ));
-            if let Err(error) = child.signal(*signal) {
+            if let Err(error) = child.stop(*signal) {
                 note(format_args!("Failed to terminate {}: {error}", child.id()));
             }
-            let until = Instant::now() + GRACE;
             let last = at + 1 == signals.len();
+            let until = Instant::now() + if last { Duration::ZERO } else { GRACE };
             loop {
                 let left = until.saturating_duration_since(Instant::now());
                 let event = match last {
@@ -541,7 +540,7 @@ impl Holder<'_> {
                 match event {
                     Ok(Event::ChildEnded) => {
                         self.verbose("Child terminated");
-                        if let Err(error) = child.reap_group(until) {
+                        if let Err(error) = child.reap_all(until) {
                             note(format_args!(
                                 "Failed to terminate the child's remaining processes: {error}"
                             ));
