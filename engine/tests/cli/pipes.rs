@@ -1,5 +1,12 @@
 //! Tests of archives on standard input and output.
 
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    thread,
+};
+
 use crate::cli_support::{Dev, Outcome, finish, finish_on_terminal, shell};
 
 fn run(dev: &Dev, script: &str) -> Outcome {
@@ -34,6 +41,29 @@ fn an_archive_passes_through_pipes_and_a_truncated_one_restores_nothing() {
     assert_eq!(values(), ["1", "2"]);
     run(&dev, "cat piped | curia snapshot restore -").has(0, "Restored snapshot");
     assert_eq!(values(), ["1", "1"]);
+}
+
+#[test]
+fn a_download_that_breaks_off_after_a_pause_names_the_reader() {
+    let dev = Dev::start();
+    let fill = "head -c 400000 /dev/urandom | curia kv put big -; curia snapshot save whole";
+    run(&dev, fill).has(0, "Saved");
+    let archive = fs::read(dev.dir().join("whole")).unwrap();
+    // A real agent would close the connection only after 30 s.
+    let agent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = agent.local_addr().unwrap();
+    thread::spawn(move || {
+        let (mut stream, _) = agent.accept().unwrap();
+        BufReader::new(&stream)
+            .lines()
+            .find(|line| line.as_ref().unwrap().is_empty());
+        let bytes = archive.len();
+        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {bytes}\r\n\r\n").unwrap();
+        stream.write_all(&archive[..bytes / 2]).unwrap();
+    });
+    let save =
+        format!("curia snapshot save -http-addr={address} - | (head -c 1; sleep 3; cat) >part");
+    run(&dev, &save).has(1, "the reader of the output had paused for");
 }
 
 #[test]

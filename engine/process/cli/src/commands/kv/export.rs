@@ -15,7 +15,7 @@ use crate::{
 
 /// Prints all keys with a prefix as JSON, for `curia kv import`.
 ///
-///   curia kv export app/ > app.json
+///   curia kv export app/ > app.json.new && mv app.json.new app.json
 ///   curia kv export                           # all keys
 ///
 /// It warns on standard error if ACLs may have hidden keys.

@@ -7,6 +7,7 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, BufReader, IsTerminal, Read, Write},
     os::{fd::AsFd, unix::fs::MetadataExt},
+    time::{Duration, Instant},
 };
 
 use curia_archive::container::unpack;
@@ -15,6 +16,9 @@ use crate::error::{CliError, Context};
 
 /// The name of standard input and output.
 pub(super) const STANDARD: &str = "-";
+
+/// The shortest pause after which an agent may close a download, which it does when it is short of memory.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 fn check_no_such_file(stream: &str) -> Result<(), CliError> {
     if fs::symlink_metadata(STANDARD).is_ok() {
@@ -80,6 +84,8 @@ pub(super) fn send(archive: impl Read, out: &File) -> Result<(), CliError> {
         archive,
         out,
         write_error: None,
+        read_error: None,
+        longest_write: Duration::ZERO,
     };
     let verified = unpack(
         BufReader::with_capacity(64 << 10, &mut tee),
@@ -87,6 +93,9 @@ pub(super) fn send(archive: impl Read, out: &File) -> Result<(), CliError> {
     );
     let writing = "Error writing the snapshot";
     tee.write_error.map_or(Ok(()), Err).context(writing)?;
+    if let Some(error) = tee.read_error {
+        return Err(broken_download(&error, tee.longest_write));
+    }
     verified.context("Error verifying the snapshot; discard what was written")?;
     if out.metadata().is_ok_and(|it| it.is_file()) {
         out.sync_all().context(writing)?;
@@ -94,21 +103,42 @@ pub(super) fn send(archive: impl Read, out: &File) -> Result<(), CliError> {
     Ok(())
 }
 
+fn broken_download(error: &io::Error, pause: Duration) -> CliError {
+    let cause = match pause < PAUSE_MIN {
+        true => "; see the agent's log".to_owned(),
+        false => format!(
+            " after the reader of the output had paused for {} s. An agent closes a download that is not read: \
+             use a reader that does not prompt, or save to a file",
+            pause.as_secs()
+        ),
+    };
+    CliError(format!(
+        "Error saving snapshot; discard what was written: the download broke off ({error}){cause}"
+    ))
+}
+
 /// Writes what it reads.
 struct Tee<'a, R> {
     archive: R,
     out: &'a File,
     write_error: Option<io::Error>,
+    read_error: Option<io::Error>,
+    longest_write: Duration,
 }
 
 impl<R: Read> Read for Tee<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let bytes = self.archive.read(buffer)?;
+        let bytes = match self.archive.read(buffer) {
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+                return Err(self.read_error.insert(error).kind().into());
+            }
+            read => read?,
+        };
+        let start = Instant::now();
         if let Err(error) = self.out.write_all(&buffer[..bytes]) {
-            let kind = error.kind();
-            self.write_error = Some(error);
-            return Err(kind.into());
+            return Err(self.write_error.insert(error).kind().into());
         }
+        self.longest_write = self.longest_write.max(start.elapsed());
         Ok(bytes)
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 ///   curia snapshot save backup.snap
 ///   curia snapshot save -stale backup.snap    # from any server, even without a leader
 ///   curia snapshot save -append-filename=dc,node backup.snap    # backup-dc1-server1.snap
-///   curia snapshot save - | age -r RECIPIENT >backup.snap.age
+///   set -o pipefail && curia snapshot save - | age -r RECIPIENT >new.age && mv new.age backup.snap.age
 ///
 /// The snapshot is a point-in-time copy of the keys, sessions, catalog, prepared queries, config
 /// entries and ACLs. Saving it does not block writes, and Consul can restore it too. The file
