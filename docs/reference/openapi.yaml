@@ -3894,7 +3894,7 @@ components:
         Unit:
           type: string
           description: >-
-            `ms`, `bytes`, `percent`, `seconds`, `servers`, `shards`, `writes`, `requests`, `elections`, `events`,
+            `ms`, `bytes`, `percent`, `seconds`, `servers`, `agents`, `shards`, `writes`, `requests`, `elections`, `events`,
             `files`, `registrations`, or empty.
         Message: {type: string}
         Remedy: {type: string}
