@@ -19,6 +19,7 @@
 //! | `lock_shards` | locks in other shards than their sessions |
 //! | `outbox_scenario`, `outage`, `holder_checks` | a second cluster with such locks, restores of all shards and an outage recovery |
 //! | `datacenter_scenario`, `client_agents`, `replication` | a second cluster with client agents and a secondary datacenter |
+//! | `fleet` | a test of its own: a large fleet returns from an outage of all servers |
 //! | `liveness` | a mode in which one server's fault stays in place, and clients must be served in time |
 //! | `restorers`, `restore_model` | snapshot archive restores, and checks of their rows, indexes and locks |
 //! | `nemesis`, `fault_atlas`, `bit_rot` | fault injection, and limits on what it may destroy |
@@ -41,6 +42,8 @@ mod connections;
 mod counts;
 mod datacenter_scenario;
 mod fault_atlas;
+#[cfg(test)]
+mod fleet;
 mod frames;
 mod fronts;
 mod holder_checks;

@@ -1,0 +1,139 @@
+//! The model of a client agent: its searches and heartbeats, with the connector's timeouts.
+
+use std::time::Duration;
+
+use curia_membership::clients::{
+    FAILED_AFTER, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT,
+    backoff::{Allowance, Backoff, Setback},
+};
+use curia_runtime::dial::DIAL_TIMEOUT;
+
+use super::{Event, World};
+
+/// Between the dials of two servers.
+const DIAL_DELAY: Duration = Duration::from_millis(200);
+
+/// A connection of an agent.
+#[derive(Clone, Copy)]
+pub(super) struct Dial {
+    pub(super) agent: usize,
+    pub(super) server: usize,
+    attempt: u32,
+}
+
+#[derive(Clone)]
+pub(super) struct Agent {
+    /// Rises whenever the agent closes all its connections.
+    attempt: u32,
+    /// For each server: when the agent gives its connection up.
+    deadlines: Vec<Duration>,
+    refusals: usize,
+    backoff: Backoff,
+    /// `None` while it is attached.
+    searches_since: Option<Duration>,
+    pub(super) died_at: Option<Duration>,
+}
+
+impl Agent {
+    pub(super) fn attached(servers: usize) -> Self {
+        Self {
+            attempt: 0,
+            deadlines: vec![Duration::ZERO; servers],
+            refusals: 0,
+            backoff: Backoff::WITHOUT_SERVER,
+            searches_since: None,
+            died_at: None,
+        }
+    }
+}
+
+impl World {
+    pub(super) fn dial_of(&self, agent: usize, server: usize) -> Dial {
+        let attempt = self.agents[agent].attempt;
+        Dial {
+            agent,
+            server,
+            attempt,
+        }
+    }
+
+    fn is_current(&self, dial: Dial) -> bool {
+        let agent = &self.agents[dial.agent];
+        agent.attempt == dial.attempt && agent.died_at.is_none()
+    }
+
+    /// Whether the agent still waits for the next step of this dial.
+    pub(super) fn is_awaited(&self, dial: Dial) -> bool {
+        self.is_current(dial) && self.now < self.agents[dial.agent].deadlines[dial.server]
+    }
+
+    pub(super) fn give_up_after(&mut self, dial: Dial, patience: Duration) {
+        if self.is_current(dial) {
+            self.agents[dial.agent].deadlines[dial.server] = self.now + patience;
+            self.at(self.now + patience, Event::Timeout(dial));
+        }
+    }
+
+    pub(super) fn search(&mut self, agent: usize) {
+        let mut servers = Vec::from_iter(0..self.plan.servers);
+        servers.sort_by_cached_key(|_| self.draw.next());
+        for (position, server) in (0..).zip(servers) {
+            let (dial, delay) = (self.dial_of(agent, server), DIAL_DELAY * position);
+            self.at(self.now + delay, Event::Connect(dial));
+            self.give_up_after(dial, delay + DIAL_TIMEOUT);
+        }
+    }
+
+    pub(super) fn refuse(&mut self, dial: Dial) {
+        self.agents[dial.agent].refusals += 1;
+        self.give_up_after(dial, Duration::ZERO);
+    }
+
+    pub(super) fn back_off_if_failed(&mut self, dial: Dial) {
+        let deadlines = &self.agents[dial.agent].deadlines;
+        if self.is_current(dial) && deadlines.iter().all(|deadline| *deadline <= self.now) {
+            self.lose_link(dial.agent);
+        }
+    }
+
+    /// Closes the agent's connections, and lets it search after its next pause.
+    pub(super) fn lose_link(&mut self, number: usize) {
+        let agent = &mut self.agents[number];
+        agent.attempt += 1;
+        let setback = Setback {
+            may_be_overload: std::mem::take(&mut agent.refusals) < self.plan.servers,
+            searched_for: self.now - *agent.searches_since.get_or_insert(self.now),
+        };
+        let allowance = Allowance::of(self.plan.agents, FAILED_AFTER);
+        let pause = agent.backoff.pause(setback, allowance, self.draw.next());
+        self.at(self.now + pause, Event::Search(number));
+    }
+
+    /// Ends the search's other dials, and waits for the first news on this one.
+    pub(super) fn choose(&mut self, dial: Dial) {
+        self.agents[dial.agent].deadlines.fill(Duration::ZERO);
+        self.give_up_after(dial, HEARTBEAT_TIMEOUT);
+    }
+
+    pub(super) fn attach(&mut self, dial: Dial) {
+        self.agents[dial.agent] = Agent {
+            attempt: dial.attempt + 1,
+            ..Agent::attached(self.plan.servers)
+        };
+        self.outcome.all_attached = self.now - self.plan.return_at();
+        let link = self.dial_of(dial.agent, dial.server);
+        self.within(self.now, HEARTBEAT_INTERVAL, Event::Heartbeat(link));
+    }
+
+    /// An agent whose heartbeat is late drops its link, which is harder on the servers than what the connector does.
+    pub(super) fn send_heartbeat(&mut self, link: Dial) {
+        if !self.is_current(link) {
+            return;
+        }
+        if !self.is_down() && self.receive_heartbeat(link) < self.now + HEARTBEAT_TIMEOUT {
+            self.at(self.now + HEARTBEAT_INTERVAL, Event::Heartbeat(link));
+        } else {
+            self.give_up_after(link, HEARTBEAT_TIMEOUT);
+        }
+    }
+}
