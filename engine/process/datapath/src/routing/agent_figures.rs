@@ -41,6 +41,7 @@ impl Process {
             version: self.info.borrow().version.clone(),
             time_ms: Some(unix_time().as_millis() as u64),
             certificates: self.certificates(),
+            ignored_settings: self.ignored_settings(),
             refused_registrations: cache.meter().meters().refused_registrations(),
             ..cache.recent().figures(self.refusals())
         }
