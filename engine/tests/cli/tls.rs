@@ -95,6 +95,48 @@ fn certificates_have_consuls_names_and_satisfy_openssl() {
 }
 
 #[test]
+fn a_ca_of_another_tool_issues_a_valid_certificate_or_none() {
+    if lacks(Tool::Openssl) {
+        return;
+    }
+    for (subject, refusal) in [
+        ("/DC=com/DC=example/CN=CA", None),
+        ("/OU=a/O=b/OU=c/CN=CA", None),
+        ("/O=a+OU=b/CN=CA -multivalue-rdn", None),
+        (
+            "/CN=CA -addext nameConstraints=permitted;DNS:example.com",
+            Some("name constraints"),
+        ),
+        ("/CN=CA -addext keyUsage=cRLSign", Some("keyCertSign")),
+        (
+            "/CN=CA -addext extendedKeyUsage=codeSigning",
+            Some("extended key usage"),
+        ),
+    ] {
+        let home = TempDir::new().unwrap();
+        let ca = Authority::empty(home.path(), "ca");
+        let create = format!(
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
+             -keyout consul-agent-ca-key.pem -out consul-agent-ca.pem -subj {subject}"
+        );
+        ca.tool("openssl", &create);
+        let (succeeded, text) = run(Command::new(CURIA)
+            .args(["tls", "cert", "create", "-server"])
+            .current_dir(&ca.dir));
+        assert_eq!(succeeded, refusal.is_none(), "{subject}: {text}");
+        if let Some(why) = refusal {
+            assert!(text.contains(why), "{subject}: {text}");
+            assert_eq!(fs::read_dir(&ca.dir).unwrap().count(), 2);
+        } else {
+            ca.tool(
+                "openssl",
+                "verify -CAfile consul-agent-ca.pem dc1-server-consul-0.pem",
+            );
+        }
+    }
+}
+
+#[test]
 fn new_keys_override_old_ones_and_a_port_overrides_the_defaults() {
     let home = TempDir::new().unwrap();
     let ca = Authority::new(home.path(), "ca");

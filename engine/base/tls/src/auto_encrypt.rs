@@ -11,7 +11,7 @@ use std::{
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
+    DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
 };
 use rustls::{
     pki_types::{CertificateDer, DnsName, pem::PemObject},
@@ -20,7 +20,7 @@ use rustls::{
 use x509_parser::parse_x509_certificate;
 
 use crate::{
-    key,
+    issue, key,
     pem::{Certificate, Identity},
 };
 
@@ -81,7 +81,7 @@ impl Authority {
         let mut params = params(&format!("{CA_NAME} {cluster}"), now, CA_LIFETIME);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = issue::new_key().map_err(failed)?;
         Ok(Self {
             certificate: params.self_signed(&key).map_err(failed)?.pem(),
             key: key.serialize_pem(),
@@ -130,9 +130,10 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
         ];
         let key = KeyPair::from_pem(&self.key).map_err(failed)?;
-        let issuer = Issuer::from_ca_cert_pem(&self.certificate, key).map_err(failed)?;
-        let certificate = params.signed_by(&request.public_key, &issuer);
-        Ok(certificate.map_err(failed)?.pem())
+        let ca = Certificate::from_pem_slice(self.certificate.as_bytes())
+            .map_err(|error| format!("cannot read the CA's certificate: {error}"))?;
+        issue::certificate(&params, &request.public_key, &ca, key)
+            .map_err(|why| format!("cannot create the certificate: {why}"))
     }
 }
 
@@ -175,7 +176,7 @@ pub struct SigningRequest {
 impl SigningRequest {
     /// Makes a key, and a request for these further names.
     pub fn new(names: &[String], addresses: &[IpAddr]) -> Result<Self, String> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = issue::new_key().map_err(failed)?;
         let mut params = CertificateParams::default();
         params.subject_alt_names = alternative_names(names, addresses)?;
         let request = params.serialize_request(&key).map_err(failed)?;

@@ -19,6 +19,7 @@
 //! | `connector` | starts the sessions of a client |
 //! | `policy` | starts an agent's sessions, and decides who may connect |
 //! | `own` | verifies an agent's own certificates |
+//! | [`issue`] | signs a certificate, and verifies the result |
 //! | [`auto_encrypt`] | issues the certificates of client agents |
 //! | [`expiry`] | when an agent's certificates expire |
 //!
@@ -32,6 +33,7 @@ mod defect;
 mod der;
 mod error;
 pub mod expiry;
+pub mod issue;
 mod key;
 pub mod nonblocking;
 mod own;

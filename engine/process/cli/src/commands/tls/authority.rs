@@ -4,12 +4,10 @@ use std::path::Path;
 
 use clap::Args;
 use curia_io::random::random_u64;
-use rcgen::{
-    BasicConstraints, Certificate, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints,
-    SanType,
-};
+use curia_tls::issue;
+use rcgen::{BasicConstraints, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType};
 
-use super::{dns_name, failed, file_names, params, pem_pair, save};
+use super::{dns_name, failed, file_names, params, save, sec1_pem};
 use crate::error::CliError;
 
 /// The usual validity of a CA.
@@ -57,8 +55,7 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
             "{name} already exists; move it away to create another CA"
         )));
     }
-    let (certificate, key) = generate(flags, domain)?;
-    save(&stem, &certificate, &key)
+    save(&stem, generate(flags, domain)?)
 }
 
 /// A CA with the usual settings, and its key.
@@ -67,10 +64,10 @@ pub(crate) fn usual() -> Result<[String; 2], CliError> {
         days: DAYS,
         ..CreateFlags::default()
     };
-    Ok(pem_pair(&generate(&flags, "consul".into())?))
+    generate(&flags, "consul".into())
 }
 
-fn generate(flags: &CreateFlags, domain: String) -> Result<(Certificate, KeyPair), CliError> {
+fn generate(flags: &CreateFlags, domain: String) -> Result<[String; 2], CliError> {
     let unique_name = || format!("Consul Agent CA {}", random_u64());
     let name = flags.common_name.clone().unwrap_or_else(unique_name);
     let mut params = params(&name, flags.days)?;
@@ -94,6 +91,7 @@ fn generate(flags: &CreateFlags, domain: String) -> Result<(Certificate, KeyPair
             excluded_subtrees: Vec::new(),
         });
     }
-    let key = KeyPair::generate().map_err(failed)?;
-    Ok((params.self_signed(&key).map_err(failed)?, key))
+    let key = issue::new_key().map_err(failed)?;
+    let certificate = params.self_signed(&key).map_err(failed)?;
+    Ok([certificate.pem(), sec1_pem(&key)])
 }

@@ -6,15 +6,18 @@ use std::{
 };
 
 use clap::Args;
-use curia_tls::pem::Identity;
+use curia_tls::{
+    issue,
+    pem::{Certificate, Identity},
+};
 use rcgen::{
-    CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PublicKeyData, SanType, SignatureAlgorithm, SigningKey,
+    CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, PublicKeyData, SanType,
+    SignatureAlgorithm, SigningKey,
 };
 use rustls::{SignatureScheme, sign::Signer};
 use x509_parser::parse_x509_certificate;
 
-use super::{authority, dns_name, failed, file_names, params, pem_pair, save};
+use super::{authority, dns_name, failed, file_names, params, save, sec1_pem};
 use crate::{
     error::{CliError, Context},
     format::output,
@@ -97,8 +100,7 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
             "Error reading CA: {why}; create one with `curia tls ca create`, or name it with -ca and -key"
         ))
     })?;
-    let key = KeyPair::generate().map_err(failed)?;
-    let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
+    let pair = issuer.issue(&params)?;
     if flags.server {
         output::say(SERVER_WARNING)?;
     }
@@ -106,7 +108,7 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
     let is_free = |stem: &String| !file_names(stem).iter().any(|it| Path::new(it).exists());
     let mut stems = (0u64..).map(|number| format!("{dc}-{kind}-{domain}-{number}"));
     let stem = stems.find(is_free).expect("some number is free");
-    save(&stem, &certificate, &key)
+    save(&stem, pair)
 }
 
 /// A server's certificate with the usual settings, and its key.
@@ -122,11 +124,7 @@ pub(crate) fn of_server(
     };
     let params = params_of(&flags, &format!("server.{datacenter}.consul"))?;
     let issuer = issuer(ca_file, key_file).context("Error reading CA")?;
-    let key = KeyPair::generate().map_err(failed)?;
-    Ok(pem_pair(&(
-        params.signed_by(&key, &issuer).map_err(failed)?,
-        key,
-    )))
+    issuer.issue(&params)
 }
 
 fn params_of(flags: &CreateFlags, name: &str) -> Result<CertificateParams, CliError> {
@@ -161,6 +159,23 @@ fn alternative_names(flags: &CreateFlags, name: &str) -> Result<Vec<SanType>, Cl
     Ok(all)
 }
 
+/// A CA that was read from its files.
+struct Issuer {
+    file: String,
+    certificate: Certificate,
+    key: AuthorityKey,
+}
+
+impl Issuer {
+    /// A verified certificate and its new key, in PEM format.
+    fn issue(self, params: &CertificateParams) -> Result<[String; 2], CliError> {
+        let key = issue::new_key().map_err(failed)?;
+        let failure = format!("Error: {} cannot issue this certificate", self.file);
+        let issued = issue::certificate(params, &key, &self.certificate, self.key);
+        Ok([issued.context(failure)?, sec1_pem(&key)])
+    }
+}
+
 /// A CA's key. rcgen's own reads only PKCS #8, and Consul writes SEC1.
 struct AuthorityKey {
     signer: Box<dyn Signer>,
@@ -185,7 +200,7 @@ impl SigningKey for AuthorityKey {
     }
 }
 
-fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, AuthorityKey>, String> {
+fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer, String> {
     let identity = Identity::load(Path::new(ca_file), Path::new(key_file));
     let identity = identity.map_err(|error| error.to_string())?;
     let der = &identity.chain()[0];
@@ -216,5 +231,9 @@ fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, AuthorityKey>
         })
     });
     let key = key.ok_or_else(|| format!("{key_file}: the key cannot sign certificates"))?;
-    Issuer::from_ca_cert_der(der, key).map_err(|error| format!("{ca_file}: {error}"))
+    Ok(Issuer {
+        file: ca_file.to_owned(),
+        certificate: der.clone(),
+        key,
+    })
 }

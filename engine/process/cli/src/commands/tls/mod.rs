@@ -8,12 +8,11 @@ pub(super) mod certificate;
 
 use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, time::Duration};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use curia_io::private;
 use curia_runtime::clock::unix_time;
-use curia_tls::cluster_key::ClusterKey;
-use rcgen::{Certificate, CertificateParams, DistinguishedName, DnType, KeyPair};
+use curia_tls::{cluster_key::ClusterKey, issue::to_pem};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 
 use crate::{error::CliError, format::output};
 
@@ -119,26 +118,12 @@ fn sec1_pem(key: &KeyPair) -> String {
         key.public_key_raw(),
     ]
     .concat();
-    // 48 bytes make a line of 64 characters.
-    let lines: Vec<String> = der.chunks(48).map(|line| STANDARD.encode(line)).collect();
-    let label = "EC PRIVATE KEY";
-    format!(
-        "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
-        lines.join("\n")
-    )
-}
-
-/// A certificate and its key, in PEM format.
-pub(super) fn pem_pair((certificate, key): &(Certificate, KeyPair)) -> [String; 2] {
-    [certificate.pem(), sec1_pem(key)]
+    to_pem("EC PRIVATE KEY", &der)
 }
 
 /// Writes two new files. Only the owner may read the key.
-fn save(stem: &str, certificate: &Certificate, key: &KeyPair) -> Result<(), CliError> {
-    let contents = [
-        (certificate.pem(), 0o644),
-        (sec1_pem(key), private::FILE_MODE),
-    ];
+fn save(stem: &str, [certificate, key]: [String; 2]) -> Result<(), CliError> {
+    let contents = [(certificate, 0o644), (key, private::FILE_MODE)];
     let mut created = Vec::new();
     for (name, (text, mode)) in file_names(stem).into_iter().zip(contents) {
         let mut options = OpenOptions::new();
@@ -178,13 +163,9 @@ mod tests {
     #[test]
     fn a_failure_leaves_no_half_of_a_pair() {
         let home = tempfile::tempdir().unwrap();
-        let (stem, key) = (
-            format!("{}/a", home.path().display()),
-            KeyPair::generate().unwrap(),
-        );
+        let stem = format!("{}/a", home.path().display());
         std::fs::write(&file_names(&stem)[1], "").unwrap();
-        let certificate = params("a", 1).unwrap().self_signed(&key).unwrap();
-        assert!(save(&stem, &certificate, &key).is_err());
+        assert!(save(&stem, authority::usual().unwrap()).is_err());
         assert_eq!(
             file_names(&stem).map(|it| std::fs::exists(it).unwrap()),
             [false, true]
