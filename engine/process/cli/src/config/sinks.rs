@@ -25,22 +25,22 @@ pub(super) fn syslog(layer: &Layer, warnings: &mut Warnings) -> Option<SyslogOpt
              syslog_socket"
         ));
     }
-    let facility = layer.nonempty_text("syslog_facility").map_or(
-        LOCAL0,
-        |Sourced { value, origin }| {
-            let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
-            let found = FACILITIES.split_whitespace().position(is_named);
-            found.map(|number| number as u8).unwrap_or_else(|| {
-                warnings.ignore(
+    let facility =
+        layer
+            .nonempty_text("syslog_facility")
+            .map_or(LOCAL0, |Sourced { value, origin }| {
+                let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
+                let found = FACILITIES.split_whitespace().position(is_named);
+                found.map(|number| number as u8).unwrap_or_else(|| {
+                    warnings.ignore(
                     &origin,
                     format!(
                         "{origin}: {value:?} is no syslog facility, such as DAEMON; using LOCAL0"
                     ),
                 );
-                LOCAL0
-            })
-        },
-    );
+                    LOCAL0
+                })
+            });
     let socket = socket.into();
     Some(SyslogOptions { facility, socket })
 }
@@ -57,7 +57,7 @@ pub(super) fn statsd(layer: &Layer, warnings: &mut Warnings) -> Vec<StatsdSink> 
         let has_port =
             (value.rsplit_once(':')).is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if !has_port && !value.starts_with("unix://") {
-            warnings.push(format!("{origin}: {value:?} is neither HOST:PORT nor unix://PATH; no metrics are sent there"));
+            warnings.ignore(key, format!("{origin}: {value:?} is neither HOST:PORT nor unix://PATH; no metrics are sent there"));
             return None;
         }
         let address = value.to_owned();
