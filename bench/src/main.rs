@@ -62,7 +62,7 @@ enum Mode {
     Tls(bench::measure::commands::tls::Options),
     /// Measure: the memory and throughput cost of blocked queries.
     Waiters(bench::measure::commands::waiters::Options),
-    /// Measure: the cost of idle client agents, and how soon a dead one loses its locks.
+    /// Measure: the cost of idle client agents, how soon a dead one loses its locks, and a fleet's return from outages.
     Clients(bench::measure::commands::clients::Options),
     /// Measure: curia-client's puts against the glommio client's, and its lock against Consul's.
     RustClient(bench::measure::commands::rust_client::Options),
@@ -95,6 +95,9 @@ enum Mode {
     /// Measure: one server of the floor; started by `floor`.
     #[command(hide = true)]
     FloorServer(floor::ServerOptions),
+    /// Measure: one process of simulated client agents; started by `clients`.
+    #[command(hide = true)]
+    ClientsGenerator(bench::measure::commands::clients::generator::Options),
 }
 
 fn main() -> ExitCode {
@@ -148,6 +151,9 @@ fn main() -> ExitCode {
         Mode::Mutants(options) => bench::verify::commands::mutants::run(options),
         Mode::WithoutIoUring(options) => bench::verify::commands::without_io_uring::run(options),
         Mode::FloorServer(options) => floor::serve(options),
+        Mode::ClientsGenerator(options) => {
+            bench::measure::commands::clients::generator::run(options)
+        }
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

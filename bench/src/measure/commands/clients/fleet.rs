@@ -1,134 +1,139 @@
-//! Simulates many idle client agents in one thread.
-//!
-//! Each runs the connector of a real client over a connection of its own, without the local agent and HTTP API.
+//! A fleet of simulated client agents, in as many generator processes as their descriptors need.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
-    pin::Pin,
-    rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
-    time::Duration,
+    io::{self, BufRead, BufReader, Write},
+    process::{ChildStdin, ChildStdout, Command, Stdio},
+    thread::sleep,
+    time::Instant,
 };
 
-use curia_datapath::{
-    routing::upstream::Upstream,
-    transport::greeter::{Greeter, SharedDirectory},
+use serde_json::json;
+
+use super::{
+    POLL_INTERVAL,
+    generator::{Order, Plan, Reads, State},
 };
-use curia_membership::{
-    Directory, LinkDetails,
-    clients::{KnownServers, advice::AclMode},
+use crate::{
+    Context, Error, Result,
+    harness::{cluster::READY_MAX, guard::ChildGuard, process},
 };
-use curia_registry::tokens::Tokens;
-use curia_runtime::{executor::block_on, security::Security, timer::sleep};
-use curia_server::startup::{
-    connector::{Connector, LocalAgent},
-    retry_join::seed,
-    server_search::ServerSearch,
-};
-use curia_state::records::Node;
-use wire::{Hello, ServerId, Uuid};
 
-use crate::{Context, Result};
+/// Descriptors of a process besides those of the agents' connections.
+pub(super) const OWN_DESCRIPTORS: usize = 256;
+/// Descriptors of an agent: two for a dial of each server, and two links.
+const AGENT_DESCRIPTORS: usize = 2 * super::SERVERS + 2;
+/// Agents of a fleet that start at once, so that the start is no overload.
+const STARTING_MAX: u32 = 192;
 
-/// Between the starts of two clients.
-const START_INTERVAL: Duration = Duration::from_millis(1);
-/// Between two looks at whether to stop.
-const STOP_LOOK: Duration = Duration::from_millis(50);
-const DATACENTER: &str = "dc1";
+struct Generator {
+    process: ChildGuard,
+    orders: ChildStdin,
+    states: BufReader<ChildStdout>,
+}
 
-/// The start of the names of all simulated nodes.
-pub(super) const NAME_PREFIX: &str = "simulated-";
+impl Generator {
+    fn start(plan: &Plan) -> io::Result<Self> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .arg("clients-generator")
+            .arg(serde_json::to_string(plan)?);
+        let mut process = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let (orders, states) = process.pipes();
+        Ok(Self {
+            process,
+            orders,
+            states: BufReader::new(states),
+        })
+    }
 
-/// The simulated clients. Dropping it closes their connections.
+    fn ask(&mut self, order: Order) -> io::Result<State> {
+        self.orders
+            .write_all(format!("{}\n", json!(order)).as_bytes())?;
+        let mut line = String::new();
+        self.states.read_line(&mut line)?;
+        Ok(serde_json::from_str(&line)?)
+    }
+}
+
+/// The agents. Dropping it kills their processes.
 pub(super) struct Fleet {
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    generators: Vec<Generator>,
+    count: u32,
+    order: Order,
 }
 
 impl Fleet {
-    /// Starts `count` clients that know only the server at `first`.
-    pub(super) fn start(count: u32, first: SocketAddr) -> Result<Self> {
-        let stop = Arc::<AtomicBool>::default();
-        let is_stopped = Arc::clone(&stop);
-        let run = move || {
-            block_on(async {
-                let mut clients = Vec::new();
-                while !is_stopped.load(Ordering::Relaxed) {
-                    let number = clients.len() as u32;
-                    if number < count {
-                        let client = connector(number, first);
-                        clients.push(curia_runtime::spawn_local(
-                            async move { client.run().await },
-                        ));
-                    }
-                    sleep(if number < count {
-                        START_INTERVAL
-                    } else {
-                        STOP_LOOK
-                    })
-                    .await;
-                }
-            });
+    /// Starts the agents, and waits until all are attached.
+    pub(super) fn start(plan: &Plan) -> Result<Self> {
+        let count = plan.numbers.len();
+        let descriptors = process::descriptor_limit().saturating_sub(OWN_DESCRIPTORS);
+        let processes = count.div_ceil((descriptors / AGENT_DESCRIPTORS).max(1));
+        let first_of = |part: usize| plan.numbers.start + (count * part / processes) as u32;
+        let start = |part: usize| {
+            let numbers = first_of(part)..first_of(part + 1);
+            Generator::start(&Plan {
+                numbers,
+                ..plan.clone()
+            })
+            .context(|| "start a process of simulated clients".into())
         };
-        let thread = thread::Builder::new().name("clients".into()).spawn(run);
-        let thread = Some(thread.context(|| "start the simulated clients".into())?);
-        Ok(Self { stop, thread })
+        let mut fleet = Self {
+            generators: (0..processes).map(start).collect::<Result<_>>()?,
+            count: count as u32,
+            order: Order {
+                starting_max: STARTING_MAX.div_ceil(processes as u32),
+                reads: None,
+            },
+        };
+        fleet.wait_attached()?;
+        Ok(fleet)
     }
-}
 
-impl Drop for Fleet {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        // A panic of the thread has been printed, and the run has failed for want of clients.
-        let _ = self.thread.take().map(JoinHandle::join);
+    /// Waits until all agents are attached.
+    pub(super) fn wait_attached(&mut self) -> Result<()> {
+        self.wait_for(self.count, "clients are attached", |state| state.attached)
     }
-}
 
-struct Idle(Node);
+    /// Starts the agents' reads, and waits until each watcher has a result.
+    pub(super) fn start_reads(&mut self, reads: Reads) -> Result<()> {
+        self.order.reads = Some(reads);
+        self.wait_for(
+            self.count * reads.watchers,
+            "watchers have a result",
+            |state| state.watchers,
+        )
+    }
 
-impl LocalAgent for Idle {
-    fn node(&self) -> Node {
-        self.0.clone()
+    /// The state of all agents together.
+    pub(super) fn state(&mut self) -> Result<State> {
+        let mut all = State::default();
+        for generator in &mut self.generators {
+            let pid = generator.process.pid();
+            let state = generator
+                .ask(self.order)
+                .context(|| format!("ask process {pid} about its simulated clients"))?;
+            all.attached += state.attached;
+            all.watchers += state.watchers;
+            all.handshakes += state.handshakes;
+            all.lag = all.lag.max(state.lag);
+        }
+        Ok(all)
     }
-    fn admitted(&self) {}
-    fn event(&self, _: &[u8]) {}
-    fn tokens_changed(&self, _: &curia_membership::clients::TokenChanges, _: u64) {}
-    fn acl_mode(&self) -> AclMode {
-        AclMode::Disabled
-    }
-    fn store(&self, _: &KnownServers) -> Pin<Box<dyn Future<Output = ()>>> {
-        Box::pin(async {})
-    }
-    fn was_deleted(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {
-        Box::pin(async { false })
-    }
-}
 
-fn connector(number: u32, first: SocketAddr) -> Connector {
-    let node = Node {
-        id: Uuid((u128::from(number) + 1).to_be_bytes()).to_string(),
-        node: format!("{NAME_PREFIX}{number}"),
-        address: Ipv4Addr::LOCALHOST.to_string(),
-        datacenter: DATACENTER.into(),
-        ..Node::default()
-    };
-    let greeter = Greeter {
-        directory: SharedDirectory::new(Directory::new(ServerId(0), 0)),
-        bind: Ipv4Addr::UNSPECIFIED.into(),
-        security: Security::new(&Default::default()),
-        hello: Rc::new(Hello::default),
-    };
-    let own = LinkDetails {
-        is_server: false,
-        node: node.node.clone(),
-        datacenter: DATACENTER.into(),
-    };
-    let seeds = vec![seed(&first.to_string(), Duration::MAX)];
-    let upstream = Upstream::new(Tokens::of(Default::default()), Duration::ZERO);
-    let search = ServerSearch::new(greeter, own, seeds);
-    Connector::new(Rc::new(upstream), search, Box::new(Idle(node)))
+    /// Waits until `figure` is `wanted`, for as long as it grows.
+    fn wait_for(&mut self, wanted: u32, what: &str, figure: fn(State) -> u32) -> Result<()> {
+        let (mut most, mut grown_at) = (0, Instant::now());
+        while most < wanted {
+            sleep(POLL_INTERVAL);
+            let now = figure(self.state()?);
+            if now > most {
+                (most, grown_at) = (now, Instant::now());
+            } else if grown_at.elapsed() > READY_MAX {
+                return Err(Error::Server(format!(
+                    "only {now} of {wanted} {what} after {READY_MAX:?} without progress; --keep-data keeps the servers' logs"
+                )));
+            }
+        }
+        Ok(())
+    }
 }

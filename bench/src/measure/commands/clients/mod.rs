@@ -2,9 +2,16 @@
 //!
 //! Real client processes give the memory, the CPU time and the times to detect a failure. Simulated clients on
 //! real connections give the load on the servers, and show whether a leader's death marks any as failed.
+//! With `--scenes`, the module `outages` runs instead.
 
+mod agent;
 mod fleet;
+pub mod generator;
 mod lock;
+mod outages;
+mod records;
+mod scene;
+mod servers;
 
 use std::{
     net::Ipv4Addr,
@@ -12,11 +19,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::Value;
 
-use self::fleet::Fleet;
+use self::{
+    fleet::{Fleet, OWN_DESCRIPTORS},
+    generator::Plan,
+    scene::Scene,
+};
 use crate::{
     Error, Result,
     harness::{
@@ -39,8 +50,6 @@ const SETTLE: Duration = Duration::from_secs(3);
 const DOWNTIME: Duration = Duration::from_secs(3);
 /// How long clients are observed after a fault. Any verdict that the fault causes comes earlier.
 const OBSERVED: Duration = Duration::from_secs(15);
-/// Descriptors of this process besides those of the clients' connections.
-const OWN_DESCRIPTORS: usize = 256;
 
 /// Options of the subcommand.
 #[derive(Args, Debug)]
@@ -49,12 +58,25 @@ pub struct Options {
     common: Common,
     #[command(flatten)]
     curia: CuriaBinary,
-    /// Simulated idle clients.
-    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=16_000))]
+    /// Simulated clients.
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: u32,
     /// Length of each measurement of CPU time.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "scenes")]
     seconds: u64,
+    /// Measure instead how the clients return from these outages, or from all if none is named. They then have
+    /// mutual TLS, tokens, watchers and locks.
+    #[arg(long, value_enum, value_delimiter = ',', num_args = 0..)]
+    scenes: Option<Vec<Scene>>,
+    /// Watchers of each client in the scenes.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100), requires = "scenes")]
+    watchers: u32,
+    /// Slow the servers' handshakes in the scenes with an RSA key of this size. Needs OpenSSL 3.
+    #[arg(long, value_parser = ["2048", "3072", "4096"], requires = "scenes")]
+    rsa_bits: Option<String>,
+    /// How long a scene waits for the clients' return and for the release of a dead one's lock.
+    #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..), requires = "scenes")]
+    wait_seconds: u64,
 }
 
 #[derive(Default, Serialize)]
@@ -75,14 +97,22 @@ struct Row {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    // A client has two descriptors while it dials.
-    let descriptors = 2 * options.clients as usize + OWN_DESCRIPTORS;
+    // The servers inherit the limit, and one of them may get all clients.
+    let descriptors = options.clients as usize + OWN_DESCRIPTORS;
     if process::descriptor_limit() < descriptors {
         return Err(Error::Environment(format!(
             "{} clients need {descriptors} open files: raise ulimit -Hn, or lower --clients",
             options.clients
         )));
     }
+    match options.scenes.as_deref() {
+        None => idle(options),
+        Some([]) => outages::run(options, Scene::value_variants()),
+        Some(scenes) => outages::run(options, scenes),
+    }
+}
+
+fn idle(options: &Options) -> Result<()> {
     let product = options.curia.product()?;
     let site = options.common.site()?;
     let mut report = options.common.report("clients", &site);
@@ -186,7 +216,11 @@ fn simulated_clients(
     let leader = cluster.wait_ready()?;
     let witness = cluster.nodes()[(leader + 1) % SERVERS].clone();
     row.servers_alone_cpu_percent = process::cpu_percent(window / 2, || cluster.cpu_ns())?;
-    let _fleet = Fleet::start(row.clients, witness.at(curia::SERVER_PORT))?;
+    let _fleet = Fleet::start(&Plan {
+        numbers: 0..row.clients,
+        servers: vec![witness.at(curia::SERVER_PORT)],
+        tls: None,
+    })?;
     wait_until("all clients alive", || {
         sleep(10 * POLL_INTERVAL);
         let is_complete = unchanged_checks(&witness, u64::MAX)? == row.clients as usize;
@@ -214,7 +248,7 @@ fn unchanged_checks(server: &Node, index: u64) -> Result<usize> {
     let checks = document(server, "/v1/health/state/passing")?;
     let counts = |check: &&Value| {
         let node = check["Node"].as_str().unwrap_or_default();
-        node.starts_with(fleet::NAME_PREFIX)
+        node.starts_with(agent::NAME_PREFIX)
             && check["ModifyIndex"].as_u64().is_some_and(|it| it <= index)
     };
     Ok(checks
