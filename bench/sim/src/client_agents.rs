@@ -322,6 +322,7 @@ impl World {
         let mut verdicts = Vec::new();
         if let Some(leading) = &mut process.leading {
             leading.note_connected(now_ns);
+            leading.liveness.note_own_server(&process.presence);
             for verdict in leading.liveness.tick(passed, &process.catalog, TIMEOUTS, 0) {
                 let (Verdict::Fail(client) | Verdict::Reap(client)) = &verdict;
                 let agent = (0..AGENTS).find(|it| node(*it).node == client.name);

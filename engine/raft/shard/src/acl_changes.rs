@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 
+use curia_acl::ANONYMOUS_ACCESSOR;
 use curia_fsm::replication;
 use curia_membership::clients::token_tag;
 use curia_state::{
@@ -21,8 +22,9 @@ const CHANGED_TOKENS_MAX: usize = 1024;
 /// The tokens whose permissions or existence may have changed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ChangedTokens {
-    /// Those with these secrets and [tags](token_tag).
-    Only(Vec<(String, u16)>),
+    /// Those with these secrets and [tags](token_tag). A new token has no tag, unless a client agent may have cached
+    /// another version of it.
+    Only(Vec<(String, Option<u16>)>),
     /// Any token: very many have changed, or the state was replaced.
     All,
 }
@@ -33,6 +35,8 @@ pub struct AclChanges {
     changed: RefCell<ChangedTokens>,
     /// The ids of the changed policies and roles.
     linked: RefCell<Vec<String>>,
+    /// The new tokens.
+    created: RefCell<Vec<RecordRow<AclToken>>>,
     /// [`Store::switch_index`] at the last report.
     switch_index: Cell<Index>,
 }
@@ -43,6 +47,7 @@ impl Default for AclChanges {
         Self {
             changed: RefCell::new(ChangedTokens::All),
             linked: RefCell::default(),
+            created: RefCell::default(),
             switch_index: Cell::new(Index(0)),
         }
     }
@@ -52,12 +57,16 @@ impl AclChanges {
     /// Notes the changes of an applied entry.
     pub fn record(&mut self, changes: &[Change]) {
         let changed = self.changed.get_mut();
-        let linked = self.linked.get_mut();
+        let (linked, created) = (self.linked.get_mut(), self.created.get_mut());
         for change in changes {
             let ChangedTokens::Only(tokens) = changed else {
                 return;
             };
             let (old, new) = match change {
+                Change::AclTokens(RowChange::Put { old: None, new }) => {
+                    created.push(new.clone());
+                    (None, None)
+                }
                 Change::AclTokens(RowChange::Put { old, new }) => (old.as_ref(), Some(new)),
                 Change::AclTokens(RowChange::Removed { old }) => (Some(old), None),
                 Change::AclPolicies(
@@ -80,7 +89,7 @@ impl AclChanges {
             };
             let both = old.into_iter().chain(new);
             tokens.extend(both.map(secret_and_tag));
-            if tokens.len() + linked.len() > CHANGED_TOKENS_MAX {
+            if tokens.len() + linked.len() + created.len() > CHANGED_TOKENS_MAX {
                 *changed = ChangedTokens::All;
             }
         }
@@ -96,6 +105,15 @@ impl AclChanges {
         {
             changed = ChangedTokens::All;
         }
+        for token in self.created.take() {
+            // The anonymous token resolves before it exists, and a replicated one may have been resolved at the primary.
+            let may_be_cached = token.accessor_id == ANONYMOUS_ACCESSOR
+                || !token.local && replication::source(store.tables()).is_some();
+            if let ChangedTokens::Only(tokens) = &mut changed {
+                let (secret, tag) = secret_and_tag(&token);
+                tokens.push((secret, tag.filter(|_| may_be_cached)));
+            }
+        }
         // A restore replaces the tables without a change for each row.
         match self.switch_index.replace(store.switch_index()) == store.switch_index() {
             true => changed,
@@ -104,8 +122,8 @@ impl AclChanges {
     }
 }
 
-fn secret_and_tag(token: &RecordRow<AclToken>) -> (String, u16) {
-    (token.secret_id.clone(), token_tag(&token.accessor_id))
+fn secret_and_tag(token: &RecordRow<AclToken>) -> (String, Option<u16>) {
+    (token.secret_id.clone(), Some(token_tag(&token.accessor_id)))
 }
 
 /// Adds the tokens that have the policies or roles with these ids; `None` if they are too many or unknown. A token or
@@ -113,7 +131,7 @@ fn secret_and_tag(token: &RecordRow<AclToken>) -> (String, u16) {
 fn add_linking(
     tables: &Tables,
     mut ids: Vec<String>,
-    tokens: &mut Vec<(String, u16)>,
+    tokens: &mut Vec<(String, Option<u16>)>,
 ) -> Option<()> {
     // The client agents of a secondary datacenter may have cached tokens that only the primary has.
     if replication::source(tables).is_some() {
@@ -180,7 +198,9 @@ mod tests {
     fn a_change_names_its_tokens_up_to_changed_tokens_max() {
         let (mut fsm, mut changes) = (Fsm::new(), AclChanges::default());
         assert_eq!(changes.take(fsm.store()), ChangedTokens::All);
-        let only = |number: usize| ChangedTokens::Only(vec![(id(number + 10_000), number as u16)]);
+        let only =
+            |number: usize| ChangedTokens::Only(vec![(id(number + 10_000), Some(number as u16))]);
+        let new = |number: usize| ChangedTokens::Only(vec![(id(number + 10_000), None)]);
         let policy = |rules: &str| {
             let policy = AclPolicy {
                 id: id(1),
@@ -222,15 +242,29 @@ mod tests {
             }],
             ..AclToken::default()
         };
+        let anonymous = RecordOp::AclTokenSet(TokenSet {
+            tokens: vec![AclToken {
+                accessor_id: ANONYMOUS_ACCESSOR.into(),
+                secret_id: "anonymous".into(),
+                ..AclToken::default()
+            }],
+            create: true,
+            cas: false,
+            now_ns: 0,
+        });
         let none = || ChangedTokens::Only(Vec::new());
         let ids = vec![id(1)];
         for (op, changed) in [
+            (
+                anonymous,
+                ChangedTokens::Only(vec![("anonymous".into(), Some(2))]),
+            ),
             (policy(""), none()),
             (role("r", true), none()),
-            (create(1..2, &with_policy), only(1)),
+            (create(1..2, &with_policy), new(1)),
             (policy("acl = \"read\""), only(1)),
             (RecordOp::AclTokenDelete(TokenDelete { ids }), only(1)),
-            (create(2..3, &with_role), only(2)),
+            (create(2..3, &with_role), new(2)),
             (role("s", false), only(2)),
             (policy("acl = \"write\""), only(2)),
             (

@@ -24,7 +24,10 @@ use curia_gateway::{
     ended_sessions::EndedSessions,
     metrics::{Meter, Meters},
 };
-use curia_membership::{clients::ClientNodes, status::Recent};
+use curia_membership::{
+    clients::{CHANGED_TAGS_MAX, ClientNodes},
+    status::Recent,
+};
 use curia_shard::{Core, Shard, acl_changes::ChangedTokens, status};
 use wire::{ClusterStatus, Member, ShardId};
 
@@ -66,14 +69,13 @@ struct Acls {
 #[derive(Debug, Default)]
 struct ChangedTags(Mutex<Option<BTreeSet<u16>>>);
 
-/// Most tags in one line of news. Beyond that, clients look all their tokens up again.
-const CHANGED_TAGS_MAX: usize = 1024;
-
 impl ChangedTags {
     fn add(&self, changed: &ChangedTokens) {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match (held.as_mut(), changed) {
-            (Some(tags), ChangedTokens::Only(tokens)) => tags.extend(tokens.iter().map(|it| it.1)),
+            (Some(tags), ChangedTokens::Only(tokens)) => {
+                tags.extend(tokens.iter().filter_map(|it| it.1))
+            }
             _ => *held = None,
         }
         held.take_if(|tags| tags.len() > CHANGED_TAGS_MAX);
@@ -317,7 +319,7 @@ impl StatusCache {
                 metrics.extend(catalog_cache_gauges(member));
                 metrics.insert("consul.raft.commitNumLogs", raft_metrics.committed() as f64);
                 Self::note_health(member, metrics);
-                let clients = shared.client_nodes.iter().len();
+                let clients = shared.client_nodes.count();
                 metrics.insert("consul.members.clients", clients as f64);
                 shared.contacts.is_alive = member.contacts().collect();
             }
@@ -434,6 +436,12 @@ impl StatusCache {
     pub fn status(&self, shard: ShardId) -> ClusterStatus {
         let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         shared.status.get(&shard).cloned().unwrap_or_default()
+    }
+
+    /// The address of a shard's leader, as in [`Self::status`].
+    pub(super) fn leader_address(&self, shard: ShardId) -> String {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        (shared.status.get(&shard)).map_or_else(String::new, |it| it.leader.clone())
     }
 
     /// All counters and gauges; those of several executors are summed.
@@ -577,7 +585,7 @@ mod tests {
     #[test]
     fn beyond_changed_tags_max_or_after_a_change_of_all_no_tags_are_named() {
         let only = |tags: std::ops::Range<usize>| {
-            ChangedTokens::Only(tags.map(|tag| (String::new(), tag as u16)).collect())
+            ChangedTokens::Only(tags.map(|tag| (String::new(), Some(tag as u16))).collect())
         };
         let changed = ChangedTags::default();
         assert_eq!(changed.take(), None);

@@ -48,6 +48,8 @@ struct Claim {
     node: Node,
     /// Whether heartbeats count: the token allows the node, and the catalog has it under this id.
     counts: Cell<bool>,
+    /// Whether any review has authorized it.
+    was_authorized: Cell<bool>,
     /// The tag of its token, as last resolved.
     token_tag: Cell<Option<u16>>,
 }
@@ -74,6 +76,7 @@ pub(super) async fn answer(
         id,
         node,
         counts: Cell::new(false),
+        was_authorized: Cell::new(false),
         token_tag: Cell::new(None),
     };
     // A client must not forward anything under the name of another node.
@@ -144,7 +147,7 @@ impl Claim {
             if matches!(standing, Standing::Forbidden(_) | Standing::Conflict(_)) {
                 self.counts.set(false);
             }
-            if attachment.standing.replace(standing.clone()) != standing || has_registered {
+            if attachment.set_standing(&standing) || has_registered {
                 attachment.send(News::Standing(standing).line());
             }
             attachment.review_due.notified().await;
@@ -209,6 +212,9 @@ impl Claim {
     /// Makes the catalog show the node as alive. Returns whether that took a write.
     async fn admit(&self) -> Result<bool, Failure> {
         let (principal, need) = self.examine().await?;
+        if !self.was_authorized.replace(true) {
+            self.routes.router.client_agents().record_admission();
+        }
         // The heartbeats of a clone must not keep the original alive.
         if !matches!(need, Need::Move(_)) {
             self.counts.set(need != Need::Registration);

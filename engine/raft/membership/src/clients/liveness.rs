@@ -1,9 +1,16 @@
 //! The leader's judgement of the client agents in the catalog.
 //!
-//! A client is silent while no server reports it as present. Its silence starts at [`ABSENT_AFTER`] if its last
-//! server has reported that much, and otherwise at zero. The state belongs to one term of one leader.
+//! A client is silent while no server reports it as present. Its silence starts at
+//! [`ABSENT_AFTER`](super::ABSENT_AFTER) if its last server has reported that much, and otherwise at zero. The state
+//! belongs to one term of one leader.
+//!
+//! A tick visits only the clients that have changed or are due, in slices. A verdict is made in the slice that returns
+//! it, so a client that comes back during a mass failure is spared.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque, hash_set},
+    time::Duration,
+};
 
 use ahash::{AHashMap, AHashSet};
 use curia_fault::mutant;
@@ -13,13 +20,24 @@ use curia_fsm::{
     txn_catalog::{MixedOp, MixedTxn},
 };
 use curia_state::records::{Check, Node};
+use serde::{Deserialize, Serialize};
 use wire::{NodeId, ServerId, Uuid};
 
 use super::{
-    ABSENT_AFTER, AddressClaim, PresenceMessage, PresenceReport, RESERVED_FOR, SERVER_LOST_AFTER,
-    TICK_MAX,
+    AddressClaim, ClientNode, ClientNodes, Presence, PresenceMessage, PresenceReport, RESERVED_FOR,
+    SERVER_LOST_AFTER, SLICE_CLIENTS_MAX, TICK_MAX,
+    attaching::Evidence,
+    backoff::Allowance,
+    serf_health,
+    silences::{Class, Client, Clocks, Silences},
 };
-use super::{ClientNode, ClientNodes, serf_health};
+
+/// Verdicts in one slice, and so in the log at once: other writes must not wait behind a mass failure.
+pub(super) const VERDICTS_AT_ONCE: usize = 64;
+/// The longest delay of a verdict while the fleet is attaching, unless [`DELAY_PER_CLIENT`] allows more.
+const DELAY_MAX: Duration = Duration::from_secs(50);
+/// The same for each live client.
+const DELAY_PER_CLIENT: Duration = Duration::from_millis(2);
 
 /// What the leader does about a silent client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,12 +71,24 @@ impl Verdict {
 }
 
 /// When silent clients are failed and removed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Timeouts {
-    /// Silence after which a client is marked as failed; more than [`ABSENT_AFTER`].
+    /// Silence after which a client is marked as failed; more than [`ABSENT_AFTER`](super::ABSENT_AFTER).
     pub failed_after: Duration,
     /// Silence after which a failed client is removed.
     pub reaped_after: Duration,
+}
+
+/// The client agents of a datacenter, as the leader counts them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Fleet {
+    /// Those that the catalog shows as alive.
+    pub live: usize,
+    /// Those of them that a server hears.
+    pub attached: usize,
+    /// Whether silence is not counted, because the others may still be waiting for a server.
+    pub is_attaching: bool,
 }
 
 #[derive(Debug)]
@@ -66,15 +96,6 @@ struct Reporter {
     sequence: u64,
     silence: Duration,
     present: AHashSet<NodeId>,
-}
-
-#[derive(Debug)]
-struct Client {
-    silence: Duration,
-    /// The modify index of its `serfHealth` at the last tick.
-    check_index: u64,
-    /// Whether a server has reported it since its check was last written.
-    has_attached: bool,
 }
 
 /// The last granted claim to a node.
@@ -89,28 +110,60 @@ struct Grant {
 #[derive(Debug, Default)]
 pub struct Liveness {
     reporters: BTreeMap<ServerId, Reporter>,
-    clients: AHashMap<NodeId, Client>,
+    clients: Silences,
     grants: AHashMap<NodeId, Grant>,
+    /// The end of each reservation, in order.
+    reservations: VecDeque<(Duration, NodeId)>,
     /// Time since this leader's first tick.
-    age: Duration,
+    now: Clocks,
+    /// `now` before the last tick.
+    before: Clocks,
+    evidence: Evidence,
+    catalog: ClientNodes,
+    /// Until `clients` agrees with `catalog`: the previous catalog, and the last id that was brought up to date.
+    outdated: Option<(ClientNodes, Option<NodeId>)>,
+    /// Clients that are silent unless a server reports them: those of discarded lists and of earlier verdicts.
+    doubtful: Vec<hash_set::IntoIter<NodeId>>,
+    /// The clients with a verdict in this tick.
+    judged: AHashSet<NodeId>,
+    timeouts: Timeouts,
+    is_grace_over: bool,
 }
 
 impl Liveness {
     /// Takes a server's report, and returns the answer.
     pub fn report(&mut self, server: ServerId, report: &PresenceReport) -> PresenceMessage {
-        let mut present = match self.reporters.remove(&server) {
-            _ if report.is_full => AHashSet::new(),
-            Some(known) if known.sequence.wrapping_add(1) == report.sequence => known.present,
-            Some(known) if mutant!(ReportGapIgnored) => known.present,
-            _ => return PresenceMessage::Resend,
+        self.evidence
+            .observe(report.has_admitted, report.has_backlog);
+        let continues = |known: &Reporter| {
+            known.sequence.wrapping_add(1) == report.sequence || mutant!(ReportGapIgnored)
         };
-        present.extend(report.present.iter().copied().map(Uuid));
+        let mut present = match self.reporters.remove(&server) {
+            Some(known) if !report.is_full && continues(&known) => known.present,
+            discarded => {
+                self.doubtful
+                    .extend(discarded.map(|it| it.present.into_iter()));
+                if !report.is_full {
+                    return PresenceMessage::Resend;
+                }
+                AHashSet::new()
+            }
+        };
+        for id in report.present.iter().copied().map(Uuid) {
+            present.insert(id);
+            self.clients.update(id, |client| {
+                client.absent_at = None;
+                client.has_attached = true;
+            });
+        }
+        let mut absent_at = self.now;
+        if self.fleet().is_attaching {
+            // The server may have been too busy to hear the client.
+            absent_at.counted = self.now.absent_at().counted;
+        }
         for id in report.absent.iter().copied().map(Uuid) {
-            if present.remove(&id)
-                && !is_present(&self.reporters, id)
-                && let Some(client) = self.clients.get_mut(&id)
-            {
-                client.silence = ABSENT_AFTER;
+            if present.remove(&id) && !self.is_present(id) {
+                self.clients.update(id, |it| it.absent_at = Some(absent_at));
             }
         }
         let reporter = Reporter {
@@ -123,17 +176,19 @@ impl Liveness {
     }
 
     /// Decides whether a node may be registered at an address. A live node changes its address only after a
-    /// silence of [`ABSENT_AFTER`]: a clone is refused, and a client that has moved is in before it fails.
-    /// A clone that also advertises the same address cannot be told from the original.
+    /// silence of [`ABSENT_AFTER`](super::ABSENT_AFTER): a clone is refused, and a client that has moved is in before it
+    /// fails. A clone that also advertises the same address cannot be told from the original.
     ///
     /// # Errors
     /// The other address, at which the node is alive.
     pub fn claim(&mut self, claim: &AddressClaim) -> Result<(), String> {
         let id = Uuid(claim.id);
-        let is_silent = !is_present(&self.reporters, id)
-            && (self.clients.get(&id)).is_some_and(|client| client.silence >= ABSENT_AFTER);
+        let absent_at = self.clients.get(id).and_then(|client| client.absent_at);
+        let is_silent = absent_at.is_some_and(|at| {
+            self.now.counted >= at.counted || self.now.raw >= at.raw + self.delay_max()
+        });
         let holder = match (self.grants.get(&id), &claim.listed_at) {
-            (Some(grant), _) if self.age < grant.reserved_until => Some(&grant.address),
+            (Some(grant), _) if self.now.raw < grant.reserved_until => Some(&grant.address),
             (_, None) => None,
             (_, Some(listed)) if is_silent || *listed == claim.address => None,
             // A restore or a registration by others may have put another address into the catalog.
@@ -147,16 +202,31 @@ impl Liveness {
         }
         let grant = Grant {
             address: claim.address.clone(),
-            reserved_until: self.age + RESERVED_FOR,
+            reserved_until: self.now.raw + RESERVED_FOR,
         };
+        self.reservations.push_back((grant.reserved_until, id));
         self.grants.insert(id, grant);
-        if let Some(client) = self.clients.get_mut(&id) {
-            client.silence = Duration::ZERO;
-        }
+        let absent_at = absent_at.map(|_| self.now.absent_at());
+        self.clients.update(id, |it| it.absent_at = absent_at);
         Ok(())
     }
 
-    /// Lets time pass, and judges the clients in `catalog`. A verdict is repeated until the catalog shows it.
+    /// Before each tick: takes the outages and crowds that the leader's own server has seen, also before its election.
+    pub fn note_own_server(&mut self, presence: &Presence) {
+        self.evidence.merge(&presence.evidence);
+    }
+
+    /// How many clients are attached.
+    pub fn fleet(&self) -> Fleet {
+        Fleet {
+            live: self.catalog.live(),
+            attached: self.clients.attached(),
+            is_attaching: !self.attaching_for().is_zero(),
+        }
+    }
+
+    /// Lets time pass, and judges the clients in `catalog`. Returns the verdicts of the first slice;
+    /// [`Self::next_slice`] has the others. A verdict is repeated in each tick until the catalog shows it.
     /// Until `unix_s` is past a restore's grace period, its nodes are failed only if their agents have attached.
     pub fn tick(
         &mut self,
@@ -165,56 +235,145 @@ impl Liveness {
         timeouts: Timeouts,
         unix_s: u64,
     ) -> Vec<Verdict> {
+        if self.outdated.is_none() {
+            self.outdated = Some((std::mem::replace(&mut self.catalog, catalog.clone()), None));
+        }
+        self.timeouts = timeouts;
+        self.is_grace_over = unix_s >= catalog.grace_until_s;
         let passed = passed.min(TICK_MAX);
-        self.age += passed;
+        self.before = self.now;
+        self.now.raw += passed;
+        self.now.counted += passed.saturating_sub(self.attaching_for());
+        self.evidence.tick(passed);
         self.reporters.retain(|_, reporter| {
             reporter.silence += passed;
-            reporter.silence <= SERVER_LOST_AFTER || mutant!(LostServerTrusted)
+            let is_heard = reporter.silence <= SERVER_LOST_AFTER || mutant!(LostServerTrusted);
+            if !is_heard {
+                self.doubtful
+                    .push(std::mem::take(&mut reporter.present).into_iter());
+            }
+            is_heard
         });
-        let mut verdicts = Vec::new();
-        for (id, node) in catalog.iter() {
-            let client = self.clients.entry(id).or_insert(Client {
-                silence: Duration::ZERO,
-                check_index: 0,
-                has_attached: false,
-            });
-            let is_rewritten =
-                std::mem::replace(&mut client.check_index, node.check_index) != node.check_index;
-            // A check that has been written as passing means a registration or a snapshot restore.
-            let is_present = is_present(&self.reporters, id);
-            client.has_attached = is_present || client.has_attached && !is_rewritten;
-            if is_present || is_rewritten && node.is_alive {
-                client.silence = Duration::ZERO;
-                continue;
-            }
-            client.silence += passed;
-            let silence = client.silence.min(self.age);
-            let has_grace = catalog.has_grace(node, unix_s) && !client.has_attached;
-            match node.is_alive {
-                _ if has_grace => {}
-                true if silence >= timeouts.failed_after => {
-                    verdicts.push(Verdict::Fail(node.clone()))
-                }
-                false if silence >= timeouts.reaped_after => {
-                    verdicts.push(Verdict::Reap(node.clone()))
-                }
-                _ => {}
-            }
+        self.doubtful
+            .push(std::mem::take(&mut self.judged).into_iter());
+        while let Some(&(until, id)) = self.reservations.front()
+            && until <= self.now.raw
+        {
+            self.reservations.pop_front();
+            self.drop_unused_grant(id);
         }
-        if self.clients.len() > catalog.iter().len() {
-            self.clients.retain(|id, _| catalog.get(*id).is_some());
-        }
-        assert_eq!(
-            self.clients.len(),
-            catalog.iter().len(),
-            "silence is counted for exactly the catalog's clients"
-        );
-        (self.grants)
-            .retain(|id, grant| self.age < grant.reserved_until || self.clients.contains_key(id));
-        verdicts
+        self.next_slice().unwrap_or_default()
     }
-}
 
-fn is_present(reporters: &BTreeMap<ServerId, Reporter>, client: NodeId) -> bool {
-    (reporters.values()).any(|reporter| reporter.present.contains(&client))
+    /// Does the next slice of a tick's work, and returns its verdicts, which may be none. `None` if nothing is left.
+    pub fn next_slice(&mut self) -> Option<Vec<Verdict>> {
+        if !self.follow_catalog() || !self.examine_doubtful() {
+            return Some(Vec::new());
+        }
+        let due = std::iter::from_fn(|| self.next_verdict());
+        Some(Vec::from_iter(due.take(VERDICTS_AT_ONCE))).filter(|it| !it.is_empty())
+    }
+
+    /// Takes a slice of the catalog's changes. Returns whether that was the last.
+    fn follow_catalog(&mut self) -> bool {
+        let Some((previous, after)) = self.outdated.take() else {
+            return true;
+        };
+        let changed = self.catalog.differences(&previous, after);
+        let changed = Vec::from_iter(changed.take(SLICE_CLIENTS_MAX));
+        changed.iter().for_each(|id| self.follow_node(*id));
+        if changed.len() == SLICE_CLIENTS_MAX {
+            self.outdated = Some((previous, changed.last().copied()));
+        }
+        self.outdated.is_none()
+    }
+
+    fn follow_node(&mut self, id: NodeId) {
+        let Some(node) = self.catalog.get(id) else {
+            self.clients.remove(id);
+            return self.drop_unused_grant(id);
+        };
+        let (known, is_present) = (self.clients.get(id), self.is_present(id));
+        let is_rewritten = known.is_none_or(|it| it.check_index != node.check_index);
+        let absent_at = match known.and_then(|it| it.absent_at) {
+            // A check that has been written as passing means a registration or a snapshot restore.
+            _ if is_rewritten && node.is_alive => self.now.absent_at(),
+            Some(at) => at,
+            None => self.before.absent_at(),
+        };
+        let client = Client {
+            is_alive: node.is_alive,
+            is_restored: node.is_restored,
+            has_attached: is_present || !is_rewritten && known.is_some_and(|it| it.has_attached),
+            check_index: node.check_index,
+            absent_at: (!is_present).then_some(absent_at),
+        };
+        self.clients.insert(id, client);
+    }
+
+    /// Counts the silence of a slice of the doubtful clients. Returns whether that was the last.
+    fn examine_doubtful(&mut self) -> bool {
+        let absent_at = Some(self.before.absent_at());
+        for _ in 0..SLICE_CLIENTS_MAX {
+            match self.doubtful.last_mut().map(Iterator::next) {
+                None => return true,
+                Some(None) => drop(self.doubtful.pop()),
+                Some(Some(id)) if self.is_present(id) => {}
+                Some(Some(id)) => self
+                    .clients
+                    .update(id, |it| it.absent_at = it.absent_at.or(absent_at)),
+            }
+        }
+        false
+    }
+
+    fn next_verdict(&mut self) -> Option<Verdict> {
+        let id = self.take_due(true, self.timeouts.failed_after);
+        let id = id.or_else(|| self.take_due(false, self.timeouts.reaped_after))?;
+        self.judged.insert(id);
+        let node = self
+            .catalog
+            .get(id)
+            .expect("only the catalog's clients are counted");
+        Some(match node.is_alive {
+            true => Verdict::Fail(node.clone()),
+            false => Verdict::Reap(node.clone()),
+        })
+    }
+
+    fn take_due(&mut self, is_alive: bool, timeout: Duration) -> Option<NodeId> {
+        let limit = Clocks {
+            counted: timeout,
+            raw: timeout.saturating_add(self.delay_max()),
+        };
+        let mut take = |may_have_grace| {
+            let class = Class {
+                is_alive,
+                may_have_grace,
+            };
+            self.clients.take_due(class, self.now, limit)
+        };
+        take(false).or_else(|| self.is_grace_over.then(|| take(true))?)
+    }
+
+    /// Forgets a grant whose reservation is over and whose node does not exist.
+    fn drop_unused_grant(&mut self, id: NodeId) {
+        let is_over = |grant: &Grant| grant.reserved_until <= self.now.raw;
+        if self.grants.get(&id).is_some_and(is_over) && self.catalog.get(id).is_none() {
+            self.grants.remove(&id);
+        }
+    }
+
+    fn attaching_for(&self) -> Duration {
+        let allowance = Allowance::of(self.catalog.live(), self.timeouts.failed_after);
+        self.evidence.time_left(allowance.pause_max())
+    }
+
+    fn delay_max(&self) -> Duration {
+        DELAY_MAX.max(DELAY_PER_CLIENT * self.catalog.live() as u32)
+    }
+
+    fn is_present(&self, client: NodeId) -> bool {
+        (self.reporters.values()).any(|reporter| reporter.present.contains(&client))
+    }
 }

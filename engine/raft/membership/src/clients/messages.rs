@@ -93,7 +93,7 @@ pub struct ServerReport {
     pub all_clients: u32,
 }
 
-/// The tokens that have changed since an ACL index, while no policy or role has.
+/// The tokens that have changed since an ACL index, or whose policies or roles have. New tokens may be left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenChanges {
     /// That index.
@@ -151,12 +151,16 @@ impl CatalogWrite {
 pub struct PresenceReport {
     /// Counts the server's reports, so that the leader notices a lost one.
     pub sequence: u64,
-    /// Whether `present` has all clients, and not only the new ones.
+    /// Whether `present` replaces the server's list, instead of adding to it.
     pub is_full: bool,
     /// The node ids of clients that the server hears.
     pub present: Vec<[u8; 16]>,
     /// The node ids of clients that have been silent for [`ABSENT_AFTER`](super::ABSENT_AFTER).
     pub absent: Vec<[u8; 16]>,
+    /// Whether an authorized heartbeat stream has begun in the last tick. From release 0.8.
+    pub has_admitted: bool,
+    /// Whether callers of the server port have waited long in the last tick, or were closed unserved. From release 0.8.
+    pub has_backlog: bool,
 }
 
 /// A server's request to register a client's node at an address.

@@ -9,28 +9,36 @@
 //! and removes them later.
 //!
 //! Invariant: silence counts only while a server was listening. After a change of leader, the loss of a client's
-//! server or a snapshot restore, the client has the whole of [`Timeouts::failed_after`] to reach a server.
+//! server or a snapshot restore, the client has the whole of [`Timeouts::failed_after`] to reach a server. While the
+//! fleet is still attaching, the count stops for a bounded time.
 
 pub mod admission;
 pub mod advice;
+mod attaching;
 pub mod backoff;
 pub mod choice;
 mod known_servers;
+mod last_heard;
 mod liveness;
 mod messages;
+mod news_feed;
 mod nodes;
 mod presence;
+mod shared_map;
+mod silences;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 pub use known_servers::{Choice, Incarnation, KNOWN_SERVERS_FILE, KnownServers, ServerAnswer};
-pub use liveness::{Liveness, Timeouts, Verdict};
+pub use last_heard::LastHeard;
+pub use liveness::{Fleet, Liveness, Timeouts, Verdict};
 pub use messages::{
     AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
     ServerReport, Standing, TokenChanges, token_tag,
 };
+pub use news_feed::{CHANGED_TAGS_MAX, Missed, NewsFeed, Told};
 pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};
 pub use presence::Presence;
 
@@ -51,3 +59,5 @@ pub const FAILED_AFTER: Duration = Duration::from_secs(8);
 /// Silence between a server and the leader after which the leader discards the server's reports, and the
 /// server sends its clients on.
 pub const SERVER_LOST_AFTER: Duration = Duration::from_secs(3);
+/// Most clients that are visited before other tasks run, and most in one [`PresenceReport`].
+pub const SLICE_CLIENTS_MAX: usize = 1024;

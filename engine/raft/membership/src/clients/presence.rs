@@ -1,30 +1,59 @@
 //! One server's record of the clients that it hears, and its reports to the leader.
 //!
 //! A closed connection is silence like any other, so a client that restarts in time is never reported.
+//! A long list takes several reports. Only the first is marked as full, and the others add to it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, iter::from_fn, mem::take, ops::Bound, time::Duration};
 
-use ahash::{AHashMap, AHashSet};
 use wire::{NodeId, ServerId};
 
-use super::{ABSENT_AFTER, PresenceReport, SERVER_LOST_AFTER, TICK_MAX};
+use super::{
+    ABSENT_AFTER, LastHeard, PresenceReport, SERVER_LOST_AFTER, SLICE_CLIENTS_MAX, TICK_MAX,
+    attaching::Evidence,
+};
+
+/// A pause of a server, or a time without a leader, that is an outage and no ordinary failover.
+const OUTAGE_AFTER: Duration = Duration::from_secs(5);
 
 /// The clients that one server hears.
 #[derive(Debug, Default)]
 pub struct Presence {
-    silences: AHashMap<NodeId, Duration>,
-    /// The clients that were reported to the leader. While there are none, a report is a full one.
-    reported: AHashSet<NodeId>,
+    heard: LastHeard<NodeId>,
+    /// The clients that are new since the full list began, and have yet to be reported.
+    unreported: BTreeSet<NodeId>,
+    /// Where the full list continues, unless it is complete.
+    unlisted: Option<Bound<NodeId>>,
+    /// Whether the leader has a list that the next report can add to.
+    is_continued: bool,
+    /// Whether the last report had no room left.
+    has_more: bool,
     leader: Option<ServerId>,
     sequence: u64,
     /// Time since the leader last accepted a report.
     unanswered: Duration,
+    /// Time since the last tick with a leader; `None` before the first.
+    leaderless: Option<Duration>,
+    has_admitted: bool,
+    has_backlog: bool,
+    pub(super) evidence: Evidence,
 }
 
 impl Presence {
     /// A client has sent a heartbeat.
     pub fn record_heartbeat(&mut self, client: NodeId) {
-        self.silences.insert(client, Duration::ZERO);
+        if self.heard.record(client) {
+            self.unreported.insert(client);
+        }
+    }
+
+    /// An authorized heartbeat stream has begun.
+    pub fn record_admission(&mut self) {
+        self.has_admitted = true;
+    }
+
+    /// Callers of the server port have waited long, or were closed unserved.
+    pub fn record_backlog(&mut self) {
+        self.has_backlog = true;
     }
 
     /// The leader has accepted a report.
@@ -34,7 +63,7 @@ impl Presence {
 
     /// The leader needs a full report.
     pub fn resend(&mut self) {
-        self.reported.clear();
+        self.is_continued = false;
     }
 
     /// Whether the leader hears of this server's clients.
@@ -42,45 +71,71 @@ impl Presence {
         self.unanswered < SERVER_LOST_AFTER
     }
 
-    /// Lets time pass, and returns the report for `leader`. A server without clients sends none.
+    /// Lets time pass, and returns the first report for `leader`; [`Self::next_slice`] has the others. A calm server
+    /// without clients sends none.
     pub fn tick(&mut self, passed: Duration, leader: Option<ServerId>) -> Option<PresenceReport> {
-        let passed = passed.min(TICK_MAX);
-        self.unanswered += passed;
-        self.silences.retain(|_, silence| {
-            *silence += passed;
-            *silence <= ABSENT_AFTER
-        });
+        self.heard.tick(passed);
+        self.unanswered += passed.min(TICK_MAX);
+        let (has_admitted, has_backlog) =
+            (take(&mut self.has_admitted), take(&mut self.has_backlog));
+        self.evidence.tick(passed.min(TICK_MAX));
+        self.evidence.observe(has_admitted, has_backlog);
+        self.leaderless = self.leaderless.map(|time| time + passed);
+        if self.leaderless.is_none_or(|time| time >= OUTAGE_AFTER) {
+            self.evidence.record_outage();
+        }
         if std::mem::replace(&mut self.leader, leader) != leader {
             self.resend();
         }
         leader?;
-        if self.silences.is_empty() && self.reported.is_empty() {
+        self.leaderless = Some(Duration::ZERO);
+        if self.heard.is_empty() {
             self.accepted();
-            return None;
+            // The leader forgets a server that does not report.
+            self.resend();
+            if !has_admitted && !has_backlog {
+                return None;
+            }
         }
-        self.sequence += 1;
-        let is_full = self.reported.is_empty();
-        let is_absent = |client: &NodeId| !self.silences.contains_key(client);
-        let absent = sorted(self.reported.extract_if(is_absent));
-        let is_new = |client: &NodeId| self.reported.insert(*client);
-        let present = sorted(self.silences.keys().copied().filter(is_new));
-        assert_eq!(
-            self.reported.len(),
-            self.silences.len(),
-            "the leader is told of exactly the clients that are heard"
-        );
+        let is_full = !std::mem::replace(&mut self.is_continued, true);
+        if is_full {
+            self.unreported.clear();
+            self.unlisted = Some(Bound::Unbounded);
+        }
         Some(PresenceReport {
-            sequence: self.sequence,
             is_full,
-            present,
-            absent,
+            has_admitted,
+            has_backlog,
+            ..self.take_changes()
         })
     }
-}
 
-/// Sorts the ids, so that a report does not depend on the hash seed.
-fn sorted(clients: impl Iterator<Item = NodeId>) -> Vec<[u8; 16]> {
-    let mut ids: Vec<_> = clients.map(|id| id.0).collect();
-    ids.sort_unstable();
-    ids
+    /// The next report of this tick, if the last one had no room for all changes.
+    pub fn next_slice(&mut self) -> Option<PresenceReport> {
+        (self.is_continued && self.has_more).then(|| self.take_changes())
+    }
+
+    /// A report of at most [`SLICE_CLIENTS_MAX`] clients. The absent ones go first, so that none is listed as present.
+    fn take_changes(&mut self) -> PresenceReport {
+        let absent = from_fn(|| {
+            let client = self.heard.pop_silent(ABSENT_AFTER)?;
+            self.unreported.remove(&client);
+            Some(client.0)
+        });
+        let absent = Vec::from_iter(absent.take(SLICE_CLIENTS_MAX));
+        let present = from_fn(|| {
+            let listed = self.unlisted.and_then(|from| self.heard.first_from(from));
+            self.unlisted = listed.map(Bound::Excluded);
+            Some(listed.or_else(|| self.unreported.pop_first())?.0)
+        });
+        let present = Vec::from_iter(present.take(SLICE_CLIENTS_MAX - absent.len()));
+        self.has_more = present.len() + absent.len() == SLICE_CLIENTS_MAX;
+        self.sequence += 1;
+        PresenceReport {
+            sequence: self.sequence,
+            present,
+            absent,
+            ..PresenceReport::default()
+        }
+    }
 }

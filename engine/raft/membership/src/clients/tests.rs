@@ -1,5 +1,7 @@
 //! Tests the liveness of clients in virtual time, with three servers and the real state machine.
 
+mod fleet;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_fsm::{
@@ -475,4 +477,43 @@ fn a_removal_is_granted_only_while_the_agent_is_silent() {
     world.attach(2, 1);
     world.run(ABSENT_AFTER);
     assert!(!is_granted(&mut world, 3));
+}
+
+#[test]
+fn a_scan_of_the_changed_names_or_of_all_agrees_with_a_first_scan() {
+    let mut world = World::new();
+    (3..200).for_each(|client| world.register(client));
+    let register = |client, name| admission::registration(&node(client, name));
+    let listed = |client| world.catalog().get(Uuid([client; 16])).unwrap().clone();
+    let steps = [
+        (register(200, "New"), vec!["New"]),
+        (register(3, "a"), vec!["c3", "a"]),
+        (register(3, "z"), vec!["a", "z"]),
+        (Verdict::Fail(listed(4)).command(), vec!["C4"]),
+        (register(201, "c4"), vec!["c4"]),
+        (Verdict::Reap(listed(150)).command(), vec!["c150"]),
+    ];
+    for (op, names) in steps {
+        let known = world.catalog();
+        world.apply(&op);
+        let (tables, wanted) = (world.fsm.store().tables(), world.catalog());
+        assert!(wanted.differences(&known, None).next().is_some());
+        let since = |changed| Scan::since(&known, changed, tables, &world.peers);
+        assert!(since(Some(BTreeSet::new())).is_none());
+        let changed = names.iter().map(|it| (*it).to_owned()).collect();
+        let in_one_slice = since(Some(changed)).unwrap().advance().unwrap();
+        let mut whole = since(None).unwrap();
+        assert!(whole.advance().is_none());
+        for found in [
+            in_one_slice,
+            (0..100).find_map(|_| whole.advance()).unwrap(),
+        ] {
+            assert!(found.iter().eq(wanted.iter()), "{names:?}");
+            assert!(names.iter().all(|it| found.named(it) == wanted.named(it)));
+            assert_eq!(
+                found.live(),
+                found.iter().filter(|it| it.1.is_alive).count()
+            );
+        }
+    }
 }

@@ -11,6 +11,7 @@
 //! change must reach [`CatalogCache::changed`], the end of its run [`CatalogCache::applied`], and a replaced state
 //! [`CatalogCache::replaced`].
 
+mod changed_nodes;
 mod changes;
 mod job;
 mod reader;
@@ -20,14 +21,14 @@ mod tests;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     rc::{Rc, Weak},
 };
 
 use bytes::Bytes;
+use changed_nodes::ChangedNodes;
 use changes::{Changed, Log, Logs, Owner};
 use curia_budget::{Budget, Kind, Lru};
-use curia_fsm::catalog::agents::concerns_agents;
 use curia_state::{Tables, schema::Change};
 use job::{Job, Rendered};
 use reader::Found;
@@ -37,7 +38,7 @@ use rendering::{Rendering, Slot};
 use super::{InventoryQuery, plan::Plan};
 use crate::{
     Document, PreparedQueryRead, RecordQuery, ShardQuery, TooLong, list::Made, prepared,
-    shared::next_id, wan::WanQuery,
+    wan::WanQuery,
 };
 
 /// A cached result that nobody has read for this long is dropped, ns. The longest blocking query is shorter.
@@ -54,7 +55,7 @@ pub struct CatalogCache {
     logs: RefCell<Logs>,
     stats: Cell<CacheStats>,
     first_trim_ns: Option<u64>,
-    agents_version: u64,
+    changed_nodes: RefCell<ChangedNodes>,
 }
 
 /// The cached results, by encoded query. No query is in both maps.
@@ -133,7 +134,7 @@ impl CatalogCache {
             logs: RefCell::default(),
             stats: Cell::default(),
             first_trim_ns: None,
-            agents_version: next_id(),
+            changed_nodes: RefCell::default(),
         }
     }
 
@@ -156,19 +157,17 @@ impl CatalogCache {
                 Change::Nodes(_) | Change::Services(_) | Change::Checks(_)
             ) {
                 self.logs.get_mut().changed(change);
-                if concerns_agents(change) {
-                    self.agents_version = next_id();
-                }
+                self.changed_nodes.get_mut().record(change);
             } else if curia_state::is_switch(change) {
                 self.replaced();
             }
         }
     }
 
-    /// A value that changes with the checks and services [of agents](concerns_agents), and when the state is replaced.
-    /// The list of client agents, which is cached outside the shard, depends on it.
-    pub fn agents_version(&self) -> u64 {
-        self.agents_version
+    /// The names of the nodes that have changed since the last call, or whose checks and services
+    /// [of agents](curia_fsm::catalog::agents::concerns_agents) have. `None` if any may have.
+    pub fn take_changed_nodes(&self) -> Option<BTreeSet<String>> {
+        self.changed_nodes.borrow_mut().take()
     }
 
     /// Ends a run of changes. `tables` is the state after it.

@@ -678,8 +678,9 @@ fn growing_logs_evict_results_at_once() {
 }
 
 #[test]
-fn only_the_checks_and_services_of_agents_change_their_version() {
+fn changes_of_nodes_and_of_their_agents_are_named_up_to_changed_nodes_max() {
     let mut cached = Cached::web(1, 0);
+    assert_eq!(cached.cache.take_changed_nodes(), None);
     for (request, changes) in [
         (instance(0, "db", 1), false),
         (with_check(node("n00000"), "load", "", "critical"), false),
@@ -689,11 +690,17 @@ fn only_the_checks_and_services_of_agents_change_their_version() {
         ),
         (instance(0, "consul", 0), true),
     ] {
-        let before = cached.cache.agents_version();
         cached.register(request);
-        assert_eq!(cached.cache.agents_version() != before, changes);
+        let names = changes.then(|| "n00000".to_owned()).into_iter().collect();
+        assert_eq!(cached.cache.take_changed_nodes(), Some(names));
     }
-    let before = cached.cache.agents_version();
+    let max = super::changed_nodes::CHANGED_NODES_MAX;
+    for (count, named) in [(max, Some(max)), (max + 1, None)] {
+        for number in 0..count {
+            cached.register(node(&format!("n{count}-{number}")));
+        }
+        assert_eq!(cached.cache.take_changed_nodes().map(|it| it.len()), named);
+    }
     cached.cache.replaced();
-    assert_ne!(cached.cache.agents_version(), before);
+    assert_eq!(cached.cache.take_changed_nodes(), None);
 }

@@ -1,0 +1,71 @@
+//! The time of each client's last heartbeat, ordered so that the silent clients are found without a search.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    time::Duration,
+};
+
+use super::TICK_MAX;
+
+/// When each `K` was last heard, on a clock that leaves out the server's own pauses.
+#[derive(Debug)]
+pub struct LastHeard<K> {
+    now: Duration,
+    by_key: BTreeMap<K, Duration>,
+    by_time: BTreeSet<(Duration, K)>,
+}
+
+impl<K> Default for LastHeard<K> {
+    fn default() -> Self {
+        Self {
+            now: Duration::ZERO,
+            by_key: BTreeMap::new(),
+            by_time: BTreeSet::new(),
+        }
+    }
+}
+
+impl<K: Ord + Copy> LastHeard<K> {
+    /// Lets time pass.
+    pub fn tick(&mut self, passed: Duration) {
+        self.now += passed.min(TICK_MAX);
+    }
+
+    /// Records a heartbeat. Returns whether the key is new.
+    pub fn record(&mut self, key: K) -> bool {
+        let before = self.by_key.insert(key, self.now);
+        if let Some(at) = before {
+            self.by_time.remove(&(at, key));
+        }
+        self.by_time.insert((self.now, key));
+        before.is_none()
+    }
+
+    /// Forgets a key.
+    pub fn remove(&mut self, key: K) {
+        if let Some(at) = self.by_key.remove(&key) {
+            self.by_time.remove(&(at, key));
+        }
+    }
+
+    /// The time since a key's last heartbeat.
+    pub fn silence(&self, key: K) -> Option<Duration> {
+        Some(self.now - *self.by_key.get(&key)?)
+    }
+
+    /// Removes and returns a key that has been silent for more than `limit`.
+    pub fn pop_silent(&mut self, limit: Duration) -> Option<K> {
+        let (_, key) = *self.by_time.first().filter(|it| self.now - it.0 > limit)?;
+        self.remove(key);
+        Some(key)
+    }
+
+    pub(super) fn first_from(&self, from: Bound<K>) -> Option<K> {
+        Some(*self.by_key.range((from, Bound::Unbounded)).next()?.0)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+}

@@ -1,0 +1,197 @@
+//! Decides which [news of the cluster](ClusterNews) a server's clients need at once, and what each client has missed.
+//!
+//! A new token or another allowance can wait for the answer to a heartbeat. So clients are at different ACL indexes, and
+//! each is told of the changes since its own. With any other index, it would look up all its cached tokens again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::{ClusterNews, News, TokenChanges};
+
+/// Most tags that are kept, and so most in one line. A client that has missed more looks all its tokens up again.
+pub const CHANGED_TAGS_MAX: usize = 1024;
+
+/// The news that a client was sent last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Told {
+    version: u64,
+    acl_index: u64,
+}
+
+/// What a client has missed.
+#[derive(Debug)]
+pub struct Missed {
+    /// The line to send.
+    pub line: Bytes,
+    have_acls_changed: bool,
+    changes: Option<TokenChanges>,
+}
+
+impl Missed {
+    /// Whether a change of the ACLs may concern the token with this tag. `None` stands for any, also a new one.
+    pub fn may_concern(&self, tag: Option<u16>) -> bool {
+        let both = self.changes.as_ref().zip(tag);
+        self.have_acls_changed && both.is_none_or(|(changes, tag)| changes.tags.contains(&tag))
+    }
+}
+
+/// One server's news.
+#[derive(Debug, Default)]
+pub struct NewsFeed {
+    news: ClusterNews,
+    /// Counts the changes of `news`.
+    version: u64,
+    /// The tags of changed tokens, each with the version that has brought it.
+    tags: VecDeque<(u64, u16)>,
+    /// `tags` has all changes after this version.
+    complete_after: u64,
+    /// By the version that a client was told, so that a fleet shares a few lines.
+    missed: BTreeMap<u64, Missed>,
+}
+
+impl NewsFeed {
+    /// The current news.
+    pub fn news(&self) -> &ClusterNews {
+        &self.news
+    }
+
+    /// The position of a client that has the current news.
+    pub fn told(&self) -> Told {
+        Told {
+            version: self.version,
+            acl_index: self.news.acl_index,
+        }
+    }
+
+    /// Replaces the news, and returns whether all clients need them at once. `changed_tags` is called for a new ACL
+    /// index. It leaves out new tokens, and returns `None` if any token may have changed.
+    pub fn publish(
+        &mut self,
+        news: ClusterNews,
+        changed_tags: impl FnOnce() -> Option<BTreeSet<u16>>,
+    ) -> bool {
+        if news == self.news {
+            return false;
+        }
+        self.version += 1;
+        self.missed.clear();
+        let mut before = std::mem::replace(&mut self.news, news);
+        let may_revoke = before.acl_index != self.news.acl_index && self.add_tags(changed_tags());
+        (before.acl_index, before.allowance) = (self.news.acl_index, self.news.allowance);
+        may_revoke || before != self.news
+    }
+
+    /// Returns whether any token has changed.
+    fn add_tags(&mut self, tags: Option<BTreeSet<u16>>) -> bool {
+        let Some(tags) = tags else {
+            self.tags.clear();
+            self.complete_after = self.version;
+            return true;
+        };
+        self.tags
+            .extend(tags.iter().map(|tag| (self.version, *tag)));
+        let surplus = self.tags.len().saturating_sub(CHANGED_TAGS_MAX);
+        if let Some((version, _)) = self.tags.drain(..surplus).next_back() {
+            self.complete_after = version;
+        }
+        !tags.is_empty()
+    }
+
+    /// What has changed since a client was `told`, if anything has.
+    pub fn since(&mut self, told: Told) -> Option<&Missed> {
+        if told.version == self.version {
+            return None;
+        }
+        Some(self.missed.entry(told.version).or_insert_with(|| {
+            let have_acls_changed = told.acl_index != self.news.acl_index;
+            let later = self.tags.iter().rev().take_while(|it| it.0 > told.version);
+            let is_known = have_acls_changed && told.version >= self.complete_after;
+            let changes = is_known.then(|| TokenChanges {
+                since: told.acl_index,
+                tags: later.map(|it| it.1).collect(),
+            });
+            let news = ClusterNews {
+                token_changes: changes.clone(),
+                ..self.news.clone()
+            };
+            Missed {
+                line: News::Cluster(news).line(),
+                have_acls_changed,
+                changes,
+            }
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+    use crate::clients::{FAILED_AFTER, backoff::Allowance};
+
+    fn change_acls(feed: &mut NewsFeed, tags: Option<Range<u16>>) -> bool {
+        let mut news = feed.news().clone();
+        news.acl_index += 10;
+        feed.publish(news, || tags.map(BTreeSet::from_iter))
+    }
+
+    fn changes(feed: &mut NewsFeed, told: Told) -> Option<(u64, Vec<u16>)> {
+        let Some(News::Cluster(news)) = News::parse(&feed.since(told).unwrap().line) else {
+            panic!("no news of the cluster");
+        };
+        (news.token_changes).map(|it| (it.since, Vec::from_iter(it.tags)))
+    }
+
+    #[test]
+    fn only_new_tokens_and_the_allowance_wait_for_a_heartbeat() {
+        let mut feed = NewsFeed::default();
+        let are_urgent = [Some(0..0), Some(7..8), None].map(|it| change_acls(&mut feed, it));
+        assert_eq!(are_urgent, [false, true, true]);
+        let (told, mut news) = (feed.told(), feed.news().clone());
+        assert!(!feed.publish(news.clone(), || None) && feed.since(told).is_none());
+        news.allowance = Allowance::of(100_000, FAILED_AFTER);
+        assert!(!feed.publish(news.clone(), || None));
+        assert!(!feed.since(told).unwrap().may_concern(None));
+        news.leader = "another".into();
+        assert!(feed.publish(news, || None));
+    }
+
+    #[test]
+    fn each_client_is_told_the_tags_since_its_own_index() {
+        let mut feed = NewsFeed::default();
+        let told = [None, Some(7..8), Some(0..0), Some(9..10), Some(0..0)].map(|tags| {
+            let told = feed.told();
+            change_acls(&mut feed, tags);
+            told
+        });
+        assert_eq!(changes(&mut feed, told[0]), None);
+        assert_eq!(changes(&mut feed, told[1]), Some((10, vec![7, 9])));
+        assert_eq!(changes(&mut feed, told[2]), Some((20, vec![9])));
+        assert_eq!(changes(&mut feed, told[4]), Some((40, vec![])));
+        for (at, concerned) in [
+            (0, [true; 3]),
+            (1, [true, false, true]),
+            (4, [false, false, true]),
+        ] {
+            let missed = feed.since(told[at]).unwrap();
+            assert_eq!(
+                [Some(7), Some(8), None].map(|it| missed.may_concern(it)),
+                concerned
+            );
+        }
+    }
+
+    #[test]
+    fn a_client_that_has_missed_more_than_changed_tags_max_is_told_of_none() {
+        let mut feed = NewsFeed::default();
+        let first = feed.told();
+        change_acls(&mut feed, Some(0..CHANGED_TAGS_MAX as u16));
+        assert_eq!(changes(&mut feed, first).unwrap().1.len(), CHANGED_TAGS_MAX);
+        let second = feed.told();
+        change_acls(&mut feed, Some(5000..5001));
+        assert_eq!(changes(&mut feed, first), None);
+        assert_eq!(changes(&mut feed, second), Some((10, vec![5000])));
+    }
+}

@@ -1,0 +1,131 @@
+//! The leader's count of each client's silence, on two clocks.
+//!
+//! The *counted* silence grows only while the servers are listening. The *raw* silence always grows, and bounds the
+//! delay of a verdict. Silent clients are ordered on each clock, so a tick visits only those that are due.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use ahash::AHashMap;
+use wire::{NodeId, Uuid};
+
+use super::ABSENT_AFTER;
+
+/// A time on each of the leader's clocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Clocks {
+    /// On the clock that stops while the fleet is attaching.
+    pub(super) counted: Duration,
+    /// On the clock of the leader's age.
+    pub(super) raw: Duration,
+}
+
+impl Clocks {
+    /// When a silence that begins at this time reaches [`ABSENT_AFTER`].
+    pub(super) fn absent_at(self) -> Self {
+        Self {
+            counted: self.counted + ABSENT_AFTER,
+            raw: self.raw + ABSENT_AFTER,
+        }
+    }
+}
+
+/// What decides on a client's timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Class {
+    pub(super) is_alive: bool,
+    /// Whether the grace period of a restore covers it, while that lasts.
+    pub(super) may_have_grace: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Client {
+    pub(super) is_alive: bool,
+    pub(super) is_restored: bool,
+    /// Whether a server has reported it since its check was last written.
+    pub(super) has_attached: bool,
+    /// The modify index of its `serfHealth`.
+    pub(super) check_index: u64,
+    /// When its silence reaches [`ABSENT_AFTER`]; `None` while a server hears it. The start of the silence may lie
+    /// before that of the clocks.
+    pub(super) absent_at: Option<Clocks>,
+}
+
+impl Client {
+    fn class(&self) -> Class {
+        Class {
+            is_alive: self.is_alive,
+            may_have_grace: self.is_restored && !self.has_attached,
+        }
+    }
+}
+
+type Queue = BTreeSet<(Class, Duration, NodeId)>;
+
+/// The clients of the catalog.
+#[derive(Debug, Default)]
+pub(super) struct Silences {
+    clients: AHashMap<NodeId, Client>,
+    by_counted: Queue,
+    by_raw: Queue,
+    attached: usize,
+}
+
+impl Silences {
+    pub(super) fn get(&self, id: NodeId) -> Option<Client> {
+        self.clients.get(&id).copied()
+    }
+
+    /// The number of live clients that a server hears.
+    pub(super) fn attached(&self) -> usize {
+        self.attached
+    }
+
+    pub(super) fn insert(&mut self, id: NodeId, client: Client) {
+        if let Some(former) = self.clients.insert(id, client) {
+            self.unlist(id, former);
+        }
+        if let Some(at) = client.absent_at {
+            self.by_counted.insert((client.class(), at.counted, id));
+            self.by_raw.insert((client.class(), at.raw, id));
+        } else {
+            self.attached += usize::from(client.is_alive);
+        }
+    }
+
+    /// Changes a client, if it is known.
+    pub(super) fn update(&mut self, id: NodeId, change: impl FnOnce(&mut Client)) {
+        if let Some(mut client) = self.get(id) {
+            change(&mut client);
+            self.insert(id, client);
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: NodeId) {
+        if let Some(client) = self.clients.remove(&id) {
+            self.unlist(id, client);
+        }
+    }
+
+    fn unlist(&mut self, id: NodeId, client: Client) {
+        if let Some(at) = client.absent_at {
+            self.by_counted.remove(&(client.class(), at.counted, id));
+            self.by_raw.remove(&(client.class(), at.raw, id));
+        } else {
+            self.attached -= usize::from(client.is_alive);
+        }
+    }
+
+    /// A client whose silence has reached `limit` on either clock. It is returned again only after an update.
+    pub(super) fn take_due(&mut self, class: Class, now: Clocks, limit: Clocks) -> Option<NodeId> {
+        let first = |queue: &Queue, now: Duration, limit| {
+            // No silence is longer than the leader's own time.
+            let latest = now.checked_sub(limit)? + ABSENT_AFTER;
+            let due = (class, Duration::ZERO, Uuid([0; 16]))..=(class, latest, Uuid([0xff; 16]));
+            Some(queue.range(due).next()?.2)
+        };
+        let id = first(&self.by_counted, now.counted, limit.counted)
+            .or_else(|| first(&self.by_raw, now.raw, limit.raw))?;
+        self.unlist(id, self.clients[&id]);
+        Some(id)
+    }
+}
