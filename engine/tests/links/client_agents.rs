@@ -393,3 +393,42 @@ fn a_client_agent_counts_its_servers() {
         it["Stats"]["consul"]["known_servers"] == "1"
     });
 }
+
+#[test]
+fn the_status_shows_a_fleet_that_is_attaching_after_a_restart_and_does_not_fit() {
+    let flags = [
+        "-set=client_failure_timeout=1h",
+        "-set=limits.memory_mb=512",
+        "-set=limits.txn_max_ops=1024",
+    ];
+    let mut group = Group::formed(1, &flags);
+    let rows = |number| {
+        let (id, name) = (
+            format!("00000000-0000-4000-8000-{number:012}"),
+            format!("h{number}"),
+        );
+        let node = json!({"ID": id, "Node": name, "Address": "127.0.0.1"});
+        let check = json!({
+            "Node": name, "CheckID": "serfHealth", "Name": "Serf Health Status",
+            "Status": "passing", "Output": wire::texts::AGENT_ALIVE,
+        });
+        [
+            json!({"Node": {"Verb": "set", "Node": node}}),
+            json!({"Check": {"Verb": "set", "Check": check}}),
+        ]
+    };
+    // The leader waits 8 s for so many.
+    for first in (0..20_000).step_by(500) {
+        let ops = Value::from_iter((first..first + 500).flat_map(rows));
+        group[0].put_until_ok("/v1/txn", ops.to_string());
+    }
+    group[0].kill();
+    group[0].start();
+    let _agent = client(&group, 4, "a", 0, &[]);
+    wait_until(&group[0], "/v1/operator/status", |status| {
+        let problems = status["Problems"].to_string();
+        problems.contains(": 1 of 20001 are attached") && problems.contains("too-many-agents")
+    });
+    group[0].wait_for_log("client agents are attaching");
+    group[0].wait_for_log("no longer delayed: attached=1 alive=20001");
+}

@@ -144,7 +144,9 @@ struct Counters {
     protected_bytes: AtomicUsize,
     /// What connections may take beyond their share, and beyond the budget.
     lent_bytes: AtomicUsize,
-    /// What they have borrowed and must free.
+    /// See [`Budget::set_overdraft`].
+    overdraft_bytes: AtomicUsize,
+    /// What connections have borrowed and must free.
     recalled_bytes: AtomicUsize,
     used: [AtomicUsize; Kind::ALL.len()],
 }
@@ -164,6 +166,7 @@ impl Budget {
             caches_bytes: UNLIMITED_BYTES.into(),
             protected_bytes: 0.into(),
             lent_bytes: 0.into(),
+            overdraft_bytes: 0.into(),
             recalled_bytes: 0.into(),
             used: Default::default(),
         }))
@@ -204,8 +207,21 @@ impl Budget {
     /// [recalled](Self::take_recalled_bytes).
     pub fn lend(&self, bytes: usize) {
         let before = self.0.lent_bytes.swap(bytes, Relaxed);
-        let recalled = self.borrowed_of(before).saturating_sub(bytes);
+        let overdraft = self.0.overdraft_bytes.load(Relaxed);
+        let recalled = self
+            .borrowed_of(before + overdraft)
+            .saturating_sub(bytes + overdraft);
         self.0.recalled_bytes.fetch_add(recalled, Relaxed);
+    }
+
+    /// Lets connections exceed their room by `bytes`. That memory is not recalled, and takes room from the other kinds.
+    pub fn set_overdraft(&self, bytes: usize) {
+        self.0.overdraft_bytes.store(bytes, Relaxed);
+    }
+
+    /// What connections may take without an overdraft, if the other kinds leave it.
+    pub fn connections_bytes_max(&self) -> usize {
+        self.0.bytes.load(Relaxed) / Kind::Connections.divisor() + self.0.lent_bytes.load(Relaxed)
     }
 
     /// The memory of connections that the caller must free.
@@ -256,7 +272,11 @@ impl Budget {
             Kind::Connections => left(share + lent, own).min(left(bytes + lent, all)),
             _ => left(share, own).min(left(bytes + self.borrowed_of(lent), all)),
         };
-        room.max(left(share / GUARANTEED_DIVISOR, own))
+        let overdraft = match kind {
+            Kind::Connections => self.0.overdraft_bytes.load(Relaxed),
+            _ => 0,
+        };
+        room.max(left(share / GUARANTEED_DIVISOR, own)) + overdraft as isize
     }
 
     /// Whether a kind may take any more.

@@ -42,6 +42,19 @@ fn borrowed_memory_takes_no_room_from_others_and_is_recalled_once() {
 }
 
 #[test]
+fn an_overdraft_takes_room_only_from_others_and_is_not_recalled() {
+    let budget = Budget::new(1024 * KIB);
+    budget.lend(100 * KIB);
+    budget.set_overdraft(300 * KIB);
+    let _connections = budget.charge(Kind::Connections, 900 * KIB);
+    assert_eq!(budget.room_bytes(Kind::Connections), 12 * KIB as isize);
+    assert_eq!(budget.room_bytes(Kind::Views), 224 * KIB as isize);
+    assert_eq!(budget.connections_bytes_max(), 612 * KIB);
+    budget.lend(0);
+    assert_eq!(budget.take_recalled_bytes(), 88 * KIB);
+}
+
+#[test]
 fn a_buffer_counts_until_its_last_part_is_dropped() {
     let budget = Budget::default();
     let held = budget.hold(Kind::Responses, vec![7; HELD_BYTES_MIN].into());

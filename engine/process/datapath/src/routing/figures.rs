@@ -25,7 +25,7 @@ use super::{
     router::Router,
     survey::{Asked, SURVEY_TIMEOUT},
 };
-use crate::driver::disk_space::FREE_BYTES_GAUGE;
+use crate::{driver::disk_space::FREE_BYTES_GAUGE, rpc::link_limit};
 
 /// The age up to which an error of replication is current. One that lasts recurs within 30 s.
 const REPLICATION_ERROR_AGE_MAX: Duration = Duration::from_secs(40);
@@ -125,6 +125,8 @@ impl Router {
             damaged_files: gauge("curia.scrub.damaged"),
             repaired_files: gauge("curia.scrub.repaired"),
             replication_error: self.replication_error(),
+            fleet: self.client_agents().fleet(),
+            links_max: Some(link_limit::capacity()),
             is_removed: self.0.event_loop.directory().is_removed(),
             ..self.process().figures()
         }

@@ -36,8 +36,8 @@ use wire::{
 use super::{
     connection::{Remote, turn_away},
     dispatch::Serving,
-    link,
-    slots::{CLIENTS_MAX, LINKS_MAX, Slot, Slots},
+    link, link_limit,
+    slots::{CLIENTS_MAX, Slot, Slots},
 };
 use crate::{
     routing::router::Router,
@@ -402,8 +402,7 @@ impl RpcListener {
                 "this server is out of file descriptors; raise its limit (ulimit -n)".to_owned(),
             ),
             Phase::Serving(serving) => match serving.router.accepts_clients() {
-                Ok(()) => (self.slots.link(&account))
-                    .ok_or_else(|| format!("this server has {LINKS_MAX} links; add servers")),
+                Ok(()) => (self.slots.link(&account)).ok_or_else(|| link_limit::REFUSAL.to_owned()),
                 Err(failure) => Err(failure.message),
             },
             phase => Err(not_serving(phase).to_owned()),

@@ -17,13 +17,13 @@ use curia_runtime::{
 };
 use wire::ServerId;
 
-/// The memory of a native client's connection or a link with its buffers and TLS session, bytes.
+use super::link_limit::{self, LINK_BYTES};
+
+/// The memory of a native client's connection with its buffers and TLS session, bytes.
 pub(super) const CONNECTION_BYTES: usize = 32 * 1024;
 
 /// Identified native clients.
 pub const CLIENTS_MAX: usize = 4096;
-/// Links of client agents and of servers in other datacenters.
-pub const LINKS_MAX: usize = 16_384;
 /// The links of one address that never give way. An agent needs one or two for each executor.
 const ASSURED_LINKS_MAX: usize = 64;
 /// Connections of one other server: twice the greatest number of its executors. Each dials at most twice, for
@@ -56,8 +56,10 @@ pub struct Slots<C>(Mutex<Taken<C>>);
 
 #[derive(Debug)]
 struct Taken<C> {
+    budget: Budget,
     next: u64,
     clients: usize,
+    /// Of client agents and of servers in other datacenters.
     links: usize,
     /// By address.
     assured_links: BTreeMap<ClientId, usize>,
@@ -92,6 +94,7 @@ impl<C> Slots<C> {
     /// Slots that are all free.
     pub fn new() -> Arc<Self> {
         Arc::new(Self(Mutex::new(Taken {
+            budget: Budget::process().clone(),
             next: 0,
             clients: 0,
             links: 0,
@@ -121,7 +124,10 @@ impl<C> Slots<C> {
         let mut taken = self.taken();
         let has_slot = taken.clients < CLIENTS_MAX
             || shares::make_room(Limit::NativeConnections, account, Rank::Idle, 1);
-        let Some(charge) = has_slot.then(|| charge(account)).flatten() else {
+        let Some(charge) = has_slot
+            .then(|| taken.charge(account, CONNECTION_BYTES))
+            .flatten()
+        else {
             let first = taken.full.begins();
             return Err(Full { first });
         };
@@ -132,10 +138,10 @@ impl<C> Slots<C> {
     /// The slot of a link; `None` if there are too many.
     pub fn link(self: &Arc<Self>, account: &Arc<Account>) -> Option<Slot<C>> {
         let mut taken = self.taken();
-        let has_slot =
-            taken.links < LINKS_MAX || shares::make_room(Limit::Links, account, Rank::Idle, 1);
-        let charge = has_slot.then(|| charge(account))??;
-        taken.links += 1;
+        let has_slot = link_limit::has_slot(taken.links, &taken.budget)
+            || shares::make_room(Limit::Links, account, Rank::Idle, 1);
+        let charge = has_slot.then(|| taken.charge(account, LINK_BYTES))??;
+        taken.add_links(1);
         let assured = taken.assured_links.entry(account.id()).or_default();
         let kind = if *assured < ASSURED_LINKS_MAX {
             *assured += 1;
@@ -161,11 +167,6 @@ impl<C> Slots<C> {
     }
 }
 
-fn charge(account: &Arc<Account>) -> Option<Charge> {
-    let has_room = shares::has_memory_for_connection(account, CONNECTION_BYTES);
-    has_room.then(|| Budget::process().charge(curia_budget::Kind::Connections, CONNECTION_BYTES))
-}
-
 impl<C> Slot<C> {
     /// Whether it is a link that counts for its address at the shared limits.
     pub fn may_give_way(&self) -> bool {
@@ -174,6 +175,18 @@ impl<C> Slot<C> {
 }
 
 impl<C> Taken<C> {
+    fn charge(&self, account: &Arc<Account>, bytes: usize) -> Option<Charge> {
+        // The rest of a link is an overdraft, or has been found free.
+        let has_room = shares::has_memory_for_connection(account, CONNECTION_BYTES);
+        has_room.then(|| self.budget.charge(curia_budget::Kind::Connections, bytes))
+    }
+
+    fn add_links(&mut self, count: isize) {
+        self.links = self.links.strict_add_signed(count);
+        self.budget
+            .set_overdraft(link_limit::overdraft_bytes(self.links));
+    }
+
     fn free(&mut self, kind: Kind) {
         match kind {
             Kind::Client => {
@@ -181,12 +194,12 @@ impl<C> Taken<C> {
                 self.full.update(self.clients, CLIENTS_MAX);
             }
             Kind::AssuredLink(address) => {
-                self.links -= 1;
+                self.add_links(-1);
                 if let Some(count @ 2..) = self.assured_links.remove(&address) {
                     self.assured_links.insert(address, count - 1);
                 }
             }
-            Kind::FurtherLink => self.links -= 1,
+            Kind::FurtherLink => self.add_links(-1),
             Kind::Peer { server, arrival } => {
                 let of_server = self.peers.entry(server).or_default();
                 of_server.remove(&arrival);
@@ -206,13 +219,35 @@ impl<C> Drop for Slot<C> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use curia_budget::Kind::Connections;
+
+    use super::{link_limit::OVERDRAWN_LINKS_MAX, *};
+
+    fn with_memory(connections_bytes: usize) -> (Arc<Slots<()>>, Budget) {
+        let (slots, budget) = (Slots::new(), Budget::new(2 * connections_bytes));
+        slots.taken().budget = budget.clone();
+        (slots, budget)
+    }
 
     #[test]
-    fn links_have_their_own_limit() {
-        let slots = Slots::<()>::new();
+    fn links_are_charged_in_full_and_up_to_overdrawn_links_max_leave_the_room_of_release_0_7() {
+        let bytes = OVERDRAWN_LINKS_MAX * CONNECTION_BYTES + 1000;
+        let (slots, budget) = with_memory(bytes);
+        let links = Vec::from_iter(std::iter::from_fn(|| slots.link(&Arc::default())));
+        assert_eq!(
+            budget.used_bytes(Connections),
+            OVERDRAWN_LINKS_MAX * LINK_BYTES
+        );
+        assert_eq!(budget.room_bytes(Connections), 1000);
+        drop(links);
+        assert_eq!(budget.room_bytes(Connections), bytes as isize);
+    }
+
+    #[test]
+    fn memory_limits_the_further_links() {
+        let (slots, _) = with_memory(20_000 * LINK_BYTES);
         let link = || slots.link(&Arc::default());
-        let mut links: Vec<_> = (0..LINKS_MAX).map(|_| link().unwrap()).collect();
+        let mut links: Vec<_> = (0..20_000).map(|_| link().unwrap()).collect();
         let _held = [shares::Use::Link; 4].map(shares::Holding::of_task);
         assert!(link().is_none());
         assert!(slots.client(&Arc::default()).is_ok());

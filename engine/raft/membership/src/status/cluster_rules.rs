@@ -1,4 +1,4 @@
-//! The rules for the risks of a whole cluster: its failure tolerance, elections, sessions, backups and replication.
+//! The rules for the risks of a whole cluster: its failure tolerance, elections, client agents, sessions, backups and replication.
 
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ impl Cluster<'_> {
             leader.and_then(|it| self.unhealthy_server(it)),
             self.no_failure_tolerance(),
             self.frequent_elections(),
+            leader.and_then(attaching_agents),
+            leader.and_then(|it| self.too_many_agents(it)),
             self.current_reports().find_map(stalled_sessions),
             self.current_reports()
                 .find_map(failing_backups)
@@ -84,6 +86,28 @@ impl Cluster<'_> {
         (count > FAILOVERS_MAX).then(|| problem.with_figure(count as f64, "elections"))
     }
 
+    /// A server that does not respond is the one that is down. Otherwise the largest may fail.
+    fn too_many_agents(&self, leader: &Figures) -> Option<Problem> {
+        let responding = self.members.iter().filter(|it| it.responds());
+        let mut limits: Vec<_> = Option::from_iter(responding.map(|it| it.figures()?.links_max))?;
+        limits.sort_unstable();
+        limits.truncate(self.members.len().max(2) - 1);
+        let (live, room) = (
+            leader.fleet?.live,
+            limits.into_iter().fold(0, usize::saturating_add),
+        );
+        let servers = match self.members.len() {
+            1 => "the server has",
+            _ => "with one server down the others have",
+        };
+        let message = format!(
+            "{live} client agents are alive, but {servers} memory and file descriptors for {room}"
+        );
+        let remedy = "Raise the servers' memory limit or their limit of open files (ulimit -n), or add servers.";
+        let problem = Problem::new(Warning, "too-many-agents", message, remedy);
+        (live > room).then(|| problem.with_figure(live as f64, "agents"))
+    }
+
     /// Any server may make an archive, so the rule needs the figures of all.
     fn no_backup(&self) -> Option<Problem> {
         let all = self
@@ -106,6 +130,20 @@ impl Cluster<'_> {
 
 fn is_current(member: &Observation) -> bool {
     member.responds() && member.figures().and_then(server_rules::behind).is_none()
+}
+
+fn attaching_agents(leader: &Figures) -> Option<Problem> {
+    let fleet = leader
+        .fleet
+        .filter(|it| it.is_attaching && it.attached < it.live)?;
+    let message = format!(
+        "client agents are still attaching, which delays their failure detection: {} of {} are attached",
+        fleet.attached, fleet.live
+    );
+    let remedy =
+        "Wait, and restart no server. If the number does not rise, check the servers' CPU load.";
+    let problem = Problem::new(Warning, "agents-attaching", message, remedy);
+    Some(problem.with_figure(fleet.attached as f64, "agents"))
 }
 
 fn stalled_sessions(figures: &Figures) -> Option<Problem> {

@@ -19,6 +19,7 @@ pub(super) const SYMPTOMS: &[&str] = &[
 /// All other kinds. A test holds both lists against the alerts and the manual.
 pub(super) const CAUSES: &[&str] = &[
     "agent-not-registered",
+    "agents-attaching",
     "audit-events-dropped",
     "backups-failing",
     "certificate-expired",
@@ -45,6 +46,7 @@ pub(super) const CAUSES: &[&str] = &[
     "slow-disk",
     "slow-network",
     "stalled-sessions",
+    "too-many-agents",
 ];
 
 /// How well a cluster or server is, from best to worst.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
 
 use super::Client;
-use crate::clients::Standing;
+use crate::clients::{Fleet, Standing};
 
 /// A member, as the server that is asked finds it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -154,6 +154,10 @@ pub struct Figures {
     pub without_archive_s: u64,
     /// On the leader of a secondary datacenter: why replication fails now.
     pub replication_error: Option<String>,
+    /// On the leader: the client agents of all servers. From release 0.8.
+    pub fleet: Option<Fleet>,
+    /// The links that its memory and its file descriptors suffice for. From release 0.8.
+    pub links_max: Option<usize>,
     /// Whether it is no longer a member. Release 0.7 reports neither this nor the following.
     pub is_removed: bool,
     /// The keys of its configuration that it does not apply.

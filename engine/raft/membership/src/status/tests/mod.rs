@@ -1,6 +1,7 @@
 //! Tests of each rule of the status at its threshold.
 
 mod alerts;
+mod fleet;
 mod may_stop;
 mod samples;
 

@@ -1,0 +1,33 @@
+//! Decides how many links a server takes: as many as its memory and its file descriptors allow.
+//!
+//! Release 0.7 admitted [`OVERDRAWN_LINKS_MAX`] links if each had room for [`CONNECTION_BYTES`]. An upgrade must not lock
+//! out such a fleet or its blocking queries, so the rest of those links' memory is an overdraft.
+
+use curia_budget::{Budget, Kind};
+use curia_runtime::fd_limit;
+
+use super::slots::CONNECTION_BYTES;
+
+/// The memory of a link with its TLS session, its HTTP/2 state and its long-lived streams, bytes.
+pub(super) const LINK_BYTES: usize = 70 * 1024;
+/// The links that have an overdraft.
+pub(super) const OVERDRAWN_LINKS_MAX: usize = 16_384;
+/// What the dialler of a link too many is told.
+pub(super) const REFUSAL: &str =
+    "this server has no memory for another link; raise its memory limit, or add servers";
+
+/// The [overdraft](Budget::set_overdraft) of so many links.
+pub(super) fn overdraft_bytes(links: usize) -> usize {
+    links.min(OVERDRAWN_LINKS_MAX) * (LINK_BYTES - CONNECTION_BYTES)
+}
+
+/// Whether a server with so many links has a slot for another.
+pub(super) fn has_slot(links: usize, budget: &Budget) -> bool {
+    links < OVERDRAWN_LINKS_MAX
+        || budget.room_bytes(Kind::Connections) > overdraft_bytes(links) as isize
+}
+
+/// The links that fit this server without an overdraft, if it has no other connections.
+pub(crate) fn capacity() -> usize {
+    fd_limit::clients_max().min(Budget::process().connections_bytes_max() / LINK_BYTES)
+}
