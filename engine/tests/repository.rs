@@ -197,6 +197,23 @@ fn the_core_names_no_runtime() {
     assert!(wrong.is_empty(), "sans-io code names {wrong:#?}");
 }
 
+/// The print macros panic if their stream cannot be written, as on a full disk.
+#[test]
+fn the_product_uses_no_print_macro() {
+    let mut product = crates();
+    product.retain(|path| !path.starts_with(root().join("engine/testing")));
+    let mut wrong = Vec::new();
+    for (path, code) in product.iter().flat_map(|it| sources(it.to_str().unwrap())) {
+        // Only tests call the pins of mutants.
+        if (code.contains("print!(") || code.contains("println!("))
+            && !path.ends_with("mutant/pins.rs")
+        {
+            wrong.push(path);
+        }
+    }
+    assert!(wrong.is_empty(), "log or use `write!` instead: {wrong:#?}");
+}
+
 /// Code that calls an executor itself panics on the other one.
 #[test]
 fn only_the_runtime_names_an_executor() {
