@@ -77,7 +77,7 @@ pub(crate) fn normalise(
                 break;
             }
             let mut rest = Vec::from_iter([arg].into_iter().chain(args));
-            if let Some((at, flag)) = help_among(&rest, &path).filter(|_| help_flag.is_none()) {
+            if let Some((at, flag)) = help_among(&rest, command).filter(|_| help_flag.is_none()) {
                 // `--` among the arguments is a value, unless it precedes a help flag.
                 let Some(separator) = rest[..at].iter().position(|it| it == "--") else {
                     return Ok(Line::refused(&path, flag, "put `--` before the arguments"));
@@ -139,12 +139,12 @@ fn as_help_flag(arg: &OsStr) -> Option<&'static str> {
 }
 
 /// The first help flag among a command's arguments that is not meant for its child, and its position.
-fn help_among(args: &[OsString], path: &str) -> Option<(usize, &'static str)> {
+fn help_among(args: &[OsString], command: &Command) -> Option<(usize, &'static str)> {
     let is_flag = |arg: &&OsString| arg.as_encoded_bytes().starts_with(b"-");
-    let own = match path {
+    let own = match command.get_name() {
         // The child's program is the first word after the prefix that is not a flag.
-        "curia lock" => 1 + args[1..].iter().take_while(is_flag).count(),
-        "curia watch" => 0,
+        "lock" => 1 + args[1..].iter().take_while(is_flag).count(),
+        "watch" => 0,
         _ => args.len(),
     };
     (0..own).find_map(|at| Some((at, as_help_flag(&args[at])?)))
