@@ -13,7 +13,7 @@ const MODULE_ORDER: [(&str, &str); 4] = [
     ("datapath", "reply transport driver routing rpc"),
     (
         "server",
-        "startup wan link_routes leader watch_handlers reload signals executor standby start",
+        "startup wan link_routes leader watch_handlers ignored_settings reload signals executor standby start",
     ),
     (
         "http",
@@ -577,6 +577,8 @@ const FOREIGN_TEXTS: &[(&str, &str)] = &[
     ("filter/bind.rs", "error: "),
     ("agent/src/check_runner.rs", " (os error"),
     ("access/kinds.js", "exec"),
+    // The name of a flag.
+    ("config/warnings.rs", "-set "),
     // File formats and protocols.
     ("agent/metrics.rs", "btime "),
     ("connection/request_target.rs", " HTTP/1."),
