@@ -214,13 +214,23 @@ fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String
 
 fn may_stop(view: &View, server: &Server) -> StopVerdict {
     let others = view.voters().filter(|it| it.id() != server.id());
-    let is_available = |it: &&Server| it.healthy && it.can_append() && !it.stopping;
+    // If full logs have ended all writes, a stop for a larger disk costs nothing more.
+    let has_room =
+        |voter: &&Server| voter.alive && (!voter.disk.full || voter.disk.awaits_segment());
+    let needs_room = view.voters().filter(has_room).count() >= view.quorum();
+    let only_lacks_room = |voter: &Server| !needs_room && voter.alive && voter.disk.full;
+    let is_available =
+        |it: &&Server| !it.stopping && (it.healthy && it.can_append() || only_lacks_room(it));
     let (available, quorum) = (others.clone().filter(is_available).count(), view.quorum());
     let count = format!("{available} healthy voters remain, and the quorum is {quorum}");
     let unavailable = names(others.filter(|it| !is_available(it)));
     let (safe, reason) = match available >= quorum {
         _ if !view.lagging.is_empty() => (false, SHARDS_LAG.to_owned()),
         _ if !server.member.voter => (true, "it is not a voter".to_owned()),
+        true if !needs_room => (
+            true,
+            "full disks have already stopped all writes".to_owned(),
+        ),
         true => (true, count),
         false if unavailable.is_empty() => (false, format!("{count}; add a server first")),
         false => (false, format!("{count}; wait for {unavailable}")),

@@ -3,6 +3,8 @@
 //! The leader sees shard 0 and its own connections. After the stop, a quorum of voters must be current in every shard,
 //! and all of that quorum must reach each other. One voter that reaches the others is not enough: its log may be too
 //! short to win their votes.
+//!
+//! New data needs a quorum with room on its disks. Memory plays no part: the limit of a stopped voter still counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,12 +119,26 @@ impl Survey<'_> {
         if !server.voter {
             return None;
         }
+        let all_voters = state.servers.iter().filter(|it| it.voter);
+        let needed = quorum(all_voters.clone().count());
+        let commits = all_voters.clone().filter(|voter| voter.healthy).count() >= needed;
+        // A cluster that refuses new data already must be able to stop its servers for larger disks.
+        let takes_data = all_voters.filter(|voter| self.has_room(voter)).count() >= needed;
+        if !takes_data
+            && !commits
+            && self
+                .figures(server)
+                .is_some_and(|figures| figures.is_disk_full)
+        {
+            // Full logs have stalled the voters, so no write is left to protect.
+            return None;
+        }
         // Each fault rules out the sets of voters that contain all of its bits.
         let voters = Vec::from_iter(remaining(stopped, state));
         let mut faults: Vec<(u32, String)> = Vec::new();
         let mut fit: Vec<usize> = Vec::new();
         for (at, voter) in voters.iter().enumerate() {
-            if let Some(why) = self.voter_fault(voter) {
+            if let Some(why) = self.voter_fault(voter, takes_data) {
                 faults.push((1 << at, format!("{} {why}", voter.name)));
                 continue;
             }
@@ -134,7 +150,6 @@ impl Survey<'_> {
             }
             fit.push(at);
         }
-        let needed = quorum(state.servers.iter().filter(|it| it.voter).count());
         let mut quorums =
             (0..1u32 << voters.len()).filter(|set| set.count_ones() as usize == needed);
         if quorums.any(|set| faults.iter().all(|(bits, _)| set & bits != *bits)) {
@@ -149,8 +164,14 @@ impl Survey<'_> {
         ))
     }
 
+    /// Whether a voter runs, and has not reported a full disk.
+    fn has_room(&self, voter: &ServerState) -> bool {
+        self.figures(voter)
+            .map_or(voter.healthy, |figures| !figures.is_disk_full)
+    }
+
     /// Why a quorum cannot rely on a voter.
-    fn voter_fault(&self, voter: &ServerState) -> Option<&'static str> {
+    fn voter_fault(&self, voter: &ServerState, needs_room: bool) -> Option<&'static str> {
         if !voter.healthy {
             return Some("is unhealthy");
         }
@@ -160,6 +181,10 @@ impl Survey<'_> {
         let figures = self.figures(voter)?;
         let faults = [
             (figures.is_stopping, "is shutting down"),
+            (
+                needs_room && figures.is_disk_full,
+                "has no room for new data on its disk",
+            ),
             (behind(figures).is_some(), "is behind"),
             (
                 figures.flush.is_some_and(|it| it.ms >= HUNG_FLUSH_MS),

@@ -193,6 +193,10 @@ fn may_stop() {
         ("a leader; b nonvoter", "true: it is not a voter"),
         ("a leader; b", "false: 1 healthy voters remain, and the quorum is 2; add a server first"),
         ("a leader; b; c behind", "false: 1 healthy voters remain, and the quorum is 2; wait for c"),
+        ("a leader; b; c full", "false: 1 healthy voters remain, and the quorum is 2; wait for c"),
+        ("a leader; b full; c full room=1", "false: 1 healthy voters remain, and the quorum is 2; wait for c"),
+        ("a leader; b full behind; c full behind", "true: full disks have already stopped all writes"),
+        ("a leader full; b full; c silent", "false: 1 healthy voters remain, and the quorum is 2; wait for c"),
         ("a leader stopping; b; c", "false: 1 healthy voters remain, and the quorum is 2; wait for a"),
         ("a leader; b; c; set lagging=c", "false: other shards have not yet followed the previous change of the peer set"),
     ], |text| {

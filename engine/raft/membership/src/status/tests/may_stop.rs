@@ -32,6 +32,12 @@ impl Scene {
         );
     }
 
+    fn fill_disks(&mut self, servers: &[usize]) {
+        for at in servers {
+            self.of(*at).is_disk_full = true;
+        }
+    }
+
     fn of(&mut self, at: usize) -> &mut Figures {
         figures(&mut self.members[at])
     }
@@ -115,4 +121,23 @@ fn only_the_problems_that_concern_the_stop_count() {
     check(3, |it| it.of(0).certificates = certificate(0, true), true, "approved");
     check(3, |it| { it.of(0).certificates = certificate(-1, true); it.of(0).certificates[0].is_verified_by_peers = false }, true, "approved");
     check(3, |it| { it.of(0).are_backups_failing = true; it.of(1).disk_room_bytes = Some(1); it.of(2).failovers = 9 }, true, "approved");
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_quorum_with_room_must_remain_if_there_is_one() {
+    check(3, |it| it.fill_disks(&[1]), false, "s1 has no room for new data");
+    check(3, |it| it.fill_disks(&[0]), true, "approved");
+    check(3, |it| it.fill_disks(&[0, 1]), true, "approved");
+    check(3, |it| it.fill_disks(&[0, 1, 2]), true, "approved");
+    check(3, |it| { it.fill_disks(&[0, 1, 2]); it.cut(&[(1, 2)]) }, false, "do not reach");
+    check(4, |it| { it.fill_disks(&[0, 1]); it.state.servers[3].voter = false }, true, "approved");
+    check(5, |it| it.fill_disks(&[1]), true, "approved");
+    check(5, |it| it.fill_disks(&[1, 2]), false, "s2 has no room");
+    check(5, |it| { it.fill_disks(&[1]); it.cut(&[(2, 3)]) }, false, "s1 has no room");
+    check(5, |it| { it.fill_disks(&[0, 1]); it.members[4].response = Response::Silent; it.state.servers[4].healthy = false }, true, "approved");
+    check(3, |it| { it.fill_disks(&[0, 1]); (0..2).for_each(|at| it.state.servers[at].healthy = false) }, true, "approved");
+    check(3, |it| { it.fill_disks(&[1, 2]); (1..3).for_each(|at| it.state.servers[at].healthy = false) }, false, "s1 is unhealthy");
+    // One voter without memory refuses new data, whichever servers run.
+    check(3, |it| it.of(1).is_memory_full = true, true, "approved");
 }
