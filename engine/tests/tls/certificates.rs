@@ -228,4 +228,7 @@ fn an_agent_without_an_open_port_warns_at_each_start_that_its_key_is_gone() {
             agent.kill();
         }
     }
+    for agent in &group.servers {
+        assert_eq!(agent.log_text().matches("encrypt is empty").count(), 1);
+    }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use curia_config::{AgentConfig, security::KEY_MARKER_FILE};
 use curia_io::{Dir, Disk, replace_file};
 
-/// Records whether the agent has a key, and warns if the key is gone without `encrypt = ""`.
+/// Records whether the agent has a key, and warns if the key is gone: only once with `encrypt = ""`.
 pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
     let (security, marker) = (&config.security, data_dir.join(KEY_MARKER_FILE));
     let recorded = match (
@@ -20,6 +20,11 @@ pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
             Dir::open(data_dir).and_then(|dir| replace_file(&dir, KEY_MARKER_FILE, b""))
         }
         (false, true) if security.declines_key => {
+            // An unset variable in a script or template gives the same value.
+            log::warn!(
+                target: "agent",
+                "encrypt is empty, so this agent no longer uses a cluster key; if that is a mistake, set encrypt again"
+            );
             Dir::open(data_dir).and_then(|dir| dir.remove(KEY_MARKER_FILE))
         }
         (false, true) => {
