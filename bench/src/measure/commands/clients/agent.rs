@@ -122,7 +122,12 @@ impl Agent {
 
     /// Whether it has a link to a server that counts its heartbeats.
     pub(super) fn is_attached(&self) -> bool {
-        self.upstream.is_admitted() && self.upstream.current_link().is_some()
+        self.upstream.is_admitted() && self.has_link()
+    }
+
+    /// Whether it has a link to any server.
+    pub(super) fn has_link(&self) -> bool {
+        self.upstream.current_link().is_some()
     }
 
     /// Reads its node when anti-entropy would: after each admission, and at intervals.

@@ -28,6 +28,8 @@ use crate::{Context, Error, Result};
 
 /// Between two counts of the agents.
 const TICK: Duration = Duration::from_millis(50);
+/// No agent starts while this many have no link. On a busy machine, more would make each other's dials time out.
+const DIALLING_MAX: usize = 16;
 
 /// Options of the hidden subcommand.
 #[derive(Args, Debug)]
@@ -144,7 +146,14 @@ async fn simulate(
     loop {
         let due = Instant::now() + TICK;
         sleep(TICK).await;
-        let attached = agents.iter().filter(|it| it.is_attached()).count() as u32;
+        let (mut attached, mut dialling) = (0u32, 0usize);
+        for agent in &agents {
+            if agent.is_attached() {
+                attached += 1;
+            } else if !agent.has_link() {
+                dialling += 1;
+            }
+        }
         let Order {
             starting_max,
             reads,
@@ -159,7 +168,8 @@ async fn simulate(
             shared.order
         };
         let room = starting_max.saturating_sub(agents.len() as u32 - attached);
-        for number in plan.numbers.by_ref().take(room as usize) {
+        let room = DIALLING_MAX.saturating_sub(dialling).min(room as usize);
+        for number in plan.numbers.by_ref().take(room) {
             let server = plan.servers[number as usize % plan.servers.len()];
             agents.push(Agent::start(number, server, Rc::clone(&security), acl_mode));
         }

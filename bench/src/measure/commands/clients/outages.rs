@@ -42,8 +42,9 @@ struct Row {
     clients: u32,
     #[serde(flatten)]
     times: Times,
-    false_verdicts: usize,
-    lost_locks: usize,
+    /// Both are `None` if the servers did not recover enough to tell.
+    false_verdicts: Option<usize>,
+    lost_locks: Option<usize>,
     /// From the start of the outage.
     handshakes_per_agent: f64,
 }
@@ -61,7 +62,7 @@ struct Times {
 impl Row {
     /// Why the scene has failed, if it has.
     fn violation(&self) -> Option<String> {
-        let what = match (self.false_verdicts, self.lost_locks) {
+        let what = match self.false_verdicts.zip(self.lost_locks).unwrap_or((0, 0)) {
             (0, 0) if self.times.first_write_s.is_none() => "no write succeeded".into(),
             (0, 0) if self.times.all_attached_s.is_none() => "the fleet did not return".into(),
             (0, 0) if self.times.lock_released_s.is_none() => "the dead agent kept its lock".into(),
@@ -123,13 +124,14 @@ fn populate(options: &Options, servers: &mut Servers, progress: &mut Progress) -
     let mut fleet = Fleet::start(&servers.plan(0..count))?;
     progress.say("start the watchers");
     fleet.start_reads(Reads { watchers, services })?;
-    if let Some(bits) = &options.rsa_bits {
-        servers.use_rsa(bits)?;
-    }
     progress.line(format!(
         "{count} clients were set up in {:.1?}",
         begun.elapsed()
     ));
+    if let Some(bits) = &options.rsa_bits {
+        progress.say("create an RSA key");
+        servers.use_rsa(bits)?;
+    }
     Ok(fleet)
 }
 
@@ -155,17 +157,25 @@ fn measure(
     let handshakes = fleet.state()?.handshakes - handshakes;
 
     let server = servers.running()[0];
-    let after = records::alive_since(server, 0..count)?;
+    let losses = times.first_write_s.map(|_| -> Result<(usize, usize)> {
+        let after = records::alive_since(server, 0..count)?;
+        let failed = before.iter().zip(&after).filter(|(old, new)| old != new);
+        Ok((
+            failed.count(),
+            records::without_lock(server, 0..count)?.len(),
+        ))
+    });
+    let (false_verdicts, lost_locks) = match losses {
+        // The scene has failed anyway, and its times are still of use.
+        Some(Err(_)) if times.all_attached_s.is_none() => (None, None),
+        losses => losses.transpose()?.unzip(),
+    };
     Ok(Row {
         scene,
         clients: count,
         times,
-        false_verdicts: before
-            .iter()
-            .zip(&after)
-            .filter(|(old, new)| old != new)
-            .count(),
-        lost_locks: records::without_lock(server, 0..count)?.len(),
+        false_verdicts,
+        lost_locks,
         handshakes_per_agent: handshakes as f64 / f64::from(count),
     })
 }
@@ -244,13 +254,14 @@ fn table(options: &Options, rows: &[Row]) -> Table {
             "generator's lag, s",
         ],
     );
+    let count = |it: Option<usize>| it.map_or(optional(None), |it| it.to_string());
     for row in rows {
         table.row(vec![
             row.scene.name(),
             optional(row.times.first_write_s),
             optional(row.times.all_attached_s),
-            row.false_verdicts.to_string(),
-            row.lost_locks.to_string(),
+            count(row.false_verdicts),
+            count(row.lost_locks),
             number(row.handshakes_per_agent),
             optional(row.times.lock_released_s),
             number(row.times.generator_lag_s),
