@@ -366,7 +366,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     }
     pacing::count_received(body.received_bytes);
     keeps_alive &= !connection.share.gives_way();
-    if !keeps_alive || connection.is_framing_ambiguous() || context.stopping.has_begun() {
+    if !keeps_alive || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
     (reply, (serving, finished))

@@ -94,7 +94,6 @@ pub(crate) struct Connection {
     begun: Cell<bool>,
     /// Bytes that were read from the socket but not consumed yet.
     kept: Cell<Option<Box<[u8]>>>,
-    line_ends: Cell<LineEnds>,
     /// The result of [`Self::client`], which takes a system call.
     client: OnceCell<Box<str>>,
     /// The same for [`Self::client_ip`].
@@ -105,31 +104,6 @@ pub(crate) struct Connection {
     pub(crate) relayed_for: Option<Box<SocketAddr>>,
     /// Serves the native protocol, once the response to an upgrade has been sent.
     pub(crate) upgraded: Cell<Option<LocalFuture<'static, ()>>>,
-}
-
-/// The line ends in what hyper has read. Go and proxies end a trailer line at a bare LF, but hyper reads on, into
-/// the next request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LineEnds {
-    /// Each LF has followed a CR. Holds the last byte.
-    Strict(u8),
-    /// One has not, possibly within a body.
-    Bare,
-    /// And then trailers have ended.
-    Ambiguous,
-}
-
-impl LineEnds {
-    fn after(self, bytes: &[u8]) -> Self {
-        let Self::Strict(last) = self else {
-            return self;
-        };
-        let next = |last, &byte| (byte != b'\n' || last == b'\r').then_some(byte);
-        bytes
-            .iter()
-            .try_fold(last, next)
-            .map_or(Self::Bare, Self::Strict)
-    }
 }
 
 impl Connection {
@@ -159,7 +133,6 @@ impl Connection {
             unreadable: Cell::new(None),
             begun: Cell::new(false),
             kept: Cell::default(),
-            line_ends: Cell::new(LineEnds::Strict(0)),
             client: OnceCell::new(),
             ip: OnceCell::new(),
             account: RefCell::default(),
@@ -284,18 +257,6 @@ impl Connection {
             let later = self.kept.take().unwrap_or_default();
             self.kept.set(Some([bytes, &later].concat().into()));
         }
-    }
-
-    /// Notes that a body has ended with trailers.
-    pub(crate) fn note_trailers(&self) {
-        if self.line_ends.get() == LineEnds::Bare {
-            self.line_ends.set(LineEnds::Ambiguous);
-        }
-    }
-
-    /// Whether the start of the next request is uncertain, so that the connection must end.
-    pub(crate) fn is_framing_ambiguous(&self) -> bool {
-        self.line_ends.get() == LineEnds::Ambiguous
     }
 
     fn between_requests(&self) -> bool {
@@ -503,7 +464,6 @@ impl ByteStream for LentConnection<'_> {
         let read = ready!(polled)?;
         // SAFETY: so much was just read into it.
         let bytes = unsafe { buffer[..read].assume_init_ref() };
-        self.connection.line_ends.update(|ends| ends.after(bytes));
         Poll::Ready(Ok(bytes))
     }
 

@@ -303,16 +303,11 @@ async fn next_of_hyper(
         };
         match frame {
             None => return Ok(None),
-            Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => return Ok(Some(data)),
-                Err(trailers) => {
-                    connection.note_trailers();
-                    let is_empty = trailers.trailers_ref().is_some_and(HeaderMap::is_empty);
-                    if is_empty && connection.is_framing_ambiguous() {
-                        return Err(broken(connection, &"a chunked body must end in CRLF"));
-                    }
+            Some(Ok(frame)) => {
+                if let Ok(data) = frame.into_data() {
+                    return Ok(Some(data));
                 }
-            },
+            }
             Some(Err(error)) => return Err(broken(connection, &error)),
         }
     }

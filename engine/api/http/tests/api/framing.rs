@@ -22,18 +22,13 @@ fn a_bare_line_feed_after_the_last_chunk_does_not_make_a_body_a_request() {
     let length = inner.len();
     let second =
         format!("PUT /v1/kv/b HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n{inner}");
-    for (end, status) in [
-        ("\n", 400),
-        ("A: b\n\n", 200),
-        ("A: b\r\n\n", 200),
-        ("A: b\n\r\n", 200),
-    ] {
+    for end in ["\n", "A: b\n\n", "A: b\r\n\n", "A: b\n\r\n"] {
         let mut client = server.client();
         client.send(put("a", "chunked", &format!("2\r\nhi\r\n0\r\n{end}{second}")).as_bytes());
         let answer = client.read();
         assert_eq!(
             (answer.status, answer.header("Connection")),
-            (status, Some("close")),
+            (400, Some("close")),
             "{end:?}"
         );
         assert_eq!(server.get("/v1/kv/inner").status, 404, "{end:?}");
