@@ -32,7 +32,7 @@ pub(super) const WAITING_MAX: usize = 4096;
 const BACKLOG_AFTER: Duration = Duration::from_millis(500);
 /// Callers in a batch, and the time that one step of each may take together. A client agent dials a second server if
 /// its handshake takes 200 ms.
-const BATCH_CALLERS_MAX: usize = 16;
+const BATCH_CALLERS_MAX: usize = 8;
 const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
 /// Addresses that have priority, and the callers of each that have it at one time.
 const SERVER_ADDRESSES_MAX: usize = 64;

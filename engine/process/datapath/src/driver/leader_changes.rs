@@ -28,6 +28,11 @@ impl LeaderChanges {
         self.waiters.take().into_iter().for_each(Waker::wake);
     }
 
+    /// Whether there have been more waits since the last change than the next one ends.
+    pub fn has_crowd(&self) -> bool {
+        self.waiters.borrow().len() == LEADER_WAITERS_MAX
+    }
+
     /// Waits until [`Self::count`] is no longer `seen`. The caller must also have a timeout.
     pub async fn after(&self, seen: u64) {
         poll_fn(|cx| {
@@ -77,7 +82,9 @@ mod tests {
                 .iter_mut()
                 .all(|it| it.as_mut().poll(&mut cx).is_pending())
         );
+        assert!(changes.has_crowd());
         changes.record();
+        assert!(!changes.has_crowd());
         assert_eq!(wakes.0.load(Ordering::Relaxed), LEADER_WAITERS_MAX);
         assert!(
             tasks

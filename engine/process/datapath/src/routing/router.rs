@@ -64,6 +64,8 @@ use crate::{
 /// First and longest pause between two attempts. A change of leader ends it early.
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The longest pause of a blocking query in a crowd. The attempts of a fleet's watchers would take a whole core.
+const CROWD_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Least time in which a query that was parked here may find a leader, as after a long pause of this server.
 const RELEASED_HOLD_MIN: Duration = Duration::from_secs(2);
 
@@ -283,7 +285,11 @@ impl Router {
             let changed = self.0.event_loop.leader_changes.after(leader_changes);
             // Boxed, so that the timer does not enlarge every request's future.
             Box::pin(timer::timeout(pause, changed)).await;
-            pause = (pause * 2).min(HOLD_PAUSE_MAX);
+            let is_watcher = pacing::current() == Some(Work::BlockingQuery);
+            pause = match is_watcher && self.0.event_loop.leader_changes.has_crowd() {
+                true => (pause * 8).min(CROWD_PAUSE_MAX),
+                false => (pause * 2).min(HOLD_PAUSE_MAX),
+            };
         }
     }
 
