@@ -64,7 +64,12 @@ impl ExtendedKeyUsageValidator for Usage {
 // rustls prefers AWS-LC for its post-quantum key exchange, but that takes much longer to build.
 #[expect(deprecated)]
 pub(crate) fn ring_provider() -> CryptoProvider {
-    ring::default_provider()
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    CryptoProvider {
+        // A client uses the first. rustls begins with P-384, which takes far more CPU time on both sides.
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..ring::default_provider()
+    }
 }
 
 pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {

@@ -213,3 +213,9 @@ fn cipher_suites_have_gos_names() {
     assert!(cipher_suite("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305").is_some());
     assert!(cipher_suite("TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA").is_none());
 }
+
+#[test]
+fn the_cheapest_key_exchange_comes_first() {
+    let first = crate::Endpoint::default().provider().kx_groups[0];
+    assert_eq!(first.name(), rustls::NamedGroup::X25519);
+}
