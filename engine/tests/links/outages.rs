@@ -7,8 +7,10 @@ use super::{
     server_trouble::{agents_of, expect_line, watch},
 };
 use crate::cluster::{
+    check,
     group::{Group, STEADY},
     network::Network,
+    wait_for,
 };
 
 #[test]
@@ -90,4 +92,19 @@ fn a_server_that_catches_up_has_agents_only_while_they_reach_no_other() {
     }
     forced.wait_for_log("the last one is still catching up");
     forced.get_ok("/v1/kv/79?stale");
+}
+
+#[test]
+fn an_agent_attaches_to_a_server_that_cannot_look_its_token_up() {
+    let mut group = Group::formed(2, &["-set=acl.enabled=true"]);
+    let agent = client(&group, 3, "a", 0, &[]);
+    agent.wait_for_log("Synced node info");
+    let attachments = || agent.log_text().matches("attached to server").count();
+    group[0].put_through_elections("/v1/kv/after", b"");
+    group[1].kill();
+    group[0].kill();
+    agent.wait_for_log("Connection refused");
+    let before = attachments();
+    group[0].start();
+    wait_for("a new link", || check(attachments() > before, String::new));
 }

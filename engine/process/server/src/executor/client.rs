@@ -183,6 +183,7 @@ impl Executor {
         connector.stop();
         upstream.set_standing(Default::default());
         if !was_admitted {
+            log::warn!(target: "agent.client", "cannot deregister this node: no server admits this agent now; if the node is registered, the servers will mark it as failed");
             return;
         }
         let left = async {

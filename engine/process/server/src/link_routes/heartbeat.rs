@@ -156,22 +156,28 @@ impl Claim {
 
     /// Authorizes the claim, and compares it with the catalog.
     async fn examine(&self) -> Result<(Principal, Need), Failure> {
-        let router = &self.routes.router;
         self.call.admit_as(&Method::PUT, "/v1/catalog/register")?;
         let principal = self.routes.principal(&self.call.token).await?;
         let accessor = principal.accessor();
         self.token_tag
             .set(Uuid::parse(accessor).map(|_| token_tag(accessor)));
         principal.must(Resource::Node, self.node.node.as_bytes(), Access::Write)?;
+        Ok((principal, self.need()?))
+    }
+
+    fn need(&self) -> Result<Need, Failure> {
+        let router = &self.routes.router;
         let (catalog, servers) = (router.client_agents().catalog(), router.peer_set().members);
-        match need(self.id, &self.node, &catalog, &servers) {
-            Ok(need) => Ok((principal, need)),
-            Err(why) => Err(Failure::new(FailureKind::Refused, why)),
-        }
+        need(self.id, &self.node, &catalog, &servers)
+            .map_err(|why| Failure::new(FailureKind::Refused, why))
     }
 
     /// Why the node is another agent's, if that is known or likely.
     async fn conflict(&self) -> Option<String> {
+        // The usual case needs no token. In an outage its lookup takes longer than the client waits.
+        if let Ok(Need::Nothing | Need::Update) = self.need() {
+            return None;
+        }
         let holder = match self.examine().await {
             Ok((_, Need::Move(holder))) => holder,
             // The scan of the catalog may be older than the node that has the name.

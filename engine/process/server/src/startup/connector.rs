@@ -321,7 +321,12 @@ impl Connector {
         let problem = Some(format!("{address}: {why}").into());
         self.upstream.suspend_link();
         let answered = async {
-            let line = attached.news.next().await.map_err(broken_link)?;
+            let Some(line) = timer::timeout(self.upstream.hold(), attached.news.next()).await
+            else {
+                self.install(None);
+                return std::future::pending().await;
+            };
+            let line = line.map_err(broken_link)?;
             log::info!(target: "agent.client", "server {} answers again", attached.server.link.server());
             self.upstream.resume_link();
             self.upstream.set_problem(String::new());
@@ -334,8 +339,7 @@ impl Connector {
                 self.find_server(Some(address), problem, &mut backoff).await,
             ))
         };
-        let outcome = timer::timeout(self.upstream.hold(), answered.or(replaced)).await;
-        outcome.unwrap_or(Err(why))
+        answered.or(replaced).await
     }
 
     /// Sends new requests on `link`, and deals with those at the server that was `left`.

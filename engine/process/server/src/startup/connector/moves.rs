@@ -3,7 +3,12 @@
 //! The client stays attached until it has the next server. From a server that has lost the leader it moves only to one
 //! that has not, because stale reads still work during an outage.
 
-use std::{future::pending, net::SocketAddr, time::Instant};
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 use curia_fault::planted;
 use curia_io::random::random_u64;
@@ -18,6 +23,9 @@ use futures_lite::FutureExt;
 
 use super::{Attached, Connector, Server};
 use crate::startup::{server_search::Dialled, silence::Monitored, spare_links::report_of};
+
+/// Between two dials of a join address that has led to a known server. A load balancer may lead to another next time.
+const ALIAS_REDIAL_AFTER: Duration = Duration::from_secs(30);
 
 /// Why the client leaves a server for another one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -170,8 +178,8 @@ impl Connector {
     /// Asks the other servers until one reaches a leader. Their links stay open, so each costs only one handshake.
     async fn search_leader(&self, current: &Server) -> Result<Attached, String> {
         let (mut backoff, begun) = (Backoff::WITHOUT_LEADER, Instant::now());
-        let has_link =
-            |address| address == current.address || self.spares.link_to(address).is_some();
+        // For each address that has answered: the server behind it, and when.
+        let mut answers = BTreeMap::<SocketAddr, (SocketAddr, Instant)>::new();
         loop {
             let others = self.spares.survey_open(SILENT_AFTER).await;
             if let Some(chosen) = choice::with_leader(&others, random_u64())
@@ -180,6 +188,13 @@ impl Connector {
             {
                 return Ok(attached);
             }
+            answers.retain(|_, (_, at)| at.elapsed() < ALIAS_REDIAL_AFTER);
+            let has_link = |address| {
+                let server = answers.get(&address).map_or(address, |(server, _)| *server);
+                address == current.address
+                    || server == current.advertised
+                    || self.spares.link_to(server).is_some()
+            };
             match self.search.with_leader(has_link).await {
                 Ok(dialled) => match self.attach(dialled).await {
                     Ok(attached) if attached.cluster.reaches_leader => return Ok(attached),
@@ -192,6 +207,10 @@ impl Connector {
                 Err(others) => {
                     self.warn_of_other_cluster(&others);
                     for other in &others {
+                        answers.insert(
+                            other.answer.address,
+                            (other.answer.advertised, Instant::now()),
+                        );
                         self.keep_as_spare(current, Server::of(other));
                     }
                 }
