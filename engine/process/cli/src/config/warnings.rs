@@ -21,14 +21,19 @@ impl Warnings {
 
     /// Warns that the agent does not do what `setting` asks. That is a key, or the origin of a value.
     pub(super) fn ignore(&mut self, setting: &str, text: String) {
+        self.mark_ignored(setting);
+        if !self.texts.contains(&text) {
+            self.texts.push(text);
+        }
+    }
+
+    /// As [`Self::ignore`], for a setting that has its warning already.
+    pub(super) fn mark_ignored(&mut self, setting: &str) {
         let name = setting.rsplit_once(": ").map_or(setting, |(_, key)| key);
         let name = wire::secret::hide(name.trim_start_matches("-set "));
         let printable = name.chars().filter(|it| !it.is_control());
         self.ignored
             .insert(printable.take(NAME_CHARS_MAX).collect());
-        if !self.texts.contains(&text) {
-            self.texts.push(text);
-        }
     }
 }
 
@@ -80,6 +85,10 @@ mod tests {
             (
                 r#"services = [{ name = "a" address = "0.0.0.0" }]"#,
                 "services[0]",
+            ),
+            (
+                r#"services = [{ name = "a" ports = [{ port = 1 }, { port = 2 }] }]"#,
+                "services[0].ports",
             ),
             (r#"serf_lan_allowed_cidrs = ["::1/128"] server = false"#, ""),
             (

@@ -49,6 +49,12 @@ pub(super) fn definitions(layer: &Layer, out: &mut Findings) -> Definitions {
     }
 }
 
+/// Whether a definition has named ports, of which the parser keeps only one and warns.
+fn has_several_ports(block: &Value) -> bool {
+    let mut fields = block.as_object().into_iter().flatten();
+    fields.any(|(name, entries)| name.eq_ignore_ascii_case("ports") && entries.get(1).is_some())
+}
+
 fn collect<T>(
     what: &str,
     blocks: &[Sourced<Value>],
@@ -63,6 +69,9 @@ fn collect<T>(
         out.errors
             .extend(parsed.errors.into_iter().map(ConfigError));
         out.warnings.extend(parsed.warnings);
+        if has_several_ports(value) {
+            out.warnings.mark_ignored(&format!("{origin}.ports"));
+        }
         for why in parsed.unusable {
             out.warnings
                 .ignore(origin, format!("{why}; the {what} is not registered"));
