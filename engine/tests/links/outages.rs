@@ -33,7 +33,7 @@ fn without_a_leader_an_agent_dials_each_server_once() {
     let Some(network) = Network::enter() else {
         return;
     };
-    let mut group = Group::formed(3, &[]);
+    let mut group = Group::formed(3, &["-set=telemetry.prometheus_retention_time=1m"]);
     let agent = &agents_of(&network, &group, 0, 1)[0];
     wait_for_serf_health(&group[0], "a3", "passing");
     group[2].kill();
