@@ -12,7 +12,8 @@
 use std::sync::Arc;
 
 use rustls::{
-    ServerConfig, ServerConnection, server::NoServerSessionStorage, sign::SingleCertAndKey,
+    NamedGroup, ServerConfig, ServerConnection, crypto::CryptoProvider,
+    server::NoServerSessionStorage, sign::SingleCertAndKey,
 };
 
 use crate::{
@@ -64,8 +65,8 @@ pub struct Credentials {
 #[derive(Debug)]
 pub struct Policy {
     settings: Settings,
-    https: Option<Arc<ServerConfig>>,
-    rpc: Option<Arc<ServerConfig>>,
+    https: Option<PortConfigs>,
+    rpc: Option<PortConfigs>,
     /// For a known datacenter and for an unknown one; `None` without `verify_outgoing`.
     connectors: Option<(Connector, Connector)>,
 }
@@ -79,14 +80,22 @@ impl Policy {
         };
         let issues = matches!(settings.auto_encrypt, AutoEncrypt::Issues(_));
         let any_server = Name::ServerIn(settings.domain.clone());
-        let https = server_config(&settings.https, false, false).map(|mut config| {
+        let https = |provider| {
+            let mut config = server_config(&settings.https, provider, false, false)?;
             config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-            config
-        });
+            Some(config)
+        };
+        let rpc = |provider| {
+            server_config(
+                &settings.rpc,
+                provider,
+                settings.verify_server_hostname,
+                issues,
+            )
+        };
         Self {
-            https: https.map(Arc::new),
-            rpc: server_config(&settings.rpc, settings.verify_server_hostname, issues)
-                .map(Arc::new),
+            https: PortConfigs::new(&settings.https, https),
+            rpc: PortConfigs::new(&settings.rpc, rpc),
             connectors: (settings.verify_outgoing)
                 .then(|| (connector(Name::Requested), connector(any_server))),
             settings,
@@ -110,8 +119,8 @@ impl Policy {
             }
             _ => "TLS was requested, but this agent has no certificate; set cert_file and key_file",
         })?;
-        let connection = ServerConnection::new(config).map_err(|error| error.to_string())?;
-        Ok(Session::new(connection.into()))
+        let connection = ServerConnection::new(config.usual).map_err(|error| error.to_string())?;
+        Ok(Session::with_fallback(connection, config.complete))
     }
 
     /// A session for dialling a server, or `None` if servers are dialled without TLS. Where the datacenter is
@@ -207,11 +216,40 @@ impl Policy {
     }
 }
 
+/// The configurations of one port. rustls chooses P-384 for the key exchange whenever both sides support it, which costs
+/// most clients a further round trip, and the server far more CPU time. So only a client that needs it gets it.
+#[derive(Clone, Debug)]
+struct PortConfigs {
+    usual: Arc<ServerConfig>,
+    complete: Arc<ServerConfig>,
+}
+
+impl PortConfigs {
+    fn new(
+        endpoint: &Endpoint,
+        configure: impl Fn(Arc<CryptoProvider>) -> Option<ServerConfig>,
+    ) -> Option<Self> {
+        let mut usual = Arc::unwrap_or_clone(endpoint.provider());
+        usual
+            .kx_groups
+            .retain(|group| group.name() != NamedGroup::secp384r1);
+        Some(Self {
+            usual: configure(usual.into())?.into(),
+            complete: configure(endpoint.provider())?.into(),
+        })
+    }
+}
+
 /// `asks`: a client certificate is requested even if none is required. `issues`: the handshake completes without
 /// one, so that it can be requested; [`Policy::authorize`] then refuses all else.
-fn server_config(endpoint: &Endpoint, asks: bool, issues: bool) -> Option<ServerConfig> {
+fn server_config(
+    endpoint: &Endpoint,
+    provider: Arc<CryptoProvider>,
+    asks: bool,
+    issues: bool,
+) -> Option<ServerConfig> {
     let certified = Arc::clone(&endpoint.identity.as_ref()?.certified);
-    let builder = ServerConfig::builder_with_provider(endpoint.provider())
+    let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(endpoint.versions())
         .expect("the cipher suites of TLS 1.3 are always enabled");
     let builder = if endpoint.verify_incoming || asks || issues {

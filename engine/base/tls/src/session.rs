@@ -10,9 +10,10 @@ use std::{
     cell::RefCell,
     fmt,
     io::{self, BufRead, ErrorKind, IoSlice, Read, Write},
+    sync::Arc,
 };
 
-use rustls::Connection;
+use rustls::{Connection, Error, ServerConfig, ServerConnection};
 
 use crate::{error::TlsError, pem::Certificate};
 
@@ -63,6 +64,8 @@ pub struct Session {
     ciphertext: Queue,
     has_ended: bool,
     is_drained: bool,
+    /// Until a server has answered: its fallback, and what it has received of the ClientHello.
+    fallback: Option<(Arc<ServerConfig>, Vec<u8>)>,
 }
 
 impl fmt::Debug for Session {
@@ -80,8 +83,19 @@ impl Session {
             ciphertext: Queue::default(),
             has_ended: false,
             is_drained: true,
+            fallback: None,
         });
         session.collect();
+        session
+    }
+
+    /// A server's session, which starts over with `fallback` if the ClientHello offers nothing that it supports.
+    pub(crate) fn with_fallback(
+        connection: ServerConnection,
+        fallback: Arc<ServerConfig>,
+    ) -> Box<Self> {
+        let mut session = Self::new(connection.into());
+        session.fallback = Some((fallback, Vec::new()));
         session
     }
 
@@ -96,7 +110,26 @@ impl Session {
     }
 
     /// Decrypts received bytes. After an error, the alert that explains it is ready to be flushed.
-    pub fn receive(&mut self, mut received: &[u8]) -> io::Result<()> {
+    pub fn receive(&mut self, received: &[u8]) -> io::Result<()> {
+        let result = self.decrypt(received);
+        let Some((config, mut hello)) = self.fallback.take() else {
+            return result;
+        };
+        hello.extend_from_slice(received);
+        if let Some(TlsError(Error::PeerIncompatible(_))) =
+            result.as_ref().err().and_then(TlsError::of)
+        {
+            *self = *Self::new(ServerConnection::new(config).map_err(TlsError)?.into());
+            return self.decrypt(&hello);
+        }
+        // rustls limits the length of a ClientHello.
+        if result.is_ok() && !self.has_ended && self.ciphertext.front().is_empty() {
+            self.fallback = Some((config, hello));
+        }
+        result
+    }
+
+    fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
         while !received.is_empty() && !self.has_ended {
             self.connection.read_tls(&mut received)?;
             let state = self.connection.process_new_packets();

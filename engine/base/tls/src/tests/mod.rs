@@ -219,3 +219,28 @@ fn the_cheapest_key_exchange_comes_first() {
     let first = crate::Endpoint::default().provider().kx_groups[0];
     assert_eq!(first.name(), rustls::NamedGroup::X25519);
 }
+
+#[test]
+fn p_384_is_used_only_for_a_client_that_has_no_other_key_exchange() {
+    use rustls::crypto::ring::kx_group::{SECP384R1, X25519};
+    let policy = Authority::new("ca").agent("server.dc1.consul");
+    for kx_groups in [vec![X25519, SECP384R1], vec![SECP384R1]] {
+        let mut provider = crate::chain::ring_provider();
+        provider.kx_groups = kx_groups;
+        let config = rustls::ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .dangerous()
+            .with_custom_certificate_verifier(std::sync::Arc::new(crate::verify::AnyServer))
+            .with_no_client_auth();
+        let client = rustls::ClientConnection::new(config.into(), "any".try_into().unwrap());
+        let (mut client, mut hello) = (Session::new(client.unwrap().into()), Vec::new());
+        client.flush(&mut hello).unwrap();
+        let mut server = policy.accept(Port::Rpc).unwrap();
+        hello
+            .chunks(50)
+            .for_each(|part| server.receive(part).unwrap());
+        deliver(&mut server, &mut client).unwrap();
+        assert!(!client.is_handshaking(), "the first key share is taken");
+    }
+}
