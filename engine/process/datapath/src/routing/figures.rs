@@ -25,7 +25,7 @@ use super::{
     router::Router,
     survey::{Asked, SURVEY_TIMEOUT},
 };
-use crate::{driver::disk_space::FREE_BYTES_GAUGE, rpc::link_limit};
+use crate::{driver::disk_space::FREE_BYTES_GAUGE, transport::link_limit};
 
 /// The age up to which an error of replication is current. One that lasts recurs within 30 s.
 const REPLICATION_ERROR_AGE_MAX: Duration = Duration::from_secs(40);

@@ -36,13 +36,14 @@ use wire::{
 use super::{
     connection::{Remote, turn_away},
     dispatch::Serving,
-    link, link_limit,
+    link,
     slots::{CLIENTS_MAX, Slot, Slots},
 };
 use crate::{
     routing::router::Router,
     transport::{
-        cross_core::CoreChannels, fronts::Fronts, greeter::Greeter, peers::FORWARDING_LANE,
+        cross_core::CoreChannels, fronts::Fronts, greeter::Greeter, link_limit,
+        peers::FORWARDING_LANE,
     },
 };
 

@@ -6,7 +6,6 @@ mod connection;
 pub mod dispatch;
 mod displaced;
 mod link;
-pub(crate) mod link_limit;
 pub mod listener;
 mod lost_leader;
 mod probe;

@@ -17,10 +17,8 @@ use curia_runtime::{
 };
 use wire::ServerId;
 
-use super::link_limit::{self, LINK_BYTES};
-
-/// The memory of a native client's connection with its buffers and TLS session, bytes.
-pub(super) const CONNECTION_BYTES: usize = 32 * 1024;
+pub(super) use crate::transport::link_limit::CONNECTION_BYTES;
+use crate::transport::link_limit::{self, LINK_BYTES};
 
 /// Identified native clients.
 pub const CLIENTS_MAX: usize = 4096;

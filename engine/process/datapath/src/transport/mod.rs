@@ -7,4 +7,5 @@ pub mod fronts;
 pub mod greeter;
 pub mod lines;
 pub mod link;
+pub(crate) mod link_limit;
 pub mod peers;

@@ -6,23 +6,23 @@
 use curia_budget::{Budget, Kind};
 use curia_runtime::fd_limit;
 
-use super::slots::CONNECTION_BYTES;
-
+/// The memory of a native client's connection with its buffers and TLS session, bytes.
+pub(crate) const CONNECTION_BYTES: usize = 32 * 1024;
 /// The memory of a link with its TLS session, its HTTP/2 state and its long-lived streams, bytes.
-pub(super) const LINK_BYTES: usize = 70 * 1024;
+pub(crate) const LINK_BYTES: usize = 70 * 1024;
 /// The links that have an overdraft.
-pub(super) const OVERDRAWN_LINKS_MAX: usize = 16_384;
+pub(crate) const OVERDRAWN_LINKS_MAX: usize = 16_384;
 /// What the dialler of a link too many is told.
-pub(super) const REFUSAL: &str =
+pub(crate) const REFUSAL: &str =
     "this server has no memory for another link; raise its memory limit, or add servers";
 
 /// The [overdraft](Budget::set_overdraft) of so many links.
-pub(super) fn overdraft_bytes(links: usize) -> usize {
+pub(crate) fn overdraft_bytes(links: usize) -> usize {
     links.min(OVERDRAWN_LINKS_MAX) * (LINK_BYTES - CONNECTION_BYTES)
 }
 
 /// Whether a server with so many links has a slot for another.
-pub(super) fn has_slot(links: usize, budget: &Budget) -> bool {
+pub(crate) fn has_slot(links: usize, budget: &Budget) -> bool {
     links < OVERDRAWN_LINKS_MAX
         || budget.room_bytes(Kind::Connections) > overdraft_bytes(links) as isize
 }
