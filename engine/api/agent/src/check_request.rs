@@ -51,7 +51,7 @@ impl CheckRequest {
         for (name, values) in &check.headers {
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(text)?;
             for value in values {
-                let value = HeaderValue::from_str(value).map_err(text)?;
+                let value = HeaderValue::from_bytes(value.as_bytes()).map_err(text)?;
                 headers.try_append(name.clone(), value).map_err(text)?;
             }
         }
@@ -115,7 +115,10 @@ impl CheckRequest {
             if let Some(default) = default
                 && headers.get(&name).is_none_or(HeaderValue::is_empty)
             {
-                headers.insert(name, HeaderValue::from_str(default).map_err(text)?);
+                headers.insert(
+                    name,
+                    HeaderValue::from_bytes(default.as_bytes()).map_err(text)?,
+                );
             }
         }
         let mut request = Request::builder()
@@ -234,7 +237,8 @@ mod tests {
     }
 
     fn follow(request: &mut CheckRequest, status: u16, location: &str) -> Result<bool, String> {
-        let headers = HeaderMap::from_iter([(header::LOCATION, location.parse().unwrap())]);
+        let headers =
+            HeaderMap::from_iter([(header::LOCATION, location.as_bytes().try_into().unwrap())]);
         request.follow(StatusCode::from_u16(status).unwrap(), &headers)
     }
 
@@ -242,6 +246,13 @@ mod tests {
         let message = request.message().unwrap();
         let value = message.headers().get(name)?;
         Some(value.to_str().unwrap().to_owned())
+    }
+
+    #[test]
+    fn a_header_value_may_be_utf_8() {
+        let request = request("GET", "http://a/", &[("X-City", "Zürich")]);
+        let message = request.message().unwrap();
+        assert_eq!(message.headers()["x-city"].as_bytes(), "Zürich".as_bytes());
     }
 
     #[test]

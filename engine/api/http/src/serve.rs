@@ -490,7 +490,7 @@ fn other<R: RowStream>(
                 Some(query) => format!("{path}?{query}"),
                 None => path,
             };
-            let location = HeaderValue::try_from(location)
+            let location = HeaderValue::try_from(location.into_bytes())
                 .map_err(|_| HttpError::bad("Request path cannot be redirected"))?;
             return Ok(Reply::new(StatusCode::MOVED_PERMANENTLY, Content::Empty)
                 .header(header::LOCATION, location));

@@ -105,7 +105,7 @@ impl LinkRequest {
     pub fn with_token(mut self, token: &str) -> Self {
         // No token has a secret that is invalid in a header, and none has this one.
         let invalid = HeaderValue::from_static("<invalid>");
-        let mut value = HeaderValue::from_str(token).unwrap_or(invalid);
+        let mut value = HeaderValue::from_bytes(token.as_bytes()).unwrap_or(invalid);
         value.set_sensitive(true);
         self.headers.insert(X_CONSUL_TOKEN, value);
         self
@@ -113,7 +113,7 @@ impl LinkRequest {
 
     /// The request on behalf of a node, which is then the default node of a session and the `_agent` of a query.
     pub fn with_node(mut self, node: &str) -> Self {
-        if let Ok(value) = HeaderValue::from_str(node) {
+        if let Ok(value) = HeaderValue::from_bytes(node.as_bytes()) {
             self.headers.insert(X_CURIA_NODE, value);
         }
         self

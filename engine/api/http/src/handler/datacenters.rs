@@ -42,7 +42,7 @@ pub(crate) fn forward<'a, G: Gateway>(
         let destination = Destination::new(wan.links(datacenter)?);
         let token = context.token(parts, &Params::parse(parts.uri.query())?);
         let token = wan.outgoing_token(&context.gateway, &token).await?;
-        let mut token = HeaderValue::from_str(token)
+        let mut token = HeaderValue::from_bytes(token.as_bytes())
             .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, texts::ACL_NOT_FOUND))?;
         token.set_sensitive(true);
         let mut parts = parts.clone();

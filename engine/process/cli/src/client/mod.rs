@@ -310,7 +310,7 @@ impl Client {
     fn signed<Kind>(&self, request: RequestBuilder<Kind>) -> RequestBuilder<Kind> {
         let who = self.who.iter();
         who.fold(request, |request, (name, value)| {
-            request.header(*name, value)
+            request.header(*name, value.as_bytes())
         })
     }
 

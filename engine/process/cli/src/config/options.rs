@@ -248,7 +248,7 @@ pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
     };
     for (name, Sourced { value, origin }) in layer.map("http_config.response_headers") {
         let header = HeaderName::from_bytes(name.as_bytes());
-        match (header, HeaderValue::from_str(value)) {
+        match (header, HeaderValue::from_bytes(value.as_bytes())) {
             (Ok(name), _) if HEADERS_RESERVED.contains(&name.as_str()) => out.error(format!(
                 "{origin}: this header belongs to the connection and cannot be set"
             )),

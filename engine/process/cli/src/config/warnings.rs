@@ -97,6 +97,14 @@ mod tests {
             ),
             (r#"partition = "default" limits { rpc_rate = -1 }"#, ""),
             (r#"ui = true addresses { https = "::1" }"#, ""),
+            (
+                r#"ui = true http_config { response_headers { A = "ü" } }"#,
+                "",
+            ),
+            (
+                r#"ui = true check { name = "c" http = "http://a" interval = "9s" header { A = ["ü"] } }"#,
+                "",
+            ),
             ("server = false raft_trailing_logs = 1", ""),
         ] {
             let line = ["curia", "agent", "-dev", &format!("-hcl={text}")];

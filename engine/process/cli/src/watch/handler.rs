@@ -43,7 +43,7 @@ impl Post {
         }
         for (name, values) in &self.headers {
             for value in values {
-                request = request.header(name, value);
+                request = request.header(name, value.as_bytes());
             }
         }
         let request = request

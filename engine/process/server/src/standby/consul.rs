@@ -227,7 +227,7 @@ async fn ask(
             })
             .uri(route)
             .header(header::HOST, "localhost")
-            .header(curia_link::X_CONSUL_TOKEN, token)
+            .header(curia_link::X_CONSUL_TOKEN, token.as_bytes())
             .body(Either::Right(
                 body.map(|it| Full::from(it.to_string()))
                     .unwrap_or_default(),

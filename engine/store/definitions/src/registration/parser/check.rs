@@ -301,7 +301,7 @@ fn http_kind(request: HttpCheck, fields: &Fields<'_>) -> CheckKind {
         let bad = HeaderName::from_bytes(name.as_bytes()).is_err()
             || values
                 .iter()
-                .any(|value| HeaderValue::from_str(value).is_err());
+                .any(|value| HeaderValue::from_bytes(value.as_bytes()).is_err());
         if bad {
             fields.unusable(&invalid(&format!("Header {} cannot be sent", quote(name))));
         }

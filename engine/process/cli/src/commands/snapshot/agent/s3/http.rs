@@ -67,7 +67,7 @@ impl Http {
                     _ => self.agent.post(url),
                 };
                 for &(name, value) in headers {
-                    request = request.header(name, value);
+                    request = request.header(name, value.as_bytes());
                 }
                 request.send(body)
             }
