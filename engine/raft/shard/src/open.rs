@@ -45,7 +45,7 @@ pub enum OpenError {
     Log(#[from] LogError),
     /// The snapshot that the log's checkpoint names is lost. Peers have others.
     #[error(
-        "snapshot {}: {error}; restore a copy of the data directory, or of this file alone",
+        "snapshot {}: {error}; restore a copy of this file alone, or move the data directory aside: then join as a new server if the others have a quorum, or else restore a snapshot archive",
         name.file_name()
     )]
     Snapshot {
