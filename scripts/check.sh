@@ -18,7 +18,7 @@ mapfile -t shell_scripts < <(git ls-files -z .ci scripts \
 step shellcheck shellcheck -x "${shell_scripts[@]}"
 step shellcheck-quoting shellcheck -x --exclude=SC2016 "${quoting[@]}"
 step ruff scripts/lib/lint-python scripts/test-migrate
-step mypy scripts/lib/lint-python --types scripts/public-api scripts/manual/delay-packets
+step mypy scripts/lib/lint-python --types scripts/regen-licenses scripts/public-api scripts/manual/delay-packets
 step lint-openapi scripts/test-openapi --lint
 step install-seaweedfs scripts/install-seaweedfs
 background lint-ui scripts/test-ui --lint

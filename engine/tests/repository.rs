@@ -540,6 +540,15 @@ fn the_server_contains_only_crates_with_accepted_licences() {
 }
 
 #[test]
+fn the_packages_have_a_licence_notice_for_each_linked_crate() {
+    let notices = read("scripts/packaging/THIRD-PARTY-LICENSES");
+    let mut missing = packages("normal,no-proc-macro", "-p engine", "{p}");
+    // Our own crates are listed with their paths.
+    missing.retain(|name| !name.contains(" (/") && !notices.contains(&format!("\n{name}: ")));
+    assert!(missing.is_empty(), "run scripts/regen-licenses: {missing:?}");
+}
+
+#[test]
 fn only_the_table_of_releases_names_their_commits() {
     let table = read("docs/reference/compatibility.md");
     let cells = table
