@@ -27,8 +27,13 @@ jobs:
       - name: Install the compiler of rust-toolchain.toml
         run: rustup toolchain install --profile minimal && rustup component add llvm-tools
       - name: Build
+        env:
+          # That of RHEL 9.
+          GLIBC_MAX: "2.34"
         run: |
           git config --global --add safe.directory "$PWD"
+          scripts/lib/need dpkg-dev dpkg-shlibdeps --version
+          scripts/lib/need rpm rpmbuild --version
           scripts/package --pgo packages
       - name: Compare the version with the tag
         run: test "$(target/dist/curia version | head -n 1)" = "curia $GITHUB_REF_NAME"

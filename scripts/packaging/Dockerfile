@@ -16,6 +16,7 @@ RUN apt-get update \
  && install -d -o curia -g curia -m 750 /var/log/curia \
  && install -d /etc/curia.d
 COPY --from=unpacked /unpacked/curia-*/bin/curia /usr/local/bin/curia
+COPY --from=unpacked /unpacked/curia-*/share/doc/curia/*LICENSE* /usr/local/share/doc/curia/
 USER 8300:8300
 VOLUME /var/lib/curia
 EXPOSE 8300 8500 8600 8600/udp
