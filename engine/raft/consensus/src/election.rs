@@ -103,11 +103,12 @@ impl Election {
         self.is_disk_stalled
     }
 
-    /// Begins a vacancy in this term. From `free_ns` on, the voters ask for pre-votes one after another.
+    /// Begins or prolongs a vacancy in this term. From `free_ns` on, the voters ask for pre-votes one after another.
     pub(crate) fn begin_vacancy(&mut self, free_ns: u64, voters_before: usize) {
+        let first_ns = free_ns + (1 + voters_before as u64) * self.stagger_ns;
         self.vacancy = Some(Vacancy {
             term: self.term,
-            due_ns: free_ns + (1 + voters_before as u64) * self.stagger_ns,
+            due_ns: self.campaign_due_ns().unwrap_or(first_ns),
             ends_ns: free_ns + self.vacancy_ns,
         });
     }

@@ -23,7 +23,7 @@ pub struct Profile {
     pub address: String,
     /// Its version of curia.
     pub version: String,
-    /// The highest feature level that its build knows.
+    /// The highest feature level that its build knows. A report has at most the level of its [hold](crate::hold).
     pub feature_level: u32,
     /// Whether it must never vote.
     pub read_replica: bool,
@@ -96,9 +96,14 @@ pub struct Report {
     /// Whether the sender has heard nothing from the receiver for two election timeouts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unheard: bool,
+    /// Whether the sender waits for the receiver to campaign, because of its more complete log; never up to release 0.7.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaited: bool,
     /// The raft ids of the voters that the sender does not reach both ways; `None` with one shard, and up to release 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreached: Option<Vec<u64>>,
+    /// Whether the sender knows a leader; `None` up to release 0.7.
+    pub has_leader: Option<bool>,
 }
 
 impl Report {
@@ -141,6 +146,12 @@ pub struct Details {
     /// In that answer: as [`ServerReport::is_fit`](crate::clients::ServerReport::is_fit). Releases before 0.8 do not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_fit: Option<bool>,
+    /// In that answer: how the server answers `stale` reads. Releases before 0.8 do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale_reads: Option<crate::clients::StaleReads>,
+    /// The dialler of a link knows how to treat results from a replayed state. Releases before 0.8 do not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_replayed: bool,
     /// The connection asks for a client agent's certificate, and ends with the answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_request: Option<CertificateRequest>,

@@ -8,7 +8,7 @@ use curia_fsm::Feature;
 use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId};
 
-use crate::{Disk, Memory, Profile, Report, Server, View, change::event_line};
+use crate::{Disk, Memory, Profile, Report, Server, View, change::event_line, hold};
 
 /// For this long after a suspension has ended, a further one ends only when the server is stable, ns.
 pub(crate) const FLAP_NS_MAX: u64 = 600_000_000_000;
@@ -100,7 +100,7 @@ impl Roster {
     pub fn new(own: ServerId, settings: Settings, election_ns: u64, seed: u64) -> Self {
         Self {
             own,
-            profile: Arc::new(settings.profile.clone()),
+            profile: Arc::new(hold::apply(settings.profile.clone())),
             settings,
             stamp: seed | 1,
             silence_ns_max: 2 * election_ns,
@@ -120,7 +120,7 @@ impl Roster {
 
     /// Replaces this server's profile.
     pub fn set_profile(&mut self, profile: Profile) {
-        self.profile = Arc::new(profile);
+        self.profile = Arc::new(hold::apply(profile));
         self.stamp = self.stamp.wrapping_add(2);
     }
 
@@ -135,6 +135,15 @@ impl Roster {
     /// Term and index of a member's last entry, as it last reported them.
     pub fn last_entry(&self, id: ServerId) -> Option<(u64, u64)> {
         Some(self.peers.get(&id)?.report.as_ref()?.last)
+    }
+
+    /// The other voter that runs and reports the most complete log, with the term and index of its last entry.
+    pub fn most_complete<'p>(&self, peers: &'p PeerSet) -> Option<(&'p Member, (u64, u64))> {
+        let is_recent = |peer: &Peer| peer.report_age_ns <= self.election_ns();
+        let runs = |id| self.peers.get(&id).is_some_and(is_recent) && !self.is_gone(id);
+        let running = peers.voters().filter(|it| runs(it.raft_id));
+        let logs = running.filter_map(|it| Some((it, self.last_entry(it.raft_id)?)));
+        logs.max_by_key(|(_, last)| *last)
     }
 
     /// A member's disk, if it has reported recently.
@@ -243,6 +252,8 @@ impl Roster {
             memory: self.memory,
             stopping: self.stopping,
             unheard: peer.is_some_and(|peer| peer.silent_ns >= self.silence_ns_max),
+            awaited: false,
+            has_leader: None,
             unreached: (peers.shards > 1).then(|| self.unreached(peers, self.election_ns())),
         }
     }

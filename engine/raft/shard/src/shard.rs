@@ -5,11 +5,13 @@ mod apply;
 mod cluster_events;
 mod compaction;
 mod ends;
+mod first_election;
 #[cfg(debug_assertions)]
 mod invariants;
 mod membership;
 mod memory;
 mod operations;
+mod outage;
 mod progress;
 mod transfer;
 
@@ -274,7 +276,7 @@ impl Shard {
                     }
                 }
             }
-            Request::Write(_) if !self.replica.is_leader() => {
+            Request::Write(_) if !self.replica.is_leader() || self.awaits_gap() => {
                 effects.fail(ticket, not_leader(&self.replica));
             }
             Request::Write(command) => {
@@ -345,7 +347,9 @@ impl Shard {
             if envelope.message.get_msg_type() == MessageType::MsgHeartbeatResponse {
                 self.digests.take_digest(from, &mut envelope.message);
             }
-            if envelope.message.get_msg_type() == MessageType::MsgAppend {
+            if envelope.message.get_msg_type() == MessageType::MsgAppend
+                && !self.confirms_recovery(&envelope.message.entries)
+            {
                 // Even a full log accepts the empty entry that begins a leader's term, for which reads wait, and
                 // changes of the peer set, by which a full server is replaced.
                 let (entries, has_memory) =
@@ -455,7 +459,10 @@ impl Shard {
     }
 
     fn runs_leader_tasks(&self) -> bool {
-        self.replica.reads_ready() && !self.stopping && !self.is_transferring()
+        self.replica.reads_ready()
+            && !self.stopping
+            && !self.is_transferring()
+            && !self.awaits_gap()
     }
 
     /// When the next leader task is due, ns.

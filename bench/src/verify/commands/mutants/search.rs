@@ -26,6 +26,22 @@ use crate::{
 /// One in this many seeds is also run on crash images, which cover disk faults in more depth.
 const IMAGES_EVERY: u64 = 10;
 
+/// Mutants that only their pins detect, because the simulator has no fault or check for their rules.
+const PINNED_ONLY: &[Mutant] = &[
+    // No server returns on an old copy of its disk.
+    Mutant::ReportedLogIgnored,
+    Mutant::VoteIgnoresAwaitedLog,
+    Mutant::LogAwaitedForEver,
+    Mutant::LogAwaitedInFailover,
+    Mutant::AwaitedVoterIdles,
+    Mutant::UncomparedAcked,
+    Mutant::UncommittedNotCompared,
+    Mutant::IdleLeaderHidesFork,
+    Mutant::ConflictForgotten,
+    // No fault delays only the preparation of a segment.
+    Mutant::SegmentNotAwaited,
+];
+
 /// A seed that shows a mutant.
 pub struct Found {
     /// The run.
@@ -67,6 +83,7 @@ pub fn chosen(options: &Options) -> Vec<Mutant> {
         true => Mutant::ALL.to_vec(),
         false => options.only.clone(),
     };
+    mutants.retain(|it| !PINNED_ONLY.contains(it) || options.only.contains(it));
     if let Some(sample) = options.sample {
         let mut draw = Draw::new(options.seed, 0);
         while mutants.len() > sample {
@@ -221,7 +238,10 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         | Mutant::EndLostAtElection
         | Mutant::EndLostBetweenSwitches
         | Mutant::SetReleasesRestoredLocks => runs(ScenarioKind::Outbox),
-        Mutant::EndLostInRecovery => runs(ScenarioKind::Outbox) && any(&[Fault::Outage]),
+        Mutant::EndLostInRecovery
+        | Mutant::RecoveryRepeatsIndexes
+        | Mutant::WriteBeforeGap
+        | Mutant::RestoreRefusesGap => runs(ScenarioKind::Outbox) && any(&[Fault::Outage]),
         Mutant::ReportGapIgnored
         | Mutant::LostServerTrusted
         | Mutant::DeletionNotReplicated

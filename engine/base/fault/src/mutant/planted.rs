@@ -124,7 +124,19 @@ mutants! {
     OldVotersCounted: "no stale read", "The lease is counted among the voters that the server started with.";
     LeaseKeptInTransfer: "no stale read", "A leader keeps its lease after it has told a follower to campaign.";
     RepairAsksOldVoters: "a repair restores what was acknowledged", "A server under repair asks the voters of its own peer set only.";
+    HoldIgnored: "a held feature level does not rise", "A server that holds the feature level reports the level of its build.";
     HungLeaderStays: "one server's fault stops no other", "A leader whose disk hangs never gives way.";
+    SegmentNotAwaited: "a slow disk only delays writes", "A write waits no longer for the next segment than for a full disk.";
+    // Old copies of a data directory.
+    ReportedLogIgnored: "an old copy outvotes no running server", "A server that has just started does not wait for a more complete log.";
+    VoteIgnoresAwaitedLog: "an old copy outvotes no running server", "A server that waits for a more complete log votes for a less complete one.";
+    LogAwaitedForEver: "one server's fault stops no other", "The wait for a more complete log has no time limit.";
+    LogAwaitedInFailover: "bounds are kept", "A server waits for a more complete log although it has had a leader.";
+    AwaitedVoterIdles: "bounds are kept", "A voter that others wait for campaigns only after its election timeout.";
+    UncomparedAcked: "a fork stops its server", "A follower acknowledges its commit index in response to an append that ends before it.";
+    UncommittedNotCompared: "a fork stops its server", "A follower compares the content of committed entries only.";
+    IdleLeaderHidesFork: "a fork stops its server", "An idle leader gives a follower that has committed more than it has no entry to compare.";
+    ConflictForgotten: "a fork stops its server", "A follower takes the appends that follow a conflicting one.";
     // Snapshots.
     SnapshotNamedEarly: "a snapshot is complete before use", "The checkpoint is written before the snapshot has its name.";
     SnapshotNotFlushed: "a snapshot is complete before use", "A snapshot gets its name without a flush.";
@@ -142,6 +154,7 @@ mutants! {
     ParkedWhileBehind: "no lost wake-up", "A follower keeps queries parked, however long it is cut off or behind.";
     AgeFromHeartbeat: "no lost wake-up", "A follower takes any message of its leader as proof that its state is current.";
     CurrentWithoutApplying: "no lost wake-up", "A follower takes the leader's read index as proof that it is current, without applying it.";
+    ReplayedServedAtOnce: "no stale read", "A restarted server answers stale reads without waiting for a leader.";
     HistoryUnbounded: "bounds are kept", "The history that watches read forgets nothing.";
     // The state machine.
     ApplyOutOfOrder: "replicas are identical", "The last two commands of a run are applied in each other's place.";
@@ -164,6 +177,9 @@ mutants! {
     EndLostInRecovery: "no lock is left behind", "The numbers of the session outbox ignore the recovery epoch.";
     EndLostBetweenSwitches: "no lock is left behind", "A shard that has switched to a restore keeps the archive's holders although shard 0 gives up.";
     SetReleasesRestoredLocks: "no lock is released early", "A full set of sessions from before the switch of shard 0 releases the archive's locks.";
+    RecoveryRepeatsIndexes: "fencing tokens rise", "An outage recovery leaves no gap in the indexes.";
+    WriteBeforeGap: "fencing tokens rise", "A leader takes writes before it has left the gap of an outage recovery.";
+    RestoreRefusesGap: "fencing tokens rise", "An outage recovery keeps a staged restore, which refuses its raise of the index.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
     // Client agents.
     ReportGapIgnored: "a live client agent is not failed", "The leader takes a server's report although it has missed the one before.";

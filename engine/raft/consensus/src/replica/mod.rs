@@ -4,6 +4,7 @@
 //! and the [`PendingWrites`] each keep their own state and rules, and know neither the node nor each other. The
 //! files of this module connect them to the node.
 
+mod awaited;
 mod fork;
 mod gather;
 mod invariants;
@@ -18,6 +19,7 @@ mod window;
 use bytes::Bytes;
 use curia_fault::{buggify, mutant};
 use curia_wal::HardState;
+use fork::Conflict;
 pub use fork::Fork;
 use gather::Gathered;
 use raft::{
@@ -141,6 +143,9 @@ pub struct Replica {
     window: window::Window,
     /// The commit index last broadcast to the followers.
     commit_broadcast: Index,
+    /// Term and index of the last entry of the most complete log that a voter reports: see [`awaited`].
+    awaited_log: Option<(u64, u64)>,
+    conflict: Option<Conflict>,
     fork: Option<Fork>,
     lost_index: Option<Index>,
 }
@@ -234,6 +239,8 @@ impl Replica {
             gathered: Gathered::default(),
             window: window::Window::default(),
             commit_broadcast: Index(0),
+            awaited_log: None,
+            conflict: None,
             fork: None,
             lost_index: None,
         };
@@ -307,7 +314,9 @@ impl Replica {
     /// log is durable by then.
     fn can_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        self.election.is_allowed() && (!self.is_sole_voter() || log.persisted == log.last_index())
+        self.election.is_allowed()
+            && self.awaited_log().is_none()
+            && (!self.is_sole_voter() || log.persisted == log.last_index())
     }
 
     fn is_sole_voter(&self) -> bool {
@@ -356,6 +365,9 @@ impl Replica {
             let metadata = message.mut_snapshot().mut_metadata();
             metadata.set_conf_state(self.configuration.conf_state());
         }
+        if self.is_from_forked_follower(&message) {
+            return self.expose_fork();
+        }
         if !self.is_plausible(&message) || !self.fits_history(&message) {
             return;
         }
@@ -400,8 +412,12 @@ impl Replica {
         if claim.is_some_and(|claim| self.outranks(claim)) {
             return;
         }
+        let compared = self.compared_before_commit(&message);
         // An error means that the message is of no use to raft, not that something is wrong.
         let _ = self.node.step(message);
+        if let Some(index) = compared {
+            self.acknowledge_only(from, index);
+        }
         self.note_changes(changes);
         if claim.is_some() {
             self.yield_if_granted(now_ns);
@@ -433,7 +449,7 @@ impl Replica {
     /// Whether a vote request is considered.
     fn may_vote_for(&self, now_ns: u64, request: &Message) -> bool {
         let is_member = self.peers.member(ServerId(request.from)).is_some();
-        is_member && self.lease.allows_vote(now_ns, request)
+        is_member && !self.awaits_better_than(request) && self.lease.allows_vote(now_ns, request)
     }
 
     /// Whether raft-rs may see a message: false for invalid ones that it would abort on or trust.

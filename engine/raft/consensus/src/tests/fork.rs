@@ -40,6 +40,7 @@ fn entries_that_both_sides_have_committed_differently_are_a_fork() {
         (append(5, (4, 5), &[], 9), 4),
         (append(5, (1, 1), &[(2, 1)], 2), 2),
         (append(3, (1, 1), &[(3, 1), (3, 2)], 3), 3),
+        (append(3, (4, 3), &[(3, 2)], 5), 5),
         (offer((3, 5), None), 3),
         (offer((9, 2), None), 4),
         (offer((9, 5), Some(4)), 4),
@@ -75,6 +76,32 @@ fn delayed_messages_and_replaced_uncommitted_entries_are_no_fork() {
         rig.take(3, message.clone());
         assert_eq!(rig.replica.fork(), None, "{message:?}");
         assert!(rig.replica.has_ready(), "no answer to {message:?}");
+    }
+}
+
+#[test]
+fn the_leader_repeats_only_the_committed_entries_that_can_be_compared() {
+    for (first_retained, acknowledged) in [(2, 2), (4, 3), (5, 4)] {
+        let mut rig = follower();
+        rig.replica.set_trailing_entries_max(0);
+        rig.replica.store_mut().compact(Index(first_retained));
+        rig.take(2, append(3, (1, 1), &[(3, 1)], 4));
+        let sent = rig.drain().send.into_iter().map(|it| it.envelope.message);
+        let responses: Vec<_> = sent.map(|it| (it.reject, it.index)).collect();
+        assert_eq!(responses, [(false, acknowledged)]);
+    }
+}
+
+#[test]
+fn a_follower_that_has_committed_more_than_the_leader_has_is_not_up_to_date() {
+    let mut rig = Rig::new(3);
+    rig.lead();
+    for (commit, matched) in [(9, 0), (9, 0), (2, 2)] {
+        let mut response = of_kind(MsgAppendResponse, 2, 2, 0);
+        response.commit = commit;
+        rig.take(3, response);
+        assert_eq!(rig.replica.matched(ServerId(3)), Index(matched));
+        assert_eq!(rig.replica.last_index(), Index(3), "one entry is added");
     }
 }
 

@@ -218,3 +218,26 @@ fn a_server_is_flapping_for_flap_ns_max_after_it_got_its_vote_back() {
     a.count_silence(1, &suspended, 2);
     assert!(!is_flapping(&a));
 }
+
+#[test]
+fn only_a_running_voter_counts_for_the_most_complete_log() {
+    let set = peers("a; b; c; d nonvoter");
+    let mut roster = roster("a", &set, 10);
+    let best = |roster: &Roster| roster.most_complete(&set).map(|(it, _)| it.raft_id);
+    let report = |last, stopping| Report {
+        last,
+        stopping,
+        ..Report::default()
+    };
+    for (from, last) in [("b", (2, 9)), ("c", (3, 5)), ("d", (3, 6))] {
+        roster.take(id(from), report(last, false));
+    }
+    assert_eq!(best(&roster), Some(id("c")));
+    roster.disconnected(id("c"));
+    assert_eq!(best(&roster), Some(id("b")));
+    roster.take(id("c"), report((3, 5), true));
+    roster.count_silence(500 * MS, &set, 1);
+    assert_eq!(best(&roster), Some(id("b")));
+    roster.count_silence(1, &set, 1);
+    assert_eq!(best(&roster), None);
+}

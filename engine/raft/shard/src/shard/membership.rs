@@ -16,7 +16,7 @@ use curia_membership::{
 };
 use wire::{Index, Member, PeerSet, ServerId};
 
-use super::{Shard, operations::Queued, transfer::Handover};
+use super::{Shard, first_election::FirstElection, operations::Queued, transfer::Handover};
 use crate::{
     event::{Effects, Notice, Ticket, Transfer},
     reconcile::Contact,
@@ -31,6 +31,7 @@ const WAITING_LOGGED_EVERY: u32 = 40;
 pub(crate) struct Membership {
     pub(super) roster: Roster,
     pub(super) election_ns: u64,
+    pub(super) first_election: FirstElection,
     /// Operations that wait for their turn, on the leader.
     pub(super) queue: VecDeque<Queued>,
     pub(super) handover: Option<Handover>,
@@ -62,6 +63,7 @@ impl Membership {
         Self {
             roster,
             election_ns,
+            first_election: FirstElection::default(),
             queue: VecDeque::new(),
             handover: None,
             pause_until_ns: 0,
@@ -135,6 +137,7 @@ impl Shard {
 
     /// Takes a peer's report.
     pub fn take_report(&mut self, from: ServerId, report: Report, effects: &mut Effects) {
+        self.age.replayed.note_report(&report, &self.replica);
         if report.epoch != self.replica.peer_set().epoch {
             return;
         }
@@ -142,10 +145,17 @@ impl Shard {
             self.replica.learn(&peers);
             self.announce_peer_set(effects);
         }
-        if self.membership.roster.take(from, report) {
+        self.membership.first_election.is_awaited |= report.awaited;
+        let is_new = self.membership.roster.take(from, report);
+        self.choose_awaited_log(0, effects);
+        if is_new {
             self.membership.reconsider = true;
             self.report_to([from], effects);
         }
+    }
+
+    pub(crate) fn allow_replayed_reads(&mut self) {
+        self.age.replayed.allow(self.membership.election_ns);
     }
 
     pub(super) fn is_catching_up(&self) -> bool {
@@ -156,7 +166,9 @@ impl Shard {
         let (index, term) = self.replica.last_entry();
         let (roster, peers) = (&self.membership.roster, self.replica.peer_set());
         for to in servers.into_iter().filter(|to| *to != self.replica.id()) {
-            let report = Box::new(roster.report(to, peers, (term.0, index.0)));
+            let mut report = Box::new(roster.report(to, peers, (term.0, index.0)));
+            report.awaited = self.awaits(to);
+            report.has_leader = Some(self.replica.leader().is_some());
             let message = (to, self.shard, Transfer::Report(report));
             effects.transfers.push(message);
         }
@@ -196,6 +208,9 @@ impl Shard {
             return;
         }
         self.announce_peer_set(effects);
+        if std::mem::take(&mut self.membership.first_election.is_awaited) {
+            self.replica.report_awaited(now_ns);
+        }
         let is_periodic = self.report_is_due();
         if is_periodic {
             self.report(effects);
@@ -261,6 +276,7 @@ impl Shard {
         if self.shard.0 == 0 {
             effects.notices.extend(lines.into_iter().map(Notice::Warn));
         }
+        self.choose_awaited_log(passed_ns, effects);
     }
 
     /// The leader's periodic check of all servers' health, and of its own disk and connections.
@@ -403,7 +419,10 @@ impl Shard {
                     next.follows = next.follows.max(target.index);
                     next.departed.clear();
                 }
-                self.replica.propose_change(next)
+                match self.replica.peer_set().is_recovering() {
+                    true => self.confirm_recovery(next, effects),
+                    false => self.replica.propose_change(next),
+                }
             }
         };
         match (proposed, ticket) {

@@ -88,7 +88,7 @@ impl Shard {
         let member = self.replica.peer_set().member(leader);
         let leader = member.map_or_else(|| leader.to_string(), |it| it.name.clone());
         format!(
-            "shard {}: the log has forked: this server and the leader {leader} have committed different entries at \
+            "shard {}: the log has forked: this server and the leader {leader} have different entries at committed \
              index {index}. A server has forgotten entries, as one does that is started from an old copy of its data \
              directory. This server stops and keeps its data, which may hold acknowledged writes that no other \
              server has. To read them, run `curia operator raft recover -force` on its data directory and start it \

@@ -65,6 +65,12 @@ struct Node {
     later: Vec<(u64, Event)>,
     /// Its build lacks the newest feature level.
     is_outdated: bool,
+    /// Its `node_meta`.
+    meta: std::collections::BTreeMap<String, String>,
+    /// In a script: a copy of the log's disk and of the snapshots' disk.
+    copy: Option<(MemDisk, MemDisk)>,
+    /// It has stopped because its log has forked.
+    has_forked: bool,
     down_until: u64,
     installs: u64,
     warnings: Vec<String>,
@@ -76,7 +82,8 @@ impl Node {
             tick_ns: TICK_NS,
             election_ticks: ELECTION_TICKS as u64,
         };
-        self.core = Some(Core::new(config, log, members, now));
+        let core = self.core.insert(Core::new(config, log, members, now));
+        core.allow_replayed_reads();
     }
 }
 
@@ -101,6 +108,8 @@ struct World {
     loss_percent: u64,
     /// Whether messages and disk operations take a random time.
     has_delays: bool,
+    /// Whether a server was put back on a copy of its disks. Otherwise a fork fails the test.
+    may_fork: bool,
     snapshot_threshold: u64,
     history_bytes: usize,
     log_bytes_max: u64,
@@ -161,6 +170,7 @@ impl World {
             leaders: BTreeMap::new(),
             loss_percent,
             has_delays: true,
+            may_fork: false,
             snapshot_threshold,
             history_bytes: 64 << 10,
             log_bytes_max: log_config().log_bytes_max,
@@ -237,6 +247,7 @@ impl World {
                     name: format!("s{at}"),
                     address: format!("10.0.0.{at}:8300"),
                     feature_level: curia_fsm::FEATURE_LEVEL - u32::from(self.nodes[at].is_outdated),
+                    meta: self.nodes[at].meta.clone(),
                     ..Default::default()
                 },
                 failed_after_ns: 2000 * MS,
@@ -335,6 +346,10 @@ impl World {
         let core = self.nodes[at].core.as_mut().expect("it is up");
         core.turn(self.now, &mut events, &mut effects);
         if let Some(why) = &effects.fatal {
+            if self.may_fork && core.members().any(|(_, it)| it.replica().fork().is_some()) {
+                self.nodes[at].has_forked = true;
+                return self.crash(at, 0);
+            }
             panic!("SEED={}: server {at} stopped: {why}", self.seed);
         }
         self.perform(at, effects);

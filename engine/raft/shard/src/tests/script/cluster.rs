@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_io::{BLOCK_BYTES, Disk, mem::Survival};
-use curia_wal::{Log, RecoveredShard};
+use curia_wal::{Log, LogConfig, RecoveredShard};
 use wire::{Index, PeerSet, ShardId};
 
 use super::{network::Network, outbox::Delivery, requests, restores::Restores};
@@ -25,6 +25,8 @@ pub struct Cluster {
     pub paused: BTreeSet<usize>,
     /// Servers whose log writes do not complete.
     pub stalled: BTreeSet<usize>,
+    /// Servers whose background operations do not complete.
+    pub slow: BTreeSet<usize>,
     /// Each server's requests whose answer the script has not seen, oldest first.
     pub pending: BTreeMap<usize, BTreeSet<Ticket>>,
     pub delivery: Delivery,
@@ -45,6 +47,7 @@ impl Cluster {
             network: Network::default(),
             paused: BTreeSet::new(),
             stalled: BTreeSet::new(),
+            slow: BTreeSet::new(),
             pending: BTreeMap::new(),
             delivery: Delivery::default(),
             restores: Restores::default(),
@@ -109,6 +112,9 @@ impl Cluster {
                 let writing = self.world.nodes[at].writing.iter_mut();
                 writing.for_each(|(when, _)| *when = self.world.now + MS);
             }
+            if self.slow.contains(&at) {
+                self.world.delay_background(at);
+            }
             self.continue_startup(at);
             if self.world.nodes[at].core.is_some() {
                 self.world.complete(at);
@@ -127,6 +133,16 @@ impl Cluster {
         self.network.candidate = None;
         self.run(SETTLE_MS);
         leads
+    }
+
+    /// Keeps these servers from preparing segments, and writes until the leader has used up those that it has.
+    pub fn use_up_segments(&mut self, servers: impl Iterator<Item = usize>) -> String {
+        self.slow.extend(servers);
+        for node in &mut self.world.nodes {
+            node.events.push(Event::DiskSpace(Some(1 << 40)));
+        }
+        let mut results = (0..100).map(|_| self.execute(&["fill", "filler"]));
+        results.find(|it| it != "ok").expect("a slow leader")
     }
 
     /// Completes the oldest write of a stalled disk.
@@ -165,7 +181,10 @@ impl Cluster {
         let joined = world.configuration.initial_peer_set();
         let found = startup::recover(
             &world.nodes[at].log_disk,
-            log_config(),
+            LogConfig {
+                log_bytes_max: world.log_bytes_max,
+                ..log_config()
+            },
             identity(at),
             &joined,
         );
@@ -177,6 +196,22 @@ impl Cluster {
         );
         world.nodes[at].startup = Some(startup);
         self.run(TICK_NS / MS);
+    }
+
+    /// Copies a server's disks.
+    pub fn copy(&mut self, at: usize) {
+        let node = &mut self.world.nodes[at];
+        node.copy = Some((node.log_disk.clone(), node.snapshot_disk.clone()));
+    }
+
+    /// Stops a server, and replaces its disks by their copy.
+    pub fn revert(&mut self, at: usize) {
+        let node = &mut self.world.nodes[at];
+        (node.log_disk, node.snapshot_disk) = node.copy.clone().expect("a copy");
+        self.crash(at);
+        // It may vote in a term for the second time.
+        self.world.leaders.clear();
+        self.world.may_fork = true;
     }
 
     /// A repair takes one round in each tick.
@@ -241,21 +276,39 @@ impl Cluster {
         panic!("no batch holds what is to be damaged");
     }
 
-    /// An outage recovery that this server alone survives.
-    pub fn recover(&mut self, at: usize) {
-        let replica = self.world.member(at).replica();
+    /// An outage recovery that only these servers survive.
+    pub fn recover(&mut self, survivors: &[usize]) {
+        let replica = self.world.member(survivors[0]).replica();
+        let id = |at: &usize| self.world.member(*at).replica().id();
         let old = replica.peer_set().clone();
         let peers = PeerSet {
-            members: Vec::from_iter(old.member(replica.id()).cloned()),
+            members: (survivors.iter())
+                .filter_map(|at| old.member(id(at)).cloned())
+                .collect(),
             epoch: old.epoch + 1,
             index: Index(0),
             ..old
         };
         (0..self.world.nodes.len()).for_each(|at| self.crash(at));
-        let disk = &self.world.nodes[at].log_disk;
-        let (mut log, found) = Log::recover(disk, log_config(), identity(at), false).unwrap();
-        startup::force_peer_set(&mut log, &found, &peers);
-        log.flush_blocking(disk, 0).unwrap();
-        self.start(at);
+        for &at in survivors {
+            let disk = &self.world.nodes[at].log_disk;
+            let (mut log, found) = Log::recover(disk, log_config(), identity(at), false).unwrap();
+            startup::force_peer_set(&mut log, &found, &peers);
+            log.flush_blocking(disk, 0).unwrap();
+            self.start(at);
+            let known = Event::PeerSets(vec![Some(peers.clone())]);
+            self.world.nodes[at].events.push(known);
+        }
+    }
+
+    /// Writes more than the logs may hold from their next start, and leaves no space for Raft snapshots.
+    pub fn fill_logs(&mut self) {
+        self.world.log_bytes_max = 4 * log_config().segment_bytes;
+        for node in &self.world.nodes {
+            node.snapshot_disk.set_capacity(Some(0));
+        }
+        for _ in 0..60 {
+            assert_eq!(self.execute(&["fill", "filler"]), "ok");
+        }
     }
 }

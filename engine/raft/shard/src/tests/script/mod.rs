@@ -4,6 +4,7 @@
 //! change of the core.
 
 mod cluster;
+mod election_times;
 mod network;
 mod outbox;
 mod requests;
@@ -112,12 +113,18 @@ files!(
     durability,
     failover,
     follower_reads,
+    hold,
+    forks,
     lease,
     locks,
     lost_votes,
+    old_copies,
+    outage,
     outbox,
     peer_set,
+    replayed,
     restores,
+    slow_segments,
     stalled_leader
 );
 

@@ -52,6 +52,10 @@ impl Cluster {
             ["reset", link] => self.reset(link),
             ["pre-votes", "pass"] => self.network.passes_pre_votes = true,
             ["older", name] => self.network.older.push(position(name)),
+            ["segments", "late", ref servers @ ..] => {
+                return self.use_up_segments(servers.iter().map(|name| position(name)));
+            }
+            ["segments", "ready"] => self.slow.clear(),
             ["heal"] => self.network.drops.clear(),
             ["release"] => {
                 assert!(self.network.release() > 0, "no message was held");
@@ -64,6 +68,10 @@ impl Cluster {
                 let (shard, command) = self.delivery.copy.clone().expect("a copy");
                 return self.write(shard, command);
             }
+            ["recover", ref names @ ..] => {
+                self.recover(&Vec::from_iter(names.iter().map(|it| position(it))));
+            }
+            ["fill-logs"] => self.fill_logs(),
             ["save"] => self.save(),
             ["restore"] => self.restore(),
             ["load"] => self.load(),
@@ -112,10 +120,13 @@ impl Cluster {
             "flush" => self.flush(at()),
             "crash" => self.crash(at()),
             "upgrade" => self.world.nodes[at()].is_outdated = false,
+            "hold-level" => self.set_hold(at(), Some(curia_fsm::FEATURE_LEVEL - 1)),
+            "release-level" => self.set_hold(at(), None),
             "start" => self.start(at()),
+            "copy" => self.copy(at()),
+            "revert" => self.revert(at()),
             "damage-vote" => self.damage_vote(at()),
             "damage-tail" => self.damage_tail(at()),
-            "recover" => self.recover(at()),
             "snapshot" => {
                 let bounds = CompactionBounds {
                     threshold_entries: 1,
@@ -131,8 +142,22 @@ impl Cluster {
         true
     }
 
+    /// Changes a server's configuration, and reloads it if the server runs.
+    fn set_hold(&mut self, at: usize, level: Option<u32>) {
+        let pair = level.map(|it| (curia_membership::hold::KEY.to_owned(), it.to_string()));
+        self.world.nodes[at].meta = pair.into_iter().collect();
+        let profile = self.world.settings(at, true).membership.profile;
+        let node = &mut self.world.nodes[at];
+        if node.core.is_some() {
+            node.events.push(Event::Profile(Box::new(profile)));
+        }
+    }
+
     /// Inspects a server, or sends it a request.
     fn ask(&mut self, at: usize, words: &[&str]) -> String {
+        if self.world.nodes[at].has_forked {
+            return "forked".to_owned();
+        }
         if self.world.nodes[at].startup.is_some() {
             return "under repair".to_owned();
         }
@@ -170,6 +195,15 @@ impl Cluster {
                 if is_writing || has_one { "yes" } else { "no" }.to_owned()
             }
             ["value", key] | ["holder", key] => self.describe(at, key, words[0] == "holder"),
+            ["gaps", shard] => {
+                let store = self.shard(at, shard_of(shard)).unwrap().fsm().store();
+                (store.index_offset() / curia_fsm::index_gap::GAP_INDEXES).to_string()
+            }
+            ["log"] => {
+                let log = self.world.nodes[at].core.as_mut().unwrap().log_mut();
+                let full = crate::space::LogRoom::of(log).full;
+                full.map_or("has room", |_| "full").to_owned()
+            }
             ["answer"] => {
                 let ticket = self.pending.entry(at).or_default().pop_first();
                 self.answer(at, ticket.expect("a request that waits"))
