@@ -87,11 +87,13 @@ impl Log {
         if !self.is_idle() {
             return false;
         }
+        // A commit index may arrive after the last mark. A restart replays only up to the stored one.
+        let has_news = self.needs_mark || !self.dirty.is_empty();
         if self.shutting_down {
-            return self.needs_mark || !self.dirty.is_empty();
+            return has_news;
         }
         // The reserve of a full disk is for hard states.
-        self.needs_mark
+        has_news
             && (now_ns >= self.last_write_ns + self.config.idle_mark_ns || buggify!(MarkEarly))
             && self.space() == Space::Ok
     }
