@@ -10,17 +10,21 @@
 //! | those that a follower answers | it has applied every entry that any server had applied when they came |
 //! | a leader's `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
 //! | reads under a lease | the lease lasted until after they came; for a parked query, until after it was last seen parked |
+//! | reads before a server's first leader | it has waited for an election, has applied something, and reports an unknown age |
 //! | a leader's answers to a repair | its log reaches its commit index, whatever its own disk has written |
 //! | turns | none exceeds its budget by a step or more |
 //!
 //! The second to fourth checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
-use curia_shard::{Answered, Effects, Proof, Reply, Ticket, Transfer, behind_ns_max};
+use curia_shard::{
+    AGE_UNKNOWN_NS, Answered, Effects, FIRST_INDEX, Proof, Replayed, Reply, Ticket, Transfer,
+    behind_ns_max,
+};
 use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
-    plan::{Fault, MS, Plan},
+    plan::{ELECTION_TICKS, Fault, MS, Plan},
     recorder::{self, Broken},
     replica_state::Seats,
     world::World,
@@ -30,6 +34,8 @@ use super::{
 const PREFIXES: [&[u8]; 3] = [b"p0/", b"p1/", b"p2/"];
 /// The fastest clock of any plan runs at twice the true rate.
 const FASTEST: u64 = 2;
+/// Election timeouts within which an ordinary restart finds a leader.
+const RESTART_TIMEOUTS: u64 = 4;
 
 /// What was seen of each server so far.
 #[derive(Default)]
@@ -177,6 +183,7 @@ impl World {
             ));
         }
         check_repair_answers(at, effects)?;
+        self.check_replayed_reads(at, effects)?;
         self.note_parked(at);
         // With a small budget, the last woken query is taken some turns after the change.
         if !changed.is_empty() || effects.work.total() > 0 {
@@ -192,6 +199,32 @@ impl World {
             self.check_promptness(at, effects)?;
             self.check_answers(at, effects)?;
             self.check_indexes(at, changed, installed)?;
+        }
+        Ok(())
+    }
+
+    fn check_replayed_reads(&self, at: usize, effects: &Effects) -> Result<(), Broken> {
+        let server = &self.servers[at];
+        let core = server.core.as_ref().expect("it is up");
+        if !(core.members()).all(|(_, member)| Replayed::applies_to(member.replica())) {
+            return Ok(());
+        }
+        let waited_ns = server
+            .clock_ns(self.now_ns)
+            .saturating_sub(server.opened_ns);
+        for answered in &effects.answers {
+            if let Ok(Reply::Read(read)) = &answered.result
+                && (waited_ns < RESTART_TIMEOUTS * ELECTION_TICKS as u64 * self.plan.tick_ns
+                    || read.applied <= FIRST_INDEX
+                    || read.last_contact_ms != AGE_UNKNOWN_NS / MS)
+            {
+                return Err(format!(
+                    "replayed state: server {at} answers {} ms after its start, at index {} and with an age of {} ms",
+                    waited_ns / MS,
+                    read.applied,
+                    read.last_contact_ms
+                ));
+            }
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use curia_io::{
     LogDone, LogOp,
     mem::{Begun, MemDisk, Survival},
 };
-use curia_membership::{Directory, Greeting, Profile, Settings};
+use curia_membership::{Directory, Greeting, Profile, Settings, hold};
 use curia_shard::{
     Core, CoreConfig, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
     bootstrap_log, startup,
@@ -148,6 +148,8 @@ pub struct Server {
     pub inbox: Vec<Event>,
     /// Which start this is; what was meant for an earlier one is dropped.
     pub boot: u32,
+    /// When this start has opened the shards, on its own clock.
+    pub opened_ns: u64,
     /// Whether a turn is due.
     pub turn_is_due: bool,
     /// The time on its clock for which its campaign timer is set.
@@ -186,8 +188,6 @@ pub struct Server {
     pub starting: Option<Box<Starting>>,
     /// The last writes to its log.
     pub pasts: Pasts,
-    /// When it began to take part, on its clock.
-    pub opened_ns: u64,
     clock: Clock,
 }
 
@@ -253,6 +253,7 @@ impl Server {
             fronts: Fronts::new(plan, 0),
             inbox: Vec::new(),
             boot: 1,
+            opened_ns: 0,
             turn_is_due: false,
             campaign_ns: None,
             paused_until_ns: 0,
@@ -272,7 +273,6 @@ impl Server {
             rotten: Vec::new(),
             starting: None,
             pasts: Pasts::default(),
-            opened_ns: 0,
             clock: Clock {
                 zero_ns: draw.within(1, 1_000_000 * MS),
                 since_ns: 0,
@@ -382,6 +382,7 @@ impl Server {
 
     fn settings(&self, plan: &Plan, seed: u64) -> ShardSettings {
         let limits = &plan.limits;
+        let hold = (plan.held_level()).map(|it| (hold::KEY.to_owned(), it.to_string()));
         ShardSettings {
             id: self.id,
             cluster_id: CLUSTER,
@@ -410,6 +411,7 @@ impl Server {
                     address: self.node.address.clone(),
                     feature_level: curia_fsm::FEATURE_LEVEL,
                     read_replica: self.node.read_replica,
+                    meta: hold.into_iter().collect(),
                     ..Profile::default()
                 },
                 autopilot: AutopilotConfig {
@@ -433,6 +435,8 @@ impl Server {
             election_ticks: ELECTION_TICKS as u64,
         };
         let mut core = Core::new(config, log, members, clock_ns);
+        core.allow_replayed_reads();
+        self.opened_ns = clock_ns;
         let pacing = Pacing::of(plan);
         if let Some(scrub) = pacing.scrub {
             core.start_scrub(scrub);
@@ -445,7 +449,7 @@ impl Server {
         }
         self.core = Some(core);
         self.fronts = Fronts::new(plan, self.id.0 << 32 | u64::from(self.boot));
-        (self.stopping, self.opened_ns) = (false, clock_ns);
+        self.stopping = false;
         self.failed_starts = 0;
         // The shards have not been told of the directory yet.
         self.connections.generation = 0;

@@ -12,6 +12,7 @@ mod partition;
 mod pause;
 mod readiness;
 mod rejoin;
+mod replayed_state;
 mod status;
 mod status_risks;
 mod status_slow;

@@ -111,6 +111,8 @@ pub struct Document {
     pub text: JsonStream,
     /// The version of its rows, if it is known. That of a prepared query also tells how they may be shuffled.
     pub version: Option<Version>,
+    /// Its `X-Consul-Index`; 0 if that is not known.
+    pub index: u64,
     /// How long ago the answering server heard from its leader.
     pub last_contact: Duration,
 }
@@ -210,11 +212,13 @@ impl Document {
             }
             _ => return Err(ReadError::Failed(text())),
         }
-        let last_contact = response.headers().get("x-consul-lastcontact");
-        let last_contact_ms = last_contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
+        let number = |name: &str| response.headers().get(name)?.to_str().ok()?.parse().ok();
+        let last_contact_ms = number("x-consul-lastcontact");
+        let index = number("x-consul-index").unwrap_or(0);
         let version = response.headers().get(X_CURIA_VERSION);
         Ok(Self {
             version: version.and_then(|text| Version::parse(text.to_str().ok()?)),
+            index,
             last_contact: Duration::from_millis(last_contact_ms.unwrap_or(0)),
             text: response.into_body().into(),
         })
@@ -226,6 +230,7 @@ impl Document {
         Self {
             text,
             version,
+            index: 0,
             last_contact,
         }
     }
@@ -237,6 +242,7 @@ impl Document {
             Content::Rows(listing) => Self {
                 text: listing.clone().into(),
                 version: Some(listing.version()),
+                index: 0,
                 last_contact,
             },
         }

@@ -66,7 +66,10 @@ impl<G: Cluster> Catalog for ClientCatalog<G> {
             let (response, list) = fetched.map_err(|error| ReadError::Failed(error.to_string()))?;
             let document = Document::from_response(response).await?;
             Ok(match list {
-                Some(list) => Document::of_list(&list, document.last_contact),
+                Some(list) => Document {
+                    index: document.index,
+                    ..Document::of_list(&list, document.last_contact)
+                },
                 None => document,
             })
         })

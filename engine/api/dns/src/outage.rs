@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_gateway::auth::Principal;
+use curia_gateway::{AGE_UNKNOWN_MS, auth::Principal};
 use curia_link::lists::{Content, Fallback, Interface, List, Lists, Permissions};
 
 use crate::catalog::{Document, Subject};
@@ -73,32 +73,41 @@ impl Slot<'_> {
         latest.is_some_and(|it| !is_marker(&it, GONE))
     }
 
+    /// Whether `document` has an unknown age, and a lower index than an earlier read.
+    pub(crate) fn has_newer(&self, document: &Document) -> bool {
+        document.last_contact >= Duration::from_millis(AGE_UNKNOWN_MS)
+            && self.records().any(|it| it.index > document.index)
+    }
+
     /// Replaces the result.
     pub(crate) async fn set(&self, fetched: &mut Fetched) {
         let (text, read_at) = (&mut fetched.document.text, fetched.read_at);
+        let index = fetched.document.index;
         let list = match text.listing().await {
-            Some(rows) if rows.is_empty() && rows.head.is_empty() => return self.set_gone(read_at),
+            Some(rows) if rows.is_empty() && rows.head.is_empty() => {
+                return self.set_gone(read_at, index);
+            }
             Some(rows) => Some(List::of_rows(rows.clone())),
             None => match text.as_whole() {
                 Some(text) if matches!(text.trim_ascii(), b"[]" | b"null") => {
-                    return self.set_gone(read_at);
+                    return self.set_gone(read_at, index);
                 }
                 whole => whole.map(|text| self.lists.share(text)),
             },
         };
         match list.zip(fetched.principal.clone()) {
-            Some((list, principal)) => self.keep(self.subject, list, principal, read_at),
-            None => self.mark(self.subject, EXISTS, read_at),
+            Some((list, principal)) => self.keep(self.subject, list, principal, read_at, index),
+            None => self.mark(self.subject, EXISTS, read_at, index),
         }
         if self.record(self.subject.untagged()).is_none() {
-            self.mark(self.subject.untagged(), EXISTS, read_at);
+            self.mark(self.subject.untagged(), EXISTS, read_at, index);
         }
     }
 
     /// Records that the name is gone, if it was known. Anyone can ask for countless other names and tags.
-    pub(crate) fn set_gone(&self, read_at: Instant) {
+    pub(crate) fn set_gone(&self, read_at: Instant, index: u64) {
         if self.record(self.subject).is_some() || self.may_have_had_tag() {
-            self.mark(self.subject, GONE, read_at);
+            self.mark(self.subject, GONE, read_at, index);
         }
     }
 
@@ -113,20 +122,29 @@ impl Slot<'_> {
         })
     }
 
-    fn mark(&self, subject: Subject<'_>, marker: &[u8], read_at: Instant) {
+    fn mark(&self, subject: Subject<'_>, marker: &[u8], read_at: Instant, index: u64) {
         self.keep(
             subject,
             self.lists.share(marker),
             Principal::ANYONE,
             read_at,
+            index,
         );
     }
 
-    fn keep(&self, subject: Subject<'_>, list: Rc<List>, principal: Principal, read_at: Instant) {
+    fn keep(
+        &self,
+        subject: Subject<'_>,
+        list: Rc<List>,
+        principal: Principal,
+        read_at: Instant,
+        index: u64,
+    ) {
         let fallback = Fallback {
             list,
             permissions: Permissions::Resolved(principal),
             headers: Default::default(),
+            index,
             read_at,
         };
         (self.lists.outage).keep(Interface::Dns, self.token, &self.key(subject), fallback);

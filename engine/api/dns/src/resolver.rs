@@ -383,8 +383,14 @@ impl Resolution<'_> {
                 None => (None, subject),
             };
             let known = entry.as_ref().and_then(|entry| entry.digest);
+            let document = self.read(subject, datacenter, known).await?;
+            if slot.as_ref().is_some_and(|slot| slot.has_newer(&document)) {
+                let why =
+                    "the server has restarted, and has an older result than this agent has seen";
+                return Err(ReadError::Failed(why.to_owned()));
+            }
             Ok(Fetched {
-                document: self.read(subject, datacenter, known).await?,
+                document,
                 principal,
                 read_at: started,
             })
@@ -405,7 +411,7 @@ impl Resolution<'_> {
                 (ReadError::Failed(_), _, Some(own)) => return Ok(Rc::clone(&own.answer)),
                 _ => {
                     if !matches!(error, ReadError::Failed(_)) {
-                        slot.iter().for_each(|slot| slot.set_gone(started));
+                        slot.iter().for_each(|slot| slot.set_gone(started, 0));
                     }
                     cache.remove(&key);
                     return Err(error);

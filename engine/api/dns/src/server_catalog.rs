@@ -5,7 +5,9 @@ use std::{net::IpAddr, rc::Rc, time::Duration};
 use bytes::Bytes;
 use curia_gateway::{
     AnswerBody, Cluster,
-    auth::{AclFilter, AclResolver, EndpointsFilter, Principal, executed, sees_all, sees_none},
+    auth::{
+        AclFilter, AclResolver, EndpointsFilter, Principal, Purpose, executed, sees_all, sees_none,
+    },
 };
 use curia_io::random::random_u64;
 use curia_link::wan::Wan;
@@ -51,7 +53,10 @@ impl<G: Cluster> ServerCatalog<G> {
         let principal = match resolver {
             // Boxed, so that it does not enlarge the future of a lookup without ACLs.
             Some(resolver) => {
-                Box::pin(resolver.bearer_for(&self.gateway, read.token, || !read.stale)).await?
+                Box::pin(
+                    resolver.bearer_for(&self.gateway, read.token, || Purpose::of_read(mode(read))),
+                )
+                .await?
             }
             None => Principal::ANYONE,
         };
@@ -192,6 +197,7 @@ impl<G: Cluster> ServerCatalog<G> {
         Ok(Document {
             text,
             version: None,
+            index: answer.index.0,
             last_contact: Duration::from_millis(answer.last_contact_ms),
         })
     }

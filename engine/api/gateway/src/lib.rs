@@ -61,6 +61,9 @@ pub struct Written {
     pub index: Index,
 }
 
+/// The last contact of a state that has not been current since its server's start, ms: a year.
+pub const AGE_UNKNOWN_MS: u64 = 365 * 86_400 * 1_000;
+
 /// Answer to a read: Consul's three meta headers, and the rows.
 #[derive(Debug)]
 pub struct Answer<S> {
@@ -336,6 +339,11 @@ pub trait ClusterView {
 
     /// Whether this server's state of the system shard is too old to show that a token is still valid.
     fn is_behind(&self) -> bool;
+
+    /// Whether a shard of this server, or of this client agent's server, has had no leader since its start.
+    fn is_replayed(&self) -> bool {
+        false
+    }
 
     /// Whether this server reaches a shard's leader, but has stopped applying its entries.
     fn is_stalled(&self) -> bool {

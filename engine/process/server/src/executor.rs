@@ -49,6 +49,7 @@ use curia_link::wan::Wan;
 use curia_membership::{
     Profile,
     clients::{FAILED_AFTER, Timeouts},
+    hold,
 };
 use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::{
@@ -118,6 +119,8 @@ pub struct Executor {
     reload: Arc<Reload>,
     /// The generation of the last configuration that was applied here.
     generation: Cell<u64>,
+    /// The feature level that this configuration holds.
+    held_level: Cell<Option<u32>>,
     /// HTTP connections by client; only the first executor counts.
     clients: Clients,
     /// The executor that gets the HTTP connections which this one gives up.
@@ -230,6 +233,7 @@ impl Executor {
             watched_paths: RefCell::new(config.watched_paths.clone()),
             reloader: WorkerThread::new("curia-reload"),
             reconfigured: Signal::default(),
+            held_level: Cell::new(hold::level(&config.node_meta)),
             config,
             reload,
             generation: Cell::new(0),
@@ -429,7 +433,15 @@ impl Executor {
         });
         let event_loop = Rc::clone(&self.event_loop);
         let has_leader = move || event_loop.leader(ShardId(0)).server.is_some();
-        let search = discovery::find_members(self.config.clone(), self.greeter.clone(), has_leader);
+        let status_cache = &self.event_loop.status_cache;
+        let search = discovery::find_members(
+            self.config.clone(),
+            self.greeter.clone(),
+            status_cache.clone(),
+            has_leader,
+        );
+        let recording = (self.place.last_served.clone()).keep(status_cache.clone(), system.shards);
+        let _recording = (!self.config.dev).then(|| curia_runtime::spawn_local(recording));
         let _searching = curia_runtime::spawn_local(search);
         let _watching = curia_runtime::spawn_local(other_clusters::watch(
             self.config.clone(),
@@ -650,6 +662,7 @@ impl Executor {
             return;
         }
         self.generation.set(in_force.generation);
+        self.held_level.set(hold::level(&in_force.config.node_meta));
         let http = in_force.config.http;
         self.configure_http(&in_force.config);
         self.configure_dns(&in_force.config);

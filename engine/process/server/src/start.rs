@@ -147,6 +147,7 @@ pub fn run_agent(
         path: data.path().to_owned(),
         identity: data.identity().clone(),
         departure,
+        last_served: crate::startup::last_served::LastServed::read(data.path()),
         tokens: Tokens::open(
             data.path(),
             config.acl.tokens.clone(),

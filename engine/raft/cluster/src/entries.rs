@@ -37,7 +37,7 @@ impl Entry {
             "lock" | "node-id" | "services" | "checks" | "acl-tokens.json" => Self::Preparation,
             "identity.json" | "images" | "events.json" | "left.json" | "forked" | "wan.json"
             | "known-servers" | "standby.json" | "had-cluster-key" | "memory-only-warns"
-            | "watches.sock" => Self::Data,
+            | "last-served" | "watches.sock" => Self::Data,
             name if is_log(name) => Self::Data,
             "serf" if path.is_dir() => Self::OtherStore("Consul"),
             "raft" if path.join("raft.db").exists() || path.join("wal").exists() => {

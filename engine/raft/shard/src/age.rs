@@ -14,6 +14,8 @@ use curia_fault::{mutant, planted};
 use curia_fsm::Feature;
 use wire::{Index, Term};
 
+use crate::Replayed;
+
 /// The age of a state that has not been current since the start, ns: a year, which DNS accepts by default.
 pub const AGE_UNKNOWN_NS: u64 = 365 * 86_400 * 1_000_000_000;
 /// The age from which a state is old, ns: three heartbeats at the highest `raft_multiplier`.
@@ -69,6 +71,8 @@ pub struct StateAge {
     behind_ns: u64,
     /// Time for which the state has not advanced towards a sample, ns. It grows once per tick too.
     stalled_ns: u64,
+    /// What holds until the first leader.
+    pub replayed: Replayed,
 }
 
 impl StateAge {
@@ -125,6 +129,7 @@ impl StateAge {
 
     /// Counts one tick, however many were due. `receives_snapshot`: the state is about to be replaced.
     pub(crate) fn tick(&mut self, now_ns: u64, replica: &Replica, receives_snapshot: bool) {
+        self.replayed.tick(self.tick_ns);
         let applied = replica.applied_index();
         let has_advanced = std::mem::replace(&mut self.applied, applied) != applied;
         self.behind_ns = match has_advanced && self.age_ns(now_ns) < OLD_AFTER_NS {

@@ -17,7 +17,7 @@ use crate::{
     shard::{Shard, Share},
     snapshots::Snapshots,
     space::{LogRoom, budget::Usage},
-    work::{TURN_UNITS_MAX, TurnBudget},
+    work::{TURN_UNITS_MAX, TurnBudget, WorkKind},
     write_times::WriteTimes,
 };
 
@@ -95,22 +95,20 @@ impl Core {
         self.budget = TurnBudget::new(units_max);
     }
 
-    /// Stops rendering the results of the woken lists and watches that a turn has left over, until
-    /// [`Self::resume_results`]. Returns false, and holds nothing back, if there are none. Reads of one key go on.
-    pub fn hold_results(&mut self) -> bool {
+    /// Stops rendering the results of the blocking queries of this kind that a turn has left over, until
+    /// [`Self::resume_results`]. Returns false, and holds nothing back, if there are none.
+    pub fn hold_results(&mut self, kind: WorkKind) -> bool {
         let mut is_holding = false;
         for member in self.members.values_mut() {
-            let ready = member.ready_reads();
-            ready.is_holding = ready.has_blocking_reads();
-            is_holding |= ready.is_holding;
+            is_holding |= member.ready_reads().hold(kind);
         }
         is_holding
     }
 
     /// Ends [`Self::hold_results`]. A turn must follow.
-    pub fn resume_results(&mut self) {
+    pub fn resume_results(&mut self, kind: WorkKind) {
         for member in self.members.values_mut() {
-            member.ready_reads().is_holding = false;
+            member.ready_reads().resume(kind);
         }
     }
 
@@ -489,6 +487,11 @@ impl Core {
             }
             self.log.shutdown_mark(now_ns, &mut effects.log);
         }
+    }
+
+    /// Lets the [replayed](crate::Replayed) states answer in an outage. The caller knows that they are not too old.
+    pub fn allow_replayed_reads(&mut self) {
+        (self.members.values_mut()).for_each(Shard::allow_replayed_reads);
     }
 
     /// Whether a stopping server has nothing more to write.

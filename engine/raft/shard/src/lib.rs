@@ -29,6 +29,7 @@ mod reads;
 pub mod reconcile;
 pub mod repair;
 mod repair_source;
+mod replayed;
 mod scrub;
 mod shard;
 mod snapshots;
@@ -52,6 +53,7 @@ pub use open::{
 };
 pub use reads::{FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status};
 pub use repair_source::{same_entries, wire_entry};
+pub use replayed::Replayed;
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;
 pub use snapshots::SnapshotConfig;

@@ -2,7 +2,7 @@
 //!
 //! | mode | answered |
 //! |---|---|
-//! | stale | at once, from what this server has, with its [age](crate::age) |
+//! | stale | at once, from what this server has, with its [age](crate::age); before the first leader, as [`crate::Replayed`] decides |
 //! | default | under a valid lease, once the commit index of its arrival is applied, which is usually at once; without a lease like `consistent` |
 //! | consistent | once a quorum has echoed a stamp not older than the read, and the commit index of its arrival is applied |
 //!
@@ -32,6 +32,8 @@ use std::{
 };
 
 use cost::PARK_UNITS;
+#[cfg(test)]
+pub(crate) use cost::SHORT_RESULT_ROWS_MAX;
 use curia_budget::ClientId;
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
@@ -276,7 +278,9 @@ impl Reads {
         let fresh_enough =
             read_context.client_index(replica.applied_index()) >= asked.query.min_index;
         let is_stale = asked.query.mode == ReadMode::Stale;
-        let may_answer = replica.is_leader() || is_stale && replica.last_contact_ns() != 0;
+        let may_answer = replica.is_leader()
+            || is_stale
+                && (replica.last_contact_ns() != 0 || read_context.age.replayed.answers(replica));
         let proof = match asked.query.mode {
             ReadMode::Default if mutant!(FollowerAnswersDefault) && !replica.is_leader() => {
                 Proof::None

@@ -20,6 +20,7 @@ use curia_state::records::Service;
 use wire::{Failure, FailureKind};
 
 use super::{
+    Purpose,
     commands::must_register,
     resolver::{AclResolver, Principal},
 };
@@ -89,7 +90,7 @@ impl<G: Cluster> SyncAuthorizer<G> {
         };
         let secret = secret(&acl_resolver.own_tokens(), bearer);
         match acl_resolver
-            .bearer_for(&self.gateway, &secret, || true)
+            .bearer_for(&self.gateway, &secret, || Purpose::Cluster)
             .await
         {
             Ok(principal) => Ok(may(&principal)),

@@ -7,6 +7,7 @@
 //!                                   ├── prepared_queries ──► visibility of prepared queries
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
 //! watches          what a watch may see, and when that has changed
+//! renewals         the renewals that this server's own state permits
 //! derived          what is kept of a shared result for one token
 //! endpoints        the endpoints of a service that a token may read
 //! config_entries   the permission that a config entry requires
@@ -34,8 +35,10 @@ mod key_ranges;
 mod keys;
 mod lookups;
 mod prepared_queries;
+mod purpose;
 mod reads;
 mod ready;
+mod renewals;
 mod resolver;
 mod stamps;
 mod state;
@@ -59,8 +62,10 @@ pub use lookups::TokenLookups;
 pub use prepared_queries::{
     Executed, ExecutedParts, executed, found, hides_secrets, must_explain, must_see,
 };
+pub use purpose::Purpose;
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::initial_management;
+pub use renewals::renewable_here;
 pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
 pub use stamps::TokenStamps;
 pub use state::{AccessState, PrimaryContact};

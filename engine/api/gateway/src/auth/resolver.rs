@@ -8,7 +8,8 @@
 //! concerned ([`AclResolver::note_changes`]).
 //!
 //! A server whose state [is old](crate::ClusterView::is_behind) may have missed a deletion, so it has the leader confirm
-//! the token of each request that needs a leader anyway ([`AclResolver::bearer_for`]).
+//! the token of each request that needs a leader anyway ([`AclResolver::bearer_for`]). A state of unknown age may have
+//! missed any number of deletions, so a token from it is *provisional*: without the leader it authorizes only reads.
 //!
 //! While a token cannot be looked up, `acl.down_policy` may extend its cache entry, but only one with the latest
 //! result that any executor has seen ([`TokenLookups`]).
@@ -50,11 +51,11 @@ use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait, texts};
 
 use super::{
-    AccessState,
+    AccessState, Purpose,
     lookups::{TokenLookups, Version},
     ready,
 };
-use crate::{AnswerBody, Cluster};
+use crate::{AGE_UNKNOWN_MS, AnswerBody, Cluster};
 
 /// Most tokens that an executor caches: two for each of its blocking queries.
 pub(super) const TOKENS_CACHED_MAX: usize = 64 * 1024;
@@ -83,6 +84,8 @@ struct Bearer {
     last_use: eviction::LastUse,
     /// When the leader was asked, if this is its confirmation.
     confirmed: Option<Instant>,
+    /// Whether only a state of unknown age vouches for it.
+    is_provisional: bool,
     /// `None` for permissions that come from the configuration.
     version: Option<Version>,
 }
@@ -260,13 +263,15 @@ pub fn unix_time_ns() -> u64 {
 enum Lookup<'a> {
     /// In this server's state, with the permit for that.
     Here(Option<Permit<'a>>),
-    AtLeader,
+    AtLeader(ReadMode),
 }
 
 /// The result of a token's lookup.
 enum Found {
     /// This server's state has it.
     Here(Resolved),
+    /// The same, but the age of that state is unknown.
+    OfUnknownAge(Resolved),
     /// The leader's answer: the token, or `None` if it does not exist.
     Elsewhere(Option<Resolved>),
     /// This server's state does not have it, and the leader cannot be asked.
@@ -337,28 +342,27 @@ impl AclResolver {
         self.options.enable_key_list_policy
     }
 
-    /// [`Self::bearer_for`] a request that needs no leader.
+    /// [`Self::bearer_for`] a read that needs no leader.
     pub fn bearer_of<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
     ) -> impl Future<Output = Result<Principal, Failure>> {
-        self.bearer_for(gateway, secret, || false)
+        self.bearer_for(gateway, secret, || Purpose::LocalRead)
     }
 
-    /// The current principal of a token. A long-running request calls this at each use. `needs_leader` says whether the
-    /// request writes to the cluster, or is a read that is not `stale`.
+    /// The current principal of a token. A long-running request calls this at each use.
     pub async fn bearer_for<G: Cluster>(
         &self,
         gateway: &G,
         secret: &str,
-        needs_leader: impl FnOnce() -> bool,
+        purpose: impl FnOnce() -> Purpose,
     ) -> Result<Principal, Failure> {
         if let Some(known) = self.known_current(gateway, secret) {
             return known;
         }
         // Boxed, so that a lookup does not enlarge every request's future.
-        Box::pin(self.unconfirmed(gateway, secret, needs_leader())).await
+        Box::pin(self.unconfirmed(gateway, secret, purpose())).await
     }
 
     /// Resolves a token as this agent knows it, and asks the leader if that knowledge is old.
@@ -366,7 +370,7 @@ impl AclResolver {
         &self,
         gateway: &G,
         secret: &str,
-        needs_leader: bool,
+        purpose: Purpose,
     ) -> Result<Principal, Failure> {
         // The state may become current during the lookup.
         let was_behind = gateway.is_behind();
@@ -374,13 +378,25 @@ impl AclResolver {
             Some(known) => known?,
             None => pacing::aside(Work::Acl, self.uncached(gateway, secret)).await?,
         };
+        let is_provisional = principal.0.as_ref().is_some_and(|it| it.is_provisional);
+        // In a long outage only `consistent` fails without waiting, which the monitor of a lock relies on. After a start,
+        // a request waits for the first election instead.
+        let mode = match is_provisional {
+            true => ReadMode::Default,
+            false => ReadMode::Consistent,
+        };
         let confirm = || {
             Box::pin(pacing::aside(
                 Work::Acl,
-                self.resolve(gateway, secret, Lookup::AtLeader),
+                self.resolve(gateway, secret, Lookup::AtLeader(mode)),
             ))
         };
-        if was_behind && needs_leader {
+        let needs_confirmation = match purpose {
+            Purpose::LocalRead => false,
+            Purpose::LocalWrite => is_provisional && self.options.down_policy != DownPolicy::Allow,
+            Purpose::Cluster => is_provisional || was_behind,
+        };
+        if needs_confirmation {
             // `acl.down_policy` does not apply: the request may reach another shard's leader, or this one a moment later.
             return confirm().await?;
         }
@@ -409,7 +425,7 @@ impl AclResolver {
     async fn permit<G: Cluster>(&self, gateway: &G) -> Option<Permit<'_>> {
         if !matches!(
             pacing::current(),
-            Some(Work::BlockingQuery | Work::KeyWatch)
+            Some(Work::BlockingQuery | Work::LongResult | Work::KeyWatch)
         ) || gateway.client_state().is_some()
         {
             return None;
@@ -427,19 +443,13 @@ impl AclResolver {
     ) -> Result<Result<Principal, Failure>, Failure> {
         let (index, started) = (gateway.acl_index(), self.lookups.start());
         let stamp = gateway.token_stamp(secret);
-        let confirmed = matches!(lookup, Lookup::AtLeader).then(Instant::now);
-        let (resolved, stamp) = match self.look_up(gateway, secret, lookup).await {
-            Found::Here(resolved) => (resolved, Some(stamp)),
+        let confirmed = matches!(lookup, Lookup::AtLeader(_)).then(Instant::now);
+        let found = self.look_up(gateway, secret, lookup).await;
+        let has_unknown_age = matches!(found, Found::OfUnknownAge(_));
+        let (resolved, stamp) = match found {
+            Found::Here(resolved) | Found::OfUnknownAge(resolved) => (resolved, Some(stamp)),
             Found::Elsewhere(Some(resolved)) => (resolved, None),
-            // Until a leader has created the anonymous token, it has only the default policy.
-            Found::Elsewhere(None) if secret == ANONYMOUS_SECRET => {
-                let anonymous = Resolved {
-                    accessor: ANONYMOUS_ACCESSOR.to_owned(),
-                    secret: ANONYMOUS_SECRET.to_owned(),
-                    ..Resolved::default()
-                };
-                (anonymous, None)
-            }
+            Found::Elsewhere(None) if secret == ANONYMOUS_SECRET => (initial_anonymous(), None),
             Found::Elsewhere(None) => {
                 self.lookups.not_found(secret);
                 return Ok(Err(not_found()));
@@ -462,6 +472,10 @@ impl AclResolver {
         let index = index.min(gateway.acl_index());
         let stamp = stamp.map(|stamp| stamp.min(gateway.token_stamp(secret)));
         let version = self.lookups.found(secret, &resolved, started);
+        // A client agent keeps what it has from a better source, or its checks could not be updated in an outage.
+        let is_established = |cached: Rc<Bearer>| cached.is_latest() && !cached.is_provisional;
+        let is_provisional =
+            has_unknown_age && !self.cached_for(secret).is_some_and(is_established);
         Ok(compiled.and_then(|authorizer| {
             let bearer = Rc::new(Bearer {
                 accessor: resolved.accessor,
@@ -473,6 +487,7 @@ impl AclResolver {
                 made: Instant::now(),
                 last_use: Default::default(),
                 confirmed,
+                is_provisional,
                 version: Some(version),
             });
             self.keep(secret, &bearer);
@@ -573,8 +588,9 @@ impl AclResolver {
             return Some(Ok(self.recovery(secret)));
         }
         let bearer = self.cached_for(secret).filter(|it| it.is_latest())?;
-        let is_fresh =
-            bearer.is_unchanged(gateway) && bearer.made.elapsed() < self.options.token_ttl;
+        let is_fresh = bearer.is_unchanged(gateway)
+            && bearer.made.elapsed() < self.options.token_ttl
+            && (!bearer.is_provisional || gateway.is_behind());
         is_fresh.then(|| alive(&bearer))
     }
 
@@ -636,21 +652,30 @@ impl AclResolver {
         let is_initial = !is_client
             && !secret.is_empty()
             && same(secret, ready::initial_management(&self.options));
-        let (mode, permit) = match lookup {
+        let (mut mode, permit) = match lookup {
             Lookup::Here(permit) => (ReadMode::Stale, permit),
-            // In a long outage only this mode fails without waiting, which the monitor of a lock relies on.
-            Lookup::AtLeader => (ReadMode::Consistent, None),
+            Lookup::AtLeader(mode) => (mode, None),
         };
-        let first = ask(gateway, mode, &query).await;
+        let mut first = ask_with_age(gateway, mode, &query).await;
         drop(permit);
+        if matches!(first, Ok((_, AGE_UNKNOWN_MS..)))
+            && self.options.down_policy == DownPolicy::Deny
+        {
+            mode = ReadMode::Default;
+            first = ask_with_age(gateway, mode, &query).await;
+        }
         let found = match first {
             Err(why) => return Found::Unknown(why),
             // Otherwise its creation may have arrived after this server has learned of its deletion.
-            Ok(Some(resolved)) if !was_refused => match mode {
+            Ok((Some(resolved), age_ms)) if !was_refused => match mode {
+                ReadMode::Stale if age_ms >= AGE_UNKNOWN_MS => Found::OfUnknownAge(resolved),
                 ReadMode::Stale => Found::Here(resolved),
                 _ => Found::Elsewhere(Some(resolved)),
             },
-            Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
+            Ok((None, age_ms)) if secret == ANONYMOUS_SECRET => match age_ms {
+                AGE_UNKNOWN_MS.. => Found::OfUnknownAge(initial_anonymous()),
+                _ => Found::Elsewhere(None),
+            },
             Ok(_) => match ask_leader(gateway, secret, is_initial, &query).await {
                 Ok(Some(_))
                     if was_refused && Box::pin(gateway.is_unconfirmed_copy(secret)).await =>
@@ -735,6 +760,7 @@ impl AclResolver {
             made: Instant::now(),
             last_use: Default::default(),
             confirmed: None,
+            is_provisional: false,
             version: None,
         })))
     }
@@ -774,6 +800,7 @@ impl AclResolver {
                 made: Instant::now(),
                 last_use: Default::default(),
                 confirmed: None,
+                is_provisional: false,
                 version: None,
             })))),
             _ if self.lookups.is_not_found(secret) => Err(not_found()),
@@ -784,35 +811,33 @@ impl AclResolver {
 
 /// The permissions of a long-running request, resolved again at each use. Without a token they are those of the
 /// agent's default token at that time.
-pub struct Rights<G>(Option<(Rc<AclResolver>, G, Option<String>, bool)>);
+pub struct Rights<G>(Option<(Rc<AclResolver>, G, Option<String>, Purpose)>);
 
 impl<G: Cluster> Rights<G> {
-    /// The permissions of a request with this token. `needs_leader` is as in [`AclResolver::bearer_for`].
+    /// The permissions of a request with this token.
     pub fn new(
         acl_resolver: Option<&Rc<AclResolver>>,
         gateway: &G,
         brought: Option<&str>,
-        needs_leader: bool,
+        purpose: Purpose,
     ) -> Self {
         Self(acl_resolver.map(|it| {
             (
                 Rc::clone(it),
                 gateway.clone(),
                 brought.map(str::to_owned),
-                needs_leader,
+                purpose,
             )
         }))
     }
 
     /// The current principal.
     pub async fn now(&self) -> Result<Principal, Failure> {
-        let Some((acl_resolver, gateway, brought, needs_leader)) = &self.0 else {
+        let Some((acl_resolver, gateway, brought, purpose)) = &self.0 else {
             return Ok(Principal::ANYONE);
         };
         let secret = acl_resolver.token_of(brought.as_deref());
-        acl_resolver
-            .bearer_for(gateway, &secret, || *needs_leader)
-            .await
+        acl_resolver.bearer_for(gateway, &secret, || *purpose).await
     }
 }
 
@@ -837,6 +862,15 @@ async fn ask_leader<G: Cluster>(
     match ask(gateway, ReadMode::Default, query).await? {
         None => Ok(in_primary().await),
         resolved => Ok(resolved),
+    }
+}
+
+/// The anonymous token until a leader has created it: it has only the default policy.
+fn initial_anonymous() -> Resolved {
+    Resolved {
+        accessor: ANONYMOUS_ACCESSOR.to_owned(),
+        secret: ANONYMOUS_SECRET.to_owned(),
+        ..Resolved::default()
     }
 }
 
@@ -882,6 +916,26 @@ pub(super) async fn ask_encoded<G: Cluster, T: serde::de::DeserializeOwned>(
     wait: Wait,
     question: bytes::Bytes,
 ) -> Result<(Index, T), Failure> {
+    let (index, document, _) = read_document(gateway, mode, wait, question).await?;
+    Ok((index, document))
+}
+
+/// A token, and the age of the state that has answered, ms.
+async fn ask_with_age<G: Cluster>(
+    gateway: &G,
+    mode: ReadMode,
+    query: &RecordQuery,
+) -> Result<(Option<Resolved>, u64), Failure> {
+    let (_, token, age_ms) = read_document(gateway, mode, Wait::default(), query.encode()).await?;
+    Ok((token, age_ms))
+}
+
+async fn read_document<G: Cluster, T: serde::de::DeserializeOwned>(
+    gateway: &G,
+    mode: ReadMode,
+    wait: Wait,
+    question: bytes::Bytes,
+) -> Result<(Index, T, u64), Failure> {
     let query = Query {
         mode,
         min_index: Index(0),
@@ -891,7 +945,7 @@ pub(super) async fn ask_encoded<G: Cluster, T: serde::de::DeserializeOwned>(
     let answer = gateway.read(query).await?;
     match answer.body {
         AnswerBody::Document(text) => serde_json::from_slice(&text.whole().await?)
-            .map(|document| (answer.index, document))
+            .map(|document| (answer.index, document, answer.last_contact_ms))
             .map_err(|error| internal(format!("internal error: {error}"))),
         _ => Err(internal("internal error: no document for a question")),
     }

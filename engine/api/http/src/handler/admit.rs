@@ -36,7 +36,7 @@ use wire::Failure;
 
 use super::{audit, context::Context, rate_limit};
 use crate::{
-    auth::Principal,
+    auth::{Principal, Purpose},
     connection::{
         access_log::AccessLogLine,
         admission::{
@@ -381,15 +381,13 @@ impl<G: Gateway> Context<G> {
     pub(crate) async fn principal_of(
         &self,
         token: Option<&str>,
-        needs_leader: impl FnOnce() -> bool,
+        purpose: impl FnOnce() -> Purpose,
     ) -> Result<Principal, HttpError> {
         let Some(resolver) = &self.acl_resolver else {
             return Ok(Principal::ANYONE);
         };
         let secret = resolver.token_of(token);
-        let principal = resolver
-            .bearer_for(&self.gateway, &secret, needs_leader)
-            .await?;
+        let principal = resolver.bearer_for(&self.gateway, &secret, purpose).await?;
         let application = pacing::client().application();
         pacing::identify(|address| {
             (self.meter).account_of_application(principal.accessor(), address, application)

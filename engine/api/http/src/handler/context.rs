@@ -20,8 +20,8 @@ use wire::{QueryBody, ReadMode};
 use super::{forward::Destination, native::NativeService};
 use crate::{
     auth,
-    auth::{AclResolver, Permission, Principal, Rights},
-    connection::{admission::Load, timeouts::Connections},
+    auth::{AclResolver, Permission, Principal, Purpose, Rights},
+    connection::{admission::Load, socket::Connection, timeouts::Connections},
     error::HttpError,
     request::{
         params::{Freshness, Params},
@@ -87,7 +87,24 @@ fn needs_leader(parts: &Parts, params: &Params<'_>) -> bool {
     }
 }
 
+fn purpose(parts: &Parts, params: &Params<'_>) -> Purpose {
+    match needs_leader(parts, params) {
+        true => Purpose::Cluster,
+        false if parts.method.is_safe() => Purpose::LocalRead,
+        false => Purpose::LocalWrite,
+    }
+}
+
 impl<G: Gateway> Context<G> {
+    /// Whether this server's state is replayed, and `connection` is a link that must get no result from such a state.
+    #[inline]
+    pub(crate) fn withholds_state(&self, connection: &Connection) -> bool {
+        connection
+            .origin()
+            .is_some_and(|link| !link.accepts_replayed)
+            && self.gateway.is_replayed()
+    }
+
     /// Resolves the token of an HTTP request.
     pub(crate) fn principal<'a>(
         &'a self,
@@ -96,7 +113,7 @@ impl<G: Gateway> Context<G> {
     ) -> impl Future<Output = Result<Principal, HttpError>> {
         let presented = |_| auth::presented_token(&parts.headers, params.get("token"));
         self.principal_of(self.acl_resolver.as_ref().and_then(presented), || {
-            needs_leader(parts, params)
+            purpose(parts, params)
         })
     }
 
@@ -131,7 +148,7 @@ impl<G: Gateway> Context<G> {
             self.acl_resolver.as_ref(),
             &self.gateway,
             presented_token,
-            needs_leader(parts, params),
+            purpose(parts, params),
         )
     }
 

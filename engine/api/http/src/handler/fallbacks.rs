@@ -1,13 +1,14 @@
 //! Answers a client agent's `?cached` reads with their last results while no server does.
 //!
 //! Every read still goes to a server, so a result is never stale while there is one, and nothing is refreshed in
-//! the background. The server marks the results of the endpoints that Consul caches with `X-Cache`.
+//! the background. The server marks the results of the endpoints that Consul caches with `X-Cache`. A response of
+//! unknown age replaces a result only if it has a higher index.
 //!
 //! Invariant: a result is served only while this agent knows of no change to its token's permissions since before the read.
 
 use std::time::{Duration, Instant};
 
-use curia_gateway::Gateway;
+use curia_gateway::{AGE_UNKNOWN_MS, Gateway};
 use curia_link::{
     BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links,
     lists::{Fallback, Interface, Lists, Permissions, key, token},
@@ -89,6 +90,16 @@ pub(super) async fn read<G: Gateway>(
         }
         (age_ms_max > 0 && age_ms(&fallback) <= age_ms_max).then(|| response(&fallback))
     };
+    let may_be_older = |response: &Response<LinkBody>| {
+        let has_unknown_age = match response.status() {
+            // The response for an unknown prepared query has neither age nor index.
+            StatusCode::NOT_FOUND => context.gateway.is_replayed(),
+            _ => number(response.headers(), &header::AGE) >= AGE_UNKNOWN_MS / 1_000,
+        };
+        has_unknown_age
+            && (lists.outage.get(Interface::Http, token, &key))
+                .is_some_and(|kept| kept.index >= number(response.headers(), &INDEX.0))
+    };
     loop {
         let permissions = permissions_before_read(context, links, token).await;
         let hold = match kept(limits.max_age_ms) {
@@ -98,6 +109,7 @@ pub(super) async fn read<G: Gateway>(
         let failure = match forward(hold).await {
             Ok(response) if response.status().is_server_error() => Ok(response),
             Ok(response) if response.status() == StatusCode::TOO_MANY_REQUESTS => Ok(response),
+            Ok(response) if may_be_older(&response) => Ok(response),
             Ok(response) => match keep(lists, token, &key, permissions, response).await {
                 Ok(response) => return Ok(response),
                 Err(error) => Err(error),
@@ -164,6 +176,7 @@ async fn keep(
         list,
         permissions,
         headers: response.headers().iter().filter_map(copy).collect(),
+        index: number(response.headers(), &INDEX.0),
         read_at: Instant::now(),
     };
     lists.outage.keep(Interface::Http, token, key, fallback);

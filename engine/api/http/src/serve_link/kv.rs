@@ -17,7 +17,7 @@ use wire::{KvRowRef, ReadMode, ReplyMeta};
 
 use super::{connection_of, not_acted_on};
 use crate::{
-    auth::token_on_link,
+    auth::{Purpose, token_on_link},
     connection::socket::{Connection, Serving},
     endpoints::kv::single_key::{self, Found},
     error::HttpError,
@@ -118,6 +118,9 @@ impl<G: Gateway> KvLink<G> {
         if context.stopping.has_begun() || context.style(false) != Style::Compact {
             return None;
         }
+        if *mode == ReadMode::Stale && context.withholds_state(&self.connection) {
+            return None;
+        }
         let route = path::parse(&request.op.method(), request.path);
         let Route::Kv(key) = &route else {
             return None;
@@ -163,7 +166,7 @@ impl<G: Gateway> KvLink<G> {
             }
             return Box::pin(call.respond(response)).await;
         }
-        let Some(request) = call.request() else {
+        let Some(mut request) = call.request() else {
             return;
         };
         let route = path::parse(&request.op.method(), request.path);
@@ -178,14 +181,14 @@ impl<G: Gateway> KvLink<G> {
         };
         let (result, finished) = match admission {
             Ok(admitted) => {
-                let is_stale = matches!(
-                    request.op,
-                    KvOp::Get {
-                        mode: ReadMode::Stale,
-                        ..
+                let mut purpose = Purpose::Cluster;
+                if let KvOp::Get { mode, .. } = &mut request.op {
+                    if *mode == ReadMode::Stale && context.withholds_state(&self.connection) {
+                        *mode = ReadMode::Default;
                     }
-                );
-                let caller = context.principal_of(Some(token_on_link(request.token)), || !is_stale);
+                    purpose = Purpose::of_read(*mode);
+                }
+                let caller = context.principal_of(Some(token_on_link(request.token)), || purpose);
                 let result = match (caller.await, &route) {
                     (Ok(principal), Route::Kv(key)) => {
                         single_key::run(context, &principal, &request, key).await

@@ -46,6 +46,8 @@ pub struct Fallback {
     pub permissions: Permissions,
     /// Those of its response; none for DNS.
     pub headers: HeaderMap,
+    /// Its `X-Consul-Index`.
+    pub index: u64,
     /// The time from which its age counts.
     pub read_at: Instant,
 }

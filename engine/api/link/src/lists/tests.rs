@@ -9,7 +9,12 @@ use std::{
 use bytes::Bytes;
 use curia_budget::{Budget, IDLE_MAX, Kind, OUTAGE_IDLE_MAX, SWEEP_INTERVAL};
 use curia_query::shared::{ARRAY, Listing, OBJECT, RowsBuilder};
-use curia_runtime::{executor::block_on, latch::Latch, stream::Stream};
+use curia_runtime::{
+    executor::block_on,
+    latch::Latch,
+    pacing::{self, Paced, Work},
+    stream::Stream,
+};
 use futures_lite::future::{poll_once, zip};
 use http::{HeaderMap, Method, Response};
 use proptest::prelude::*;
@@ -364,6 +369,7 @@ fn keep(lists: &Lists, interface: Interface, token: &str, number: usize) {
         list: lists.share(format!("{number:LIST_BYTES$}").as_bytes()),
         permissions: Permissions::AtAclIndex(0),
         headers: HeaderMap::new(),
+        index: 0,
         read_at: Instant::now(),
     };
     lists
@@ -439,4 +445,17 @@ proptest! {
             }
         });
     }
+}
+
+#[test]
+fn a_short_delta_of_a_long_list_is_applied_among_the_long_results() {
+    block_on(Paced::new(Work::Read, async {
+        let server = Server::start(&Budget::default()).await;
+        let lists = Lists::new(&Budget::default());
+        assert!(server.read(&lists, "web", "t").await);
+        server.state.version.set(1);
+        pacing::set(Work::BlockingQuery);
+        assert!(!server.read(&lists, "web", "t").await);
+        assert_eq!(pacing::current(), Some(Work::LongResult));
+    }));
 }

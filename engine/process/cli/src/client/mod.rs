@@ -12,7 +12,7 @@ mod partial;
 mod tls;
 mod unix;
 
-use std::{env, io::Read, net::SocketAddr, time::Duration};
+use std::{env, io::Read, time::Duration};
 
 use address::Address;
 pub(crate) use address::DEFAULT as DEFAULT_ADDRESS;
@@ -115,7 +115,8 @@ impl Client {
 
     /// A client of an HTTPS address that trusts only `ca_file`, whatever the environment says.
     pub(crate) fn verified(
-        address: SocketAddr,
+        address: &str,
+        server_name: Option<String>,
         ca_file: &str,
         token: &str,
     ) -> Result<Self, CliError> {
@@ -125,6 +126,7 @@ impl Client {
             ..ClientFlags::default()
         };
         flags.tls.ca_file = Some(ca_file.to_owned());
+        flags.tls.tls_server_name = server_name;
         Self::with_environment(&flags, |_| String::new(), ERROR_PREFIX)
     }
 
@@ -185,6 +187,14 @@ impl Client {
     /// The same client with a different response timeout.
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// The same client, whose `stale` reads go to the leader if the state is older than `limit`.
+    pub(crate) fn with_max_stale(mut self, limit: Duration) -> Self {
+        if self.query.iter().any(|it| it == "stale") {
+            self.query.push(format!("max_stale={}s", limit.as_secs()));
+        }
+        self
     }
 
     /// GETs `path` with the pairs of `query`.

@@ -4,24 +4,31 @@
 //! All fronts read it for each request with a token, so it is written only a few times a second.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
+use curia_gateway::AGE_UNKNOWN_MS;
+use curia_membership::clients::StaleReads;
 use curia_runtime::clock::boottime_ns;
-use curia_shard::{AGE_UNKNOWN_NS, OLD_AFTER_NS, StateAge};
+use curia_shard::{AGE_UNKNOWN_NS, OLD_AFTER_NS, Replayed, Shard, StateAge};
 use wire::{ShardId, limits::SHARDS_MAX};
 
 /// The most by which an age here exceeds the shard's own, ns.
 const RESOLUTION_NS: u64 = 50_000_000;
 
 const _: () = assert!(SHARDS_MAX <= u64::BITS as usize);
+const _: () = assert!(AGE_UNKNOWN_NS == AGE_UNKNOWN_MS * 1_000_000);
 
 #[derive(Debug, Default)]
 struct ShardAge {
     /// 0 for never.
     current_ns: AtomicU64,
     unanswered_ns: AtomicU64,
+    has_had_leader: AtomicBool,
+    serves_replayed: AtomicBool,
+    /// Whether a peer's greeting has named a leader since the shard was last told so.
+    has_leader_elsewhere: AtomicBool,
 }
 
 /// The ages of all shards of this server.
@@ -61,6 +68,41 @@ impl Ages {
                 log::warn!(target: "agent.server", "shard {shard}: this server does not apply what the leader has committed, so it is not ready and its client agents move; check its disk");
             }
         }
+    }
+
+    /// Exchanges news with a shard's [`Replayed`], until its first leader.
+    pub(super) fn sync_replayed(&self, shard: ShardId, member: &Shard) {
+        let held = &self.shards[usize::from(shard.0)];
+        if held.has_had_leader.load(Ordering::Relaxed) {
+            return;
+        }
+        let (replayed, replica) = (&member.state_age().replayed, member.replica());
+        if held.has_leader_elsewhere.swap(false, Ordering::Relaxed) {
+            replayed.note_leader_elsewhere();
+        }
+        let answers = replayed.answers(replica);
+        if !held.serves_replayed.swap(answers, Ordering::Relaxed) && answers {
+            log::warn!(target: "agent.server", "shard {shard}: no leader since the start; stale reads are answered from this server's log, which may lack recent writes");
+        }
+        (held.has_had_leader).store(!Replayed::applies_to(replica), Ordering::Relaxed);
+    }
+
+    /// Records that a peer's greeting has named a leader.
+    pub fn note_leader_elsewhere(&self) {
+        for held in &self.shards {
+            held.has_leader_elsewhere.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// How the worst of this server's `shards` answers `stale` reads.
+    pub fn stale_reads(&self, shards: u16) -> StaleReads {
+        let of_shard = |held: &ShardAge| match held.has_had_leader.load(Ordering::Relaxed) {
+            true => StaleReads::Normal,
+            false if held.serves_replayed.load(Ordering::Relaxed) => StaleReads::Replayed,
+            false => StaleReads::Refused,
+        };
+        let all = self.shards.iter().take(shards.into()).map(of_shard);
+        all.min().unwrap_or(StaleReads::Refused)
     }
 
     /// The age of a shard's state, ns.

@@ -146,6 +146,7 @@ impl ClientAgents {
         ServerReport {
             leaders: news.leaders(),
             is_fit: news.reaches_leader && !news.is_stopping && (0..self.shards()).all(is_current),
+            stale_reads: news.stale_reads,
             clients: Some(self.attachments.len() as u32),
             all_clients: self.catalog().live() as u32,
         }
@@ -283,6 +284,7 @@ impl ClientAgents {
             feature_level: status_cache.feature_level(),
             token_changes: None,
             allowance: self.allowance.get(),
+            stale_reads: Some(status_cache.ages().stale_reads(self.shards())),
             further_leaders: (1..self.shards())
                 .map(|shard| status_cache.leader_address(ShardId(shard)))
                 .collect(),

@@ -281,6 +281,7 @@ impl StatusCache {
         let (mut kept, mut kept_bytes) = (0, 0);
         for (shard, member) in core.members() {
             let replica = member.replica();
+            self.ages.sync_replayed(*shard, member);
             elections += replica.elections();
             led += u16::from(replica.is_leader());
             waiters += member.blocking_queries().len();

@@ -98,6 +98,7 @@ impl ClusterView for AnyRouter {
         fn acl_index() -> u64;
         fn token_stamp(secret: &str) -> u64;
         fn is_behind() -> bool;
+        fn is_replayed() -> bool;
         fn is_stalled() -> bool;
     }
 }

@@ -285,7 +285,10 @@ impl Router {
             let changed = self.0.event_loop.leader_changes.after(leader_changes);
             // Boxed, so that the timer does not enlarge every request's future.
             Box::pin(timer::timeout(pause, changed)).await;
-            let is_watcher = pacing::current() == Some(Work::BlockingQuery);
+            let is_watcher = matches!(
+                pacing::current(),
+                Some(Work::BlockingQuery | Work::LongResult)
+            );
             pause = match is_watcher && self.0.event_loop.leader_changes.has_crowd() {
                 true => (pause * 8).min(CROWD_PAUSE_MAX),
                 false => (pause * 2).min(HOLD_PAUSE_MAX),
@@ -607,6 +610,10 @@ impl ClusterView for Router {
 
     fn is_behind(&self) -> bool {
         self.ages().age_ns(ShardId(0)) >= OLD_AFTER_NS
+    }
+
+    fn is_replayed(&self) -> bool {
+        self.ages().stale_reads(self.shards()).is_replayed()
     }
 
     fn is_stalled(&self) -> bool {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_config::acl::{AclOptions, DefaultPolicy};
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
-use curia_gateway::{Answer, AnswerBody, Written, auth::AccessState};
+use curia_gateway::{AGE_UNKNOWN_MS, Answer, AnswerBody, Written, auth::AccessState};
 use curia_link::{Link, LinkRequest, Links, LocalFuture, call};
 use curia_membership::clients::{
     CatalogWrite, ClusterNews, HEARTBEAT_TIMEOUT, Standing, advice::AclMode, choice::SILENT_AFTER,
@@ -28,6 +28,9 @@ use crate::reply::rows::Rows;
 
 /// How long the writes in flight on a retired link may take before it is closed.
 const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
+
+/// Precedes the result of the route `query` if its age is unknown. To earlier releases it is white space in JSON.
+pub const UNKNOWN_AGE_PREFIX: &[u8] = b"\t";
 
 /// A client agent's links to the servers other than its own.
 pub trait Spares {
@@ -285,7 +288,10 @@ impl Upstream {
         Ok(Answer {
             index: Index(0),
             known_leader: self.cluster(|cluster| !cluster.leader.is_empty()),
-            last_contact_ms: 0,
+            last_contact_ms: match json.starts_with(UNKNOWN_AGE_PREFIX) {
+                true => AGE_UNKNOWN_MS,
+                false => 0,
+            },
             body: AnswerBody::Document(json.into()),
         })
     }

@@ -124,10 +124,9 @@ impl NativeAuthorizer {
     /// The caller, with its current permissions, for a read in `mode`. A write counts as `default`.
     async fn principal(&self, mode: ReadMode) -> Result<Principal, Failure> {
         let _lookup = self.lookup.take();
-        let needs_leader = || mode != ReadMode::Stale;
         let principal = self
             .acl_resolver
-            .bearer_for(&self.router, &self.secret, needs_leader)
+            .bearer_for(&self.router, &self.secret, || auth::Purpose::of_read(mode))
             .await?;
         if let Some(uncounted) = self.uncounted.take() {
             pacing::identify(|address| self.router.meter().account(principal.accessor(), address));

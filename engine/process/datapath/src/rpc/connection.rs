@@ -54,6 +54,7 @@ pub(super) enum Remote {
     Link {
         is_authenticated: bool,
         server_of: Option<String>,
+        accepts_replayed: bool,
     },
 }
 
@@ -97,6 +98,7 @@ impl RpcListener {
             Remote::Link {
                 is_authenticated,
                 server_of,
+                accepts_replayed,
             } => {
                 drop(decoder);
                 let Phase::Serving(mut serving) = (*self.phase()).clone() else {
@@ -107,6 +109,7 @@ impl RpcListener {
                     address,
                     is_authenticated,
                     server_of,
+                    accepts_replayed,
                     ..LinkPeer::default()
                 };
                 return Ok(link::serve(serving, stream, peer).await?);

@@ -285,6 +285,8 @@ impl RpcListener {
                 let remote = Remote::Link {
                     is_authenticated: security.is_agent(&caller, &link.datacenter),
                     server_of: link.is_server.then(|| link.datacenter.clone()),
+                    accepts_replayed: (theirs.details.as_ref())
+                        .is_some_and(|it| it.accepts_replayed),
                 };
                 (remote, slot)
             }
@@ -411,7 +413,8 @@ impl RpcListener {
         let details = answer.details.get_or_insert_default();
         details.refusal = admitted.as_ref().err().cloned();
         if let Phase::Serving(serving) = &*self.phase() {
-            details.is_fit = Some(serving.router.client_agents().server_report().is_fit);
+            let report = serving.router.client_agents().server_report();
+            (details.is_fit, details.stale_reads) = (Some(report.is_fit), report.stale_reads);
         }
         details.link = admitted.is_ok().then(|| LinkDetails {
             is_server: true,

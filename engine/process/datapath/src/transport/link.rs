@@ -43,6 +43,7 @@ pub async fn dial(
         },
         details: Some(Details {
             link: Some(own),
+            accepts_replayed: true,
             ..Details::default()
         }),
     };

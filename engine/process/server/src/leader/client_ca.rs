@@ -10,7 +10,10 @@ use curia_fsm::{
     Feature,
     cluster_facts::{self, ClusterFact},
 };
-use curia_gateway::{ClusterView, ServerRequests, auth::AclResolver};
+use curia_gateway::{
+    ClusterView, ServerRequests,
+    auth::{AclResolver, Purpose},
+};
 use curia_link::LocalFuture;
 use curia_membership::CertificateRequest;
 use curia_runtime::{
@@ -78,7 +81,9 @@ impl ClientCa {
         let Some(acl_resolver) = &self.acl_resolver else {
             return Ok(());
         };
-        let principal = acl_resolver.bearer_of(&self.router, token).await?;
+        let principal = acl_resolver
+            .bearer_for(&self.router, token, || Purpose::LocalWrite)
+            .await?;
         principal.must(Resource::Node, node.as_bytes(), Access::Write)
     }
 }

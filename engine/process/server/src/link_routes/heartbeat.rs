@@ -13,7 +13,7 @@ use curia_datapath::{
 use curia_fsm::Feature;
 use curia_gateway::{
     ClusterView, ServerRequests,
-    auth::{Principal, ask, check_command},
+    auth::{Principal, Purpose, ask, check_command},
 };
 use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
@@ -155,9 +155,9 @@ impl Claim {
     }
 
     /// Authorizes the claim, and compares it with the catalog.
-    async fn examine(&self) -> Result<(Principal, Need), Failure> {
+    async fn examine(&self, purpose: Purpose) -> Result<(Principal, Need), Failure> {
         self.call.admit_as(&Method::PUT, "/v1/catalog/register")?;
-        let principal = self.routes.principal(&self.call.token).await?;
+        let principal = self.routes.principal(&self.call.token, purpose).await?;
         let accessor = principal.accessor();
         self.token_tag
             .set(Uuid::parse(accessor).map(|_| token_tag(accessor)));
@@ -174,11 +174,11 @@ impl Claim {
 
     /// Why the node is another agent's, if that is known or likely.
     async fn conflict(&self) -> Option<String> {
-        // The usual case needs no token. In an outage its lookup takes longer than the client waits.
+        // The usual case needs no token. In an outage its lookup may take longer than the client waits.
         if let Ok(Need::Nothing | Need::Update) = self.need() {
             return None;
         }
-        let holder = match self.examine().await {
+        let holder = match self.examine(Purpose::LocalRead).await {
             Ok((_, Need::Move(holder))) => holder,
             // The scan of the catalog may be older than the node that has the name.
             Ok((_, Need::Registration)) => {
@@ -217,7 +217,7 @@ impl Claim {
 
     /// Makes the catalog show the node as alive. Returns whether that took a write.
     async fn admit(&self) -> Result<bool, Failure> {
-        let (principal, need) = self.examine().await?;
+        let (principal, need) = self.examine(Purpose::LocalWrite).await?;
         if !self.was_authorized.replace(true) {
             self.routes.router.client_agents().record_admission();
         }

@@ -8,11 +8,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_datapath::routing::{any_router::AnyRouter, router::Router};
+use curia_config::acl::DownPolicy;
+use curia_datapath::routing::{
+    any_router::AnyRouter, router::Router, upstream::UNKNOWN_AGE_PREFIX,
+};
 use curia_fsm::{catalog::RegisterRequest, records, records::RecordOp};
 use curia_gateway::{
-    AnswerBody, ClusterRequests, ServerRequests,
-    auth::{AclResolver, Principal, check_command, unix_time_ns},
+    AGE_UNKNOWN_MS, AnswerBody, ClusterRequests, ClusterView, ServerRequests,
+    auth::{AclResolver, Principal, Purpose, check_command, unix_time_ns},
 };
 use curia_http::{HttpService, status_of};
 use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
@@ -99,6 +102,12 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
     let payload = call.payload(limits::QUESTION_BYTES_MAX).await?;
     let mut query = Query::decode(&payload).map_err(invalid)?;
     query.wait = Wait::default();
+    if query.mode == ReadMode::Stale
+        && routes.router.is_replayed()
+        && (!call.peer.accepts_replayed || routes.router.info().acl.down_policy == DownPolicy::Deny)
+    {
+        query.mode = ReadMode::Default;
+    }
     let QueryBody::Record(question) = &query.body else {
         return Err(invalid("a link takes no native query on keys"));
     };
@@ -122,14 +131,15 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
         RecordQuery::Agent(AgentQuery::Node { node }) => {
             call.admit_as(&Method::GET, &format!("/v1/catalog/node/{node}"))?;
             call.admit_as(&Method::GET, &format!("/v1/health/node/{node}"))?;
-            let principal = routes.principal(&call.token).await?;
+            let principal = routes.principal(&call.token, Purpose::LocalRead).await?;
             principal.must(Resource::Node, node.as_bytes(), Access::Write)?;
         }
         _ => return Err(invalid("a link does not take this query")),
     }
     // A client asks in this mode about a token that it has refused.
     let needs_confirmation = query.mode == ReadMode::Consistent;
-    let AnswerBody::Document(text) = routes.router.read(query).await?.body else {
+    let answer = routes.router.read(query).await?;
+    let AnswerBody::Document(text) = answer.body else {
         return Err(invalid("the query has no JSON result"));
     };
     let mut json = text.whole().await?;
@@ -139,6 +149,9 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
         } else if needs_confirmation && routes.router.is_unconfirmed_copy(&secret).await {
             json = Bytes::from_static(b"null");
         }
+    }
+    if answer.last_contact_ms >= AGE_UNKNOWN_MS {
+        json = [UNKNOWN_AGE_PREFIX, &json].concat().into();
     }
     Ok(json.into())
 }
@@ -225,7 +238,7 @@ async fn authorize<'t>(
 ) -> Result<&'t String, Failure> {
     let mut refusal = None;
     for token in tokens {
-        let allowed = match routes.principal_for(token, true).await {
+        let allowed = match routes.principal(token, Purpose::Cluster).await {
             Ok(principal) => check_command(&routes.router, &principal, op).await,
             Err(failure) => Err(failure),
         };
@@ -241,13 +254,9 @@ async fn authorize<'t>(
 
 impl InternalRoutes {
     /// The permissions of a link's caller.
-    async fn principal(&self, token: &str) -> Result<Principal, Failure> {
-        self.principal_for(token, false).await
-    }
-
-    async fn principal_for(&self, token: &str, needs_leader: bool) -> Result<Principal, Failure> {
+    async fn principal(&self, token: &str, purpose: Purpose) -> Result<Principal, Failure> {
         match &self.acl_resolver {
-            Some(it) => it.bearer_for(&self.router, token, || needs_leader).await,
+            Some(it) => it.bearer_for(&self.router, token, || purpose).await,
             None => Ok(Principal::ANYONE),
         }
     }

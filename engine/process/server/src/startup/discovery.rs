@@ -4,7 +4,10 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::BytesMut;
 use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
-use curia_datapath::transport::greeter::{Greeted, Greeter};
+use curia_datapath::{
+    driver::status::StatusCache,
+    transport::greeter::{Greeted, Greeter},
+};
 use curia_membership::Greeting;
 use curia_membership::operator::Operation;
 use curia_runtime::{
@@ -175,14 +178,23 @@ async fn duplicate_among_seeds(
 
 /// Greets the `-retry-join` addresses and the members that they name, while there is no leader or this server's
 /// address is not committed. Servers that all have new addresses find each other this way.
-pub async fn find_members(config: AgentConfig, greeter: Greeter, has_leader: impl Fn() -> bool) {
+pub async fn find_members(
+    config: AgentConfig,
+    greeter: Greeter,
+    status_cache: StatusCache,
+    has_leader: impl Fn() -> bool,
+) {
     let (seeds, own_port) = (seeds(&config), config.server_bind.port());
     let meet = |address: SocketAddr| {
-        let greeter = greeter.clone();
+        let (greeter, status_cache) = (greeter.clone(), status_cache.clone());
         curia_runtime::spawn_local(async move {
             let own = greeter.greeting(Role::Probe);
             let theirs = probe(&greeter, address, own_port, &own).await.ok()?.theirs;
             greeter.admit(&theirs).await.ok()?;
+            // Reports say so too, but none arrives if the peers cannot dial this server.
+            if !theirs.hello.leader.is_empty() {
+                status_cache.ages().note_leader_elsewhere();
+            }
             Some(theirs.hello.members)
         })
     };

@@ -266,6 +266,9 @@ impl Opened {
             election_ticks: ELECTION_TICKS as u64,
         };
         let mut core = Core::new(core_config, log, members, boottime_ns());
+        if place.last_served.is_recent() {
+            core.allow_replayed_reads();
+        }
         start_maintenance(&mut core, &config.log.maintenance);
         place.memory.apply(&mut core, system.shards);
         space.watch(reach.event_loop);
@@ -345,6 +348,8 @@ pub struct ExecutorSpec {
     pub identity: Identity,
     /// Set if the server had left its cluster before this start, and may join it again.
     pub departure: Option<curia_cluster::departure::Departure>,
+    /// When the server last served, before this start.
+    pub last_served: super::last_served::LastServed,
     /// The server's own tokens, those kept there included.
     pub tokens: Arc<Tokens>,
     /// The token buckets of the rate limits.

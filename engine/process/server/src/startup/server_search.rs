@@ -21,7 +21,7 @@ use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
 use curia_membership::{
     LinkDetails,
-    clients::{Choice, KnownServers, ServerAnswer},
+    clients::{Choice, KnownServers, ServerAnswer, StaleReads},
 };
 use curia_runtime::{
     dial::{DIAL_TIMEOUT, DialError},
@@ -54,14 +54,17 @@ pub(crate) struct Dialled {
     leader: String,
     /// Whether it reaches the leader and has caught up.
     pub(super) is_fit: bool,
+    /// Whether it answers `stale` reads although it has had no leader since its start.
+    serves_replayed: bool,
     /// To be logged if the client goes on to use this server.
     pub(super) warning: Option<String>,
 }
 
 impl Dialled {
     /// Whether another server is likely to be fitter. Without a leader none is, and each dial delays the election.
-    fn is_catching_up(&self) -> bool {
-        !self.is_fit && self.has_leader()
+    /// A replayed state is served only once the election has failed.
+    fn is_last_resort(&self) -> bool {
+        !self.is_fit && self.has_leader() || self.serves_replayed
     }
 
     pub(super) fn has_leader(&self) -> bool {
@@ -291,14 +294,14 @@ impl ServerSearch {
         candidates
     }
 
-    /// As [`Self::first`], but a server that is catching up is taken only if no other is wanted.
+    /// As [`Self::first`], but a server that is catching up or serves a replayed state is taken only if no other is wanted.
     async fn fittest(
         &self,
         candidates: &[SocketAddr],
         may_be_clients: bool,
         is_wanted: impl Fn(&Dialled) -> bool,
     ) -> Result<Dialled, Round> {
-        let is_current = |server: &Dialled| is_wanted(server) && !server.is_catching_up();
+        let is_current = |server: &Dialled| is_wanted(server) && !server.is_last_resort();
         let found = self.first(candidates, may_be_clients, is_current).await;
         found.or_else(|round| round.fall_back(is_wanted))
     }
@@ -343,6 +346,9 @@ impl ServerSearch {
                         link,
                         answer: ServerAnswer::of(address, &theirs),
                         leader: theirs.hello.leader.clone(),
+                        serves_replayed: (theirs.details.as_ref()).is_some_and(|details| {
+                            details.stale_reads == Some(StaleReads::Replayed)
+                        }),
                         is_fit: theirs.details.and_then(|details| details.is_fit) != Some(false),
                         warning: None,
                     };

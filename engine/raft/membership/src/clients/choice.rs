@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::{HEARTBEAT_TIMEOUT, ServerReport};
+use super::{HEARTBEAT_TIMEOUT, ServerReport, StaleReads};
 
 /// How long a link may be quiet before it is pinged, while a short request waits on it.
 pub const PING_AFTER: Duration = Duration::from_millis(200);
@@ -114,11 +114,26 @@ pub fn with_all_leaders(others: &[Candidate], random: u64) -> Option<SocketAddr>
     draw(others.iter().filter(|it| it.serves_all_shards()), random)
 }
 
+/// The server to move to while none has a leader: one that answers `stale` reads better than the client's `own`.
+pub fn with_better_state(own: StaleReads, others: &[Candidate], random: u64) -> Option<SocketAddr> {
+    let best = others
+        .iter()
+        .map(|it| it.report.stale_reads)
+        .max()
+        .filter(|best| *best > Some(own))?;
+    draw(
+        others.iter().filter(|it| it.report.stale_reads == best),
+        random,
+    )
+}
+
 /// The server for a request that the client's own has refused. A leader has the most work, so it comes last. While no
-/// server reaches a leader, each still serves `stale` reads.
+/// server reaches a leader, each still serves `stale` reads, but a replayed state may be far older.
 pub fn after_refusal(others: &[Candidate], is_own_fit: bool, random: u64) -> Option<SocketAddr> {
     let willing = others.iter().filter(|it| {
-        (it.report.is_fit || !is_own_fit) && it.refused_ago.is_none_or(|ago| ago >= REFUSAL_PAUSE)
+        (it.report.is_fit
+            || !is_own_fit && !it.report.stale_reads.is_some_and(StaleReads::is_replayed))
+            && it.refused_ago.is_none_or(|ago| ago >= REFUSAL_PAUSE)
     });
     let followers = (willing.clone()).filter(|it| !may_lead(it.address, &it.report.leaders));
     draw(followers, random).or_else(|| draw(willing, random))

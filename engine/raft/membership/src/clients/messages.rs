@@ -70,6 +70,26 @@ pub struct ClusterNews {
     pub further_leaders: Vec<String>,
     /// How long the client may pause between its searches. Releases before 0.8 neither send nor read it.
     pub allowance: Allowance,
+    /// How this server answers `stale` reads. Releases before 0.8 do not say.
+    pub stale_reads: Option<StaleReads>,
+}
+
+/// How a server answers `stale` reads, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum StaleReads {
+    /// A shard has had no leader since the start, and refuses them.
+    Refused,
+    /// Such a shard answers them from what it has replayed.
+    Replayed,
+    /// Every shard has had a leader.
+    Normal,
+}
+
+impl StaleReads {
+    /// Whether a shard has had no leader since the start.
+    pub fn is_replayed(self) -> bool {
+        self != Self::Normal
+    }
 }
 
 impl ClusterNews {
@@ -87,6 +107,8 @@ pub struct ServerReport {
     pub leaders: Vec<String>,
     /// Whether a client may move to it: it reaches the leader, has caught up, and is not stopping.
     pub is_fit: bool,
+    /// As [`ClusterNews::stale_reads`].
+    pub stale_reads: Option<StaleReads>,
     /// The number of its clients, if it is known.
     pub clients: Option<u32>,
     /// The number of live clients in the catalog.

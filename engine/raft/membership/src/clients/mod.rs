@@ -36,7 +36,7 @@ pub use last_heard::LastHeard;
 pub use liveness::{Fleet, Liveness, Timeouts, Verdict};
 pub use messages::{
     AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
-    ServerReport, Standing, TokenChanges, token_tag,
+    ServerReport, StaleReads, Standing, TokenChanges, token_tag,
 };
 pub use news_feed::{CHANGED_TAGS_MAX, Missed, NewsFeed, Told};
 pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};

@@ -323,3 +323,13 @@ fn a_read_is_answered_in_every_mode_once_its_min_index_is_applied() {
         assert_eq!(found, (next, Some(b"new".to_vec())));
     }
 }
+
+#[test]
+fn a_founder_that_has_applied_nothing_refuses_stale_reads() {
+    let mut world = World::with_shards(1, 3, 1, 0, u64::MAX);
+    for (at, for_ms) in [(0, 0), (1, 10_000), (2, 10_000)] {
+        world.crash(at, for_ms);
+    }
+    (0..2_000).for_each(|_| world.step());
+    assert!(matches!(ask(&mut world, 0, ReadMode::Stale), Some(Err(_))));
+}

@@ -46,6 +46,7 @@ use crate::{
 mod filters;
 mod first_start;
 mod registrations;
+mod renewals;
 mod revocations;
 mod shared_rows;
 
@@ -123,6 +124,8 @@ struct Inside {
     gate: Option<Latch>,
     /// Only stale reads are answered.
     has_no_leader: bool,
+    /// The age of `here`.
+    age_ms: u64,
     is_behind: bool,
     is_stalled: bool,
     /// `None` for the primary datacenter.
@@ -180,7 +183,7 @@ impl ClusterRequests for Fake {
         Ok(Answer {
             index: Index(1),
             known_leader: true,
-            last_contact_ms: 0,
+            last_contact_ms: if stale { inside.age_ms } else { 0 },
             body: AnswerBody::Document(question.begin(tables).expect("short").into()),
         })
     }

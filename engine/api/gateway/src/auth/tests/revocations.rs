@@ -6,6 +6,7 @@ use curia_membership::clients::{TokenChanges, token_tag};
 use curia_registry::tokens::Tokens;
 
 use super::*;
+use crate::{AGE_UNKNOWN_MS, auth::Purpose};
 
 /// Tokens 2 and 3 may read the key `a`.
 fn issued() -> State {
@@ -258,7 +259,12 @@ fn old_server() -> (Fake, impl Fn(u8, bool) -> Result<bool, FailureKind>) {
     let resolver = AclResolver::new(&options(), "dc1", "n1").unwrap();
     (fake.clone(), move |token, needs_leader| {
         let secret = uuid(token + 100);
-        let resolving = resolver.bearer_for(&fake, &secret, || needs_leader);
+        let purpose = if needs_leader {
+            Purpose::Cluster
+        } else {
+            Purpose::LocalRead
+        };
+        let resolving = resolver.bearer_for(&fake, &secret, || purpose);
         let principal = curia_runtime::executor::block_on(resolving);
         principal.map(|it| reads_a(&it)).map_err(|why| why.kind)
     })
@@ -292,4 +298,69 @@ fn a_stalled_server_asks_for_every_request_but_only_until_the_confirmation_timeo
     assert_eq!(reads(2, false), Ok(true));
     fake.0.borrow_mut().gate = None;
     assert_eq!(reads(2, false), REFUSED);
+}
+
+/// What token 2 gets for a local read, and then for a local write.
+fn local_access(fake: &Fake, resolver: &AclResolver) -> [Result<bool, FailureKind>; 2] {
+    [Purpose::LocalRead, Purpose::LocalWrite].map(|purpose| {
+        let secret = uuid(102);
+        let principal =
+            curia_runtime::executor::block_on(resolver.bearer_for(fake, &secret, || purpose));
+        principal.map(|it| reads_a(&it)).map_err(|why| why.kind)
+    })
+}
+
+#[test]
+fn a_state_of_unknown_age_authorizes_only_reads_and_nothing_with_deny() {
+    for is_client in [false, true] {
+        for (down_policy, in_outage, write_with_leader) in [
+            (DownPolicy::ExtendCache, [Ok(true), UNKNOWN], REFUSED),
+            (DownPolicy::Deny, [UNKNOWN; 2], REFUSED),
+            (DownPolicy::Allow, [Ok(true); 2], Ok(true)),
+        ] {
+            let mut inside = Inside {
+                here: issued(),
+                there: Some(revoked()),
+                state: is_client.then_some(AccessState::ClientAttached),
+                is_behind: !is_client,
+                has_no_leader: true,
+                age_ms: AGE_UNKNOWN_MS,
+                ..Inside::default()
+            };
+            inside.info.is_client = is_client;
+            let fake = Fake(Rc::new(RefCell::new(inside)));
+            let resolver = AclResolver::new(
+                &AclOptions {
+                    down_policy,
+                    ..options()
+                },
+                "dc1",
+                "n1",
+            )
+            .unwrap();
+            // The second time, only the cache has the token.
+            for is_down in [false, true, false] {
+                fake.0.borrow_mut().down = is_down;
+                assert_eq!(local_access(&fake, &resolver), in_outage, "{down_policy:?}");
+            }
+            fake.0.borrow_mut().has_no_leader = false;
+            assert_eq!(local_access(&fake, &resolver)[1], write_with_leader);
+        }
+    }
+}
+
+#[test]
+fn a_client_keeps_a_token_that_a_state_of_unknown_age_only_repeats() {
+    let client = Agent::client(DownPolicy::ExtendCache);
+    client.inside().has_no_leader = true;
+    client.inside().age_ms = AGE_UNKNOWN_MS;
+    assert_eq!(
+        local_access(&client.fake, &client.executors[0]),
+        [Ok(true); 2]
+    );
+    client.inside().here = narrowed();
+    assert_eq!(
+        local_access(&client.fake, &client.executors[0]),
+        [Ok(false), UNKNOWN]
+    );
 }

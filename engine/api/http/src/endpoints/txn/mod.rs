@@ -135,8 +135,11 @@ pub(crate) async fn answer<G: Gateway>(request: &Request<'_, G>, body: &mut Uplo
     let body = request.read_body(body, limit).await?;
     let body = json_text::valid_utf8(body, limit.bytes_max).map_err(|it| limit.explain(it))?;
     let token = auth::presented_token(&parts.headers, params.get("token"));
-    let needs_leader = || !is_stale_read(context, &params, &body);
-    let principal = context.principal_of(token, needs_leader).await?;
+    let purpose = || match is_stale_read(context, &params, &body) {
+        true => auth::Purpose::LocalRead,
+        false => auth::Purpose::Cluster,
+    };
+    let principal = context.principal_of(token, purpose).await?;
     put(request, &principal, &params, &body).await
 }
 

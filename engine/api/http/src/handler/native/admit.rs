@@ -113,6 +113,9 @@ impl<P> NativeAdmitted<P> {
             let limit = BodyLimit::of_txn(&context.limits());
             (limit.check(request.frame.payload.len() as u64)).map_err(failure)?;
         }
+        if context.withholds_state(connection) {
+            request.require_leader();
+        }
         if self.class.work == Work::BlockingQuery {
             request.limit_wait(context.limits().wait_ms_max);
         }

@@ -1,7 +1,8 @@
 //! The reasons for which a client agent leaves its server for a better one, by the rules of [`choice`].
 //!
 //! The client stays attached until it has the next server. From a server that has lost the leader it moves only to one
-//! that has not, because stale reads still work during an outage.
+//! that has not, because stale reads still work during an outage. A server that has had no leader since its start is
+//! also left for one that answers them better.
 
 use std::{
     collections::BTreeMap,
@@ -185,6 +186,12 @@ impl Connector {
             if let Some(chosen) = choice::with_leader(&others, random_u64())
                 && let Some(attached) = self.attach_spare(current, chosen).await
                 && attached.cluster.reaches_leader
+            {
+                return Ok(attached);
+            }
+            if let Some(own) = self.upstream.cluster(|cluster| cluster.stale_reads)
+                && let Some(chosen) = choice::with_better_state(own, &others, random_u64())
+                && let Some(attached) = self.attach_spare(current, chosen).await
             {
                 return Ok(attached);
             }

@@ -196,3 +196,30 @@ fn a_server_without_a_count_takes_no_part_in_the_balance() {
     own.clients = Some(30);
     assert_eq!(less_loaded(&own, &[uncounted]), None);
 }
+
+#[test]
+fn in_an_outage_a_replayed_state_is_preferred_only_to_none() {
+    use StaleReads::*;
+    let others =
+        [(1, Some(Replayed)), (2, None), (3, Some(Normal))].map(|(server, stale_reads)| {
+            let mut other = candidate(server, "?");
+            (other.report.is_fit, other.report.stale_reads) = (false, stale_reads);
+            other
+        });
+    for (own, count, wanted) in [
+        (Refused, 3, &[3][..]),
+        (Refused, 2, &[1]),
+        (Replayed, 3, &[3]),
+        (Replayed, 2, &[]),
+        (Normal, 3, &[]),
+    ] {
+        assert_eq!(
+            drawn(|random| with_better_state(own, &others[..count], random)),
+            wanted
+        );
+    }
+    assert_eq!(
+        drawn(|random| after_refusal(&others, false, random)),
+        [2, 3]
+    );
+}

@@ -1,7 +1,7 @@
 //! The rules by which a script drops and holds messages.
 
 use curia_consensus::named_promise_ns;
-use raft::eraftpb::MessageType;
+use raft::eraftpb::{Entry, EntryType, MessageType};
 
 use super::statements::position;
 use crate::{Transfer, tests::Parcel};
@@ -28,6 +28,10 @@ impl Filter {
         let kind: fn(&Parcel) -> bool = match kind {
             [] => |_| true,
             ["appends"] => |it| is(it, MessageType::MsgAppend),
+            ["changes"] => |it| {
+                let is_change = |it: &Entry| it.get_entry_type() != EntryType::EntryNormal;
+                matches!(it, Parcel::Raft(_, it) if it.message.entries.iter().any(is_change))
+            },
             ["acks"] => |it| is(it, MessageType::MsgAppendResponse),
             ["pre-votes"] => |it| is(it, MessageType::MsgRequestPreVote),
             ["timeout-now"] => |it| is(it, MessageType::MsgTimeoutNow),
@@ -82,6 +86,11 @@ impl Network {
                 && (self.older.contains(from) || self.older.contains(to))
             {
                 envelope.message.reject_hint = 0;
+            }
+            if let Parcel::Transfer(_, Transfer::Report(report)) = parcel
+                && self.older.contains(from)
+            {
+                report.has_leader = None;
             }
         }
         wire.splice(..0, self.released.drain(..));

@@ -26,6 +26,8 @@ use crate::{
 
 /// Longest silence of the server, which writes the whole archive to its disk before it responds.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(600);
+/// Just below the year that stands for an unknown age. Archives of such a state could displace newer ones.
+const STATE_AGE_MAX: Duration = Duration::from_secs(364 * 86_400);
 
 /// Where archives come from and where they go.
 pub(super) struct Backup {
@@ -57,6 +59,7 @@ impl Backup {
     fn download(&self, cancel: &Cancel) -> Result<(File, Meta), String> {
         let mut file = files::scratch(&self.scratch_path)?;
         let client = self.client.clone().with_timeout(SERVER_TIMEOUT);
+        let client = client.with_max_stale(STATE_AGE_MAX);
         let (_, mut body) = client.download("/v1/snapshot").map_err(|error| error.0)?;
         io::copy(&mut cancel.reader(&mut body), &mut file).map_err(|error| {
             let folder = self.scratch_path.display();

@@ -1,0 +1,24 @@
+//! What a token is resolved for, which decides how old a state may vouch for it.
+
+use wire::ReadMode;
+
+/// The kind of request that a token is to authorize.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A read that needs no leader. Any state will do.
+    LocalRead,
+    /// A change that needs no leader, such as `leave`. The state's age must be known.
+    LocalWrite,
+    /// A write to the cluster, or a read that is not `stale`. The state must be current.
+    Cluster,
+}
+
+impl Purpose {
+    /// That of a read in this mode.
+    pub fn of_read(mode: ReadMode) -> Self {
+        match mode {
+            ReadMode::Stale => Self::LocalRead,
+            ReadMode::Default | ReadMode::Consistent => Self::Cluster,
+        }
+    }
+}
