@@ -15,6 +15,9 @@ use curia_syntax::{hcl, hcl::Node, hints::json_error};
 use super::{ConfigError, tree::Tree};
 use crate::format::encoding::decode;
 
+/// The extension of the copy that `curia cluster install` keeps of a file. A number may follow it.
+pub(crate) const PREVIOUS: &str = "previous";
+
 /// A language of configuration files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
@@ -74,10 +77,11 @@ pub(super) fn read(
             Err(error) => vec![error],
         };
     }
-    let (files, left_out) = match files_of(named, format) {
+    let (files, mut left_out) = match files_of(named, format) {
         Ok(files) => files,
         Err(error) => return vec![error],
     };
+    left_out.retain(|path| !is_companion(path));
     if let Some(first) = left_out.first() {
         let others = match left_out.len() {
             1 => String::new(),
@@ -96,6 +100,13 @@ pub(super) fn read(
         }
     }
     errors
+}
+
+/// Whether a file is a certificate, a key or a kept copy, which nobody expects to be read as configuration.
+fn is_companion(path: &Path) -> bool {
+    let name = path.to_string_lossy();
+    let extension = name.rsplit('.').find(|it| it.parse::<u64>().is_err());
+    matches!(extension, Some("pem" | "crt" | "key" | PREVIOUS))
 }
 
 /// The files of a path that was given as an argument: itself, or a directory's that are read.
