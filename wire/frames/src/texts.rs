@@ -76,3 +76,5 @@ pub const OUTLIVES_NODE: &str = "curia:outlives-node";
 
 /// Consul's body of the 401 of an ACL route while ACLs are off.
 pub const ACL_DISABLED: &str = "ACL support disabled";
+/// The start of each configuration file in a bundle of `curia cluster`.
+pub const GENERATED_FILE: &str = "# Written by `curia cluster install`";

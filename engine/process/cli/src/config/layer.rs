@@ -33,8 +33,8 @@ impl<T> Sourced<T> {
     }
 }
 
-#[derive(Clone, Debug)]
-enum Scalar {
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Scalar {
     Flag(bool),
     /// A number, or nanoseconds.
     Number(i64),
@@ -48,7 +48,7 @@ pub(super) struct Layer {
     pub(super) dev: bool,
     /// The files and directories that were named.
     pub(super) paths: Vec<std::path::PathBuf>,
-    scalars: BTreeMap<&'static str, Sourced<Scalar>>,
+    pub(super) scalars: BTreeMap<&'static str, Sourced<Scalar>>,
     texts: BTreeMap<&'static str, Vec<Sourced<String>>>,
     maps: BTreeMap<&'static str, BTreeMap<String, Sourced<String>>>,
     /// Definitions of services, unread.
@@ -125,6 +125,16 @@ impl Layer {
     ) -> impl Iterator<Item = (&String, &Sourced<String>)> {
         debug_assert_eq!(find(key), Some((key, Kind::TextMap)));
         self.maps.get(key).into_iter().flatten()
+    }
+
+    /// The key and the origin of each value, also of those in lists and maps.
+    pub(super) fn origins(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let scalars = self.scalars.iter().map(|(key, it)| (*key, &it.origin));
+        let texts =
+            (self.texts.iter()).flat_map(|(key, all)| all.iter().map(move |it| (*key, &it.origin)));
+        let maps = (self.maps.iter())
+            .flat_map(|(key, all)| all.values().map(move |it| (*key, &it.origin)));
+        scalars.chain(texts).chain(maps)
     }
 
     /// Reads what a command line says of a key. `flag` is for the error.

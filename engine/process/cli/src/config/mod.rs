@@ -23,6 +23,7 @@
 //!   watches        watch definitions
 //!   entries        config entries
 //!   unsupported    Consul's keys whose lack of effect may matter
+//! overrides      the settings that lose to a file of `curia cluster`
 //! warnings       the warnings, and the settings that `curia status` reports
 //! ```
 //!
@@ -43,6 +44,7 @@ mod keys;
 mod layer;
 mod membership;
 mod options;
+pub(crate) mod overrides;
 mod scripts;
 mod secrets;
 mod security;
@@ -171,6 +173,7 @@ pub(crate) fn validated(
         })
         .collect();
     read(&named, format, &mut layer);
+    layer.warnings.extend(overrides::warnings(paths));
     check(layer, Purpose::Validate)
 }
 
