@@ -84,6 +84,9 @@ pub(crate) fn normalise(
                 };
                 rest.remove(separator);
             }
+            if path.split(' ').nth(1) == Some("cluster") && help_flag.is_none() {
+                refuse_late_flag(&rest, &path)?;
+            }
             out.extend(rest);
             break;
         }
@@ -126,6 +129,17 @@ pub(crate) fn normalise(
         // `curia help kv get` and `curia -help kv get` are `curia kv get -help`.
         Some(flag) => Ok(Line::help(&path, flag)),
         None => Ok(Line::new(out)),
+    }
+}
+
+/// For commands of which no argument begins with a dash.
+fn refuse_late_flag(args: &[OsString], path: &str) -> Result<(), String> {
+    match args.iter().find_map(|it| it.to_str()?.strip_prefix('-')) {
+        Some(flag) => Err(format!(
+            "Error: flag -{} must come before the arguments of `{path}`",
+            flag_name(flag.trim_start_matches('-'))
+        )),
+        None => Ok(()),
     }
 }
 
