@@ -55,7 +55,7 @@ fn a_server_is_set_up_in_a_folder_and_a_deleted_token_stays_deleted() {
             .env("CONSUL_HTTP_ADDR", format!("{ip}:8500"));
         Running::start(command, group.home().join(name))
     };
-    let _agent = start("agent.log", &["agent", "-config-dir=../curia.d"]);
+    let agent = start("agent.log", &["agent", "-config-dir=../curia.d"]);
     let _backups = start(
         "backups.log",
         &["snapshot", "agent", "-config-dir=../curia-snapshot.d"],
@@ -67,6 +67,7 @@ fn a_server_is_set_up_in_a_folder_and_a_deleted_token_stays_deleted() {
     )
     .has(0, "ACLToken");
     run(&group, "curia cluster init -rebuild prod").has(1, "s1 still answers");
+    the_cluster_is_asked(&group, &agent);
 
     let plan: Value = serde_json::from_str(&read(&group.home().join("prod/cluster.json"))).unwrap();
     let dns = plan["machines"]["s1"]["tokens"]["dns"]["accessor"]
@@ -83,6 +84,7 @@ fn a_server_is_set_up_in_a_folder_and_a_deleted_token_stays_deleted() {
         &format!(". prod/env; curia acl token read -id={dns}"),
     )
     .has(1, "not found");
+    run(&group, INSTALL).has(1, "a token of s1 was revoked");
     run(&group, &INSTALL.replace("bundle", "bundle -replace")).has(0, "secrets.hcl.previous");
     assert!(dir.join("curia.d/own.hcl").exists() && !dir.join("curia.d/bootstrap.hcl").exists());
 
@@ -93,6 +95,152 @@ fn a_server_is_set_up_in_a_folder_and_a_deleted_token_stays_deleted() {
     );
     run(&group, &other).has(1, "has the data of another cluster");
     assert_eq!(digest(&group, "s 1/curia.d"), before);
+    // That folder cannot verify the server's certificate.
+    run(&group, "curia cluster init -rebuild other").has(1, "s1 still answers");
+    run(
+        &group,
+        &format!("curia cluster finish -timeout=1ms -http-addr={ip}:8501 other"),
+    )
+    .has(1, "cannot establish HTTPS");
+
+    let moved = INSTALL.replace("prod s1", &format!("-replace prod s1={}", group.ip(1)));
+    run(
+        &group,
+        &moved.replace("bundle", &format!("bundle -http-addr={ip}:8501")),
+    )
+    .has(0, "restart the agent once");
+}
+
+fn the_cluster_is_asked(group: &Group, agent: &Running) {
+    let is_valid = |folder: &str| {
+        let plan: Value =
+            serde_json::from_str(&read(&group.home().join(folder).join("cluster.json"))).unwrap();
+        let secret = &plan["machines"]["s1"]["tokens"]["agent"]["secret"];
+        run(
+            group,
+            &format!(". prod/env; curia acl token read -self -token={secret}"),
+        )
+        .code
+            == Some(0)
+    };
+    run(
+        group,
+        "cp -r prod older; curia cluster bundle -replace -https-name=a.example prod s1 >/dev/null",
+    )
+    .has(0, "management token");
+    assert!(is_valid("prod"));
+    run(group, "curia cluster finish -timeout=1ms prod")
+        .has(1, "has not reported its newest tokens");
+    assert!(is_valid("older"));
+    run(group, "curia cluster bundle older s1").has(1, "s1 has newer tokens");
+    run(group, "curia cluster list -needs=bundle prod").has(0, "s1");
+    run(group, INSTALL).has(0, "server.pem.previous");
+    agent.signal(libc::SIGHUP);
+    let finishing = shell(
+        group.home(),
+        "until curia cluster finish -timeout=1ms prod >>out; grep -q joined out; do sleep 0.1; done; cat out",
+    );
+    finish(finishing, "").has(0, "Revoked the token");
+    assert!(!is_valid("older"));
+    for name in ["s1", "s1.node.consul", "consul.service.consul", "a.example"] {
+        run(
+            group,
+            &format!(". prod/env; curia kv get -tls-server-name={name} a"),
+        )
+        .has(0, "1");
+    }
+}
+
+#[test]
+fn the_operators_own_settings_are_judged_and_files_are_kept() {
+    let group = initialized();
+    run(
+        &group,
+        &INSTALL.replace("bundle", "bundle -https-name=a.example"),
+    )
+    .has(0, "Installed");
+    let dir = group.home().join("s 1/curia.d");
+    let certificate = read(&dir.join("server.pem"));
+    run(&group, &INSTALL.replace("bundle", "bundle -https-name=")).has(0, "[\"a.example\"]");
+    for (file, setting, code, text) in [
+        (
+            "99.hcl",
+            r#"data_dir = "/fast""#,
+            0,
+            "data_dir has no effect",
+        ),
+        (
+            "z.hcl",
+            "verify_outgoing = false",
+            0,
+            "verify_outgoing has no effect",
+        ),
+        (
+            "z.hcl",
+            r#"acl { default_policy = "allow" }"#,
+            0,
+            "acl.default_policy: this switches",
+        ),
+        (
+            "z.hcl",
+            r#"datacenter = "dc2""#,
+            1,
+            "datacenter: the folder has",
+        ),
+        (
+            "z.hcl",
+            r#"encrypt = "AAAAAAAAAAAAAAAAAAAAAA==""#,
+            1,
+            "encrypt: the other agents",
+        ),
+        ("z.hcl", "acl { enabled = false }", 1, "acl.enabled"),
+        ("a.hcl", "ports { server = 9300 }", 1, "ports.server"),
+        ("a.hcl", r#"domain = "example""#, 1, "domain"),
+    ] {
+        fs::write(dir.join(file), setting).unwrap();
+        let (before, text) = (digest(&group, "s 1"), format!("{file}: {text}"));
+        run(&group, INSTALL).has(code, &text);
+        assert_eq!(digest(&group, "s 1") == before, code == 1, "{setting}");
+        if text.ends_with("effect") {
+            run(&group, "curia validate 's 1/curia.d'").has(0, &text);
+        }
+        fs::remove_file(dir.join(file)).unwrap();
+    }
+    assert_eq!(read(&dir.join("server.pem.previous.1")), certificate);
+    assert!(
+        !run(&group, "curia validate 's 1/curia.d'")
+            .err
+            .contains("skipping")
+    );
+
+    let edit = "mkdir fast; grep -Eom1 '[0-9a-f-]{36}' 's 1/curia.d/curia.hcl' >fast/node-id; \
+                sed -i 's,s 1/data,fast,' 's 1/curia.d/curia.hcl'";
+    run(&group, &format!("{edit}; {INSTALL}")).has(1, "would change data_dir");
+}
+
+#[test]
+fn a_folder_keeps_its_place_its_group_and_its_former_secrets() {
+    let group = Group::empty();
+    let init = format!(
+        "mkdir prod; cd prod; curia cluster init . s1={}; ls",
+        group.ip(0)
+    );
+    run(&group, &init).has(0, "cluster.json");
+    // Release 0.7 has no state.json.
+    let before = read(&group.home().join("prod/cluster.json"));
+    run(
+        &group,
+        "rm prod/state.json; chmod -R g+rwX prod; curia cluster init -rebuild prod",
+    )
+    .has(0, "previous");
+    assert_eq!(
+        read(&group.home().join("prod/previous/cluster.json.1")),
+        before
+    );
+    assert_eq!(run(&group, "find prod ! -perm -060 -o -perm /007").out, "");
+    let short =
+        "cd prod; rm *.pem; curia tls ca create -days=15; curia cluster bundle . s1 >/dev/null";
+    run(&group, short).has(0, "the CA expires in 1");
 }
 
 #[test]
@@ -133,6 +281,14 @@ fn a_mistake_gets_its_own_error_and_changes_no_folder() {
         ("bundle -role=client prod web", "needs its IP address"),
         ("bundle -role=server prod far", "far is a client agent"),
         ("bundle prod s1=10.0.0.1", "use -replace"),
+        ("init new s1=10.0.0.1 -shards=2", "must come before"),
+        ("init -drill=prod new d1=203.0.113.9", "machines of its own"),
+        ("init -recover new <far", "lacks the files of a server"),
+        (
+            "finish -http-addr=http://127.0.0.1:1 prod",
+            "only over HTTPS",
+        ),
+        ("bundle -https-name='a b' prod s1", "not a DNS name"),
         ("remove prod s1", "too few servers"),
         (
             "install -dir=new <far",

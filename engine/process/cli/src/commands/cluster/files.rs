@@ -4,56 +4,84 @@
 
 use std::net::SocketAddr;
 
-use curia_config::SERVER_PORT;
+use curia_config::{AgentConfig, SERVER_PORT};
+use wire::texts::GENERATED_FILE;
 
-use super::plan::{Machine, Phase, Plan, Purpose, Role};
+use super::{
+    folder::Folder,
+    plan::{Machine, Phase, Plan, Purpose, Role},
+    rotation::Rotation,
+};
 
 pub(super) const HTTPS_PORT: u16 = 8501;
+pub(super) const DOMAIN: &str = "consul";
+/// The keys of `node_meta` by which an agent reports its bundle.
+pub(super) const ROUND_META: &str = "curia-cluster-round";
+pub(super) const TOKENS_META: &str = "curia-cluster-tokens";
 
 /// The two directories below `/etc`.
 pub(super) const AGENT_DIR: &str = "curia.d";
 pub(super) const SNAPSHOT_DIR: &str = "curia-snapshot.d";
+pub(super) const SETTINGS: &str = "curia.d/curia.hcl";
+pub(super) const SECRETS: &str = "curia.d/secrets.hcl";
+pub(super) const AUTHORITIES: &str = "curia.d/ca.pem";
+pub(super) const CERTIFICATE: &str = "curia.d/server.pem";
+pub(super) const CERTIFICATE_KEY: &str = "curia.d/server-key.pem";
+pub(super) const BACKUP_TOKEN: &str = "curia-snapshot.d/token.hcl";
 /// Only the bundles of a cluster that has yet to form have this file.
 pub(super) const BOOTSTRAP: &str = "curia.d/bootstrap.hcl";
 pub(super) const DATA_DIR: &str = "/var/lib/curia";
-
-const HEADER: &str = "# Written by `curia cluster install`, which replaces this file. Put your own settings into another one.\n";
 
 /// A path below `/etc`, and the file's text.
 pub(super) type File = (String, String);
 
 /// The files of a machine. `identity`: a server's certificate and key.
 pub(super) fn of(
-    plan: &Plan,
+    folder: &Folder,
     name: &str,
-    machine: &Machine,
     ca: String,
     identity: Option<[String; 2]>,
 ) -> Vec<File> {
-    let hcl = |dir: &str, name: &str, text: String| {
-        (format!("{dir}/{name}.hcl"), format!("{HEADER}{text}"))
+    let (plan, machine) = (&folder.plan, &folder.plan.machines[name]);
+    let hcl = |path: &str, text: String| {
+        let header = format!(
+            "{GENERATED_FILE}, which replaces this file. Put your own settings into another one.\n"
+        );
+        (path.to_owned(), header + &text)
     };
-    let pem = |name: &str, text: String| (format!("{AGENT_DIR}/{name}.pem"), text);
     let role = match machine.role {
         Role::Server => server(plan, machine),
         Role::Client => CLIENT.to_owned(),
     };
     let mut files = vec![
-        hcl(AGENT_DIR, "curia", common(plan, name, machine) + &role),
-        hcl(AGENT_DIR, "secrets", secrets(plan, machine)),
-        pem("ca", ca),
+        hcl(SETTINGS, common(plan, name, machine) + &role),
+        (AUTHORITIES.to_owned(), ca),
     ];
     if let Some([certificate, key]) = identity {
-        files.extend([pem("server", certificate), pem("server-key", key)]);
+        files.extend([
+            (CERTIFICATE.to_owned(), certificate),
+            (CERTIFICATE_KEY.to_owned(), key),
+        ]);
     }
     if machine.role == Role::Server && plan.phase != Phase::Running {
-        files.push((BOOTSTRAP.to_owned(), HEADER.to_owned() + &bootstrap(plan)));
+        files.push(hcl(BOOTSTRAP, bootstrap(plan)));
     }
     if let Some(token) = machine.tokens.get(&Purpose::Backup) {
         let text = format!("snapshot_agent {{\n  token = \"{}\"\n}}\n", token.secret);
-        files.push(hcl(SNAPSHOT_DIR, "token", text));
+        files.push(hcl(BACKUP_TOKEN, text));
     }
+    // Last, so that an agent never reports a bundle whose installation was interrupted.
+    files.push(hcl(SECRETS, secrets(folder, machine)));
     files
+}
+
+/// The round of the bundle in a configuration.
+pub(super) fn round_of(config: &AgentConfig) -> u32 {
+    config
+        .node_meta
+        .get(ROUND_META)
+        .and_then(|it| it.parse().ok())
+        .unwrap_or(0)
 }
 
 fn common(plan: &Plan, name: &str, machine: &Machine) -> String {
@@ -79,7 +107,7 @@ retry_join = {servers:?}
 
 tls {{
   defaults {{
-    ca_file         = "/etc/{AGENT_DIR}/ca.pem"
+    ca_file         = "/etc/{AUTHORITIES}"
     verify_outgoing = true
   }}
   internal_rpc {{ verify_server_hostname = true }}
@@ -107,8 +135,8 @@ addresses {{ https = "{address}" }}
 ports     {{ https = {HTTPS_PORT} }}
 tls {{
   defaults {{
-    cert_file = "/etc/{AGENT_DIR}/server.pem"
-    key_file  = "/etc/{AGENT_DIR}/server-key.pem"
+    cert_file = "/etc/{CERTIFICATE}"
+    key_file  = "/etc/{CERTIFICATE_KEY}"
   }}
   internal_rpc {{ verify_incoming = true }}
 }}
@@ -126,7 +154,7 @@ auto_encrypt { tls = true }
 dns_config   { use_cache = true }    # known names resolve while no server answers
 ";
 
-fn secrets(plan: &Plan, machine: &Machine) -> String {
+fn secrets(folder: &Folder, machine: &Machine) -> String {
     let secret = |purpose| {
         machine
             .tokens
@@ -134,16 +162,23 @@ fn secrets(plan: &Plan, machine: &Machine) -> String {
             .map_or("", |token| &token.secret)
     };
     let (agent, dns) = (secret(Purpose::Agent), secret(Purpose::Dns));
-    let (key, recovery) = (&plan.cluster_key, &machine.recovery_secret);
+    let (key, recovery) = (&folder.plan.cluster_key, &machine.recovery_secret);
+    let accepted = folder.rotation.as_ref().and_then(Rotation::accepted_key);
+    let accepted = accepted.map_or_else(String::new, |it| format!("encrypt_accept = [\"{it}\"]\n"));
+    let (round, mark) = (folder.state.round, machine.tokens_mark());
     format!(
         r#"encrypt = "{key}"
-
+{accepted}
 acl {{
   tokens {{
     agent          = "{agent}"
     dns            = "{dns}"
     agent_recovery = "{recovery}"
   }}
+}}
+node_meta {{
+  {ROUND_META}  = "{round}"
+  {TOKENS_META} = "{mark}"
 }}
 "#
     )

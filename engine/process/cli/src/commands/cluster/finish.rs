@@ -1,118 +1,98 @@
-//! `curia cluster finish`: brings the cluster's tokens up to date, and waits for all machines and for a backup.
+//! `curia cluster finish`: brings the cluster's tokens up to date, and waits for the changed machines and for a backup.
 
 use std::{
-    net::IpAddr,
     path::PathBuf,
-    thread,
     time::{Duration, Instant},
 };
 
 use clap::Args;
 use curia_membership::status::Verdict;
-use curia_runtime::monitor::line::escape_controls;
+use curia_runtime::{clock::unix_time, monitor::line::escape_controls};
 use serde_json::Value;
 
 use super::{
-    folder::{ENV, Folder, MANAGEMENT_TOKEN},
-    init::restore_command,
-    install_command,
-    plan::{Phase, Role},
-    shell_word,
-    tokens::{self, Outcome},
+    access::{Access, SEARCH_TIMEOUT},
+    folder::{ENV, Folder},
+    install_command, management,
+    standing::{Observed, Standing, observe},
+    survey::{self, Survey},
+    tokens::{self, Listing},
+    wait::{self, none_of, wait},
 };
 use crate::{
     client::Client,
     commands::status,
     error::CliError,
-    format::{
-        durations,
-        output::{note, say},
-    },
+    format::output::{note, say},
 };
 
-/// Between two attempts of a step.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Longest wait for the leader to create the bootstrap token after a restore.
-const RECREATION_MAX: Duration = Duration::from_secs(15);
-/// Serf's status of a live member.
-const ALIVE: u64 = 1;
-/// Most machines that one message names.
-const NAMED_MAX: usize = 10;
+/// For an unchanged machine that no server hears to attach, or to be marked as failed.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Creates and revokes the machines' tokens, waits for all machines and a backup, and shows the status.
+/// Creates and revokes the machines' tokens, waits for changed machines and a backup, and shows the status.
 ///
 ///   curia cluster finish prod
 ///
-/// Run it after you have added, replaced or removed a machine. It reaches the servers on port 8501.
-/// A token that you have deleted is not created again.
+/// Run it after the set-up, after a restore, and after you have replaced or removed a machine. Other
+/// machines that are down cause only a warning. A token that you have deleted is not created again.
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct FinishFlags {
     /// Longest wait for each step
-    #[arg(long, value_name = "DURATION", default_value = "2m")]
-    timeout: String,
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = wait::timeout)]
+    timeout: Duration,
+    #[command(flatten)]
+    access: Access,
     /// The folder of `curia cluster init`
     folder: PathBuf,
 }
 
+/// Each attempt opens the folder and finds a server anew, so that a missing machine can get its bundle meanwhile.
 pub(super) fn run(flags: &FinishFlags) -> Result<(), CliError> {
-    let timeout = durations::parse(&flags.timeout).ok_or_else(|| {
-        CliError(format!(
-            "Error: -timeout={:?}: give a duration such as 90s or 5m",
-            flags.timeout
-        ))
+    let FinishFlags {
+        timeout,
+        access,
+        folder: path,
+    } = flags;
+    let folder = Folder::open(path)?.unlocked();
+    folder.management_secret()?;
+    let has_control = wait(*timeout, "the servers", || {
+        let server = access.find(&Folder::peek(path)?, SEARCH_TIMEOUT)?;
+        management::take_control(&mut Folder::open(path)?, &server)
     })?;
-    // The folder is not locked during the long waits, so that a missing machine can get its bundle.
-    let folder = Folder::open(&flags.folder)?;
-    folder.unlock();
-    let secret = folder.read(MANAGEMENT_TOKEN)?.trim().to_owned();
-    let server = wait(timeout, "a leader", || server_with_leader(&folder, &secret))?;
-    let client = folder.client(server, &secret)?;
-
-    let mut folder = Folder::open(&flags.folder)?;
-    take_control(&mut folder, server, &secret, timeout)?;
-    let Outcome {
-        without_token,
-        unknown,
-        backup_index,
-    } = wait(timeout, "the tokens", || {
-        tokens::reconcile(&mut folder, &client)
-    })?;
-    folder.save()?;
-    folder.unlock();
-    for (accessor, description) in &unknown {
-        note(format_args!(
-            "Warning: the folder does not know the token {accessor}, {description:?}; use the folder's newest copy, or \
-             delete that token"
-        ));
+    if !has_control {
+        return Err(management::missing(&folder));
     }
-    if !without_token.is_empty() {
-        let commands = without_token
-            .iter()
-            .map(|name| format!("\n  {}", install_command(&folder, "-replace ", name)));
-        return Err(CliError(format!(
-            "Error: a token of {} was deleted, or lost by a restore. Take such a machine out with `curia cluster \
-             remove`, or give it new tokens, and then run this command again:{}",
-            without_token.join(", "),
-            String::from_iter(commands)
-        )));
-    }
-
-    wait(timeout, "the machines", || all_joined(&folder, &client))?;
-    say(format!(
-        "All {} machines have joined",
-        folder.plan.machines.len()
-    ))?;
-    warn_of_unknown_servers(&folder, &client)?;
-    let backup = wait(timeout, "a backup", || {
-        last_backup(&client, backup_index.unwrap_or(0))
+    let (folder, listing, _) = wait(*timeout, "the tokens", || reconcile(flags))?;
+    report_tokens(&folder, &listing)?;
+    let began = Instant::now();
+    let (folder, survey) = wait(*timeout, "the machines", || {
+        let (folder, _, survey) = reconcile(flags)?;
+        none_of(&awaited(
+            &folder,
+            &survey,
+            began.elapsed() < ATTACH_TIMEOUT.min(*timeout),
+        ))?;
+        Ok((folder, survey))
     })?;
-    say(backup)?;
+    report_machines(&folder, &survey)?;
+    let index = listing.backup_index(&folder.plan);
+    say(wait(*timeout, "a backup", || {
+        last_backup(&access.connect(&folder)?, index)
+    })?)?;
+    if folder.rotation.is_some() {
+        note(
+            "Warning: a rotation is unfinished, so old secrets are still valid; go on with `curia cluster rotate`",
+        );
+    }
     say(format!(
         "Next, copy the folder to a safe place, and connect your shell to the cluster: . {}\n",
-        shell_word(&folder.absolute(ENV))
+        folder.file_word(ENV)
     ))?;
-    match status::print(client, false)? {
+    match status::print(
+        wait(*timeout, "the servers", || access.connect(&folder))?,
+        false,
+    )? {
         Verdict::Healthy | Verdict::Warning => Ok(()),
         Verdict::Critical | Verdict::Unknown => Err(CliError(
             "Error: the cluster is not healthy; see its status above".into(),
@@ -120,168 +100,115 @@ pub(super) fn run(flags: &FinishFlags) -> Result<(), CliError> {
     }
 }
 
-/// Repeats `step` until it succeeds, and shows each new reason why it has not.
-fn wait<T>(
-    timeout: Duration,
-    what: &str,
-    mut step: impl FnMut() -> Result<T, CliError>,
-) -> Result<T, CliError> {
-    let (began, mut shown) = (Instant::now(), String::new());
-    loop {
-        let why = match step() {
-            Ok(done) => return Ok(done),
-            Err(CliError(why)) => why,
-        };
-        if began.elapsed() >= timeout {
-            let waited = durations::print(timeout);
-            return Err(CliError(format!(
-                "Error: waited {waited} for {what}: {why}\nThen run this command again."
-            )));
-        }
-        if why != shown {
-            note(format_args!("Waiting for {what}: {why}"));
-            shown = why;
-        }
-        thread::sleep(PAUSE);
-    }
-}
-
-/// The address of a server that knows a leader.
-fn server_with_leader(folder: &Folder, secret: &str) -> Result<IpAddr, CliError> {
-    let mut silent = String::new();
-    for (name, address) in folder.plan.servers() {
-        match folder
-            .client(address, secret)?
-            .get("/v1/status/leader", &[])
-        {
-            Ok(reply) => {
-                if reply
-                    .json::<String>()
-                    .is_ok_and(|leader| !leader.is_empty())
-                {
-                    return Ok(address);
-                }
+/// Revokes the tokens that no machine of the folder still runs with, and creates those that never existed.
+fn reconcile(flags: &FinishFlags) -> Result<(Folder, Listing, Survey), CliError> {
+    let mut folder = Folder::open(&flags.folder)?;
+    let client = flags.access.connect(&folder)?;
+    let (mut listing, survey) = (Listing::fetch(&client)?, survey::take(&client)?);
+    let (mut due, mut settled) = (folder.plan.revoked.clone(), Vec::new());
+    for machine in observe(&folder, &survey) {
+        match machine.standing() {
+            Standing::OldTokens => {
+                due.retain(|it| !folder.state.superseded(machine.name).contains(it))
             }
-            Err(error) => {
-                silent += &format!(
-                    "\n  {name}: {error}:\n    {}",
-                    install_command(folder, "", &name)
-                )
-            }
+            Standing::Joined | Standing::Down => settled.push(machine.name.to_owned()),
+            _ => {}
         }
     }
-    Err(CliError(if silent.is_empty() {
-        "all servers answer, and none has a leader. If that lasts, check their logs, and that they reach each other's port 8300".into()
-    } else {
-        format!("not all servers answer{silent}")
-    }))
-}
-
-/// Ends with a valid management token, and without the bootstrap token.
-fn take_control(
-    folder: &mut Folder,
-    server: IpAddr,
-    secret: &str,
-    timeout: Duration,
-) -> Result<(), CliError> {
-    let bootstrap = folder.client(server, &folder.plan.bootstrap_secret)?;
-    let management = folder.client(server, secret)?;
-    let phase = folder.plan.phase;
-    let has_management = wait(timeout, "the first token", || {
-        if tokens::own_accessor(&management)?.is_some() {
-            return Ok(true);
-        }
-        if phase == Phase::New {
-            tokens::create_management(&bootstrap, secret)?;
-        }
-        Ok(phase == Phase::New)
-    })?;
-    if !has_management {
-        let file = folder.absolute(MANAGEMENT_TOKEN);
-        return Err(CliError(if phase == Phase::Rebuilding {
-            format!(
-                "Error: the cluster lacks the token in {file:?}. Restore an archive of the lost cluster first, and \
-                 then run this command again:\n  {}",
-                restore_command(folder)
-            )
-        } else {
-            format!(
-                "Error: the cluster lacks the token in {file:?}; put a valid management token into that file"
-            )
-        }));
-    }
-    // After a restore, the leader needs a moment to create the bootstrap token again. An older copy of the folder finds
-    // it deleted for good.
-    if phase == Phase::Rebuilding {
-        let began = Instant::now();
-        while began.elapsed() < timeout.min(RECREATION_MAX)
-            && tokens::own_accessor(&bootstrap)?.is_none()
-        {
-            thread::sleep(PAUSE);
-        }
-    }
-    folder.plan.phase = Phase::Running;
+    listing.revoke(&client, &due)?;
+    tokens::create_all(&mut folder, &client, &mut listing)?;
+    folder
+        .state
+        .changed
+        .retain(|name, _| !settled.contains(name));
     folder.save()?;
-    wait(timeout, "the deletion of the bootstrap token", || {
-        let Some(accessor) = tokens::own_accessor(&bootstrap)? else {
-            return Ok(());
-        };
-        tokens::delete(&management, &accessor)?;
-        say("Deleted the bootstrap token; the management token is only in the folder")
-    })
+    Ok((folder.unlocked(), listing, survey))
 }
 
-/// Succeeds if every machine is a live member at its address, and every server votes.
-fn all_joined(folder: &Folder, client: &Client) -> Result<(), CliError> {
-    let members: Vec<Value> = client.get("/v1/agent/members", &[])?.json()?;
-    let raft: Value = client.get("/v1/operator/raft/configuration", &[])?.json()?;
-    let peers = raft["Servers"].as_array().map_or(&[][..], Vec::as_slice);
-    let mut lines = Vec::new();
-    for (name, machine) in &folder.plan.machines {
-        let address = machine.address.to_string();
-        let is_it =
-            |it: &Value| it["Name"] == *name && it["Addr"] == address && it["Status"] == ALIVE;
-        let votes = Vec::from_iter(
-            peers
-                .iter()
-                .filter(|it| it["Node"] == *name)
-                .map(|it| it["Voter"] == true),
-        );
-        if !members.iter().any(is_it) {
-            let command = install_command(folder, "", name);
-            lines.push(format!(
-                "{name} has not joined. If that lasts, check its log, or install it: {command}"
-            ));
-        } else if machine.role == Role::Server && votes != [true] {
-            lines.push(format!("{name} does not vote yet"));
-        }
+fn report_tokens(folder: &Folder, listing: &Listing) -> Result<(), CliError> {
+    for token in listing
+        .foreign(&folder.plan)
+        .filter(|it| it.owner().is_some())
+    {
+        note(format_args!(
+            "Warning: the folder does not know the token {token}; use the folder's newest copy, or delete that token"
+        ));
     }
-    if lines.is_empty() {
+    let lacking = folder
+        .plan
+        .machines
+        .iter()
+        .filter(|(_, it)| listing.has_lost_token(it));
+    let names = Vec::from_iter(lacking.map(|(name, _)| name.as_str()));
+    if names.is_empty() {
         return Ok(());
     }
-    let count = lines.len();
-    lines.truncate(NAMED_MAX);
+    let commands = names
+        .iter()
+        .map(|name| format!("\n  {}", install_command(folder, "-replace ", name)));
     Err(CliError(format!(
-        "{count} of {} not ready\n  {}",
-        folder.plan.machines.len(),
-        lines.join("\n  ")
+        "Error: a token of {} was deleted, or lost by a restore. Take such a machine out with `curia cluster \
+         remove`, or give it new tokens, and then run this command again:{}",
+        names.join(", "),
+        String::from_iter(commands)
     )))
 }
 
-fn warn_of_unknown_servers(folder: &Folder, client: &Client) -> Result<(), CliError> {
-    let raft: Value = client.get("/v1/operator/raft/configuration", &[])?.json()?;
-    let names = raft["Servers"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|it| it["Node"].as_str());
-    for name in names.filter(|name| !folder.plan.machines.contains_key(*name)) {
-        note(format_args!(
-            "Warning: the server {name:?} is not in the folder, and still receives all data; if you have removed it, \
-             stop it, and run `curia force-leave -prune NAME`"
-        ));
+/// A line for each machine that is worth waiting for.
+fn awaited(folder: &Folder, survey: &Survey, may_attach: bool) -> Vec<String> {
+    let mut machines = observe(folder, survey);
+    machines.retain(|it| match it.standing() {
+        Standing::OldTokens if folder.state.changed.contains_key(it.name) => true,
+        Standing::Unheard if may_attach => true,
+        _ => folder.state.awaits(it.name, unix_time().as_secs()),
+    });
+    machines
+        .iter()
+        .filter_map(|it| problem(folder, it))
+        .collect()
+}
+
+fn problem(folder: &Folder, machine: &Observed<'_>) -> Option<String> {
+    let (name, install) = (machine.name, install_command(folder, "", machine.name));
+    Some(match machine.standing() {
+        Standing::Joined => return None,
+        Standing::Absent => {
+            format!("{name} has not joined. If that lasts, check its log, or install it: {install}")
+        }
+        Standing::OldTokens => format!(
+            "{name} has not reported its newest tokens, so its old ones stay valid. If that lasts, install it: {install}"
+        ),
+        Standing::OldAddress => {
+            format!("{name} runs at another address than the folder's; restart its agent")
+        }
+        Standing::Unheard if machine.seen.is_server => format!("{name} does not answer"),
+        Standing::Unheard => format!(
+            "no server hears {name}. If that lasts, as when the servers have new addresses, install it and restart \
+             its agent: {install}"
+        ),
+        Standing::Down => format!("{name} is down"),
+        Standing::NoVote => format!("{name} does not vote yet"),
+    })
+}
+
+fn report_machines(folder: &Folder, survey: &Survey) -> Result<(), CliError> {
+    let machines = observe(folder, survey);
+    let problems = Vec::from_iter(machines.iter().filter_map(|it| problem(folder, it)));
+    for problem in &problems {
+        note(format_args!("Warning: {problem}"));
     }
-    Ok(())
+    for (name, seen) in survey {
+        if seen.is_server && !folder.plan.machines.contains_key(name) {
+            note(format_args!(
+                "Warning: the server {name:?} is not in the folder, and still receives all data; if you have removed it, \
+                 stop it, and run `curia force-leave -prune NAME`"
+            ));
+        }
+    }
+    say(match (machines.len(), problems.len()) {
+        (all, 0) => format!("All {all} machines have joined"),
+        (all, others) => format!("{} of {all} machines are ready", all - others),
+    })
 }
 
 /// Describes a backup that has ended after `index`. A restored catalog also has the checks of the lost cluster.

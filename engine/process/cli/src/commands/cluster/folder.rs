@@ -1,28 +1,36 @@
-//! The operator's private folder: its files, its lock, and how it is created.
+//! The operator's private folder: its files, and its lock.
+//!
+//! Invariant: a file is copied to `previous/` before it loses a secret or a node ID.
 
 use std::{
     fs::{self, File},
     io,
-    net::{IpAddr, SocketAddr},
-    os::unix::fs::PermissionsExt,
+    net::SocketAddr,
     path::{self, Path, PathBuf},
 };
 
-use curia_io::{owned_dir::replace_file, private};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{
+    authority,
+    document::{self, text_of},
     files::HTTPS_PORT,
     plan::{FORMAT, Phase, Plan, random_id},
+    rotation::{Rotation, Step},
     shell_word,
+    state::State,
+    storage,
 };
 use crate::{
-    client::Client,
-    commands::tls::authority,
+    commands::tls,
     error::{CliError, Context},
 };
 
 const PLAN: &str = "cluster.json";
+const STATE: &str = "state.json";
+/// The manual's loop runs while this file exists.
+const ROTATION: &str = "rotation.json";
 /// The names of `curia tls ca create`, so that `curia tls cert create` works in the folder.
 pub(super) const CA: &str = "consul-agent-ca.pem";
 pub(super) const CA_KEY: &str = "consul-agent-ca-key.pem";
@@ -32,12 +40,14 @@ pub(super) const RESTORE_TOKEN: &str = "restore.token";
 /// Shell variables for the other commands.
 pub(super) const ENV: &str = "env";
 
-/// An open folder. Other commands wait until it is dropped.
+/// An open folder. Other commands wait until it is dropped or unlocked.
 pub(super) struct Folder {
     /// As the operator has named it.
     path: PathBuf,
     pub(super) plan: Plan,
-    lock: File,
+    pub(super) state: State,
+    pub(super) rotation: Option<Rotation>,
+    lock: Option<File>,
 }
 
 impl Folder {
@@ -46,29 +56,25 @@ impl Folder {
         fs::symlink_metadata(path.join(PLAN)).is_ok()
     }
 
-    /// Creates the folder with a new CA, completely or not at all.
-    pub(super) fn create(path: &Path, plan: &Plan) -> Result<Self, CliError> {
-        let [ca, ca_key] = authority::usual()?;
-        let files = [
+    /// Creates the folder with a new CA and a new management token.
+    pub(super) fn create(path: &Path, plan: &Plan, state: &State) -> Result<Self, CliError> {
+        let [ca, ca_key] = tls::authority::usual()?;
+        let files = vec![
             (CA, ca),
             (CA_KEY, ca_key),
             (MANAGEMENT_TOKEN, random_id() + "\n"),
-            (PLAN, text_of(plan)),
         ];
-        let create = || {
-            let path = path::absolute(path)?;
-            let parent = path.parent().unwrap_or(&path);
-            let draft = tempfile::Builder::new()
-                .prefix(".curia-cluster")
-                .tempdir_in(parent)?;
-            fs::set_permissions(draft.path(), fs::Permissions::from_mode(private::DIR_MODE))?;
-            files
-                .iter()
-                .try_for_each(|(name, text)| replace_file(draft.path(), name, text.as_bytes()))?;
-            fs::rename(draft.path(), &path)?;
-            File::open(parent)?.sync_all()
-        };
-        create().map_err(|error| {
+        Self::create_with(path, plan, state, files)
+    }
+
+    pub(super) fn create_with(
+        path: &Path,
+        plan: &Plan,
+        state: &State,
+        mut files: Vec<(&str, String)>,
+    ) -> Result<Self, CliError> {
+        files.extend([(STATE, text_of(state)), (PLAN, text_of(plan))]);
+        storage::create(path, &files).map_err(|error| {
             CliError(format!(
                 "Error: cannot create the folder {path:?}: {error}; name a new or empty directory"
             ))
@@ -76,87 +82,121 @@ impl Folder {
         Self::open(path)
     }
 
+    /// Locks and reads the folder, and completes an interrupted step of a rotation.
     pub(super) fn open(path: &Path) -> Result<Self, CliError> {
+        let lock = File::open(path).and_then(|dir| dir.lock().map(|()| dir));
+        let lock = Some(lock.map_err(|error| unreadable(&path.join(PLAN), &error))?);
+        let mut folder = Self {
+            lock,
+            ..Self::peek(path)?
+        };
+        if folder.rotation.is_some() {
+            folder.save()?;
+        }
+        Ok(folder)
+    }
+
+    /// Reads the folder without waiting for other commands. It cannot be saved.
+    pub(super) fn peek(path: &Path) -> Result<Self, CliError> {
         let file = path.join(PLAN);
-        let unreadable = |error: io::Error| {
-            CliError(format!(
-                "Error: cannot read {file:?}: {error}; name the folder that `curia cluster init` has created"
-            ))
-        };
-        let lock = File::open(path).map_err(unreadable)?;
-        lock.lock().map_err(unreadable)?;
-        let damaged = |error| {
-            CliError(format!(
-                "Error: {file:?} is damaged: {error}; restore the folder from your copy"
-            ))
-        };
-        let document: Value =
-            serde_json::from_slice(&fs::read(&file).map_err(unreadable)?).map_err(damaged)?;
-        if let Some(format) = document["format"]
-            .as_u64()
-            .filter(|it| *it != u64::from(FORMAT))
-        {
+        let format = load::<Value>(&file)?["format"].as_u64();
+        if let Some(format) = format.filter(|it| *it != u64::from(FORMAT)) {
             return Err(CliError(format!(
                 "Error: {file:?} has format {format}, and this release reads {FORMAT}; use a newer curia"
             )));
         }
-        // The error would quote the value that it cannot read.
-        let plan = serde_json::from_value(document).map_err(|_| {
-            CliError(format!(
-                "Error: {file:?} has a wrong or missing field; restore the folder from your copy"
-            ))
-        })?;
+        let plan: Plan = load(&file)?;
+        if plan.servers().is_empty() {
+            return Err(damaged(&file, "`machines` has no server"));
+        }
         Ok(Self {
             path: path.to_owned(),
             plan,
-            lock,
+            state: load_optional(&path.join(STATE))?.unwrap_or_default(),
+            rotation: load_optional(&path.join(ROTATION))?,
+            lock: None,
         })
     }
 
     /// Lets other commands use the folder, which this one then only reads.
-    pub(super) fn unlock(&self) {
-        // Otherwise the lock ends with this process.
-        let _ = self.lock.unlock();
+    pub(super) fn unlocked(self) -> Self {
+        Self { lock: None, ..self }
     }
 
-    /// Writes the plan, and the files that follow from it.
-    pub(super) fn save(&self) -> Result<(), CliError> {
-        let write = || {
-            replace_file(&self.path, PLAN, text_of(&self.plan).as_bytes())?;
-            replace_file(&self.path, ENV, self.env().as_bytes())?;
-            if self.plan.phase == Phase::Rebuilding {
-                return replace_file(
-                    &self.path,
-                    RESTORE_TOKEN,
-                    self.plan.bootstrap_secret.as_bytes(),
-                );
+    /// Writes the rotation, the state and the plan, and the files that follow from them.
+    pub(super) fn save(&mut self) -> Result<(), CliError> {
+        if let Some(rotation) = &self.rotation {
+            self.write(ROTATION, &text_of(rotation))?;
+            let present = Vec::from_iter(authority::trusted(self)?.iter().map(authority::text_of));
+            self.replace(CA, &rotation.authorities(present).concat())?;
+            if rotation.step >= Step::Use {
+                self.replace(CA_KEY, &rotation.new_ca_key)?;
             }
-            fs::remove_file(self.path.join(RESTORE_TOKEN)).or_else(|error| match error.kind() {
-                io::ErrorKind::NotFound => Ok(()),
-                _ => Err(error),
-            })
-        };
-        write().context(format_args!(
+            rotation.apply(&mut self.plan, &mut self.state);
+        }
+        (self.state.changed).retain(|name, _| self.plan.machines.contains_key(name));
+        (self.state.https_names).retain(|name, _| self.plan.machines.contains_key(name));
+        self.write(STATE, &text_of(&self.state))?;
+        if self.plan.has_secrets_of(&load(&self.path.join(PLAN))?) {
+            self.write(PLAN, &text_of(&self.plan))?;
+        } else {
+            self.replace(PLAN, &text_of(&self.plan))?;
+        }
+        self.write(ENV, &self.env())?;
+        if self.rotation.is_none() {
+            self.remove(ROTATION)?;
+        }
+        match self.plan.phase {
+            Phase::Rebuilding => self.write(RESTORE_TOKEN, &self.plan.bootstrap_secret),
+            _ => self.remove(RESTORE_TOKEN),
+        }
+    }
+
+    /// Writes a file, and keeps a copy of what it had.
+    pub(super) fn replace(&self, name: &str, text: &str) -> Result<(), CliError> {
+        if self.has(name) && self.read(name)? != text {
+            self.written(storage::keep(&self.path, name))?;
+        }
+        self.write(name, text)
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), CliError> {
+        assert!(self.lock.is_some(), "only a locked folder is written");
+        self.written(storage::write(
+            &self.path.join(name),
+            text.as_bytes(),
+            &self.path.join(PLAN),
+        ))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), CliError> {
+        if !self.has(name) {
+            return Ok(());
+        }
+        self.written(fs::remove_file(self.path.join(name)))
+    }
+
+    fn written(&self, outcome: io::Result<()>) -> Result<(), CliError> {
+        outcome.context(format_args!(
             "Error: cannot write to the folder {:?}",
             self.path
         ))
     }
 
     fn env(&self) -> String {
-        let servers = self.plan.servers();
-        let address = servers
-            .first()
-            .map(|(_, ip)| https_address(*ip).to_string())
-            .unwrap_or_default();
-        let [ca, token] =
-            [CA, MANAGEMENT_TOKEN].map(|name| shell_word(&self.absolute(name)).into_owned());
+        let first = SocketAddr::new(self.plan.servers()[0].1, HTTPS_PORT);
+        let [folder, ca, token] = ["", CA, MANAGEMENT_TOKEN].map(|name| self.file_word(name));
         format!(
-            "# Written by `curia cluster`. `. FOLDER/env` connects a shell's commands to the cluster.\n\
+            "# Written by `curia cluster`. `. FOLDER/env` connects a shell's commands to a server that answers.\n\
              # After the folder has moved, `curia cluster finish FOLDER` corrects the paths.\n\
-             export CONSUL_HTTP_ADDR='https://{address}'\n\
+             export CONSUL_HTTP_ADDR=\"$(command -v curia >/dev/null && curia cluster address {folder} || echo 'https://{first}')\"\n\
              export CONSUL_CACERT={ca}\n\
              export CONSUL_HTTP_TOKEN=\"$(cat {token})\"\n"
         )
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.path.join(name).exists()
     }
 
     pub(super) fn read(&self, name: &str) -> Result<String, CliError> {
@@ -168,6 +208,13 @@ impl Folder {
         })
     }
 
+    pub(super) fn management_secret(&self) -> Result<String, CliError> {
+        match self.read(MANAGEMENT_TOKEN)?.trim() {
+            "" => Err(damaged(&self.path.join(MANAGEMENT_TOKEN), "it is empty")),
+            secret => Ok(secret.to_owned()),
+        }
+    }
+
     /// A file's path from any directory.
     pub(super) fn absolute(&self, name: &str) -> String {
         let file = self.path.join(name);
@@ -177,22 +224,34 @@ impl Folder {
             .into_owned()
     }
 
+    /// That path as an argument of a command.
+    pub(super) fn file_word(&self, name: &str) -> String {
+        shell_word(&self.absolute(name)).into_owned()
+    }
+
     /// The folder as an argument of a command.
     pub(super) fn word(&self) -> String {
         shell_word(&self.path.to_string_lossy()).into_owned()
     }
-
-    /// A client of the server at `address`.
-    pub(super) fn client(&self, address: IpAddr, secret: &str) -> Result<Client, CliError> {
-        let client = Client::verified(https_address(address), &self.absolute(CA), secret)?;
-        Ok(client.with_remedy("Install its bundle, and check its log and the firewall"))
-    }
 }
 
-fn https_address(ip: IpAddr) -> SocketAddr {
-    SocketAddr::new(ip, HTTPS_PORT)
+fn load<T: DeserializeOwned>(file: &Path) -> Result<T, CliError> {
+    let text = fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
+    document::parse(&text).map_err(|why| damaged(file, &why))
 }
 
-fn text_of(plan: &Plan) -> String {
-    serde_json::to_string_pretty(plan).expect("a plan is plain data") + "\n"
+fn load_optional<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, CliError> {
+    file.exists().then(|| load(file)).transpose()
+}
+
+fn unreadable(file: &Path, error: &io::Error) -> CliError {
+    CliError(format!(
+        "Error: cannot read {file:?}: {error}; name the folder that `curia cluster init` has created"
+    ))
+}
+
+fn damaged(file: &Path, why: &str) -> CliError {
+    CliError(format!(
+        "Error: {file:?} is damaged: {why}; correct it, or restore the folder from your copy"
+    ))
 }

@@ -6,10 +6,13 @@ use clap::{Args, value_parser};
 use wire::limits::SHARDS_MAX;
 
 use super::{
-    folder::{ENV, Folder, RESTORE_TOKEN},
+    access::Access,
+    folder::Folder,
     install_command, parse_machine,
     plan::{Phase, Plan, check_label},
-    shell_word,
+    rebuild::{self, restore_command},
+    recover,
+    state::State,
 };
 use crate::{
     error::CliError,
@@ -20,6 +23,7 @@ use crate::{
 ///
 ///   curia cluster init prod s1=10.0.0.1 s2=10.0.0.2 s3=10.0.0.3
 ///   curia cluster init -rebuild prod    # after the loss of all servers
+///   curia cluster init -drill=prod drill d1=10.0.0.21
 ///
 /// Whoever can read the folder controls the cluster, and a rebuild needs it. Keep a copy in a safe
 /// place. An existing folder keeps its CA and its secrets.
@@ -31,25 +35,28 @@ pub(crate) struct InitFlags {
         long,
         value_name = "NAME",
         default_value = "dc1",
-        conflicts_with = "rebuild"
+        conflicts_with = "mode"
     )]
     datacenter: String,
     /// Number of shards, which cannot be changed later; one suits most clusters
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1,
-        conflicts_with = "rebuild"
-    )]
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "mode")]
     #[arg(value_parser = value_parser!(u16).range(1..=SHARDS_MAX as i64))]
     shards: u16,
     /// Prepares an existing folder for new, empty servers, into which you then restore an archive
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     rebuild: bool,
+    /// Creates a folder for a trial rebuild of the cluster whose folder is SOURCE. Neither of those changes
+    #[arg(long, group = "mode", value_name = "SOURCE")]
+    drill: Option<PathBuf>,
+    /// Makes the lost folder of a running cluster again, from a server's files on standard input
+    #[arg(long, group = "mode", conflicts_with = "servers")]
+    recover: bool,
+    #[command(flatten)]
+    access: Access,
     /// The folder
     folder: PathBuf,
     /// Each server's name and IP address [default with -rebuild: those of the lost servers]
-    #[arg(value_name = "NAME=ADDRESS", required_unless_present = "rebuild")]
+    #[arg(value_name = "NAME=ADDRESS", required_unless_present_any = ["rebuild", "recover"])]
     servers: Vec<String>,
 }
 
@@ -59,10 +66,11 @@ pub(super) fn run(flags: &InitFlags) -> Result<(), CliError> {
         .iter()
         .map(|text| server(text))
         .collect::<Result<Vec<_>, _>>()?;
-    let folder = if flags.rebuild {
-        rebuild(flags, servers)?
-    } else {
-        create(flags, &servers)?
+    let mut folder = match &flags.drill {
+        Some(source) => rebuild::drill(source, &flags.folder, &servers)?,
+        None if flags.recover => return recover::run(&flags.folder, &flags.access),
+        None if flags.rebuild => rebuild::after_loss(&flags.folder, &servers, &flags.access)?,
+        None => create(flags, &servers)?,
     };
     folder.save()?;
     let word = folder.word();
@@ -81,13 +89,6 @@ pub(super) fn run(flags: &InitFlags) -> Result<(), CliError> {
         ))?;
     }
     say(format!("  curia cluster finish {word}"))
-}
-
-/// The command that restores an archive during a rebuild.
-pub(super) fn restore_command(folder: &Folder) -> String {
-    let [env, token] =
-        [ENV, RESTORE_TOKEN].map(|name| shell_word(&folder.absolute(name)).into_owned());
-    format!(". {env} && curia snapshot restore -token-file={token} -grace=10m ARCHIVE")
 }
 
 fn server(text: &str) -> Result<(String, IpAddr), CliError> {
@@ -118,6 +119,7 @@ fn create(flags: &InitFlags, servers: &[(String, IpAddr)]) -> Result<Folder, Cli
         return Folder::create(
             &flags.folder,
             &Plan::new(&flags.datacenter, flags.shards, servers)?,
+            &State::default(),
         );
     }
     let folder = Folder::open(&flags.folder)?;
@@ -132,33 +134,4 @@ fn create(flags: &InitFlags, servers: &[(String, IpAddr)]) -> Result<Folder, Cli
          `curia cluster bundle`, or name a new folder",
         flags.folder
     )))
-}
-
-fn rebuild(flags: &InitFlags, given: Vec<(String, IpAddr)>) -> Result<Folder, CliError> {
-    let mut folder = Folder::open(&flags.folder)?;
-    let known = folder.plan.servers();
-    let servers = if given.is_empty() {
-        known.clone()
-    } else {
-        given
-    };
-    if folder.plan.phase == Phase::New {
-        note(
-            "Warning: this copy of the folder is from before `curia cluster finish`, and lacks all later changes",
-        );
-    }
-    if folder.plan.phase != Phase::Rebuilding || !folder.plan.has_servers(&servers) {
-        for (name, address) in &known {
-            note(format_args!("Checking that {name} is gone"));
-            let client = folder.client(*address, &folder.plan.bootstrap_secret)?;
-            if client.get("/v1/status/leader", &[]).is_ok() {
-                return Err(CliError(format!(
-                    "Error: the server {name} still answers at {address}, and a rebuild is only for the loss of all \
-                     servers; recover the cluster from that server, or stop it and move its data directory aside"
-                )));
-            }
-        }
-    }
-    folder.plan.rebuild(&servers)?;
-    Ok(folder)
 }

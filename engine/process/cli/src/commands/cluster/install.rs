@@ -3,8 +3,7 @@
 //! Invariant: nothing changes before every check has passed, and the data directory is only read.
 
 use std::{
-    collections::BTreeMap,
-    fs,
+    fs::{self, File, TryLockError},
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     time::Duration,
@@ -16,14 +15,16 @@ use curia_config::{AgentConfig, DataDir};
 use curia_runtime::clock::unix_time;
 
 use super::{
-    files::{AGENT_DIR, BOOTSTRAP, SNAPSHOT_DIR},
+    draft::Draft,
+    files::{AGENT_DIR, BACKUP_TOKEN, BOOTSTRAP, SECRETS, round_of},
+    own_settings,
     packing::{Bundle, Manifest},
     plan::{Role, check_label},
     target::Target,
 };
 use crate::{
     commands::tls::{CLOCK_SKEW, certificate},
-    config::{self, interfaces, sources},
+    config::{self, interfaces},
     error::{CliError, Context},
     format::{
         durations,
@@ -41,7 +42,8 @@ const CERTIFICATE_AGE_MAX: Duration = Duration::from_secs(certificate::DAYS as u
 ///
 /// It writes to /etc/curia.d, and on a server to /etc/curia-snapshot.d. Your own files there stay. It
 /// changes nothing if the bundle is damaged or for another machine, if the configuration would be
-/// invalid, or if the data directory has other data.
+/// invalid or would not fit the cluster, or if the data directory has other data. It never restarts a
+/// running agent, and says if that is needed.
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct InstallFlags {
@@ -68,24 +70,86 @@ pub(super) fn run(flags: &InstallFlags) -> Result<(), CliError> {
     check_label("a machine's name", name)?;
     check_address(manifest)?;
     check_clock(manifest, unix_time())?;
-    let config = validate(&bundle, &target)?;
-    if let DataDir::At(data_dir) = &config.data_dir {
-        check_data(data_dir, manifest)?;
+    let draft = Draft::of(&bundle, &target)?;
+    own_settings::check(&draft, manifest)?;
+    let (config, is_server) = (&draft.whole, *role == Role::Server);
+    check_data(data_dir(config), manifest)?;
+    let installed = config::validated(&[target.root.join(AGENT_DIR)], None).ok();
+    if let Some(installed) = &installed {
+        check_succession(installed, config, manifest)?;
+        own_settings::warn_of_lost_names(installed, config);
+    }
+    if is_server {
+        own_settings::warn_of_backup_token(&target)?;
     }
     config.warnings.iter().for_each(note);
-    // With that file, a server that has lost its data could form a second cluster.
-    if bundle.files.iter().all(|(path, _)| path != BOOTSTRAP) {
-        target.retire(BOOTSTRAP)?;
-    }
-    let mut has_new_backup_token = false;
-    for file in &bundle.files {
-        has_new_backup_token |= target.write(file)? && file.0.starts_with(SNAPSHOT_DIR);
-    }
+    let running = installed.filter(|it| is_in_use(data_dir(it)));
+    write(&bundle, &target)?;
     say(format!(
         "Installed the {role} {name} in {}",
         target.root.join(AGENT_DIR).display()
     ))?;
-    target.start(*role == Role::Server, has_new_backup_token)
+    target.start(is_server)?;
+    if let Some(running) = running {
+        advise_restart(&running, config);
+    }
+    Ok(())
+}
+
+fn write(bundle: &Bundle, target: &Target) -> Result<(), CliError> {
+    // With that file, a server that has lost its data could form a second cluster.
+    if bundle.file(BOOTSTRAP).is_none() {
+        target.retire(BOOTSTRAP)?;
+    }
+    bundle.files.iter().try_for_each(|file| match &*file.0 {
+        BACKUP_TOKEN => target.write_backup_token(file),
+        _ => target.write(file),
+    })
+}
+
+/// Says what a reload does not apply.
+fn advise_restart(running: &AgentConfig, new: &AgentConfig) {
+    let mut keys = running.awaiting_restart(new);
+    // A client agent learns of new servers only from one that it knows.
+    if new.is_client
+        && !new
+            .retry_join
+            .iter()
+            .any(|it| running.retry_join.contains(it))
+    {
+        keys.push("retry_join");
+    }
+    if keys.is_empty() {
+        return;
+    }
+    let when = match new.is_client {
+        true => String::new(),
+        false => format!(
+            " once `curia operator autopilot may-stop {}` approves",
+            new.node_name
+        ),
+    };
+    note(format_args!(
+        "Warning: restart the agent{when} (systemctl restart curia), because a reload does not apply: {}",
+        keys.join("; ")
+    ));
+}
+
+fn data_dir(config: &AgentConfig) -> &Path {
+    match &config.data_dir {
+        DataDir::At(path) => path,
+        DataDir::Temporary => unreachable!("no file can set -dev"),
+    }
+}
+
+/// Whether an agent runs on this data directory.
+fn is_in_use(data_dir: &Path) -> bool {
+    let lock = File::open(data_dir.join("lock"));
+    lock.is_ok_and(|it| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+fn belongs_to(data_dir: &Path, node_id: &str) -> bool {
+    fs::read_to_string(data_dir.join("node-id")).is_ok_and(|found| found.trim() == node_id)
 }
 
 fn check_address(Manifest { name, address, .. }: &Manifest) -> Result<(), CliError> {
@@ -129,46 +193,26 @@ fn check_clock(manifest: &Manifest, now: Duration) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The agent's configuration as it would be: the bundle's files, in a temporary directory, with the operator's own.
-fn validate(bundle: &Bundle, target: &Target) -> Result<AgentConfig, CliError> {
-    let staging = "Error: cannot use a temporary directory (TMPDIR chooses its place)";
-    let draft = tempfile::tempdir().context(staging)?;
-    let draft_dir = draft.path().join(AGENT_DIR);
-    curia_io::private::create_dir(&draft_dir).context(staging)?;
-    for (path, text) in bundle
-        .files
-        .iter()
-        .filter(|(path, _)| !path.starts_with(SNAPSHOT_DIR))
-    {
-        fs::write(draft.path().join(path), target.adapt(text, draft.path())).context(staging)?;
+/// Refuses a bundle that would undo a step of a rotation, or part the agent from its data.
+fn check_succession(
+    installed: &AgentConfig,
+    new: &AgentConfig,
+    Manifest { node_id, .. }: &Manifest,
+) -> Result<(), CliError> {
+    if installed.node_id == new.node_id && round_of(new) < round_of(installed) {
+        return Err(CliError(format!(
+            "Error: this machine has newer secrets, from a rotation that the bundle's folder does not know; nothing \
+             was changed. Use the folder's newest copy. To go back on purpose, first move {SECRETS} aside"
+        )));
     }
-    let (mut by_name, old_bootstrap) = (BTreeMap::new(), target.root.join(BOOTSTRAP));
-    for dir in [target.root.join(AGENT_DIR), draft_dir]
-        .into_iter()
-        .filter(|it| it.is_dir())
-    {
-        let mut files = sources::files_at(dir).context("Error")?;
-        files.retain(|file| *file != old_bootstrap);
-        by_name.extend(
-            files
-                .into_iter()
-                .map(|file| (file.file_name().map(ToOwned::to_owned), file)),
-        );
+    let (from, to) = (data_dir(installed), data_dir(new));
+    if belongs_to(from, node_id) && !belongs_to(to, node_id) {
+        return Err(CliError(format!(
+            "Error: the agent's data is in {from:?}, and the bundle would change data_dir to {to:?}; nothing was \
+             changed. Set data_dir in {AGENT_DIR}/local.hcl, which no bundle replaces"
+        )));
     }
-    let as_installed = |text: String| {
-        text.replace(
-            &*draft.path().to_string_lossy(),
-            &target.root.to_string_lossy(),
-        )
-    };
-    let mut config = config::validated(&Vec::from_iter(by_name.into_values()), None).map_err(|errors| {
-        let lines = String::from_iter(errors.iter().map(|error| format!("\n  * {error}")));
-        CliError(as_installed(format!(
-            "Error: the bundle and this machine's own files make no valid configuration; nothing was changed:{lines}"
-        )))
-    })?;
-    config.warnings = config.warnings.into_iter().map(as_installed).collect();
-    Ok(config)
+    Ok(())
 }
 
 /// Refuses data of any node but the bundle's.
@@ -179,14 +223,12 @@ fn check_data(data_dir: &Path, Manifest { name, node_id, .. }: &Manifest) -> Res
     let has_data = entries
         .iter()
         .any(|(_, kind)| matches!(kind, Entry::Data | Entry::OtherStore(_)));
-    if !has_data
-        || fs::read_to_string(data_dir.join("node-id")).is_ok_and(|found| found.trim() == node_id)
-    {
+    if !has_data || belongs_to(data_dir, node_id) {
         return Ok(());
     }
     Err(CliError(format!(
-        "Error: {data_dir:?} has the data of another cluster or machine, not of {name}; nothing was changed. If this \
-         is the right machine, stop its agent, move that directory aside, and install the bundle again"
+        "Error: {data_dir:?} has the data of another cluster or machine, not of {name}; nothing was changed. If you have \
+         lost this cluster's folder, use `curia cluster init -recover`. If the data is no longer needed, stop its agent, move that directory aside, and install the bundle again"
     )))
 }
 
@@ -203,6 +245,7 @@ mod tests {
             address: [10, 0, 0, 1].into(),
             node_id: String::new(),
             created_s: created.as_secs(),
+            https_names: Vec::new(),
         };
         let (first, expiry, second) = (
             created - CLOCK_SKEW,

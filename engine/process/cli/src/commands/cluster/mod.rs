@@ -1,4 +1,4 @@
-//! `curia cluster`: sets up a secure cluster from one private folder.
+//! `curia cluster`: sets up and maintains a secure cluster from one private folder.
 //!
 //! ```text
 //! init      workstation   creates the folder, with the CA and all secrets
@@ -6,27 +6,57 @@
 //! install   machine       checks a bundle, puts its files in place, and starts or reloads the agents
 //! finish    workstation   creates and revokes tokens, and waits for the machines and a backup
 //! remove    workstation   takes a machine out of the folder
+//! rotate    workstation   replaces the CA, the cluster key and the tokens, step by step
+//! list      workstation   prints the machines' names
+//! address   workstation   prints the address of a server that answers
+//! ```
+//!
+//! The other modules:
+//!
+//! ```text
+//! the folder    folder, with plan, state, rotation and authority; document and storage; rebuild and recover for init
+//! the cluster   access, wait; survey and standing for machines; tokens, management and exposure for tokens
+//! a machine     files and packing for its bundle; draft, own_settings and target for install
 //! ```
 //!
 //! The secrets of tokens are chosen before the tokens exist, so a machine gets its files once.
 
+mod access;
+mod address;
+mod authority;
 mod bundle;
+mod document;
+mod draft;
+mod exposure;
 mod files;
 mod finish;
 mod folder;
 mod init;
 mod install;
+mod list;
+mod management;
+mod own_settings;
 mod packing;
 mod plan;
+mod rebuild;
+mod recover;
+mod remove;
+mod rotate;
+mod rotation;
+mod standing;
+mod state;
+mod storage;
+mod survey;
 mod target;
 mod tokens;
+mod wait;
 
-use std::{borrow::Cow, net::IpAddr, path::PathBuf};
+use std::{borrow::Cow, net::IpAddr};
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use self::{folder::Folder, plan::Role};
-use crate::{error::CliError, format::output::say};
+use crate::error::CliError;
 
 /// Sets up a cluster with TLS, ACLs and backups, with one command for each machine.
 ///
@@ -42,19 +72,10 @@ pub(crate) enum ClusterCommand {
     Bundle(bundle::BundleFlags),
     Install(install::InstallFlags),
     Finish(finish::FinishFlags),
-    Remove(RemoveFlags),
-}
-
-/// Takes a machine out of the folder. The next `curia cluster finish` revokes its tokens.
-///
-///   curia cluster remove prod web-1
-#[derive(Args, Debug)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct RemoveFlags {
-    /// The folder of `curia cluster init`
-    folder: PathBuf,
-    /// The machine's name
-    name: String,
+    Remove(remove::RemoveFlags),
+    Rotate(rotate::RotateFlags),
+    List(list::ListFlags),
+    Address(address::AddressFlags),
 }
 
 pub(crate) fn run(command: &ClusterCommand) -> Result<(), CliError> {
@@ -63,37 +84,24 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), CliError> {
         ClusterCommand::Bundle(flags) => bundle::run(flags),
         ClusterCommand::Install(flags) => install::run(flags),
         ClusterCommand::Finish(flags) => finish::run(flags),
-        ClusterCommand::Remove(flags) => remove(flags),
+        ClusterCommand::Remove(flags) => remove::run(flags),
+        ClusterCommand::Rotate(flags) => rotate::run(flags),
+        ClusterCommand::List(flags) => list::run(flags),
+        ClusterCommand::Address(flags) => address::run(flags),
     }
 }
 
-fn remove(flags: &RemoveFlags) -> Result<(), CliError> {
-    let (mut folder, name) = (Folder::open(&flags.folder)?, &flags.name);
-    if folder.plan.machines.contains_key(name) {
-        let role = folder.plan.remove(name)?;
-        folder.save()?;
-        say(format!("Removed {name} from the folder."))?;
-        if role == Role::Server {
-            say(certificate_stays(name))?;
+/// What the revocation of a machine's own tokens does not undo.
+fn advice_on_theft(name: &str, role: Role) -> String {
+    let secrets = match role {
+        Role::Server => {
+            "a valid certificate, the cluster key and every token, including the management token"
         }
-    } else {
-        plan::check_label("a machine's name", name)?;
-        say(format!(
-            "The folder has no machine {name}. Unless you have removed it already, check the name."
-        ))?;
-    }
-    say(format!(
-        "Next, stop and disable its agents, wait until `curia members` shows it as failed, and run:\n  . {env}\n  curia force-leave -prune {name}\n  curia cluster finish {folder}",
-        env = shell_word(&folder.absolute(folder::ENV)),
-        folder = folder.word(),
-    ))
-}
-
-/// What no command can undo when a server is lost.
-fn certificate_stays(name: &str) -> String {
+        Role::Client => "the cluster key, and the tokens of its applications",
+    };
     format!(
-        "The old certificate of {name} stays valid until it expires. If its key may have leaked, replace the CA and \
-         the cluster key, as the manual's page on security says."
+        "The old disk of {name} has {secrets}. If a stranger may have it, use `curia cluster rotate`, as the manual's \
+         page \"A lost or stolen machine\" says."
     )
 }
 

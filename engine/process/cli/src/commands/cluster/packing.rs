@@ -32,6 +32,9 @@ pub(super) struct Manifest {
     pub(super) node_id: String,
     /// When it was made, in seconds since 1970.
     pub(super) created_s: u64,
+    /// The names that the operator has added to the servers' certificates.
+    #[serde(default)]
+    pub(super) https_names: Vec<String>,
 }
 
 /// The files of one machine.
@@ -42,6 +45,10 @@ pub(super) struct Bundle {
 }
 
 impl Bundle {
+    pub(super) fn file(&self, path: &str) -> Option<&File> {
+        self.files.iter().find(|it| it.0 == path)
+    }
+
     pub(super) fn pack(&self) -> io::Result<Vec<u8>> {
         let mut manifest = serde_json::to_value(&self.manifest)?;
         manifest["format"] = FORMAT.into();
@@ -69,7 +76,7 @@ impl Bundle {
                 "Error: standard input is empty; pipe the output of `curia cluster bundle` into this command".into(),
             ));
         }
-        let mut files = files_in(&packed).map_err(damaged)?.into_iter();
+        let mut files = files_in(&packed[..]).map_err(damaged)?.into_iter();
         let manifest = files.next().filter(|(path, _)| path == MANIFEST);
         let (_, manifest) =
             manifest.ok_or_else(|| damaged(format!("it does not begin with {MANIFEST}")))?;
@@ -92,7 +99,8 @@ impl Bundle {
     }
 }
 
-fn files_in(packed: &[u8]) -> io::Result<Vec<File>> {
+/// The files of a gzip tar archive.
+pub(super) fn files_in(packed: impl Read) -> io::Result<Vec<File>> {
     let mut plain = Vec::new();
     GzDecoder::new(packed)
         .take(BUNDLE_BYTES_MAX + 1)
@@ -140,6 +148,7 @@ mod tests {
             address: [10, 0, 0, 1].into(),
             node_id: "id".into(),
             created_s: 1,
+            https_names: Vec::new(),
         };
         let files = vec![(path.into(), "a".repeat(bytes as usize))];
         Bundle { manifest, files }

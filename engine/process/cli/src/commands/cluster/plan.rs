@@ -111,7 +111,19 @@ impl fmt::Display for Role {
 }
 
 impl Machine {
-    fn new(role: Role, address: IpAddr) -> Self {
+    pub(super) fn accessors(&self) -> impl Iterator<Item = String> {
+        self.tokens.values().map(|it| it.accessor.clone())
+    }
+
+    /// Tells its tokens from earlier ones. It is a part of an accessor ID, and no secret.
+    pub(super) fn tokens_mark(&self) -> &str {
+        let first = self.tokens.values().next();
+        first
+            .and_then(|it| it.accessor.split('-').next())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn new(role: Role, address: IpAddr) -> Self {
         let backup = (role == Role::Server).then_some(Purpose::Backup);
         let token = |purpose| {
             let (accessor, secret) = (random_id(), random_id());
@@ -161,9 +173,6 @@ impl Plan {
 
     /// Replaces all servers by new ones, which form an empty cluster.
     pub(super) fn rebuild(&mut self, servers: &[(String, IpAddr)]) -> Result<(), CliError> {
-        if self.phase == Phase::Rebuilding && self.has_servers(servers) {
-            return Ok(());
-        }
         for (name, _) in self.servers() {
             self.revoke(&name);
         }
@@ -196,6 +205,25 @@ impl Plan {
         self.servers() == sorted
     }
 
+    /// The accessor IDs of the machines' present tokens.
+    pub(super) fn accessors(&self) -> impl Iterator<Item = String> {
+        self.machines.values().flat_map(Machine::accessors)
+    }
+
+    pub(super) fn backup_accessors(&self) -> impl Iterator<Item = String> {
+        (self.machines.values())
+            .filter_map(|it| Some(it.tokens.get(&Purpose::Backup)?.accessor.clone()))
+    }
+
+    /// Whether it has all secrets and node IDs of an earlier version. Those of a machine change together.
+    pub(super) fn has_secrets_of(&self, earlier: &Self) -> bool {
+        self.cluster_key == earlier.cluster_key
+            && earlier.machines.iter().all(|(name, machine)| {
+                (self.machines.get(name))
+                    .is_some_and(|it| it.recovery_secret == machine.recovery_secret)
+            })
+    }
+
     pub(super) fn machine(&self, name: &str) -> Result<&Machine, CliError> {
         self.machines.get(name).ok_or_else(|| {
             CliError(format!(
@@ -223,17 +251,28 @@ impl Plan {
         Ok(())
     }
 
-    /// Gives a machine this address and new secrets. Its node ID stays, so that it may keep its data.
-    pub(super) fn replace(&mut self, name: &str, address: IpAddr) -> Result<(), CliError> {
+    /// As [`Self::renew`], and gives the machine this address.
+    pub(super) fn replace(&mut self, name: &str, address: IpAddr) -> Result<Vec<String>, CliError> {
         self.check_free(address, name)?;
-        let old = self.machine(name)?;
+        let moved = Machine {
+            address,
+            ..self.machine(name)?.clone()
+        };
+        self.machines.insert(name.to_owned(), moved);
+        Ok(self.renew(name))
+    }
+
+    /// Gives a known machine new secrets, and returns the accessor IDs of its old tokens. Its node ID stays, so that it
+    /// may keep its data.
+    pub(super) fn renew(&mut self, name: &str) -> Vec<String> {
+        let old = self.machines[name].clone();
         let new = Machine {
             node_id: old.node_id.clone(),
-            ..Machine::new(old.role, address)
+            ..Machine::new(old.role, old.address)
         };
         self.revoke(name);
         self.machines.insert(name.to_owned(), new);
-        Ok(())
+        old.accessors().collect()
     }
 
     /// Returns the role that the machine had.
@@ -323,16 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rebuild_renews_the_servers_once_and_keeps_the_client_agents() {
+    fn a_rebuild_renews_the_servers_and_keeps_the_client_agents() {
         let old = running();
         let mut plan = old.clone();
         plan.rebuild(&servers(3)).unwrap();
         assert!(plan.bootstrap_secret != old.bootstrap_secret && plan.revoked.len() == 9);
         assert!(plan.machines["s1"].node_id != old.machines["s1"].node_id);
         assert!(plan.machines["web"] == old.machines["web"]);
-        let first = plan.clone();
-        plan.rebuild(&servers(3)).unwrap();
-        assert!(plan == first && plan.remove("s1").is_err());
+        assert!(!plan.has_secrets_of(&old) && plan.remove("s1").is_err());
     }
 
     #[test]

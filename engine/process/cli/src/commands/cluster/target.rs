@@ -10,12 +10,12 @@ use std::{
 
 use super::{
     files::{AGENT_DIR, DATA_DIR, File, SNAPSHOT_DIR},
-    shell_word,
+    shell_word, storage,
 };
 use crate::{
-    config::addresses::id_in,
+    config::{addresses::id_in, sources},
     error::{CliError, Context},
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// The package's user, group and unit.
@@ -77,34 +77,59 @@ impl Target {
         }
     }
 
-    /// Writes a file, and returns whether that has changed an existing one. Configuration that it replaces is kept.
-    pub(super) fn write(&self, (path, text): &File) -> Result<bool, CliError> {
+    /// The files that an agent reads in one of the two directories.
+    pub(super) fn config_files(&self, dir: &str) -> Result<Vec<PathBuf>, CliError> {
+        match self.root.join(dir) {
+            dir if dir.is_dir() => sources::files_at(dir).context("Error"),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// The content that a file would replace, unless that is the same.
+    fn replaced_by(&self, (path, text): &File) -> Result<Option<Vec<u8>>, CliError> {
+        let file = self.root.join(path);
+        let old = match fs::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.context(format_args!("Error: cannot read {file:?}"))?,
+        };
+        Ok(Some(old).filter(|old| old != self.adapt(text, &self.root).as_bytes()))
+    }
+
+    /// Writes a file, and keeps what it replaces.
+    pub(super) fn write(&self, new @ (path, text): &File) -> Result<(), CliError> {
         let (file, text) = (self.root.join(path), self.adapt(text, &self.root));
         let failed = format!("Error: cannot write {file:?}");
-        let old = match fs::read(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            read => Some(read.context(&failed)?).filter(|old| old != text.as_bytes()),
-        };
-        if let Some(old) = old.as_ref().filter(|_| path.ends_with(".hcl")) {
-            let kept = file.with_added_extension("previous");
-            self.replace(&kept, old).context(&failed)?;
-            say(format!(
+        if let Some(old) = self.replaced_by(new)? {
+            let kept = vacate_previous(&file).context(&failed)?;
+            self.replace(&kept, &old).context(&failed)?;
+            note(format_args!(
                 "Kept the previous {} as {}",
                 file.display(),
                 kept.display()
-            ))?;
+            ));
         }
-        self.replace(&file, text.as_bytes()).context(&failed)?;
-        Ok(old.is_some())
+        self.replace(&file, text.as_bytes()).context(&failed)
+    }
+
+    /// The snapshot agent reads its token only at its start. It stops first, so that no interruption leaves it running
+    /// with the old one.
+    pub(super) fn write_backup_token(&self, file: &File) -> Result<(), CliError> {
+        if self.group.is_none() || self.replaced_by(file)?.is_none() {
+            return self.write(file);
+        }
+        systemctl("stop", SNAPSHOT_UNIT)?;
+        self.write(file)?;
+        systemctl("start", SNAPSHOT_UNIT)
     }
 
     /// Renames a file of an earlier bundle, if it exists, so that no agent reads it.
     pub(super) fn retire(&self, path: &str) -> Result<(), CliError> {
         let file = self.root.join(path);
-        match fs::rename(&file, file.with_added_extension("previous")) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            renamed => renamed.context(format_args!("Error: cannot rename {file:?}")),
+        if !file.exists() {
+            return Ok(());
         }
+        let renamed = vacate_previous(&file).and_then(|kept| fs::rename(&file, kept));
+        renamed.context(format_args!("Error: cannot rename {file:?}"))
     }
 
     /// Replaces a file atomically and durably. Only its owner and the agents can read it.
@@ -130,11 +155,7 @@ impl Target {
     }
 
     /// Starts or reloads the agent, and on a server the snapshot agent. For a folder, it prints how to do that.
-    pub(super) fn start(
-        &self,
-        is_server: bool,
-        has_new_backup_token: bool,
-    ) -> Result<(), CliError> {
+    pub(super) fn start(&self, is_server: bool) -> Result<(), CliError> {
         if self.group.is_none() {
             return self.print_start(is_server);
         }
@@ -143,15 +164,7 @@ impl Target {
         systemctl("reload-or-restart", CURIA)?;
         if is_server {
             systemctl("enable", SNAPSHOT_UNIT)?;
-            // The snapshot agent reads its files only at its start.
-            systemctl(
-                if has_new_backup_token {
-                    "restart"
-                } else {
-                    "start"
-                },
-                SNAPSHOT_UNIT,
-            )?;
+            systemctl("start", SNAPSHOT_UNIT)?;
             say("Started curia-snapshot.service")?;
         }
         Ok(())
@@ -179,6 +192,15 @@ impl Target {
     }
 }
 
+/// `FILE.previous`. An earlier copy there gets a number.
+fn vacate_previous(file: &Path) -> io::Result<PathBuf> {
+    let kept = file.with_added_extension(sources::PREVIOUS);
+    if kept.exists() {
+        fs::rename(&kept, storage::numbered(&kept))?;
+    }
+    Ok(kept)
+}
+
 fn systemctl(verb: &str, unit: &str) -> Result<(), CliError> {
     let status = Command::new("systemctl")
         .args([verb, "--quiet", unit])
@@ -190,7 +212,7 @@ fn systemctl(verb: &str, unit: &str) -> Result<(), CliError> {
         Err(error) => error.to_string(),
     };
     Err(CliError(format!(
-        "Error: the files are installed, but `systemctl {verb} {unit}` failed ({why}); see `journalctl -u {unit}`, \
+        "Error: `systemctl {verb} {unit}` failed ({why}); see `journalctl -u {unit}`, \
          and then install the bundle again"
     )))
 }

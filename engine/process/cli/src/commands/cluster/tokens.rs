@@ -2,14 +2,18 @@
 //!
 //! The order matters: the bootstrap token is deleted before a snapshot agent's token exists, so no archive has it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
+use curia_runtime::clock::unix_time;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     folder::Folder,
-    plan::{Plan, Purpose, Token},
+    plan::{Machine, Plan, Purpose, Token},
 };
 use crate::{
     client::{Client, path_of},
@@ -26,25 +30,109 @@ session_prefix "" { policy = "write" }
 service "consul-snapshot" { policy = "write" }
 "#;
 
+/// A token of the cluster.
 #[derive(Deserialize)]
-struct Listed {
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Listed {
     #[serde(rename = "AccessorID")]
-    accessor: String,
-    #[serde(rename = "Description", default)]
-    description: String,
-    #[serde(rename = "CreateIndex")]
-    create_index: u64,
+    pub(super) accessor: String,
+    #[serde(rename = "SecretID", default)]
+    pub(super) secret: String,
+    #[serde(default)]
+    pub(super) description: String,
+    #[serde(default)]
+    pub(super) policies: Value,
+    pub(super) create_index: u64,
 }
 
-/// What [`reconcile`] has found.
-#[derive(Default)]
-pub(super) struct Outcome {
-    /// The machines of which a token was created, and is gone.
-    pub(super) without_token: Vec<String>,
-    /// The tokens that look like a machine's, but which the folder does not know: accessor ID and description.
-    pub(super) unknown: Vec<(String, String)>,
+impl Listed {
+    /// Its purpose and its machine, if it is from some copy of the folder.
+    pub(super) fn owner(&self) -> Option<(Purpose, &str)> {
+        let (start, name) = self
+            .description
+            .strip_suffix(TAG)?
+            .trim_end()
+            .rsplit_once(' ')?;
+        let mut purposes = [Purpose::Agent, Purpose::Dns, Purpose::Backup].into_iter();
+        Some((purposes.find(|it| label(*it) == start)?, name))
+    }
+}
+
+impl fmt::Display for Listed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {:?}", self.accessor, self.description)
+    }
+}
+
+/// The cluster's tokens by accessor ID.
+pub(super) struct Listing(BTreeMap<String, Listed>);
+
+impl Listing {
+    pub(super) fn fetch(client: &Client) -> Result<Self, CliError> {
+        let listed: Vec<Listed> = client.get("/v1/acl/tokens", &consistent())?.json()?;
+        Ok(Self(
+            listed
+                .into_iter()
+                .map(|it| (it.accessor.clone(), it))
+                .collect(),
+        ))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Listed> {
+        self.0.values()
+    }
+
+    /// The tokens that the plan neither has nor has revoked.
+    pub(super) fn foreign<'a>(&'a self, plan: &Plan) -> impl Iterator<Item = &'a Listed> + use<'a> {
+        let known = BTreeSet::from_iter(plan.accessors().chain(plan.revoked.clone()));
+        self.iter().filter(move |it| !known.contains(&it.accessor))
+    }
+
+    pub(super) fn has_all_of(&self, machine: &Machine) -> bool {
+        machine.accessors().all(|it| self.0.contains_key(&it))
+    }
+
+    /// Whether a token of the machine was created, and is gone.
+    pub(super) fn has_lost_token(&self, machine: &Machine) -> bool {
+        (machine.tokens.values()).any(|it| it.was_created && !self.0.contains_key(&it.accessor))
+    }
+
+    /// Whether another copy of the folder has given the machine newer tokens.
+    pub(super) fn has_newer_token(&self, plan: &Plan, name: &str) -> bool {
+        let own = self.first_index(plan.machines[name].accessors());
+        self.foreign(plan)
+            .any(|it| it.create_index > own && it.owner().is_some_and(|owner| owner.1 == name))
+    }
+
     /// The index after which the servers' present tokens can have made a backup.
-    pub(super) backup_index: Option<u64>,
+    pub(super) fn backup_index(&self, plan: &Plan) -> u64 {
+        self.first_index(plan.backup_accessors())
+    }
+
+    fn first_index(&self, accessors: impl Iterator<Item = String>) -> u64 {
+        accessors
+            .filter_map(|it| Some(self.0.get(&it)?.create_index))
+            .min()
+            .unwrap_or(0)
+    }
+
+    /// Deletes those of these tokens that exist.
+    pub(super) fn revoke(&mut self, client: &Client, accessors: &[String]) -> Result<(), CliError> {
+        for token in accessors.iter().filter_map(|it| self.0.remove(it)) {
+            delete(client, &token.accessor)?;
+            say(format!("Revoked the token {token}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// The start of the description of a machine's token.
+fn label(purpose: Purpose) -> &'static str {
+    match purpose {
+        Purpose::Agent => "agent",
+        Purpose::Dns => "DNS",
+        Purpose::Backup => "snapshot agent",
+    }
 }
 
 fn consistent() -> [String; 1] {
@@ -60,12 +148,6 @@ pub(super) fn own_accessor(client: &Client) -> Result<Option<String>, CliError> 
     Ok(Some(reply.json::<Listed>()?.accessor))
 }
 
-pub(super) fn create_management(bootstrap: &Client, secret: &str) -> Result<(), CliError> {
-    let policies = [json!({"Name": "global-management"})];
-    let token = json!({"SecretID": secret, "Description": "management", "Policies": policies});
-    bootstrap.put_json("/v1/acl/token", &token).map(drop)
-}
-
 pub(super) fn delete(client: &Client, accessor: &str) -> Result<(), CliError> {
     client
         .delete(&path_of("/v1/acl/token", accessor), &[])?
@@ -73,93 +155,85 @@ pub(super) fn delete(client: &Client, accessor: &str) -> Result<(), CliError> {
         .map(drop)
 }
 
-/// Deletes the revoked tokens, and creates those that never existed.
-pub(super) fn reconcile(folder: &mut Folder, client: &Client) -> Result<Outcome, CliError> {
-    let listed: Vec<Listed> = client.get("/v1/acl/tokens", &consistent())?.json()?;
-    let existing = BTreeMap::from_iter(listed.iter().map(|it| (&it.accessor, it.create_index)));
-    for accessor in folder
-        .plan
-        .revoked
-        .iter()
-        .filter(|it| existing.contains_key(*it))
-    {
-        delete(client, accessor)?;
-        say(format!("Revoked the token {accessor}"))?;
-    }
-    let mut outcome = Outcome {
-        unknown: unknown(&folder.plan, &listed),
-        ..Outcome::default()
-    };
-    for (name, mut machine) in folder.plan.machines.clone() {
-        for (purpose, token) in &mut machine.tokens {
-            let index = match existing.get(&token.accessor) {
-                Some(index) => *index,
-                None if token.was_created => {
-                    outcome.without_token.push(name.clone());
-                    continue;
-                }
-                None => create(client, &name, &folder.plan.datacenter, *purpose, token)?,
-            };
-            token.was_created = true;
-            if *purpose == Purpose::Backup {
-                outcome.backup_index = Some(outcome.backup_index.map_or(index, |it| it.min(index)));
-            }
-        }
-        if folder.plan.machines.insert(name.clone(), machine.clone()) != Some(machine) {
-            folder.save()?;
+/// Creates the tokens that never existed.
+pub(super) fn create_all(
+    folder: &mut Folder,
+    client: &Client,
+    listing: &mut Listing,
+) -> Result<(), CliError> {
+    for name in Vec::from_iter(folder.plan.machines.keys().cloned()) {
+        if create_for(folder, client, listing, &name)? {
             say(format!("Created the tokens of {name}"))?;
         }
     }
-    outcome.without_token.dedup();
-    Ok(outcome)
+    Ok(())
 }
 
-/// The tokens of machines that only a later copy of the folder has.
-fn unknown(plan: &Plan, listed: &[Listed]) -> Vec<(String, String)> {
-    let tokens = plan.machines.values().flat_map(|it| it.tokens.values());
-    let known = BTreeSet::from_iter(tokens.map(|it| &it.accessor).chain(&plan.revoked));
-    let unknown = listed
-        .iter()
-        .filter(|it| it.description.ends_with(TAG) && !known.contains(&it.accessor));
-    unknown
-        .map(|it| (it.accessor.clone(), it.description.clone()))
-        .collect()
+/// The same for one machine. Returns whether it has created any.
+pub(super) fn create_for(
+    folder: &mut Folder,
+    client: &Client,
+    listing: &mut Listing,
+    name: &str,
+) -> Result<bool, CliError> {
+    let (mut machine, mut created) = (folder.plan.machine(name)?.clone(), Vec::new());
+    for (purpose, token) in machine.tokens.iter_mut().filter(|(_, it)| !it.was_created) {
+        if !listing.0.contains_key(&token.accessor) {
+            created.push(create(
+                client,
+                name,
+                &folder.plan.datacenter,
+                *purpose,
+                token,
+            )?);
+        }
+        token.was_created = true;
+    }
+    if folder
+        .plan
+        .machines
+        .insert(name.to_owned(), machine.clone())
+        != Some(machine)
+    {
+        folder
+            .state
+            .record_change(name, Vec::new(), unix_time().as_secs());
+        folder.save()?;
+    }
+    let has_created = !created.is_empty();
+    listing
+        .0
+        .extend(created.into_iter().map(|it| (it.accessor.clone(), it)));
+    Ok(has_created)
 }
 
-/// Returns the new token's index.
 fn create(
     client: &Client,
     name: &str,
     datacenter: &str,
     purpose: Purpose,
     token: &Token,
-) -> Result<u64, CliError> {
-    let (description, field, grant) = match purpose {
+) -> Result<Listed, CliError> {
+    let (field, grant) = match purpose {
         Purpose::Agent => (
-            "agent",
             "NodeIdentities",
             json!({"NodeName": name, "Datacenter": datacenter}),
         ),
-        Purpose::Dns => (
-            "DNS",
-            "TemplatedPolicies",
-            json!({"TemplateName": "builtin/dns"}),
-        ),
+        Purpose::Dns => ("TemplatedPolicies", json!({"TemplateName": "builtin/dns"})),
         Purpose::Backup => {
             create_backup_policy(client)?;
-            ("snapshot agent", "Policies", json!({"Name": BACKUP_POLICY}))
+            ("Policies", json!({"Name": BACKUP_POLICY}))
         }
     };
     let body = json!({
         "AccessorID": token.accessor,
         "SecretID": token.secret,
-        "Description": format!("{description} {name} {TAG}"),
+        "Description": format!("{} {name} {TAG}", label(purpose)),
         field: [grant],
     });
-    let created: Listed = client
+    client
         .put("/v1/acl/token", &[], body.to_string().as_bytes())?
-        .json()?;
-    Ok(created.create_index)
+        .json()
 }
 
 fn create_backup_policy(client: &Client) -> Result<(), CliError> {

@@ -111,15 +111,17 @@ pub(super) fn create(flags: &CreateFlags) -> Result<(), CliError> {
     save(&stem, pair)
 }
 
-/// A server's certificate with the usual settings, and its key.
+/// A server's certificate with the usual settings, and its key. `names` are DNS names and IP addresses.
 pub(crate) fn of_server(
     [ca_file, key_file]: [&str; 2],
     datacenter: &str,
-    address: IpAddr,
+    names: &[String],
 ) -> Result<[String; 2], CliError> {
+    let hosts = names.iter().filter(|it| it.parse::<IpAddr>().is_err());
     let flags = CreateFlags {
         days: DAYS,
-        additional_ipaddress: vec![address],
+        additional_dnsname: hosts.cloned().collect(),
+        additional_ipaddress: names.iter().filter_map(|it| it.parse().ok()).collect(),
         ..CreateFlags::default()
     };
     let params = params_of(&flags, &format!("server.{datacenter}.consul"))?;
@@ -140,14 +142,19 @@ fn params_of(flags: &CreateFlags, name: &str) -> Result<CertificateParams, CliEr
     Ok(params)
 }
 
+/// Checks a flag's DNS name, which may have a wildcard.
+pub(crate) fn host_name(flag: &str, given: &str) -> Result<String, CliError> {
+    let (wildcard, rest) = given.split_at(if given.starts_with("*.") { 2 } else { 0 });
+    Ok(wildcard.to_owned() + &dns_name(flag, rest)?)
+}
+
 fn alternative_names(flags: &CreateFlags, name: &str) -> Result<Vec<SanType>, CliError> {
     let mut names = vec![name.to_owned(), "localhost".to_owned()];
     if let Some(node) = &flags.node {
         names.push(format!("{}.{name}", dns_name("-node", node)?));
     }
     for given in flags.additional_dnsname.iter().filter(|it| !it.is_empty()) {
-        let (wildcard, rest) = given.split_at(if given.starts_with("*.") { 2 } else { 0 });
-        names.push(wildcard.to_owned() + &dns_name("-additional-dnsname", rest)?);
+        names.push(host_name("-additional-dnsname", given)?);
     }
     let mut all = Vec::new();
     for name in names {
