@@ -396,6 +396,11 @@ impl World {
         match result {
             Ok(reply) => {
                 self.checks.take_answer(shard, &reply);
+                if let Some(scenario) = &mut self.scenario
+                    && let Reply::Written { index, .. } = &reply
+                {
+                    scenario.fencing.written(shard, *index)?;
+                }
                 let decided = self.recorder.shard(shard).decided(ticket.0);
                 // A restore raises the index offset. The restorers' model knows it, and checks their answers.
                 match self.plan.restore_shard == Some(shard) || self.plan.shards == 0 {

@@ -17,7 +17,7 @@
 //! | `lockers`, `session_checks` | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | `readers`, `spanning` | listings and watches, in one shard and across shards, and checks of their results |
 //! | `lock_shards` | locks in other shards than their sessions |
-//! | `outbox_scenario`, `outage`, `holder_checks` | a second cluster with such locks, restores of all shards and an outage recovery |
+//! | `outbox_scenario`, `outage`, `holder_checks`, `fencing` | a second cluster with such locks, restores of all shards and an outage recovery |
 //! | `datacenter_scenario`, `client_agents`, `replication` | a second cluster with client agents and a secondary datacenter |
 //! | `fleet` | a test of its own: a large fleet returns from an outage of all servers |
 //! | `liveness` | a mode in which one server's fault stays in place, and clients must be served in time |
@@ -42,6 +42,7 @@ mod connections;
 mod counts;
 mod datacenter_scenario;
 mod fault_atlas;
+mod fencing;
 #[cfg(test)]
 mod fleet;
 mod frames;

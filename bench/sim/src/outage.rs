@@ -1,8 +1,10 @@
 //! Destroys a majority of the servers, and recovers the others as `raft/peers.json` does.
 //!
-//! The recovery loses committed entries, in each shard from an index of its own. So every check begins anew, and
-//! the recorder keeps only the entries that a survivor knows to be committed.
+//! The recovery loses committed entries, in each shard from an index of its own. So every check but that of
+//! [fencing tokens](super::fencing) begins anew, and the recorder keeps only the entries that a survivor knows to be
+//! committed.
 
+use curia_fsm::Feature;
 use curia_membership::{peers_file::Listed, recovery::recovered};
 use curia_shard::startup::force_peer_set;
 use wire::{Index, PeerSet, ShardId};
@@ -49,6 +51,13 @@ impl World {
     pub(super) fn recover_from_outage(&mut self, survivors: &[usize]) -> Result<(), Broken> {
         self.narrate(|| format!("outage: only the servers {survivors:?} are recovered"));
         self.counts.outages += 1;
+        if let Some(scenario) = &mut self.scenario {
+            scenario.fencing.outage(|shard| {
+                let member = |at: &usize| self.servers[*at].core.as_ref()?.member(shard);
+                let mut members = survivors.iter().filter_map(member);
+                members.any(|it| it.fsm().store().has(Feature::Watermark))
+            });
+        }
         for at in 0..self.servers.len() {
             match survivors.contains(&at) {
                 true => self.crash(at, 0),

@@ -27,6 +27,7 @@ use wire::{Command, Index, KvCommand, KvRowRef, KvVerb};
 
 use super::{
     clients::Body,
+    fencing::Fencing,
     holder_checks::{Archive, Holders, delay_ms, marker},
     plan::{Fault, MS, Plan},
     random::Draw,
@@ -62,6 +63,7 @@ pub enum Act {
 /// The scenario's clients and checker.
 pub struct Scenario {
     pub holders: Holders,
+    pub fencing: Fencing,
     /// Sessions are numbered from 0 to this one, exclusive.
     pub created: u64,
     archives: Vec<Archive>,
@@ -116,6 +118,7 @@ impl Scenario {
     pub fn new(plan: &Plan) -> Self {
         Self {
             holders: Holders::new(plan.all_shards()),
+            fencing: Fencing::default(),
             created: 0,
             archives: Vec::new(),
             steps: VecDeque::new(),

@@ -234,7 +234,7 @@ impl Shard {
         self.committed[index.0 as usize - 2].1 == Digest::of(command)
     }
 
-    /// A log index plus the raises until there. Only the clients' shards have raises, and they have no restores.
+    /// A log index plus the raises until there. It is exact in the clients' shards, which have no restores.
     pub fn client_index(&self, index: Index) -> Index {
         let last = self.raises.range(..=index).next_back();
         Index(index.0 + last.map_or(0, |(_, offset)| *offset))

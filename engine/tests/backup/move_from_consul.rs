@@ -23,6 +23,10 @@ fn restored_nodes_outlast_their_silence_and_a_leader_until_the_grace_period_ends
     );
     let session = lock(&absent, "lock");
     wait_for_serf_health(&old[0], "early", "passing");
+    // Rows keep their indexes only if the archive is ahead of the new cluster.
+    for number in 0..50 {
+        old[0].put_ok("/v1/kv/counter", number.to_string());
+    }
     let row = old[0].document("/v1/kv/lock").unwrap();
     let file = old.home().join("old.snap");
     fs::write(&file, old[0].http().get("/v1/snapshot").unwrap().body).unwrap();

@@ -6,6 +6,7 @@ use std::{
     thread,
 };
 
+use curia_fsm::index_gap::GAP_INDEXES;
 use serde_json::{Value, json};
 
 use crate::cluster::{
@@ -110,7 +111,7 @@ fn rebuilt_clusters_of_one_and_three_have_every_row_with_its_indexes() {
         let through = (group.wait_for_leader() + 1) % size;
         let restored = group[through].put_ok("/v1/snapshot", &archive.body);
         assert_eq!(restored.header("x-curia-warning"), "");
-        assert!(restored.index() > archive.index());
+        assert!(restored.index() > archive.index() + GAP_INDEXES);
         wait_for_rows(&group, &RECORDS, &expected);
 
         group.servers.iter_mut().for_each(Server::kill);
@@ -126,6 +127,23 @@ fn rebuilt_clusters_of_one_and_three_have_every_row_with_its_indexes() {
             written.index()
         );
         assert!(server.get_until_ok("/v1/snapshot").index() >= written.index());
+    }
+}
+
+#[test]
+fn a_grace_period_leaves_a_gap_and_lowers_no_index_in_a_cluster_that_is_ahead() {
+    for shards in ["-shards=1", "-shards=3"] {
+        let group = Group::formed(1, &[shards]);
+        let (server, keys) = (&group[0], FOLDERS.map(|it| format!("/v1/kv/{it}/k")));
+        let put_all = |value| keys.each_ref().map(|it| server.put_ok(it, value).index());
+        put_all("saved");
+        let archive = server.get_until_ok("/v1/snapshot");
+        let changed = put_all("changed");
+        server.put_ok("/v1/snapshot?grace=1m", &archive.body);
+        for (key, changed) in keys.iter().zip(changed) {
+            let row = server.get_until_ok(&format!("{key}?raw"));
+            assert!(row.text() == "saved" && row.index() > changed + GAP_INDEXES);
+        }
     }
 }
 
@@ -273,7 +291,7 @@ fn archives_move_between_clusters_with_different_numbers_of_shards() {
         assert!(group[0].get_until_ok("/v1/kv/?keys").index() > archive.index());
         for (folder, before) in FOLDERS.iter().zip(listed) {
             let written = group[0].put_ok(&format!("/v1/kv/{folder}/next"), "1");
-            assert!(written.index() > before);
+            assert!(written.index() > before + GAP_INDEXES);
         }
     }
 }

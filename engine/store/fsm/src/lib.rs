@@ -7,8 +7,8 @@
 //! State, digest and applied index change in one step. No entry is applied twice or skipped: an entry's
 //! index must be the applied index plus one, or the server stops.
 //!
-//! Rows and outcomes carry the *client index*: the log index plus the state's index offset, which a restore
-//! or the [`watermark`] raises. [`Fsm::applied`], views and digests use the log index.
+//! Rows and outcomes carry the *client index*: the log index plus the state's index offset, which a restore,
+//! an [`index_gap`] or the [`watermark`] raises. [`Fsm::applied`], views and digests use the log index.
 //!
 //! A command that this build cannot decode also stops the server, unless it is marked as safe to skip:
 //! continuing without it would make this replica diverge.
@@ -24,6 +24,7 @@ pub mod command;
 pub mod config;
 mod digests;
 mod dry_run;
+pub mod index_gap;
 mod kv;
 mod legacy;
 pub mod level;
@@ -400,7 +401,7 @@ fn apply(
         index: log_index,
         source,
     };
-    let command = LogCommand::of(command).map_err(unknown)?;
+    let mut command = LogCommand::of(command).map_err(unknown)?;
     // Level 1 has an outcome for every `RecordOp`, also for one with later fields.
     if !matches!(command, LogCommand::Record(_))
         && let Some(feature) = command.feature().filter(|feature| !txn.has(*feature))
@@ -415,7 +416,7 @@ fn apply(
             let outcome = txn::apply(txn, index, &ops, scratch, dry_run::DryRun::default());
             Outcome::Txn(Box::new(outcome))
         }
-        LogCommand::Record(ref op) => records::apply(txn, index, op, flush),
+        LogCommand::Record(ref mut op) => records::apply(txn, index, op, flush),
         LogCommand::RaiseLevel(level) => level::apply(txn, index, level).map_err(unknown)?,
         LogCommand::Replication(command) => replication::apply(txn, index, command),
         LogCommand::Outbox(step) => sessions::shards::apply(txn, index, step, flush),

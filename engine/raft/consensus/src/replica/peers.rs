@@ -10,6 +10,7 @@
 //!   the entry, and that server refuses its vote. A leader does not learn this way, because acknowledgements
 //!   from before it was deposed could form a majority of the newer set.
 
+use bytes::Bytes;
 use curia_fault::mutant;
 use curia_wal::Log;
 use raft::{
@@ -73,22 +74,38 @@ impl Replica {
 
     /// Proposes `next`, which differs from the current set in at most one voter. Returns the entry's index.
     #[doc(hidden)]
-    pub fn propose_change(&mut self, mut next: PeerSet) -> Result<Index, ProposeError> {
+    pub fn propose_change(&mut self, next: PeerSet) -> Result<Index, ProposeError> {
+        self.propose_change_after(Vec::new(), next)
+    }
+
+    /// As [`Self::propose_change`], behind `commands` in the same append. Either all are proposed, or none.
+    #[doc(hidden)]
+    pub fn propose_change_after(
+        &mut self,
+        commands: Vec<Bytes>,
+        mut next: PeerSet,
+    ) -> Result<Index, ProposeError> {
         assert!(self.may_change(), "one change at a time");
         assert!(next.is_voter(self.config.id), "a leader keeps its vote");
-        next.index = Index(self.last_index().0 + 1);
+        next.index = Index(self.last_index().0 + commands.len() as u64 + 1);
         let (index, previous) = (next.index, self.peers.clone());
         let change = PeerSetChange { previous, next };
         assert!(
             is_valid_change(index.0, &change),
             "a change keeps cluster and epoch, and gives or takes one vote at most: {change:?}"
         );
-        let mut entry = Entry::default();
-        entry.set_entry_type(EntryType::EntryConfChangeV2);
-        entry.data = change.encode();
+        let entry = |kind, data| {
+            let mut entry = Entry::default();
+            entry.set_entry_type(kind);
+            entry.data = data;
+            entry
+        };
+        let normal = |command| entry(EntryType::EntryNormal, command);
+        let mut entries = Vec::from_iter(commands.into_iter().map(normal));
+        entries.push(entry(EntryType::EntryConfChangeV2, change.encode()));
         // Not through `MsgPropose`, which replaces a change that it refuses by an empty entry and reports success.
         let raft = &mut self.node.raft;
-        if !raft.append_entry(&mut [entry]) {
+        if !raft.append_entry(&mut entries) {
             return Err(ProposeError::Backlog);
         }
         raft.pending_conf_index = index.0;

@@ -262,6 +262,8 @@ impl BlockingQueries {
                 Change::Tombstones(_) => {}
                 // As in Consul, a restore wakes all blocked queries.
                 done if restore::is_done(done) => self.wake_all(),
+                // Their clients may have seen writes that an outage recovery has lost.
+                gap if curia_fsm::index_gap::is_gap(gap) => self.wake_all(),
                 record => self.record_changed(record),
             }
         }

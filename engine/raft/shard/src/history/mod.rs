@@ -21,6 +21,7 @@ mod replaced;
 use std::collections::VecDeque;
 
 use curia_fault::mutant;
+use curia_fsm::index_gap::is_gap;
 use curia_state::{
     KvRow, is_switch,
     schema::{Change, RowChange},
@@ -171,6 +172,8 @@ pub struct History {
     bytes: usize,
     /// The history is complete after this cursor.
     begin: Cursor,
+    /// The end of the last [gap](curia_fsm::index_gap). A watch from before it may have seen changes that are lost.
+    gap_end: Index,
     changes: VecDeque<Kept>,
     replaced_rows: ReplacedRows,
     /// The changes up to this index will be forgotten soon, so their rows count as missing already.
@@ -189,6 +192,7 @@ impl History {
             bytes_max,
             bytes: 0,
             begin: Cursor::behind(applied),
+            gap_end: Index(0),
             changes: VecDeque::new(),
             replaced_rows: ReplacedRows::default(),
             older_half: Index(0),
@@ -290,6 +294,8 @@ impl History {
                 self.evict();
             } else if is_switch(change) {
                 return self.replaced(index);
+            } else if is_gap(change) {
+                self.gap_end = index;
             }
         }
     }
@@ -348,7 +354,7 @@ impl History {
     pub fn since(&self, prefix: &[u8], after: Cursor, applied: Index) -> Changes {
         let mut found = self.now(applied);
         found.next = found.next.max(after);
-        if after < self.begin {
+        if after < self.begin || after.index < self.gap_end {
             found.gone = true;
             return found;
         }

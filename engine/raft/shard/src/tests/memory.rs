@@ -486,3 +486,44 @@ fn checks_wait_for_a_switch_and_for_a_piece_with_many_short_strings() {
         assert_eq!(world.acknowledged.len(), 5);
     }
 }
+
+#[test]
+fn an_outage_recovery_leaves_its_gap_although_the_memory_is_full() {
+    let mut cluster = Cluster::new(1);
+    cluster.limit(0, CAPACITY, 1);
+    cluster.fill("k", KvVerb::Set, VALUE_BYTES);
+    let world = &mut cluster.0;
+    let mut peers = world.configuration.initial_peer_set();
+    peers.epoch = 1;
+    world.crash(0, 0);
+    let disk = &world.nodes[0].log_disk;
+    let (mut log, found) = Log::recover(disk, log_config(), identity(0), false).unwrap();
+    crate::startup::force_peer_set(&mut log, &found, &peers);
+    log.flush_blocking(disk, 0).unwrap();
+    world.start(0, true);
+    cluster.limit(0, CAPACITY / 2, 1);
+    assert!(!cluster.takes(kv(KvVerb::Set, "more", VALUE_BYTES)));
+    assert!(cluster.takes(kv(KvVerb::Delete, "k0", 0)));
+    let offset = cluster.0.member(0).fsm().store().index_offset();
+    assert_eq!(offset, curia_fsm::index_gap::GAP_INDEXES);
+}
+
+#[test]
+fn writes_that_have_gathered_for_a_segment_may_then_wait_for_memory() {
+    let mut cluster = Cluster::new(1);
+    cluster.limit(0, CAPACITY, 1);
+    let world = &mut cluster.0;
+    world.nodes[0].events.push(Event::DiskSpace(Some(1 << 40)));
+    let mut writes = Vec::new();
+    for step in 0..1500 {
+        if step % 10 == 0 && step < 1200 {
+            writes.push(world.ask(0, Request::write(kv(KvVerb::Set, "k", VALUE_BYTES))));
+        }
+        world.step();
+        world.delay_background(0);
+    }
+    assert!(world.member(0).waiting() * VALUE_BYTES > CAPACITY as usize);
+    for write in writes {
+        world.answer(write).unwrap();
+    }
+}

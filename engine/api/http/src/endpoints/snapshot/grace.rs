@@ -12,9 +12,6 @@ use crate::error::HttpError;
 
 /// Longest grace period.
 const GRACE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How far the first index after such a restore is above the archive's. A watcher may hold an index that the other
-/// cluster gave out after the archive, and would sleep through changes below it.
-pub(super) const INDEX_GAP: u64 = 1_000_000_000;
 
 /// The value of the parameter.
 pub(super) fn parse(text: &str) -> Result<Duration, HttpError> {

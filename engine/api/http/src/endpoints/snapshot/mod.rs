@@ -267,7 +267,6 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     if let Some(grace) = grace {
         // Before the switch, so that no failure afterwards leaves the nodes without it.
         grace::set(&call.context.gateway, &id, grace).await?;
-        staged.last_index += grace::INDEX_GAP;
     }
     let is_rehearsal = purpose == Purpose::Rehearsal;
     log::info!(
@@ -290,6 +289,7 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
             id: id.clone(),
             feature_level: target.feature_level,
             purpose,
+            has_grace: grace.is_some(),
         };
         let Some(written) = steps.run(staged).await? else {
             return Ok(None);

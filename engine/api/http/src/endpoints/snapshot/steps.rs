@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 use curia_fsm::{
     Feature,
+    index_gap::{self, HeldIndexes},
     migration::MigrationStep,
     records::RecordOp,
     restore::{
@@ -95,6 +96,7 @@ pub(super) struct Steps<G> {
     pub(super) id: String,
     pub(super) feature_level: u32,
     pub(super) purpose: Purpose,
+    pub(super) has_grace: bool,
 }
 
 impl<G: Gateway> Steps<G> {
@@ -128,14 +130,19 @@ impl<G: Gateway> Steps<G> {
         let mut indexes = vec![0; sizes.len()];
         if sizes.len() > 1 {
             self.await_watermark().await?;
-            for (shard, index) in (0..).map(ShardId).zip(&mut indexes) {
-                *index = index_of(&self.gateway, shard).await?.0;
-            }
+        }
+        for (shard, index) in (0..).map(ShardId).zip(&mut indexes) {
+            *index = index_of(&self.gateway, shard).await?.0;
         }
         let cluster_index = indexes.iter().copied().max().unwrap_or(0);
         let pieces: u64 = sizes.iter().map(|it| it.div_ceil(LOAD_BYTES as u64)).sum();
-        let reserve = RESERVED_INDEXES_MIN + RESERVED_INDEXES_PER_PIECE * pieces;
-        let last_index = staged.last_index;
+        let held = match self.purpose {
+            Purpose::Migration(_) => HeldIndexes::OnlyForeign,
+            _ if self.has_grace => HeldIndexes::AlsoForeign,
+            _ => HeldIndexes::Unknown,
+        };
+        let (last_index, gap) = index_gap::for_restore(staged.last_index, cluster_index, held);
+        let reserve = RESERVED_INDEXES_MIN + RESERVED_INDEXES_PER_PIECE * pieces + gap;
         let open = |shard: usize| StagedStep::Open {
             id: self.id.clone(),
             last_index,

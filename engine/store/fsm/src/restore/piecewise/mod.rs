@@ -50,9 +50,9 @@ pub enum StagedStep {
     Open {
         /// Id of the restore.
         id: String,
-        /// The greatest index in the archive.
+        /// The greatest index in the archive, plus any [gap](crate::index_gap).
         last_index: u64,
-        /// The greatest index of the cluster's shards; 0 with one shard.
+        /// The greatest index of the cluster's shards; it may be 0 with one shard.
         cluster_index: u64,
         /// How far ahead the index of the switch is reserved: the most entries until the switch.
         reserve: u64,
@@ -126,6 +126,11 @@ pub(crate) fn raise_max(live: &Tables) -> Option<u64> {
         true => u64::MAX,
         false => progress.index.saturating_sub(INDEXES_KEPT_FROM_RAISES),
     })
+}
+
+/// The index that the switch of a staged restore reaches at least.
+pub(crate) fn planned_index(live: &Tables) -> Option<u64> {
+    Progress::of(live).map(|progress| progress.index)
 }
 
 /// Loads the records of an archive into a state of its own, to find conflicts such as duplicate names before a

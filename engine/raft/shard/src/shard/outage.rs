@@ -1,0 +1,55 @@
+//! Ends an outage recovery with a [gap in the indexes](curia_fsm::index_gap).
+//!
+//! The raise goes into the log in one append with the change that confirms the recovery. So a later leader finds
+//! both or neither, and adds no second gap. If a crash does separate them, a second gap is the safe result. Like every
+//! change of the peer set, they bypass admission, so neither a full disk nor full memory holds them up.
+//!
+//! Invariant: until that change is applied, the leader proposes no other command.
+
+use curia_consensus::ProposeError;
+use curia_fault::mutant;
+use curia_fsm::{Feature, index_gap};
+use raft::eraftpb::{Entry, EntryType};
+use wire::{Index, PeerSet};
+
+use super::{Shard, command_in};
+use crate::event::{Effects, Notice};
+
+/// Size of the commands that precede a confirmation, at most, bytes: the abort of a restore, and the raise.
+const GAP_COMMANDS_BYTES_MAX: usize = 512;
+
+impl Shard {
+    /// Whether a command could still get an index that the lost servers have given out.
+    #[inline]
+    pub(super) fn awaits_gap(&self) -> bool {
+        self.replica.peer_set().is_recovering() && !mutant!(WriteBeforeGap)
+    }
+
+    /// Proposes the gap, and the first change of a recovered peer set.
+    pub(super) fn confirm_recovery(
+        &mut self,
+        next: PeerSet,
+        effects: &mut Effects,
+    ) -> Result<Index, ProposeError> {
+        let last = self.fsm.client_index(self.replica.last_index());
+        let commands = index_gap::for_recovery(self.fsm.store(), last).unwrap_or_else(|| {
+            effects.notices.push(Notice::Warn(format!(
+                "shard {}: outage recovery: below feature level {}, the indexes of lost writes are given out again; \
+                 reset the greatest fencing token of each resource",
+                self.shard,
+                Feature::Watermark.level()
+            )));
+            Vec::new()
+        });
+        self.replica.propose_change_after(commands, next)
+    }
+
+    /// Whether an append is that of [`Self::confirm_recovery`], which even a full log takes.
+    pub(super) fn confirms_recovery(&self, entries: &[Entry]) -> bool {
+        let is_change = |it: &Entry| it.get_entry_type() != EntryType::EntryNormal;
+        let bytes = entries.iter().map(|it| command_in(it).len());
+        self.replica.peer_set().is_recovering()
+            && entries.iter().any(is_change)
+            && bytes.sum::<usize>() <= GAP_COMMANDS_BYTES_MAX
+    }
+}
