@@ -20,6 +20,7 @@ const WHY_CHARS_MAX: usize = 110;
 
 /// Maps a fragment of a failure message to the checker that reported it.
 const CHECKERS: &[(&str, &str)] = &[
+    ("replayed state:", "reads after a restart"),
     (
         "panic: a message that needs batch",
         "effect order (assertion)",
@@ -75,7 +76,6 @@ const CHECKERS: &[(&str, &str)] = &[
     ("locks: after entry", "holders in several shards"),
     ("fencing tokens:", "fencing tokens"),
     ("client agents:", "client agents"),
-    ("replayed state:", "reads after a restart"),
     ("replication:", "replication"),
     ("on the wire", "frames"),
     ("carried out twice", "carried out once"),
