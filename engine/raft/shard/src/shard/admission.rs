@@ -2,7 +2,8 @@
 //!
 //! Most shortages are brief: a segment is being prepared, or a snapshot is about to free some. So a write that
 //! does not fit first waits, and those behind it wait too, which keeps their order. It is refused once it or the
-//! shortage is older than [`HOLD_NS_MAX`]. The rules are in [`crate::space`].
+//! shortage is older than [`HOLD_NS_MAX`]. The wait for a segment does not count, up to [`SEGMENT_HOLD_NS_MAX`]. The
+//! rules are in [`crate::space`].
 
 use std::collections::VecDeque;
 
@@ -28,6 +29,9 @@ use crate::{
 
 /// Longest time that a write waits for space, ns. With shorter election timeouts it is two of those.
 pub const HOLD_NS_MAX: u64 = 1_000_000_000;
+/// Longest time that a write waits while a segment is prepared, ns. It is less than the default `rpc_hold_timeout`, so
+/// that the write can still go to a new leader.
+const SEGMENT_HOLD_NS_MAX: u64 = 5_000_000_000;
 /// Room below which a disk is low, bytes.
 const LOW_BYTES: i64 = 128 << 10;
 /// Room at which a disk is no longer low, bytes. The gap keeps refusals from alternating with successes.
@@ -64,6 +68,8 @@ pub(super) struct Admission {
     peer_is_stuck: bool,
     /// Since when writes that add data do not fit, ns.
     short_since_ns: Option<u64>,
+    /// When held writes last found the log waiting for its next segment, ns.
+    segment_awaited_ns: u64,
     /// Since when no quorum can append, ns.
     exhausted_since_ns: Option<u64>,
     /// When a shortage that was logged was last seen, ns.
@@ -169,9 +175,19 @@ impl Shard {
         HOLD_NS_MAX.min(2 * self.membership.election_ns)
     }
 
+    /// When a write that arrived at `since_ns` has waited long enough, ns. The writes that have gathered for a segment
+    /// may exceed other limits together, so their ordinary wait begins when it is ready.
+    fn hold_deadline_ns(&self, since_ns: u64) -> u64 {
+        let from_ns = since_ns.max(self.admission.segment_awaited_ns);
+        (from_ns + self.hold_ns()).min(since_ns + SEGMENT_HOLD_NS_MAX)
+    }
+
     /// Proposes the held writes that fit, and refuses those that have waited long enough.
     pub(super) fn release_held(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
         self.measure_memory();
+        if room.awaits_segment() && !curia_fault::mutant!(SegmentNotAwaited) {
+            self.admission.segment_awaited_ns = now_ns;
+        }
         while let Some((since_ns, ticket, client, command)) = self.admission.held.pop_front() {
             let request = Request::Write(command.clone());
             if let Some(held) = self.transfer_queue(&request) {
@@ -182,9 +198,10 @@ impl Shard {
                 effects.fail(ticket, not_leader(&self.replica));
                 continue;
             }
+            let deadline_ns = self.hold_deadline_ns(since_ns);
             let expansion = match self.check_memory(&command) {
                 Verdict::Fits(expansion) => expansion,
-                Verdict::Waits if now_ns >= since_ns + self.hold_ns() => {
+                Verdict::Waits if now_ns >= deadline_ns => {
                     let Some(expansion) = self.take_headroom(client, &command) else {
                         let why =
                             "the writes that are not yet committed may take the remaining memory";
@@ -216,7 +233,7 @@ impl Shard {
             }
             // The others lack only a segment, which may come at any moment of a long shortage.
             let short_ns = admission.short_since_ns.filter(|_| growth == Growth::Grows);
-            if now_ns < since_ns.min(short_ns.unwrap_or(since_ns)) + hold_ns {
+            if now_ns < deadline_ns && short_ns.is_none_or(|short_ns| now_ns < short_ns + hold_ns) {
                 return admission
                     .held
                     .push_front((since_ns, ticket, client, command));

@@ -6,7 +6,7 @@ use crate::{ScrubConfig, Shard};
 const MIB: u64 = 1 << 20;
 
 impl World {
-    fn core(&mut self, at: usize) -> &mut Core {
+    pub(super) fn core(&mut self, at: usize) -> &mut Core {
         self.nodes[at].core.as_mut().expect("it is up")
     }
 
@@ -54,7 +54,7 @@ impl World {
     }
 
     /// Keeps a server's background operations from ending in the next step.
-    fn delay_background(&mut self, at: usize) {
+    pub(super) fn delay_background(&mut self, at: usize) {
         let later = &mut self.nodes[at].later;
         later.iter_mut().for_each(|it| it.0 = self.now + 10 * MS);
     }
@@ -173,7 +173,7 @@ fn a_leader_that_waits_for_a_segment_is_busy_and_not_full() {
     let mut world = World::new(26, 1, 0, u64::MAX);
     world.set_usable(0, 1 << 40);
     world.steps(300);
-    for step in 0..800 {
+    for step in 0..5500 {
         world.load(0, 1, usize::from(step < 300));
         world.delay_background(0);
     }
