@@ -25,7 +25,9 @@ pub enum WorkKind {
     Lookup,
     /// Reads whose cost grows with their result.
     LongRead,
-    /// The same as blocking queries, and watches.
+    /// Blocking queries and watches that had to be queued, and whose results are likely to be short.
+    ShortBlockingRead,
+    /// Other blocking queries whose cost grows with their result.
     BlockingRead,
     /// Parked queries that are woken, have timed out or have lost their leader.
     WakeUp,
@@ -38,10 +40,11 @@ pub enum WorkKind {
 }
 
 impl WorkKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::KeyRead,
         Self::Lookup,
         Self::LongRead,
+        Self::ShortBlockingRead,
         Self::BlockingRead,
         Self::WakeUp,
         Self::Apply,
@@ -64,7 +67,7 @@ impl fmt::Display for WorkKind {
             Self::KeyRead => "reading keys",
             Self::Lookup => "looking up sessions, tokens and agents",
             Self::LongRead => "rendering results",
-            Self::BlockingRead => "rendering results of blocking queries",
+            Self::ShortBlockingRead | Self::BlockingRead => "rendering results of blocking queries",
             Self::WakeUp => "waking blocking queries",
             Self::Apply => "applying commands",
             Self::LeaderTask => "reaping tombstones",

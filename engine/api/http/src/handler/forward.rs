@@ -17,6 +17,7 @@ use curia_link::{
     lists::{Lists, X_CURIA_LIST},
 };
 use curia_membership::clients::Standing;
+use curia_runtime::pacing;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{
@@ -373,7 +374,9 @@ impl Relay<'_> {
             None
         };
         if let Some(answered) = answered.or(gone).await {
-            return answered;
+            let response = answered?;
+            pacing::enter_result(response.body().complete().map(|it| it.len())).await;
+            return Ok(response);
         }
         // The client may have closed only its sending side, and then gets the current result.
         let mut request = request.clone();

@@ -12,7 +12,7 @@ use curia_acl::ANONYMOUS_SECRET;
 use curia_budget::{Budget, Kind};
 use curia_gateway::json_elements::Elements;
 use curia_query::shared::{ENDPOINTS_CHUNK_BYTES_MAX, Listing, apply_delta, digest};
-use curia_runtime::{latch::Latch, log_throttle::BurstThrottle};
+use curia_runtime::{latch::Latch, log_throttle::BurstThrottle, pacing};
 use http::{Response, header};
 
 use super::{
@@ -161,6 +161,7 @@ impl Lists {
         claim: &Claim,
         chunk_bytes_max: usize,
     ) -> Received {
+        pacing::enter_result(Some(described.text_bytes)).await;
         let other = || self.arriving.borrow().get(&described.name).cloned();
         while let Some(done) = other() {
             done.wait().await;

@@ -48,6 +48,8 @@ use crate::{clock::boottime_ns, reactor};
 const FOLLOW_UPS_NS_MAX: u64 = 200_000;
 /// Most passes for them.
 const FOLLOW_UP_PASSES_MAX: u32 = 12;
+/// Longest result of a blocking query that passes longer ones, bytes.
+const SHORT_RESULT_BYTES_MAX: usize = 16 * 1024;
 
 struct Pacer {
     /// By [`Work`].
@@ -98,13 +100,15 @@ fn switch(next: Option<Work>) -> Option<Work> {
 /// Ends a round, and wakes waiting tasks for the next. Returns whether any task waits.
 pub(crate) fn begin_round() -> bool {
     PACER.with(|pacer| {
-        let active = pacer.active.take();
+        let mut active = pacer.active.take();
         if active == 0 {
             return false;
         }
         let (mut total_ns, mut longest, mut has_waiting) = (0, (0, Work::Shard), false);
         let mut queues = pacer.queues.borrow_mut();
-        for work in Work::ALL.into_iter().filter(|it| active & it.bit() != 0) {
+        while active != 0 {
+            let work = Work::ALL[active.trailing_zeros() as usize];
+            active &= active - 1;
             let queue = &mut queues[work as usize];
             let spent_ns = queue.begin_round(work.share_ns());
             total_ns += spent_ns;
@@ -176,6 +180,17 @@ pub fn set(work: Work) -> bool {
 pub async fn enter(work: Work) {
     if set(work) && !with_queue(work, |queue| queue.may_run(None, work.share_ns())) {
         reactor::yield_round().await;
+    }
+}
+
+/// Moves a [`Work::BlockingQuery`] whose result is long to [`Work::LongResult`], so that neither short results nor new
+/// queries wait for it. `bytes` is `None` for a result that is streamed. A task of any other kind stays what it is.
+pub fn enter_result(bytes: Option<usize>) -> impl Future<Output = ()> {
+    let is_long = bytes.is_none_or(|bytes| bytes > SHORT_RESULT_BYTES_MAX);
+    async move {
+        if is_long && current() == Some(Work::BlockingQuery) {
+            enter(Work::LongResult).await;
+        }
     }
 }
 

@@ -160,3 +160,31 @@ fn a_long_poll_is_paid_for_in_at_most_debt_rounds_max() {
         assert!(queue.may_run(None, 10));
     }
 }
+
+#[test]
+fn a_result_of_short_result_bytes_max_passes_longer_ones() {
+    run(async {
+        let done = Done::default();
+        for number in 0..300 {
+            let done = done.clone();
+            spawn(Work::BlockingQuery, async move {
+                enter_result([None, Some(SHORT_RESULT_BYTES_MAX + 1)][number % 2]).await;
+                compute(Work::LongResult.share_ns());
+                done.borrow_mut().push(number);
+            });
+        }
+        for (work, bytes) in [
+            (Work::BlockingQuery, Some(SHORT_RESULT_BYTES_MAX)),
+            (Work::KeyWatch, None),
+        ] {
+            crate::spawn_local(Paced::new(work, enter_result(bytes))).await;
+        }
+        assert!(done.borrow().len() < 150);
+        assert_paced(&done, 300).await;
+    });
+}
+
+#[test]
+fn the_kinds_are_listed_in_the_order_of_their_bits() {
+    assert!((0..).zip(Work::ALL).all(|(at, work)| work.bit() == 1 << at));
+}

@@ -21,6 +21,8 @@ pub enum Work {
     KeyWatch,
     /// Other blocking queries and watches.
     BlockingQuery,
+    /// Those that have got a long result, and still have to filter and send it.
+    LongResult,
     /// Listings, reads of records, and long responses.
     Read,
     /// The lookup and compilation of the token of a [`Self::KeyRequest`].
@@ -34,7 +36,7 @@ pub enum Work {
 }
 
 impl Work {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::Shard,
         Self::Renewal,
         Self::KeyRequest,
@@ -44,6 +46,7 @@ impl Work {
         Self::Dns,
         Self::KeyWatch,
         Self::BlockingQuery,
+        Self::LongResult,
         Self::Read,
         Self::Acl,
         Self::Handshake,
@@ -63,7 +66,9 @@ impl Work {
             Self::Renewal | Self::KeyRequest => 3_000_000,
             Self::Native | Self::Link => 2_000_000,
             Self::OtherRequest | Self::Dns | Self::Greeting => 1_000_000,
-            Self::KeyWatch | Self::BlockingQuery | Self::Read | Self::Acl => 500_000,
+            Self::KeyWatch | Self::BlockingQuery | Self::LongResult | Self::Read | Self::Acl => {
+                500_000
+            }
             Self::Handshake | Self::Check => 250_000,
         }
     }
@@ -80,6 +85,7 @@ impl Work {
             Self::Dns => "DNS",
             Self::KeyWatch => "blocking queries for keys",
             Self::BlockingQuery => "blocking queries",
+            Self::LongResult => "long results of blocking queries",
             Self::Read => "listings and reads of records",
             Self::Acl => "token lookups",
             Self::Handshake => "HTTPS handshakes",

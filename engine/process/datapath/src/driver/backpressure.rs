@@ -2,35 +2,47 @@
 //!
 //! A result that waits for its turn becomes outdated, and its client returns at once for the next. One that is rendered
 //! later includes those changes. So the shards take a place in the queue of the blocking queries, and hold further
-//! results back until that place is served.
+//! results back until that place is served. Short and long results are held apart.
 
 use std::{cell::Cell, rc::Rc};
 
 use curia_runtime::pacing::{self, Work};
-use curia_shard::{Core, Event};
+use curia_shard::{Core, Event, WorkKind};
 
 use super::event_loop::EventLoop;
 
-/// The place of an executor's shards in that queue, while they have one. It is set when it has been served.
+/// Each kind of result, and the last queue that it passes. All begin in that of [`Work::BlockingQuery`].
+const RESULTS: [(WorkKind, Work); 2] = [
+    (WorkKind::ShortBlockingRead, Work::BlockingQuery),
+    (WorkKind::BlockingRead, Work::LongResult),
+];
+
+/// The kinds that an executor's shards hold back, each with whether its place has been served.
 #[derive(Default)]
-pub(super) struct Backpressure(Option<Rc<Cell<bool>>>);
+pub(super) struct Backpressure(Vec<(WorkKind, Rc<Cell<bool>>)>);
 
 impl Backpressure {
     pub(super) fn before_turn(&mut self, core: &mut Core) {
-        if self.0.take_if(|is_served| is_served.get()).is_some() {
-            core.resume_results();
+        while let Some(at) = self.0.iter().position(|(_, is_served)| is_served.get()) {
+            core.resume_results(self.0.swap_remove(at).0);
         }
     }
 
     /// Call it after a turn that has left work over.
     pub(super) fn after_full_turn(&mut self, core: &mut Core, event_loop: &Rc<EventLoop>) {
-        if self.0.is_none() && pacing::has_waiting(Work::BlockingQuery) && core.hold_results() {
-            let is_served = Rc::clone(self.0.insert(Rc::default()));
-            let event_loop = Rc::clone(event_loop);
-            pacing::spawn(Work::BlockingQuery, async move {
-                is_served.set(true);
-                event_loop.post(Event::Wake);
-            });
+        for (kind, last) in RESULTS {
+            if self.0.iter().all(|(held, _)| *held != kind)
+                && (pacing::has_waiting(Work::BlockingQuery) || pacing::has_waiting(last))
+                && core.hold_results(kind)
+            {
+                let (is_served, event_loop) = (Rc::new(Cell::new(false)), Rc::clone(event_loop));
+                self.0.push((kind, Rc::clone(&is_served)));
+                pacing::spawn(Work::BlockingQuery, async move {
+                    pacing::enter(last).await;
+                    is_served.set(true);
+                    event_loop.post(Event::Wake);
+                });
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use curia_gateway::{
     txn_answer::TxnAnswer,
 };
 use curia_query::{Document, shared::Listing};
+use curia_runtime::pacing;
 use curia_shard::{Changes, Proof, ReadAnswer, ReadBody, Reply, event::Outcome};
 use curia_state::KvRow;
 use wire::{ClusterStatus, Failure, ReplyMeta};
@@ -163,8 +164,21 @@ impl Response {
         }
     }
 
+    /// The length of its JSON about records, bytes; `None` if that is still to be rendered.
+    fn document_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Whole(Whole::Read(_, WholeBody::Document(text))) => Some(text.len()),
+            Self::Whole(Whole::Read(_, WholeBody::Listing(listing))) => Some(listing.text_bytes()),
+            Self::Cursor(answer) if matches!(answer.body, AnswerBody::Document(_)) => None,
+            _ => Some(0),
+        }
+    }
+
     /// The result of a read; `waits`: it is a blocking query.
     pub(crate) async fn into_read(self, waits: bool) -> Attempt<Answer<Rows>> {
+        if waits {
+            pacing::enter_result(self.document_bytes()).await;
+        }
         match self {
             Self::Whole(Whole::Read(meta, body)) => Attempt::Settled(Ok(body.into_answer(&meta))),
             Self::Whole(Whole::Failed(failure) | Whole::Released(failure)) => {

@@ -11,9 +11,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_gateway::Answer;
+use curia_gateway::{Answer, AnswerBody};
 use curia_io::random::random_u64;
-use curia_runtime::timer::{sleep, timeout, timeout_at};
+use curia_runtime::{
+    pacing,
+    timer::{sleep, timeout, timeout_at},
+};
 use curia_shard::{AGE_UNKNOWN_NS, follower_may_answer};
 use wire::{FrameKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
@@ -109,6 +112,12 @@ impl Router {
             let attempt = timeout_at(end(), answer.as_mut()).await;
             if let Some(probed_at) = last_probe.get().filter(|at| *at > sent_at) {
                 deadline.set(probed_at + PROBE_PAUSE + self.0.hold.max(SILENCE_MIN));
+            }
+            if let Some(Attempt::Settled(Ok(answer))) = &attempt
+                && let AnswerBody::Document(text) = &answer.body
+                && query.waits()
+            {
+                pacing::enter_result(text.as_whole().map(|it| it.len())).await;
             }
             if attempt.is_some() || Instant::now() >= end() {
                 return attempt.unwrap_or(Attempt::Again);

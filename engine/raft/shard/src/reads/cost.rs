@@ -3,12 +3,15 @@
 use curia_query::{
     AclQuery, RecordQuery, SessionQuery, ShardQuery, migration::MigrationQuery, wan::WanQuery,
 };
-use wire::{Query, QueryBody};
+use curia_state::Tables;
+use wire::{Query, QueryBody, WatchFrom};
 
 use crate::{event::ReadBody, work::WorkKind};
 
 /// Units for parking a query, or for taking it out again.
 pub const PARK_UNITS: u64 = 2;
+/// Most instances, checks or keys of a short result.
+pub const SHORT_RESULT_ROWS_MAX: usize = 8;
 
 /// The kind of a read. `blocks`: it is a blocking query, or was one until its wait ended.
 #[inline]
@@ -22,6 +25,27 @@ pub(super) fn kind_of(query: &Query, record: Option<&ShardQuery>, blocks: bool) 
         _ if record.is_some_and(is_lookup) => WorkKind::Lookup,
         _ if blocks => WorkKind::BlockingRead,
         _ => WorkKind::LongRead,
+    }
+}
+
+/// Whether the result of a blocking query is likely to be short. It reads no row, and needs no earlier result, which a
+/// server lacks after a failover.
+pub(super) fn is_short(query: &Query, record: Option<&ShardQuery>, tables: &Tables) -> bool {
+    match (&query.body, record) {
+        (QueryBody::KvWatch { from, .. }, _) if !matches!(from, WatchFrom::Rows) => true,
+        (
+            QueryBody::KvList { prefix, .. }
+            | QueryBody::KvKeys { prefix, .. }
+            | QueryBody::KvWatch { prefix, .. },
+            _,
+        ) => tables.kvs.view().count_prefix(prefix) <= SHORT_RESULT_ROWS_MAX,
+        (_, Some(ShardQuery::Record(RecordQuery::Catalog(query)))) => {
+            query.reads_at_most(SHORT_RESULT_ROWS_MAX, tables)
+        }
+        (_, Some(ShardQuery::Endpoints(query))) => {
+            query.health().reads_at_most(SHORT_RESULT_ROWS_MAX, tables)
+        }
+        _ => false,
     }
 }
 

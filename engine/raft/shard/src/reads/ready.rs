@@ -3,7 +3,8 @@
 //! Such a read keeps its [`Proof`], even if the lease or the leadership ends meanwhile. The state held every write
 //! that was acknowledged before the read arrived, and has only gained committed entries since.
 //!
-//! Within a kind, clients take turns, except for reads of keys.
+//! Within a kind, clients take turns, except for reads of keys. Blocking queries with short results are a kind of their
+//! own. A lower charge for their turn would not let them pass: a crowd of different clients all have their first turn.
 //!
 //! Invariants: a client's reads of one kind are answered in order. A write that arrives after a read of keys was queued here is
 //! not applied before that read is answered, so the budget does not reorder a connection's pipelined KV requests.
@@ -13,7 +14,7 @@ use std::collections::BTreeSet;
 use curia_budget::{ClientId, FairQueue};
 use wire::Index;
 
-use super::{Asked, ReadContext, settle};
+use super::{Asked, ReadContext, cost, settle};
 use crate::{
     blocking::BlockingQueries,
     event::{Effects, Proof, Ticket},
@@ -22,6 +23,9 @@ use crate::{
 
 /// Most long reads that wait for a turn in one shard; further ones are refused. Blocking queries do not count.
 pub const LONG_READS_QUEUED_MAX: usize = 16_384;
+
+/// The kinds of work that are reads.
+const KINDS: usize = WorkKind::BlockingRead as usize + 1;
 
 #[derive(Debug)]
 struct Queued {
@@ -36,10 +40,10 @@ struct Queued {
 #[derive(Debug, Default)]
 pub struct ReadyReads {
     /// By [`WorkKind`].
-    queues: [FairQueue<Queued>; WorkKind::BlockingRead as usize + 1],
+    queues: [FairQueue<Queued>; KINDS],
     len: usize,
-    /// Whether the queued [`WorkKind::BlockingRead`]s wait, because earlier results are not sent yet.
-    pub is_holding: bool,
+    /// For each queue: whether it waits, because earlier results are not sent yet.
+    is_held: [bool; KINDS],
 }
 
 impl ReadyReads {
@@ -68,7 +72,7 @@ impl ReadyReads {
         effects: &mut Effects,
     ) {
         let kind = asked.kind;
-        if effects.work.room(kind) > 0 && (self.len == 0 || self.queues[kind as usize].is_empty()) {
+        if effects.work.room(kind) > 0 && (self.len == 0 || !self.has_queued(kind)) {
             let units = settle(asked, read_context, proof, blocking_queries, effects);
             effects.work.spend(kind, units);
         } else {
@@ -76,14 +80,26 @@ impl ReadyReads {
         }
     }
 
+    /// Whether a new read would overtake others of its kind. A blocking query may still turn out to be short.
+    fn has_queued(&self, kind: WorkKind) -> bool {
+        let has = |kind: WorkKind| !self.queues[kind as usize].is_empty();
+        has(kind) || kind == WorkKind::BlockingRead && has(WorkKind::ShortBlockingRead)
+    }
+
     #[cold]
     pub(super) fn queue(
         &mut self,
-        asked: Asked,
+        mut asked: Asked,
         proof: Option<Proof>,
         read_context: ReadContext<'_>,
         effects: &mut Effects,
     ) {
+        let tables = read_context.store.tables();
+        if asked.kind == WorkKind::BlockingRead
+            && cost::is_short(&asked.query, asked.record.as_deref(), tables)
+        {
+            asked.kind = WorkKind::ShortBlockingRead;
+        }
         let queue = &mut self.queues[asked.kind as usize];
         let mut refused = None;
         if asked.kind == WorkKind::LongRead && queue.len() >= LONG_READS_QUEUED_MAX {
@@ -123,10 +139,10 @@ impl ReadyReads {
         blocking_queries: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
-        let served = WorkKind::BlockingRead as usize + usize::from(!self.is_holding);
-        for queue in &mut self.queues[..served] {
-            while (queue.iter().next())
-                .is_some_and(|(_, next)| effects.work.grants(next.asked.kind))
+        for (queue, is_held) in self.queues.iter_mut().zip(self.is_held) {
+            while !is_held
+                && (queue.iter().next())
+                    .is_some_and(|(_, next)| effects.work.grants(next.asked.kind))
                 && let Some(Queued { asked, proof, .. }) = queue.pop()
             {
                 let kind = asked.kind;
@@ -143,9 +159,14 @@ impl ReadyReads {
         }
     }
 
-    /// Whether a [`WorkKind::BlockingRead`] is queued.
-    pub fn has_blocking_reads(&self) -> bool {
-        !self.queues[WorkKind::BlockingRead as usize].is_empty()
+    /// Answers no queued read of this kind until [`Self::resume`]. Returns false, and does nothing, if there is none.
+    pub fn hold(&mut self, kind: WorkKind) -> bool {
+        self.is_held[kind as usize] = !self.queues[kind as usize].is_empty();
+        self.is_held[kind as usize]
+    }
+
+    pub fn resume(&mut self, kind: WorkKind) {
+        self.is_held[kind as usize] = false;
     }
 
     /// The last entry that may be applied before the next queued read of keys is answered.

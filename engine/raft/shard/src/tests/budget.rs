@@ -1,12 +1,20 @@
 //! Tests of the budget of a turn: who waits for whom, who is refused, and what a read that waits may rely on.
 
-use curia_query::{RecordQuery, SessionQuery};
+use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
+use curia_query::{
+    CatalogQuery, RecordQuery, SessionQuery,
+    catalog::{About, Instances},
+};
+use curia_state::records::Service;
 
 use super::{
     blocking::{get, index_and_value, set},
     *,
 };
-use crate::{reads::LONG_READS_QUEUED_MAX, work::WorkKind};
+use crate::{
+    reads::{LONG_READS_QUEUED_MAX, SHORT_RESULT_ROWS_MAX},
+    work::WorkKind,
+};
 
 fn key(index: u64, ms: u32) -> Request {
     Request::Read(get("k", ReadMode::Default, index, ms))
@@ -210,9 +218,10 @@ fn held_results_include_later_changes_and_delay_no_monitor_of_a_lock() {
     });
     let lists = world.crowd(leader, 20, &list);
     world.steps(100);
-    assert!(!world.nodes[leader].core.as_mut().unwrap().hold_results());
+    let kind = WorkKind::ShortBlockingRead;
+    assert!(!world.core(leader).hold_results(kind));
     world.ask(leader, set("k", b"2"));
-    while !world.nodes[leader].core.as_mut().unwrap().hold_results() {
+    while !world.core(leader).hold_results(kind) {
         world.step();
     }
     let held = Vec::from_iter(lists.into_iter().filter(|it| !world.is_answered(*it)));
@@ -223,9 +232,78 @@ fn held_results_include_later_changes_and_delay_no_monitor_of_a_lock() {
     assert_eq!(index_and_value(world.answer(monitor)).0, third);
     assert!(held.len() > 10 && !held.iter().any(|it| world.is_answered(*it)));
 
-    world.nodes[leader].core.as_mut().unwrap().resume_results();
+    world.core(leader).resume_results(kind);
     for ticket in held {
         let answer = world.answer(ticket);
         assert!(matches!(answer, Ok(Reply::Read(read)) if read.index.0 == third));
+    }
+}
+
+/// A blocking query that has news, for each sort of result that has `rows` rows.
+fn outdated_watchers(world: &mut World, leader: usize, rows: usize) -> [Request; 3] {
+    let name = format!("of-{rows}");
+    for at in 0..rows {
+        world.written(leader, &format!("{name}/{at}"), b"1");
+        let request = RegisterRequest {
+            node: name.clone(),
+            address: "10.0.0.1".into(),
+            service: Some(Service {
+                id: at.to_string(),
+                service: name.clone(),
+                ..Service::default()
+            }),
+            ..RegisterRequest::default()
+        };
+        let write = world.ask(leader, Request::write(RecordOp::Register(request).encode()));
+        world.answer(write).unwrap();
+    }
+    let catalog = |about| {
+        let narrow = Default::default();
+        QueryBody::Record(RecordQuery::Catalog(CatalogQuery { about, narrow }).encode())
+    };
+    let bodies = [
+        catalog(About::Health(Instances {
+            service: name.clone(),
+            ..Instances::default()
+        })),
+        catalog(About::NodeServices { node: name.clone() }),
+        QueryBody::KvList {
+            prefix: name.into(),
+            start_after: Bytes::new(),
+            limit: 0,
+        },
+    ];
+    bodies.map(|body| {
+        Request::Read(Query {
+            body,
+            ..get("", ReadMode::Default, 1, 60_000)
+        })
+    })
+}
+
+#[test]
+fn short_and_long_results_do_not_wait_for_each_other() {
+    let (mut world, leader, _) = stepwise();
+    let shorts = outdated_watchers(&mut world, leader, SHORT_RESULT_ROWS_MAX);
+    let longs = outdated_watchers(&mut world, leader, SHORT_RESULT_ROWS_MAX + 1);
+    for (short, long) in shorts.iter().zip(&longs) {
+        for (many, kind, one) in [
+            (long, WorkKind::BlockingRead, short),
+            (short, WorkKind::ShortBlockingRead, long),
+        ] {
+            let crowd = world.crowd(leader, 100, many);
+            let passing = world.ask(leader, one.clone());
+            world.answer(passing).unwrap();
+            assert!(!world.is_answered(crowd[10]));
+
+            assert!(world.core(leader).hold_results(kind));
+            let passing = world.ask(leader, one.clone());
+            let late = world.ask(leader, many.clone());
+            world.steps(100);
+            assert!(world.is_answered(passing));
+            assert!(!world.is_answered(crowd[10]) && !world.is_answered(late));
+            world.core(leader).resume_results(kind);
+            world.answer(late).unwrap();
+        }
     }
 }

@@ -32,6 +32,7 @@ mod lookup;
 mod names;
 mod plan;
 mod select;
+mod size;
 mod subjects;
 mod summary;
 mod tally;
