@@ -357,6 +357,8 @@ fn wrong_arguments_name_the_flag() {
         ("discovery", &["--scale", "101"], "--scale"),
         ("discovery", &["--waiters", "10001"], "--waiters"),
         ("discovery", &["--before", "/nonexistent"], "--before"),
+        ("fleet", &["--failures", "11"], "--failures"),
+        ("fleet", &["--before", "/nonexistent"], "--failures"),
         ("scale", &["--seconds", "0"], "--seconds"),
         ("failover", &["--servers", "2"], "--servers"),
         ("stalls", &["--every", "0"], "--every"),

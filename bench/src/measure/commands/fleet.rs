@@ -1,6 +1,6 @@
 //! `curia-bench fleet`: measures a cluster under a whole fleet's load and a mass failure, beside Consul.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{net::Ipv4Addr, path::PathBuf, time::Duration};
 
 use clap::{Args, value_parser};
 use curia_harness::{HTTP_PORT, PATIENCE, acl::ROOT, poll};
@@ -10,7 +10,7 @@ use crate::{
     Result,
     harness::{
         cluster::{Cluster, Product, client_agent::ClientAgent, consul, curia::Flags},
-        command::{Common, CuriaBinary, Peer, PeerBinary, Progress},
+        command::{Common, CuriaBinary, Peer, PeerBinary, Progress, curia_at},
         guard::Scratch,
         http::Api,
         report::{
@@ -18,7 +18,15 @@ use crate::{
             table::{Table, ms},
         },
     },
-    measure::fleet::{self, Measured, population::Population},
+    measure::{
+        fleet::{
+            self, Measured,
+            backlog::{Backlog, WatchingFleet},
+            population::Population,
+        },
+        runner::{Figure, Runner, ratios, spread},
+        subject::Place,
+    },
 };
 
 /// Options of the subcommand.
@@ -52,6 +60,13 @@ pub struct Options {
     /// Seconds of load before the mass failure, and again after it.
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
+    /// Measure only this many mass failures, without other load and without Consul: the time until the last watcher
+    /// has its result, and how long the watchers of a service with one instance wait meanwhile.
+    #[arg(long, value_parser = value_parser!(u32).range(1..=10), conflicts_with_all = ["peer_binary", "peer_nodes", "seconds"])]
+    failures: Option<u32>,
+    /// With `--failures`: compare with this earlier curia executable, which gets the same flags.
+    #[arg(long, requires = "failures")]
+    before: Option<PathBuf>,
 }
 
 const NOTES: [&str; 3] = [
@@ -66,8 +81,33 @@ const NOTES: [&str; 3] = [
      are connected.",
 ];
 
+const BACKLOG_NOTE: &str = "ACLs are on. Each node has 17 instances, and a watcher with its own token; a service has 85 \
+    instances. In each round a further tenth of the nodes fail. Until the last watcher has seen that, a service with one \
+    instance changes after each pause of 50 ms. It has a watcher at each server and client agent. Its figure is their \
+    longest wait in the round, from the start of a write.";
+
+const BACKLOG_FIGURES: [Figure<Backlog>; 4] = [
+    ("last watcher, ms", |it| Some(it.last_watcher_ms)),
+    ("small service at a server, ms", |it| {
+        Some(it.small_at_server_ms)
+    }),
+    ("small service at a client agent, ms", |it| {
+        it.small_at_agent_ms
+    }),
+    ("small service ÷ last watcher", |it| {
+        Some(
+            it.small_at_server_ms
+                .max(it.small_at_agent_ms.unwrap_or(0.0))
+                / it.last_watcher_ms,
+        )
+    }),
+];
+
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
+    if let Some(rounds) = options.failures {
+        return run_failures(options, rounds);
+    }
     let curia = options.curia.product()?;
     let mut runs = vec![(curia.clone(), options.nodes)];
     if !options.no_peer {
@@ -76,7 +116,7 @@ pub fn run(options: &Options) -> Result<()> {
         runs.dedup();
     }
     let site = options.common.site()?;
-    let (mut report, place) = (options.common.report("fleet", &site), site.place());
+    let mut report = options.common.report("fleet", &site);
     report.about(
         "Servers, client agents and load generator share these cores. Latencies in milliseconds; open loop.",
     );
@@ -84,17 +124,7 @@ pub fn run(options: &Options) -> Result<()> {
     for (product, nodes) in runs {
         let title = format!("{}, {nodes} nodes", product.version());
         let tag = format!("{}-{nodes}", product.name());
-        let mut cluster = Cluster::new(
-            product,
-            options.servers,
-            place.network,
-            place.data_dir,
-            place.keep_data,
-        )?;
-        cluster.add_argument(&fleet::acl_flag());
-        cluster.start_all(&options.flags)?;
-        let home = Scratch::create(place.data_dir, "clients", place.keep_data)?;
-        let agents = start_agents(&mut cluster, options.agents, &home)?;
+        let (_home, mut cluster, agents) = start(options, product, site.place())?;
         let population = Population {
             nodes: nodes as usize,
         };
@@ -109,6 +139,79 @@ pub fn run(options: &Options) -> Result<()> {
         report.note(note);
     }
     options.common.finish(&report)
+}
+
+/// Lets the fleets of all builds fail in alternating rounds.
+fn run_failures(options: &Options, rounds: u32) -> Result<()> {
+    let mut builds = vec![("curia", options.curia.product()?)];
+    if let Some(path) = &options.before {
+        builds.push(("before", curia_at("--before", path)?));
+    }
+    let site = options.common.site()?;
+    let mut report = options.common.report("fleet-failures", &site);
+    let population = Population {
+        nodes: options.nodes as usize,
+    };
+    let (mut progress, mut fleets) = (Progress::new(), Vec::new());
+    for (name, product) in &builds {
+        progress.say(format!("{name}: create the fleet"));
+        report.setting(name, product.version());
+        let (home, mut cluster, agents) =
+            start(options, product.clone(), site.place().beside(fleets.len()))?;
+        let fleet = WatchingFleet::create(&mut cluster, &agents, population);
+        let fleet = fleet.map_err(|why| cluster.failure(&why.to_string()))?;
+        fleets.push((fleet, agents, cluster, home));
+    }
+    let backlogs = Runner::new(rounds as usize).run(fleets.len(), |step| {
+        progress.say(format!("{}: {step}", builds[step.subject].0));
+        let (fleet, _, cluster, _) = &mut fleets[step.subject];
+        fleet
+            .fail()
+            .map_err(|why| cluster.failure(&why.to_string()))
+    })?;
+    progress.clear();
+
+    let columns = ["figure", "curia", "before", "curia ÷ before"];
+    let title = format!("{} nodes, {} client agents", options.nodes, options.agents);
+    let mut table = Table::new(title, &columns[..2 * builds.len()]);
+    for (name, figure) in BACKLOG_FIGURES {
+        let mut cells = vec![name.to_owned()];
+        cells.extend(backlogs.iter().map(|it| spread(it, figure).to_string()));
+        cells.extend(
+            backlogs
+                .get(1)
+                .map(|before| ratios(&backlogs[0], before, figure).to_string()),
+        );
+        table.row(cells);
+    }
+    for ((name, _), rounds) in builds.iter().zip(&backlogs) {
+        report.raw(&json!({"run": name, "rounds": rounds}));
+    }
+    report.about("Servers, client agents and load generator share these cores. Medians of the rounds; ranges are in brackets.");
+    report.table(table);
+    report.note(format!("curia ran with {}.", options.flags));
+    report.note(BACKLOG_NOTE);
+    options.common.finish(&report)
+}
+
+/// Starts a cluster with ACLs and its client agents. The first result holds the latter's data.
+fn start(
+    options: &Options,
+    product: Product,
+    place: Place<'_>,
+) -> Result<(Scratch, Cluster, Vec<ClientAgent>)> {
+    let mut cluster = Cluster::new(
+        product,
+        options.servers,
+        place.network,
+        place.data_dir,
+        place.keep_data,
+    )?;
+    cluster.add_argument(&fleet::acl_flag());
+    cluster.start_all(&options.flags)?;
+    let home = Scratch::create(place.data_dir, "clients", place.keep_data)?;
+    let agents = start_agents(&mut cluster, options.agents, &home)?;
+    Ok((home, cluster, agents))
 }
 
 /// Starts client agents of the cluster's product, and waits until each has a server.

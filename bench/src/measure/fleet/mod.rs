@@ -1,5 +1,6 @@
 //! The load of a whole fleet on curia or Consul: the first lookups, a steady phase, and a mass failure.
 
+pub mod backlog;
 mod open_loop;
 pub mod population;
 mod traffic;
@@ -14,11 +15,7 @@ use std::{
 use curia_harness::{HTTP_PORT, PATIENCE, acl::ROOT, poll};
 use serde_json::{Value, json};
 
-use self::{
-    population::Population,
-    traffic::Traffic,
-    watchers::{Watcher, Watchers},
-};
+use self::{population::Population, traffic::Traffic, watchers::Watchers};
 use crate::{
     Error, Result,
     harness::{
@@ -94,22 +91,9 @@ pub(crate) fn measure(
     population.register(leader)?;
     progress.say(format!("{name}: create tokens"));
     allow_dns(leader)?;
-    let tokens = population.tokens(leader)?.into_iter().enumerate();
-    let mut watchers =
-        Vec::from_iter(tokens.map(|(at, token)| Watcher::new(at % population.services(), token)));
+    let tokens = population.tokens(leader)?;
     progress.say(format!("{name}: start the watchers"));
-    let (linked, direct) = watchers.split_at_mut(if agents.is_empty() {
-        0
-    } else {
-        population.nodes / 2
-    });
-    let groups = [(agents, linked), (&servers[..], direct)].into_iter();
-    let shares = groups.flat_map(|(addresses, group)| {
-        let share = group.len().div_ceil(addresses.len().max(1)).max(1);
-        addresses.iter().zip(group.chunks_mut(share))
-    });
-    let parked = shares.map(|(address, share)| Watchers::park(*address, share));
-    let parked = parked.collect::<Result<Vec<_>>>()?;
+    let mut parked = Watchers::of_fleet(population, &servers, agents, tokens)?;
     progress.say(format!("{name}: the first lookups"));
     let resolvers = match agents {
         [] => servers.clone(),
@@ -135,7 +119,7 @@ pub(crate) fn measure(
     let mut deliveries = Vec::new();
     let (failure, [steady, later]) = thread::scope(|scope| {
         let (barrier, own) = barrier();
-        let following = Vec::from_iter(parked.into_iter().map(|watchers| {
+        let following = Vec::from_iter(parked.iter_mut().map(|watchers| {
             let participant = own.clone();
             scope.spawn(move || watchers.follow(participant.start_time() + 2 * phase + GRACE))
         }));
@@ -159,7 +143,7 @@ pub(crate) fn measure(
     deliveries.extend(
         changes
             .iter()
-            .map(|change| watchers::delivery(change, &watchers)),
+            .map(|change| watchers::delivery(change, parked.iter().flat_map(|it| &it.watchers))),
     );
     requests.push(("change to last watcher", by_phase(deliveries, failure)));
     let elections = poll(PATIENCE, || term(&traffic.servers))? - first_term;

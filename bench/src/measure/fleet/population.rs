@@ -41,21 +41,7 @@ impl Population {
 
     /// Registers the nodes and instances, each with a check.
     pub(super) fn register(self, server: SocketAddr) -> Result<()> {
-        let register = |api: &mut Api, node| {
-            let name = node_name(node);
-            let address = Ipv4Addr::from_bits((10 << 24) + node as u32);
-            let mut ops = vec![
-                json!({"Node": {"Verb": "set", "Node": {"Node": name, "Address": address}}}),
-                set_check(node, None, "passing"),
-            ];
-            for service in self.services_on(node) {
-                let id = format!("svc-{service}");
-                let instance = json!({"ID": id, "Service": id, "Port": 8080, "Tags": ["http"]});
-                ops.push(json!({"Service": {"Verb": "set", "Node": name, "Service": instance}}));
-                ops.push(set_check(node, Some(service), "passing"));
-            }
-            api.call("PUT", "txn", ROOT, &ops.into()).map(drop)
-        };
+        let register = |api: &mut Api, node| register(api, node, self.services_on(node));
         in_parallel(server, self.nodes, register).map(drop)
     }
 
@@ -82,6 +68,27 @@ impl Population {
             Ok(session["ID"].as_str().unwrap_or_default().to_owned())
         })
     }
+}
+
+/// Registers a node with an instance of each of these services.
+pub(super) fn register(
+    api: &mut Api,
+    node: usize,
+    services: impl IntoIterator<Item = usize>,
+) -> Result<()> {
+    let name = node_name(node);
+    let address = Ipv4Addr::from_bits((10 << 24) + node as u32);
+    let mut ops = vec![
+        json!({"Node": {"Verb": "set", "Node": {"Node": name, "Address": address}}}),
+        set_check(node, None, "passing"),
+    ];
+    for service in services {
+        let id = format!("svc-{service}");
+        let instance = json!({"ID": id, "Service": id, "Port": 8080, "Tags": ["http"]});
+        ops.push(json!({"Service": {"Verb": "set", "Node": name, "Service": instance}}));
+        ops.push(set_check(node, Some(service), "passing"));
+    }
+    api.call("PUT", "txn", ROOT, &ops.into()).map(drop)
 }
 
 fn node_name(node: usize) -> String {

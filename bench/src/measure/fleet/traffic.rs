@@ -31,7 +31,7 @@ const LOOKUP_PERIOD_S: usize = 20;
 /// How long before the mass failure its connection is opened. A phase may outlast an idle connection.
 const CONNECT_AHEAD: Duration = Duration::from_secs(30);
 /// The most operations in a transaction of Consul.
-const TXN_OPS_MAX: usize = 64;
+pub(super) const TXN_OPS_MAX: usize = 64;
 
 pub(super) struct Traffic {
     pub population: Population,
@@ -81,7 +81,7 @@ impl Traffic {
             );
             let service = self.population.services_on(node).next();
             let op = set_check(node, service, ["warning", "passing"][round % 2]);
-            self.change(api, vec![op], Vec::from_iter(service))
+            self.record(Change::write(api, vec![op], Vec::from_iter(service)))
         })
     }
 
@@ -103,30 +103,17 @@ impl Traffic {
         let mut api = connect(self.servers[0])?;
         sleep_until(failure);
         let nodes = Vec::from_iter(0..self.population.failing_nodes());
-        let fail = |nodes: &[usize]| {
-            let ops = nodes.iter().map(|node| set_check(*node, None, "critical"));
-            let services = nodes
-                .iter()
-                .flat_map(|node| self.population.services_on(*node));
+        let fail = |nodes| {
             sample(
                 failure,
-                self.change(&mut api, ops.collect(), services.collect()),
+                self.record(Change::fail(&mut api, self.population, nodes)),
             )
         };
         Ok(nodes.chunks(TXN_OPS_MAX).map(fail).collect())
     }
 
-    fn change(&self, api: &mut Api, ops: Vec<Value>, services: Vec<usize>) -> Result<()> {
-        let sent = Instant::now();
-        let answer = put(api, "txn", &ops.into())?;
-        let index = answer["Results"][0]["Check"]["ModifyIndex"].as_u64();
-        let index = index.ok_or_else(|| Error::Server(format!("no index in {answer}")))?;
-        let mut changes = self.changes.lock().expect("no holder panics");
-        changes.push(Change {
-            sent,
-            index,
-            services,
-        });
+    fn record(&self, change: Result<Change>) -> Result<()> {
+        self.changes.lock().expect("no holder panics").push(change?);
         Ok(())
     }
 
@@ -164,7 +151,7 @@ pub(super) fn first_lookups(
 }
 
 /// Opens a connection and uses it once, so that the server has accepted it and keeps it while it is idle.
-fn connect(server: SocketAddr) -> Result<Api> {
+pub(super) fn connect(server: SocketAddr) -> Result<Api> {
     let mut api = Api::open(server)?;
     api.exchange("GET", "status/leader", ROOT, &Value::Null)?;
     Ok(api)

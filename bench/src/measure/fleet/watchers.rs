@@ -2,21 +2,56 @@
 
 use std::{
     net::SocketAddr,
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
-use super::Sample;
+use curia_harness::acl::ROOT;
+use serde_json::Value;
+
+use super::{
+    Sample,
+    population::{Population, set_check},
+};
 use crate::{
     Error, Result,
-    harness::http,
+    harness::http::{self, Api, document},
     measure::discovery::clients::{Answer, Clients},
 };
+
+/// How long a change is waited for.
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(120);
+/// How often its delivery is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An acknowledged write to the health of some services.
 pub(super) struct Change {
     pub sent: Instant,
     pub index: u64,
     pub services: Vec<usize>,
+}
+
+impl Change {
+    /// Sends a transaction that sets checks of these services.
+    pub fn write(api: &mut Api, ops: Vec<Value>, services: Vec<usize>) -> Result<Self> {
+        let sent = Instant::now();
+        let answer =
+            document(&api.exchange("PUT", "txn", ROOT, &ops.into())?).map_err(Error::Server)?;
+        let index = answer["Results"][0]["Check"]["ModifyIndex"].as_u64();
+        let index = index.ok_or_else(|| Error::Server(format!("no index in {answer}")))?;
+        Ok(Self {
+            sent,
+            index,
+            services,
+        })
+    }
+
+    /// Fails these nodes in one transaction.
+    pub fn fail(api: &mut Api, population: Population, nodes: &[usize]) -> Result<Self> {
+        let ops = nodes.iter().map(|node| set_check(*node, None, "critical"));
+        let services = nodes.iter().flat_map(|node| population.services_on(*node));
+        Self::write(api, ops.collect(), services.collect())
+    }
 }
 
 /// One client's repeated blocking query.
@@ -53,15 +88,39 @@ impl Watcher {
 }
 
 /// The watchers of one server, each on its own connection.
-pub(super) struct Watchers<'w> {
+pub(super) struct Watchers {
     server: SocketAddr,
     clients: Clients,
-    watchers: &'w mut [Watcher],
+    pub watchers: Vec<Watcher>,
 }
 
-impl<'w> Watchers<'w> {
+impl Watchers {
+    /// Parks a watcher for each node. Half of them go through the client agents, if there are any.
+    pub fn of_fleet(
+        population: Population,
+        servers: &[SocketAddr],
+        agents: &[SocketAddr],
+        tokens: Vec<String>,
+    ) -> Result<Vec<Self>> {
+        let mut watchers = (tokens.into_iter().enumerate())
+            .map(|(at, token)| Watcher::new(at % population.services(), token));
+        let linked = if agents.is_empty() {
+            0
+        } else {
+            population.nodes / 2
+        };
+        let mut parked = Vec::new();
+        for (addresses, count) in [(agents, linked), (servers, population.nodes - linked)] {
+            for (at, address) in addresses.iter().enumerate() {
+                let share = watchers.by_ref().take((count + at) / addresses.len());
+                parked.push(Self::park(*address, share.collect())?);
+            }
+        }
+        Ok(parked)
+    }
+
     /// Reads each watcher's first result, and sends its blocking query.
-    pub fn park(server: SocketAddr, watchers: &'w mut [Watcher]) -> Result<Self> {
+    pub fn park(server: SocketAddr, watchers: Vec<Watcher>) -> Result<Self> {
         let clients = Clients::open(server, 0)?;
         let mut this = Self {
             server,
@@ -82,12 +141,37 @@ impl<'w> Watchers<'w> {
     }
 
     /// Repeats each query that returns before `end`. Returns those that failed.
-    pub fn follow(mut self, end: Instant) -> Result<Vec<Sample>> {
+    pub fn follow(&mut self, end: Instant) -> Result<Vec<Sample>> {
         let mut failed = Vec::new();
         while let Some(answer) = self.clients.answer_before(end)? {
             failed.extend(self.repeat(answer)?.map(|why| (Instant::now(), Err(why))));
         }
         Ok(failed)
+    }
+
+    /// Repeats the queries until `changes` is set and all watchers have seen them.
+    pub fn follow_until_delivered(&mut self, changes: &OnceLock<Vec<Change>>) -> Result<()> {
+        let (server, deadline) = (self.server, Instant::now() + DELIVERY_TIME_MAX);
+        let mut current = 0;
+        while current < self.watchers.len() {
+            if let Some((_, Err(why))) = self.follow(Instant::now() + CHECK_INTERVAL)?.pop() {
+                return Err(Error::Server(format!("a watcher at {server}: {why}")));
+            }
+            if Instant::now() > deadline {
+                let why =
+                    format!("a watcher at {server} lacks a change after {DELIVERY_TIME_MAX:?}");
+                return Err(Error::Server(why));
+            }
+            let Some(changes) = changes.get() else {
+                continue;
+            };
+            let has_all = |watcher: &&Watcher| {
+                (changes.iter())
+                    .all(|it| watcher.saw(it).is_some() || !it.services.contains(&watcher.service))
+            };
+            current += self.watchers[current..].iter().take_while(has_all).count();
+        }
+        Ok(())
     }
 
     /// Records an answer, and asks again. Returns why the query failed, if it did.
@@ -103,9 +187,12 @@ impl<'w> Watchers<'w> {
 }
 
 /// The time from a change until all watchers of its services had a result that contains it.
-pub(super) fn delivery(change: &Change, watchers: &[Watcher]) -> Sample {
+pub(super) fn delivery<'w>(
+    change: &Change,
+    watchers: impl IntoIterator<Item = &'w Watcher>,
+) -> Sample {
     let mut concerned = watchers
-        .iter()
+        .into_iter()
         .filter(|it| change.services.contains(&it.service));
     let longest = concerned.try_fold(Duration::ZERO, |longest, watcher| {
         Some(longest.max(watcher.saw(change)? - change.sent))
