@@ -3875,11 +3875,20 @@ components:
         Voters: {type: [integer, 'null'], format: int64}
         VotersResponding: {type: [integer, 'null'], format: int64}
         Quorum: {type: [integer, 'null'], format: int64, description: The voters that a write needs.}
+        Hold: {$ref: '#/components/schemas/Hold'}
         Problems: {type: array, items: {$ref: '#/components/schemas/Problem'}, description: The critical ones first.}
         Servers:
           type: array
           items: {$ref: '#/components/schemas/ServerStatus'}
           description: All servers, also silent ones.
+    Hold:
+      description: Present while a server holds the feature level.
+      type: object
+      required: [FeatureLevel, Servers, Waiting]
+      properties:
+        FeatureLevel: {type: integer, format: int64, description: The cluster's level.}
+        Servers: {type: array, items: {type: string}, description: The names of the servers that hold it.}
+        Waiting: {type: array, items: {type: string}, description: The features that the end of the hold switches on.}
     Problem:
       description: Something that needs an operator.
       type: object
@@ -4244,7 +4253,7 @@ components:
               description: The role that autopilot intends.
             ReadReplica: {type: boolean}
             Meta: {$ref: '#/components/schemas/Metadata'}
-            FeatureLevel: {type: integer, format: int64, description: The highest that it supports.}
+            FeatureLevel: {type: integer, format: int64, description: The highest that its build and its hold allow.}
             CuriaVersion: {type: string}
             RedundancyZone: {type: string}
             UpgradeVersion: {type: string}

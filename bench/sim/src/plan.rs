@@ -473,6 +473,11 @@ impl Plan {
         }
     }
 
+    /// The feature level that every server holds, with one seed in eight.
+    pub fn held_level(&self) -> Option<u32> {
+        (self.seed % 8 == 7).then_some(curia_fsm::FEATURE_LEVEL - 1)
+    }
+
     /// All shards, the lockers' and the restorers' among them.
     pub fn all_shards(&self) -> u16 {
         let lockers = u16::from(self.lock_shard.is_some()) + self.other_lock_shards;

@@ -208,6 +208,9 @@ impl World {
             self.digest.mix(digest);
             let level = &mut self.operator.levels[usize::from(shard.0)];
             *level = member.fsm().feature_level().max(*level);
+            if self.plan.held_level().is_some_and(|held| *level > held) {
+                return Err(format!("shard {shard}: the held level rose to {level}"));
+            }
             if let Some(scenario) = &mut self.scenario {
                 scenario.holders.observe(&self.servers[at], *shard)?;
             }

@@ -6,7 +6,8 @@
 //! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
 //! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
 //! [`events`] is the list of what has happened to the cluster, and [`ended_sessions`] that of the sessions that have ended.
-//! [`status`] finds its present problems, and [`readiness`] answers an orchestrator's probe.
+//! [`status`] finds its present problems, and [`readiness`] answers an orchestrator's probe. A [`hold`] keeps the feature
+//! level from rising.
 //!
 //! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
 //!
@@ -19,6 +20,7 @@ mod directory;
 pub mod ended_sessions;
 pub mod events;
 pub mod handover;
+pub mod hold;
 pub mod leave;
 mod messages;
 pub mod operations;

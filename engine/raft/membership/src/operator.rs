@@ -161,7 +161,7 @@ pub struct ServerState {
     pub version: String,
     /// The version that upgrade migration compares: the value of `upgrade_version_tag`, or else `version`.
     pub upgrade_version: String,
-    /// The highest feature level that its build knows; 1 if it has not reported one.
+    /// The highest feature level that its build knows and its hold allows; 1 if it has not reported one.
     pub feature_level: u32,
     /// Its redundancy zone; empty for none.
     pub zone: String,

@@ -71,7 +71,7 @@ impl Server {
         self.profile.as_ref().is_some_and(|it| it.read_replica)
     }
 
-    /// The feature level of its running build, if it is known.
+    /// The feature level that its running process reports, if it is known.
     pub(crate) fn level(&self) -> Option<u32> {
         let profile = self.profile.as_ref().filter(|_| self.reporting)?;
         Some(profile.feature_level)

@@ -121,6 +121,11 @@ fn text(status: &Status) -> String {
             "Quorum: {responding} of {voters} voters respond, {quorum} {verb} needed"
         ));
     }
+    if let Some(hold) = &status.hold {
+        let (level, servers) = (hold.feature_level, hold.servers.join(", "));
+        lines.push(format!("Hold:   feature level {level}, by {servers}"));
+        lines.extend(hold.waiting.iter().map(|it| format!("  Waiting: {it}")));
+    }
     if !status.problems.is_empty() {
         lines.push(String::new());
     }

@@ -18,6 +18,7 @@ use curia_config::{
         ARCHIVE_BYTES_MAX, HttpLimits, RateMode, RequestLimits, TXN_BODY_BYTES_MAX, TXN_OPS_DEFAULT,
     },
 };
+use curia_membership::hold;
 use curia_runtime::monitor::parse_level;
 use curia_state::{HISTORY_BYTES_DEFAULT, locality, locality::Locality};
 use curia_syntax::go_compat::quote;
@@ -654,6 +655,15 @@ fn node_meta(layer: &Layer, out: &mut Findings) -> BTreeMap<String, String> {
             .map(|(_, value)| &value.origin);
         let origin = origin.map_or("node_meta", |origin| origin);
         out.error(format!("{origin}: node_meta is invalid: {why}"));
+    }
+    // Not a warning, because a start without the hold cannot be undone.
+    for (key, Sourced { value, origin }) in layer.map("node_meta") {
+        if key == hold::KEY && hold::parse(value).is_none() {
+            out.error(format!(
+                "{origin}: {value:?} is not a feature level: set {key} to the number that \
+                 `curia operator autopilot state` shows, or remove it"
+            ));
+        }
     }
     let text = |key| layer.text(key).map_or("", |given| given.value).to_owned();
     let (region, zone) = (text("locality.region"), text("locality.zone"));

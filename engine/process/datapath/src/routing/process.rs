@@ -24,6 +24,8 @@ pub trait Control {
     fn reload(&self) -> Pending<String, curia_config::Changes>;
     /// The names of the settings that the agent does not apply.
     fn ignored_settings(&self) -> Vec<String>;
+    /// The feature level that the agent [holds](curia_membership::hold), as of its last reload.
+    fn held_level(&self) -> Option<u32>;
     /// Contacts a server, so that the one without a cluster joins the other.
     fn join(&self, address: String) -> Pending<JoinError>;
     /// Leaves the cluster, and stops.

@@ -78,6 +78,10 @@ impl Control for WeakExecutor {
         executor.map_or_else(Vec::new, |it| it.reload.ignored().names())
     }
 
+    fn held_level(&self) -> Option<u32> {
+        self.0.upgrade()?.held_level.get()
+    }
+
     fn join(&self, address: String) -> Pending<JoinError> {
         let executor = self.0.upgrade();
         let stopping = || JoinError::Refused(STOPPING.to_owned());

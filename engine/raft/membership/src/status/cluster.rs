@@ -38,9 +38,14 @@ pub fn assess(answered_by: &str, members: &[Observation], shows_accessors: bool)
         voters: Some(cluster.voters().count()),
         voters_responding: Some(cluster.responding()),
         quorum: Some(cluster.quorum()),
+        hold: cluster.hold(),
         servers,
         ..Status::of(problems)
     };
+    // The dashboard, and the command lines of earlier releases, show only this.
+    if let Some(hold) = &status.hold {
+        status.summary += &format!("; feature level {} is held", hold.feature_level);
+    }
     let unsupported = members
         .iter()
         .filter(|it| it.responds() && it.figures().is_none());
@@ -133,6 +138,7 @@ impl<'a> Cluster<'a> {
             );
         }
         problems.extend(self.network_problems(member));
+        problems.extend(self.missing_hold(member));
         for problem in &mut problems {
             problem.server.clone_from(&member.name);
         }

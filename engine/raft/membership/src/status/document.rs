@@ -30,6 +30,7 @@ pub(super) const CAUSES: &[&str] = &[
     "disk-low",
     "frequent-elections",
     "heavy-client",
+    "hold-missing",
     "ignored-settings",
     "memory-full",
     "memory-low",
@@ -81,7 +82,7 @@ impl Verdict {
 pub struct Status {
     /// The severity of the worst problem.
     pub verdict: Verdict,
-    /// Counts the problems. Each remark on missing figures follows after a semicolon.
+    /// Counts the problems. Each remark on a hold or on missing figures follows after a semicolon.
     pub summary: String,
     /// The server that has asked the others.
     pub answered_by: String,
@@ -96,6 +97,9 @@ pub struct Status {
     pub voters_responding: Option<usize>,
     /// Those that a commit needs.
     pub quorum: Option<usize>,
+    /// `None` unless a server holds the feature level.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
     /// The worst first.
     pub problems: Vec<Problem>,
     /// All members.
@@ -114,6 +118,7 @@ impl Status {
             voters: None,
             voters_responding: None,
             quorum: None,
+            hold: None,
             problems: Vec::new(),
             servers: Vec::new(),
         };
@@ -145,6 +150,18 @@ impl Status {
             self.summary += &format!("; {what} from {servers} of an earlier release");
         }
     }
+}
+
+/// A [hold](crate::hold) of the feature level.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Hold {
+    /// The cluster's level.
+    pub feature_level: u32,
+    /// The names of the servers that hold it.
+    pub servers: Vec<String>,
+    /// The features that the end of the hold switches on.
+    pub waiting: Vec<String>,
 }
 
 /// Something that an operator should act on.

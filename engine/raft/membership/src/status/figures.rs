@@ -164,6 +164,10 @@ pub struct Figures {
     pub ignored_settings: Vec<String>,
     /// The servers at its join addresses that are of other clusters of its datacenter, each as `NAME at ADDRESS`.
     pub servers_of_other_clusters: Vec<String>,
+    /// The cluster's feature level, as far as it has applied the log.
+    pub feature_level: Option<u32>,
+    /// The level of its [hold](crate::hold).
+    pub held_level: Option<u32>,
 }
 
 /// The recent samples in which commits were slow.

@@ -11,6 +11,7 @@ mod cluster;
 mod cluster_rules;
 mod document;
 mod figures;
+mod hold_rules;
 mod network_rules;
 mod recent;
 mod server_rules;
@@ -21,7 +22,7 @@ mod tests;
 
 pub use cluster::assess;
 pub use cluster_rules::{FAILOVERS_MAX, FAILOVERS_WINDOW, SNAPSHOT_LOCK_KEY};
-pub use document::{Client, Problem, ServerRow, Status, Verdict, bytes_text, ms_text};
+pub use document::{Client, Hold, Problem, ServerRow, Status, Verdict, bytes_text, ms_text};
 pub use figures::{
     Certificate, ClientAgent, ClientRate, Figures, Flush, KnownLeader, Observation, Probes,
     Refusals, Response, SlowCommits,

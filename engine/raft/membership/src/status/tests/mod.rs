@@ -2,6 +2,7 @@
 
 mod alerts;
 mod fleet;
+mod hold;
 mod may_stop;
 mod samples;
 
