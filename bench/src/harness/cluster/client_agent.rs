@@ -46,6 +46,15 @@ impl ClientAgent {
         self.agent.start()
     }
 
+    /// Stops the process with SIGTERM, and starts `binary` on its data.
+    pub(crate) fn restart_with(&mut self, binary: &Path) -> Result<()> {
+        self.agent.check_alive()?;
+        self.agent.signal(libc::SIGTERM);
+        self.agent.wait_for_exit()?;
+        self.agent.program[0] = binary.into();
+        self.agent.start()
+    }
+
     /// Restarts the client until it is attached to `server`. A client chooses its server at random.
     pub(crate) fn attach_to(&mut self, server: &Node) -> Result<()> {
         for _ in 0..ATTACH_TRIES_MAX {
