@@ -16,14 +16,15 @@ use super::{
 };
 use crate::{client::Client, error::CliError, format::output::say};
 
-pub(super) const DESCRIPTION: &str = "management";
+/// The description of the token, by which `init -recover` finds it.
+pub(super) const TOKEN_LABEL: &str = "management";
 pub(super) const POLICY: &str = "global-management";
 /// For the leader to create the bootstrap token after a restore.
 const RECREATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn create(creator: &Client, secret: &str) -> Result<(), CliError> {
     let token =
-        json!({"SecretID": secret, "Description": DESCRIPTION, "Policies": [{"Name": POLICY}]});
+        json!({"SecretID": secret, "Description": TOKEN_LABEL, "Policies": [{"Name": POLICY}]});
     creator.put_json("/v1/acl/token", &token).map(drop)
 }
 

@@ -125,7 +125,7 @@ pub(super) fn run(path: &Path, access: &Access) -> Result<(), CliError> {
 /// The lost folder's token, which the archives have too. If that was deleted, a new one.
 fn management_secret(listing: &Listing, client: &Client) -> Result<String, CliError> {
     let candidates = listing.iter().filter(|it| {
-        it.description == management::DESCRIPTION && it.policies[0]["Name"] == management::POLICY
+        it.description == management::TOKEN_LABEL && it.policies[0]["Name"] == management::POLICY
     });
     if let Some(token) = candidates.min_by_key(|it| it.create_index) {
         return Ok(token.secret.clone());
