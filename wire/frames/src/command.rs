@@ -13,9 +13,10 @@ use flatbuffers::FlatBufferBuilder;
 use crate::{
     Index, RecordCommand, RequestId, ShardId, Token, TxnOps, WireError,
     codec::{self, Builder},
+    command_reader,
     frame::{FrameHead, FrameKind},
     generated::wire as fb,
-    kv_reader, limits,
+    limits,
 };
 
 const WHAT: &str = "command";
@@ -99,8 +100,8 @@ impl<'a> Command<'a> {
     /// and are not marked ignorable.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         codec::at_most(WHAT, bytes.len(), limits::COMMAND_BYTES_MAX)?;
-        match kv_reader::read(bytes) {
-            Some(kv) => Ok(Self::Kv(kv)),
+        match command_reader::read(bytes) {
+            Some(command) => Ok(command),
             None => Self::verify(bytes),
         }
     }

@@ -5,6 +5,7 @@
 
 mod codec;
 mod command;
+mod command_reader;
 #[doc(hidden)]
 pub mod crc;
 mod credit;
@@ -18,7 +19,6 @@ mod frame;
 mod generated;
 mod hello;
 mod ids;
-mod kv_reader;
 pub mod limits;
 mod members;
 mod peer_set;

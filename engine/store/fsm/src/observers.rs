@@ -1,7 +1,8 @@
 //! Passes the changes of a run of entries to those that follow the state: the caller's callback, and a staged restore.
 //!
 //! The undo log keeps every row that a transaction has replaced. It is therefore forgotten whenever its changes have
-//! been passed on and can no longer be rolled back: between entries, and within an entry that releases many locks.
+//! been passed on and can no longer be rolled back: between entries, and within an entry that releases many locks
+//! or starts many TTLs.
 
 use curia_state::Txn;
 use wire::Index;

@@ -7,7 +7,10 @@
 //! comes from a later build and stops the server, like any unknown command.
 
 use bytes::Bytes;
-use curia_state::Txn;
+use curia_state::{
+    Txn,
+    canonical::{self, Canonical},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use wire::{Command, Index, RecordCommand, RecordKind, WireError};
 
@@ -35,6 +38,11 @@ use crate::{
     txn_catalog,
     txn_catalog::MixedTxn,
 };
+
+/// Room that most queries and short commands fit into, bytes.
+const SHORT_BODY_BYTES: usize = 64;
+/// The same for a renewal or the update of a check.
+const USUAL_BODY_BYTES: usize = 512;
 
 /// A decoded record command.
 #[derive(Clone, Debug, PartialEq)]
@@ -109,10 +117,10 @@ impl RecordOp {
     /// Decodes a body. Returns `Malformed` if it does not match its kind or is of a later version.
     pub fn decode(command: &RecordCommand<'_>) -> Result<Self, WireError> {
         match command.kind {
-            RecordKind::Register => body(command).map(Self::Register),
+            RecordKind::Register => canonical_body(command, Self::Register),
             RecordKind::Deregister => body(command).map(Self::Deregister),
             RecordKind::Coordinates => body(command).map(Self::Coordinates),
-            RecordKind::Session => body(command).map(Self::Session),
+            RecordKind::Session => canonical_body(command, Self::Session),
             RecordKind::Tombstone => body(command).map(Self::Tombstone),
             RecordKind::Autopilot => body(command).map(Self::Autopilot),
             RecordKind::AclBootstrap => body(command).map(Self::AclBootstrap),
@@ -134,10 +142,10 @@ impl RecordOp {
     /// The encoded [`Command`].
     pub fn encode(&self) -> Bytes {
         let body = match self {
-            Self::Register(request) => packed(request),
+            Self::Register(request) => canonical_packed(request),
             Self::Deregister(request) => packed(request),
             Self::Coordinates(request) => packed(request),
-            Self::Session(request) => packed(request),
+            Self::Session(request) => canonical_packed(request),
             Self::Tombstone(reap) => packed(reap),
             Self::Autopilot(request) => packed(request),
             Self::AclBootstrap(request) => packed(request),
@@ -160,7 +168,29 @@ impl RecordOp {
 
 /// Encodes a value as MessagePack with field names. Panics if the value cannot be serialized.
 pub fn packed(value: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("plain structures can be written to memory")
+    let mut bytes = Vec::with_capacity(SHORT_BODY_BYTES);
+    rmp_serde::encode::write_named(&mut bytes, value)
+        .expect("plain structures can be written to memory");
+    bytes
+}
+
+/// [`packed`] without serde.
+fn canonical_packed(value: &impl Canonical) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(USUAL_BODY_BYTES);
+    value.pack(&mut bytes);
+    bytes
+}
+
+/// Decodes a body, without serde if it has its canonical form. A native client may send any other.
+#[inline]
+fn canonical_body<T: Canonical + DeserializeOwned>(
+    command: &RecordCommand<'_>,
+    op: impl FnOnce(T) -> RecordOp,
+) -> Result<RecordOp, WireError> {
+    match canonical::decode(command.body) {
+        Some(request) => Ok(op(request)),
+        None => body(command).map(op),
+    }
 }
 
 #[inline(never)]
@@ -219,8 +249,13 @@ fn leaders_own(what: &str) -> WireError {
     malformed(format!("{what} is proposed by a leader only"))
 }
 
-/// Applies a command at `index`. A refused command changes nothing.
-pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp, flush: Flush<'_>) -> Outcome {
+/// Applies a command at `index`, and may move its parts into the state. A refused command changes nothing.
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    index: Index,
+    op: &mut RecordOp,
+    flush: Flush<'_>,
+) -> Outcome {
     if let Some(why) = replication::refusal(txn, op) {
         return Outcome::Refused(why);
     }
@@ -231,7 +266,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp, flush: Flush
     }
     let (before, first) = (txn.savepoint(), txn.changes().len());
     let done = match op {
-        RecordOp::Register(request) => catalog::register(txn, index, request).map(|()| true),
+        RecordOp::Register(request) => catalog::register_parts(txn, index, request).map(|()| true),
         RecordOp::Deregister(request) => catalog::deregister(txn, index, request).map(|()| true),
         RecordOp::Coordinates(request) => catalog::coordinates(txn, index, request),
         RecordOp::Session(request) => sessions::apply(txn, index, request),

@@ -18,6 +18,7 @@ use crate::{
         validate::{self, MetaCheck, StatusCheck},
     },
     legacy::{self, level_1},
+    observers::Flush,
     prefix_part,
     restore::locks::{self, Lock, Locks},
     sessions::{clock, delays::Delayer, health},
@@ -31,9 +32,9 @@ pub(crate) fn restart_ttl(txn: &Txn<'_>, session: &mut Session) {
     }
 }
 
-pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
+pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64, flush: Flush<'_>) {
     match txn.has(Feature::TwoTtls) {
-        true => clock::begin_ttls(txn, moved, now_ms),
+        true => clock::begin_ttls(txn, moved, now_ms, flush),
         false => level_1::begin_ttls(txn, now_ms),
     }
 }

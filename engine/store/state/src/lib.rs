@@ -14,6 +14,8 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 #[doc(hidden)]
+pub mod canonical;
+#[doc(hidden)]
 pub mod ends;
 mod feature;
 pub mod index;

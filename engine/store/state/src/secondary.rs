@@ -17,7 +17,7 @@ use std::rc::Rc;
 use arrayvec::ArrayVec;
 
 use crate::{
-    index::{IndexDef, IndexError, Keys},
+    index::{IndexDef, IndexError, Key, Keys},
     memory::{StateMemory, block_bytes},
     prefetch::{RC_HEADER_BYTES, prefetch},
     tree::{Cursor, Graveyard, Keyed, Tree},
@@ -31,10 +31,16 @@ const LOOKAHEAD_ENTRIES: usize = if cfg!(test) { 3 } else { 16 };
 pub struct IndexEntry(Rc<[u8]>);
 
 impl IndexEntry {
-    fn new(key: &[u8], primary: &[u8]) -> Self {
+    /// The bytes of an entry, in `buffer`.
+    fn encode<'b>(key: &[u8], primary: &[u8], buffer: &'b mut Key) -> &'b [u8] {
         let length =
             u32::try_from(key.len()).expect("index keys are made of rows, which are far smaller");
-        Self([key, primary, &length.to_be_bytes()].concat().into())
+        buffer.clear();
+        buffer
+            .raw(key)
+            .raw(primary)
+            .raw(&length.to_be_bytes())
+            .as_bytes()
     }
 
     fn split(&self) -> (&[u8], &[u8]) {
@@ -107,6 +113,8 @@ pub(crate) struct Secondary<R: 'static> {
     /// Index keys of the old and the new row, between `prepare` and `apply`.
     going: Keys,
     coming: Keys,
+    /// Scratch space for an entry.
+    buffer: Key,
 }
 
 impl<R> Secondary<R> {
@@ -116,6 +124,7 @@ impl<R> Secondary<R> {
             entries: Tree::new(),
             going: Keys::default(),
             coming: Keys::default(),
+            buffer: Key::default(),
         }
     }
 
@@ -131,6 +140,11 @@ impl<R> Secondary<R> {
     pub(crate) fn prepare(&mut self, old: Option<&R>, new: Option<&R>) -> Result<(), IndexError> {
         self.going.clear();
         self.coming.clear();
+        if let (Some(old), Some(new)) = (old, new)
+            && self.def.has_same_keys(old, new)
+        {
+            return Ok(());
+        }
         if let Some(old) = old {
             self.def.keys_of(old, &mut self.going)?;
         }
@@ -155,13 +169,17 @@ impl<R> Secondary<R> {
             going,
             coming,
             entries,
+            buffer,
             ..
         } = self;
+        if going.is_empty() && coming.is_empty() {
+            return;
+        }
         for key in going.iter().filter(|key| !coming.contains(key)) {
-            entries.remove(IndexEntry::new(key, primary).key());
+            entries.remove_present(IndexEntry::encode(key, primary, buffer));
         }
         for key in coming.iter().filter(|key| !going.contains(key)) {
-            entries.insert(IndexEntry::new(key, primary));
+            entries.insert(IndexEntry(IndexEntry::encode(key, primary, buffer).into()));
         }
     }
 
@@ -204,6 +222,7 @@ impl<R> Secondary<R> {
             entries: self.entries.frozen(),
             going: Keys::default(),
             coming: Keys::default(),
+            buffer: Key::default(),
         }
     }
 

@@ -68,8 +68,8 @@ fn is_same(a: &Check, b: &Check) -> bool {
 
 /// Bytes of service tags that these checks would copy. The caller limits this, so that a small request cannot
 /// create a large state.
-pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
-    let services = checks.iter().filter(|check| !check.service_id.is_empty());
+pub(super) fn tags_bytes<'a>(tables: &Tables, checks: impl Iterator<Item = &'a Check>) -> usize {
+    let services = checks.filter(|check| !check.service_id.is_empty());
     let services =
         services.filter_map(|check| services::get(tables, &check.node, &check.service_id));
     let bytes =
@@ -84,7 +84,7 @@ pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
     each.sum()
 }
 
-/// Inserts or updates a check. Its node must exist, and so must its service if it names one.
+/// Inserts or updates a check of a node that exists. Fails if it names a missing service.
 pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, check: Check) -> Result<(), String> {
     store(txn, index, check, true)
 }
@@ -95,21 +95,24 @@ fn store(
     mut check: Check,
     ends_sessions: bool,
 ) -> Result<(), String> {
-    if nodes::get(txn.tables(), &check.node).is_none() {
-        return Err(texts::MISSING_NODE.to_owned());
-    }
-    if check.service_id.is_empty() {
-        check.service_name.clear();
-        check.service_tags.clear();
-    } else {
-        let service = services::get(txn.tables(), &check.node, &check.service_id)
-            .ok_or("Missing service registration")?;
-        work::handled(service);
-        check.service_name.clone_from(&service.service);
-        check.service_tags.clone_from(&service.tags);
-    }
+    let service = match &*check.service_id {
+        "" => None,
+        id => {
+            let found = services::get(txn.tables(), &check.node, id).cloned();
+            Some(
+                found
+                    .inspect(work::handled)
+                    .ok_or("Missing service registration")?,
+            )
+        }
+    };
+    let copied = service
+        .as_ref()
+        .map(|it| (it.service.clone(), it.tags.clone()));
+    (check.service_name, check.service_tags) = copied.unwrap_or_default();
     let held = get(txn.tables(), &check.node, &check.check_id).cloned();
-    if check.status == "critical" && ends_sessions {
+    let invalidates = check.status == "critical" && ends_sessions;
+    if invalidates {
         let cause = match check.check_id == SERF_HEALTH {
             true => Cause::NodeFailed,
             false => Cause::CheckCritical,
@@ -123,10 +126,18 @@ fn store(
     }
     check.create_index = held.as_ref().map_or(index.0, |held| held.create_index);
     check.modify_index = index.0;
-    txn.put_record::<Checks, _>(check.clone())
-        .map_err(|error| error.to_string())?;
+    let check = RecordRow::new(check).map_err(|error| error.to_string())?;
+    let stored = match invalidates {
+        // The end of a session may have replaced `held`.
+        true => txn.put::<Checks>(check.clone()),
+        false => txn.put_over::<Checks>(held.clone(), check.clone()),
+    };
+    stored.map_err(|error| error.to_string())?;
     txn.touch::<Checks>(index);
-    touch_services(txn, index, &check);
+    match service {
+        Some(service) => rows::service(txn, index, &service),
+        None => rows::services_of(txn, index, &check.node),
+    }
     if let Some(held) = held
         && !same_name(&held.service_id, &check.service_id)
     {
@@ -219,6 +230,9 @@ pub(crate) fn operate(
         CatalogVerb::Set | CatalogVerb::Cas => {
             let mut check = check.clone();
             validate::check(&mut check, rules::status_check(txn))?;
+            if nodes::get(txn.tables(), node).is_none() {
+                return Err(texts::MISSING_NODE.to_owned());
+            }
             let id = check.check_id.clone();
             store(txn, index, check, ends_sessions)?;
             Ok(get(txn.tables(), node, &id).cloned())

@@ -25,12 +25,12 @@ mod model;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem::take};
 
 pub use checks::{check_op, find_check};
 pub use coordinates::{CoordinatesRequest, DIMENSIONS};
 use curia_state::{
-    Txn,
+    Txn, canonical_struct,
     records::{Check, Node, Service},
 };
 pub use nodes::{find_node, node_op};
@@ -71,6 +71,19 @@ pub struct RegisterRequest {
     pub skip_node_update: bool,
 }
 
+canonical_struct!(RegisterRequest {
+    datacenter: "Datacenter",
+    id: "ID",
+    node: "Node",
+    address: "Address",
+    tagged_addresses: "TaggedAddresses",
+    node_meta: "NodeMeta",
+    service: "Service",
+    check: "Check",
+    checks: "Checks",
+    skip_node_update: "SkipNodeUpdate",
+});
+
 /// Deregisters a service, a check or a node. Consul: `structs.DeregisterRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
@@ -104,20 +117,29 @@ pub enum CatalogVerb {
 /// Rejects, with Consul's message, a registration that would fail in any state. The API layer calls
 /// this to keep such commands out of the log.
 pub fn check(request: &RegisterRequest) -> Result<(), String> {
-    validate::registration(request, validate::meta_with_locality, validate::any_status).map(drop)
+    let request = &mut request.clone();
+    validate::registration(request, validate::meta_with_locality, validate::any_status)
 }
 
 /// Applies a registration at `index`. On an error (Consul's message) the caller must roll back.
 pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), String> {
-    let request =
-        validate::registration(request, rules::meta_check(txn), rules::status_check(txn))?;
+    register_parts(txn, index, &mut request.clone())
+}
+
+/// As [`register`], and moves the parts of `request` into the state.
+pub(crate) fn register_parts(
+    txn: &mut Txn<'_>,
+    index: Index,
+    request: &mut RegisterRequest,
+) -> Result<(), String> {
+    validate::registration(request, rules::meta_check(txn), rules::status_check(txn))?;
     let node = Node {
-        id: request.id.clone(),
-        node: request.node.clone(),
-        address: request.address,
-        datacenter: request.datacenter,
-        tagged_addresses: request.tagged_addresses,
-        meta: request.node_meta,
+        id: take(&mut request.id),
+        node: take(&mut request.node),
+        address: take(&mut request.address),
+        datacenter: take(&mut request.datacenter),
+        tagged_addresses: take(&mut request.tagged_addresses),
+        meta: take(&mut request.node_meta),
         ..Node::default()
     };
     let held = nodes::get(txn.tables(), &node.node);
@@ -125,18 +147,20 @@ pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> R
     if held.is_none_or(|held| differs(held)) {
         nodes::ensure(txn, index, node).map_err(|why| format!("failed inserting node: {why}"))?;
     }
-    if let Some(service) = request.service {
+    if let Some(mut service) = request.service.take() {
+        // A decoder leaves spare capacity in a long list.
+        service.tags.shrink_to_fit();
         services::ensure(txn, index, service)
             .map_err(|why| format!("failed inserting service: {why}"))?;
     }
-    let tags_bytes = checks::tags_bytes(txn.tables(), &request.checks);
+    let tags_bytes = checks::tags_bytes(txn.tables(), request.checks.iter().chain(&request.check));
     if tags_bytes > limits::RECORD_BYTES_MAX {
         return Err(format!(
             "failed inserting checks: each repeats the tags of its service, {tags_bytes} bytes in all (limit: {} bytes)",
             limits::RECORD_BYTES_MAX
         ));
     }
-    for check in request.checks {
+    for check in request.checks.drain(..).chain(request.check.take()) {
         let node = check.node.clone();
         checks::ensure(txn, index, check)
             .map_err(|why| format!("failed inserting check: {why} on node {node:?}"))?;

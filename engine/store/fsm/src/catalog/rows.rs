@@ -32,24 +32,36 @@ const MANY_SERVICES: usize = 32;
 
 /// Converts to lower case as index keys do.
 pub fn lower(text: &str) -> String {
-    text.chars().flat_map(char::to_lowercase).collect()
+    prefixed_lower("", text)
+}
+
+fn prefixed_lower(prefix: &str, text: &str) -> String {
+    let mut row = String::with_capacity(prefix.len() + text.len());
+    row.push_str(prefix);
+    if text.is_ascii() {
+        row.push_str(text);
+        row[prefix.len()..].make_ascii_lowercase();
+    } else {
+        row.extend(text.chars().flat_map(char::to_lowercase));
+    }
+    row
 }
 
 /// Row of a service by its name.
 pub fn service_row(name: &str) -> String {
-    format!("service.{}", lower(name))
+    prefixed_lower("service.", name)
 }
 
 /// Row of a node by its name.
 pub fn node_row(name: &str) -> String {
-    format!("node.{}", lower(name))
+    prefixed_lower("node.", name)
 }
 
 /// Row of a kind of services; ordinary ones are of the kind `typical`, as in Consul.
 pub fn kind_row(kind: &str) -> String {
     match kind {
         "" => "service_kind.typical".to_owned(),
-        kind => format!("service_kind.{}", lower(kind)),
+        kind => prefixed_lower("service_kind.", kind),
     }
 }
 

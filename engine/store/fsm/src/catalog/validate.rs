@@ -24,13 +24,12 @@ pub const CATALOG_NAME_BYTES_MAX: usize = 2048;
 /// Longest status of a check, bytes. It is part of the keys of an index.
 const CHECK_STATUS_BYTES_MAX: usize = 64;
 
-/// Validates a registration and returns it with its defaults filled in.
+/// Validates a registration and fills in its defaults.
 pub(super) fn registration(
-    request: &RegisterRequest,
+    request: &mut RegisterRequest,
     meta: MetaCheck,
     status: StatusCheck,
-) -> Result<RegisterRequest, String> {
-    let mut request = request.clone();
+) -> Result<(), String> {
     if request.node.is_empty() {
         return Err("Must provide node".to_owned());
     }
@@ -44,8 +43,7 @@ pub(super) fn registration(
         given.node.clone_from(&request.node);
         service(given, meta)?;
     }
-    request.checks.extend(request.check.take());
-    for given in &mut request.checks {
+    for given in request.checks.iter_mut().chain(&mut request.check) {
         if given.node.is_empty() {
             given.node.clone_from(&request.node);
         }
@@ -57,7 +55,7 @@ pub(super) fn registration(
             ));
         }
     }
-    Ok(request)
+    Ok(())
 }
 
 /// Validates the node of a transaction operation.

@@ -160,10 +160,16 @@ struct SessionHead {
     _session: IgnoredAny,
 }
 
+/// The start of a renewal in its canonical form.
+const RENEWAL: &[u8] = b"\x82\xa2Op\xa5renew\xa7Session";
+
 fn class_of_record(record: &RecordCommand<'_>) -> CommandClass {
     match record.kind {
         RecordKind::Txn => CommandClass::MixedTxn,
         RecordKind::Deregister => CommandClass::Deregistration,
+        RecordKind::Session if record.body.starts_with(RENEWAL) => {
+            CommandClass::Session(SessionVerb::Renew)
+        }
         RecordKind::Session => match body(record) {
             Ok(SessionHead { op, .. }) => CommandClass::Session(op),
             Err(_) => CommandClass::Other,

@@ -137,15 +137,22 @@ pub fn with_ttl(tables: &Tables) -> usize {
 }
 
 /// Restarts a session's TTL, if it has one.
-pub(crate) fn restart(txn: &mut Txn<'_>, session: &Session) {
+pub(crate) fn restart(txn: &mut Txn<'_>, session: RecordRow<Session>) {
     if session.ttl_ms == 0 {
         return;
     }
-    let mut renewed = session.clone();
+    let mut renewed = Session::clone(&session);
     rules::restart_ttl(txn, &mut renewed);
     if renewed.renewed_at_ms != session.renewed_at_ms {
-        put::<Sessions, _>(txn, renewed).expect("only a number changed");
+        replace(txn, session, renewed);
     }
+}
+
+/// Replaces the current row of a session by one with another `renewed_at_ms`.
+fn replace(txn: &mut Txn<'_>, old: RecordRow<Session>, new: Session) {
+    let new = RecordRow::new(new).expect("no longer than it was while pending");
+    txn.put_over::<Sessions>(Some(old), new)
+        .expect("only a number changed");
 }
 
 /// Makes a TTL pending until the second tick from now.
@@ -175,7 +182,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick, flush: Flush<'_>
         txn.remove::<LockDelays>(delay.key());
         txn.remove_system(LastHolder(&delay.key));
     }
-    rules::begin_ttls(txn, moved, now_ms);
+    rules::begin_ttls(txn, moved, now_ms, flush);
     begin_delays(txn, moved, now_ms);
     txn.set_system(LeaseClock, &now_ms, index);
     delays::remove_free_keys(txn);
@@ -205,7 +212,7 @@ pub(crate) fn pending_ttls(tables: &Tables, moved: u64) -> Vec<RecordRow<Session
 }
 
 /// Starts the TTLs that waited for this tick. `moved` is the index of the previous tick.
-pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
+pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64, flush: Flush<'_>) {
     for session in pending_ttls(txn.tables(), moved) {
         let mut begun = Session::clone(&session);
         match session.awaited_index() {
@@ -213,7 +220,8 @@ pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
             Some(0) => begun.await_tick_after(moved),
             _ => begun.begin(now_ms),
         }
-        put::<Sessions, _>(txn, begun).expect("no longer than it was");
+        replace(txn, session, begun);
+        flush(txn);
     }
 }
 

@@ -27,6 +27,8 @@ pub use clock::{
 };
 use curia_state::{
     Tables, Txn,
+    canonical::{self, Canonical},
+    canonical_struct,
     ends::Cause,
     index::{Arg, IndexError, Key},
     records::{NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
@@ -61,6 +63,27 @@ pub enum SessionVerb {
     Renew,
 }
 
+impl SessionVerb {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Destroy => "destroy",
+            Self::Renew => "renew",
+        }
+    }
+}
+
+impl Canonical for SessionVerb {
+    fn pack(&self, out: &mut Vec<u8>) {
+        canonical::pack_text(self.name(), out);
+    }
+
+    fn unpack(rest: &mut &[u8]) -> Option<Self> {
+        let mut verbs = [Self::Renew, Self::Create, Self::Destroy].into_iter();
+        verbs.find(|verb| canonical::skip_name(verb.name(), rest).is_some())
+    }
+}
+
 /// A command about a session. Consul: `structs.SessionRequest`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -70,6 +93,11 @@ pub struct SessionRequest {
     /// The session; `Destroy` and `Renew` use only its id.
     pub session: Session,
 }
+
+canonical_struct!(SessionRequest {
+    op: "Op",
+    session: "Session",
+});
 
 /// Applies a session command at `index`; `Err` is Consul's error message.
 pub(crate) fn apply(
@@ -180,7 +208,7 @@ fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
         return false;
     };
     work::handled(&session);
-    clock::restart(txn, &session);
+    clock::restart(txn, session);
     true
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the state machine against its model, and of the conditions that stop it.
 
+mod canonical;
 mod golden_logs;
 mod queries;
 mod replay;

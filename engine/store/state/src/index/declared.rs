@@ -68,6 +68,19 @@ pub(super) fn write<R>(fields: &[Field<R>], row: &R, keys: &mut Keys) {
     }
 }
 
+/// Whether two rows have the same values in these fields. Lists are not compared, and count as different.
+pub(super) fn are_equal<R>(fields: &[Field<R>], a: &R, b: &R) -> bool {
+    fields.iter().all(|field| match field {
+        Field::Text(text)
+        | Field::Lower(text)
+        | Field::LowerOrEmpty(text)
+        | Field::UuidText(text) => text(a) == text(b),
+        Field::Integer(number) => number(a) == number(b),
+        Field::Condition(holds) => holds(a) == holds(b),
+        Field::LowerList(_) | Field::UuidList(_) => false,
+    })
+}
+
 fn write_combinations<R>(fields: &[Field<R>], row: &R, key: &mut Key, keys: &mut Keys) {
     let Some((field, rest)) = fields.split_first() else {
         return keys.add(|complete| {

@@ -3,7 +3,7 @@
 use wire::Uuid;
 
 /// Room that a key gets beyond its first name, bytes.
-const SPARE_BYTES: usize = 16;
+const SPARE_BYTES: usize = 24;
 
 /// An index key being built.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +30,7 @@ impl Key {
     }
 
     /// Bytes as they are: for a last part, or one of fixed length.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.extend_from_slice(bytes);
         self
@@ -74,6 +75,9 @@ impl Key {
         // Most keys then need one allocation, with their NULs and a second name.
         self.0
             .reserve(text.len() + if start == 0 { SPARE_BYTES } else { 1 });
+        if is_own_key(text) {
+            return self.raw(text.as_bytes());
+        }
         if text.is_ascii() {
             self.0
                 .extend(text.bytes().map(|byte| byte.to_ascii_lowercase()));
@@ -101,6 +105,24 @@ impl Key {
     /// One byte, 0 or 1.
     pub fn flag(&mut self, flag: bool) -> &mut Self {
         self.raw(&[u8::from(flag)])
+    }
+}
+
+/// Whether a text is ASCII that needs neither lower case nor an escape, as most names and ids are.
+fn is_own_key(text: &str) -> bool {
+    const ONES: u64 = u64::MAX / 255;
+    let is_plain = |word: &[u8; 8]| {
+        let word = u64::from_ne_bytes(*word);
+        // Sets the high bit of each ASCII byte that is at least `least`.
+        let from = |least: u8| word.wrapping_add(ONES * u64::from(0x80 - least));
+        (word | !from(2) | (from(b'A') & !from(b'Z' + 1))) & (ONES << 7) == 0
+    };
+    let (words, rest) = text.as_bytes().as_chunks();
+    match text.as_bytes().last_chunk() {
+        Some(last) => words.iter().all(is_plain) && is_plain(last),
+        None => rest
+            .iter()
+            .all(|byte| matches!(byte, 2..0x80) && !byte.is_ascii_uppercase()),
     }
 }
 
@@ -228,6 +250,19 @@ mod tests {
             keys.is_sorted_by(|a, b| a < b),
             "in the order of the strings"
         );
+    }
+
+    #[test]
+    fn a_character_is_lowered_or_escaped_at_any_position() {
+        for character in '\0'..='ÿ' {
+            for (before, after) in [(0, 0), (6, 0), (0, 8), (8, 0), (9, 12), (20, 1)] {
+                let text = format!("{}{character}{}", "a".repeat(before), "z".repeat(after));
+                assert_eq!(
+                    Key::default().lower(&text),
+                    Key::default().text(text.to_lowercase())
+                );
+            }
+        }
     }
 
     #[test]

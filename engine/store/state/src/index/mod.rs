@@ -113,6 +113,11 @@ impl<R> Clone for Writer<R> {
 impl<R> Copy for Writer<R> {}
 
 impl<R> IndexDef<R> {
+    /// Whether two rows are known to have the same keys, without building them.
+    pub(crate) fn has_same_keys(&self, a: &R, b: &R) -> bool {
+        matches!(self.writer, Writer::Declared(fields) if declared::are_equal(fields, a, b))
+    }
+
     /// Writes the keys of `row`, sorted, each once, after checking all attributes but `unique`.
     pub fn keys_of(&self, row: &R, keys: &mut Keys) -> Result<(), IndexError> {
         keys.clear();

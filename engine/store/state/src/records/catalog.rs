@@ -7,6 +7,8 @@ use wire::Index;
 
 use super::{JsonText, Record};
 use crate::{
+    canonical::Canonical,
+    canonical_struct,
     index::Key,
     memory::{list_bytes, map_bytes},
     prefetch::prefetch,
@@ -57,6 +59,11 @@ pub struct ServiceAddress {
     pub port: u64,
 }
 
+canonical_struct!(ServiceAddress {
+    address: "Address",
+    port: "Port",
+});
+
 /// How a service's instance is weighted in DNS by its health. Consul: `structs.Weights`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
@@ -66,6 +73,11 @@ pub struct Weights {
     /// Weight while a check is in the warning state.
     pub warning: u64,
 }
+
+canonical_struct!(Weights {
+    passing: "Passing",
+    warning: "Warning",
+});
 
 impl Default for Weights {
     fn default() -> Self {
@@ -115,6 +127,25 @@ pub struct Service {
     pub modify_index: u64,
 }
 
+canonical_struct!(Service {
+    node: "Node",
+    id: "ID",
+    service: "Service",
+    kind: "Kind",
+    tags: "Tags",
+    address: "Address",
+    tagged_addresses: "TaggedAddresses",
+    meta: "Meta",
+    port: "Port",
+    socket_path: "SocketPath",
+    weights: "Weights",
+    enable_tag_override: "EnableTagOverride",
+    proxy: "Proxy",
+    connect: "Connect",
+    create_index: "CreateIndex",
+    modify_index: "ModifyIndex",
+});
+
 impl Record for Service {
     fn primary_key(&self, key: &mut Key) {
         key.lower(&self.node).lower(&self.id);
@@ -124,6 +155,9 @@ impl Record for Service {
     }
     fn collections_bytes(&self) -> usize {
         list_bytes(&self.tags) + map_bytes(&self.tagged_addresses) + map_bytes(&self.meta)
+    }
+    fn write_canonical(&self, out: &mut Vec<u8>) {
+        self.pack(out);
     }
     fn prefetch_fields(&self) {
         for text in [&self.node, &self.id, &self.service, &self.address] {
@@ -207,6 +241,25 @@ pub struct Check {
     pub modify_index: u64,
 }
 
+canonical_struct!(Check {
+    node: "Node",
+    check_id: "CheckID",
+    name: "Name",
+    status: "Status",
+    notes: "Notes",
+    output: "Output",
+    service_id: "ServiceID",
+    service_name: "ServiceName",
+    service_tags: "ServiceTags",
+    kind: "Type",
+    interval: "Interval",
+    timeout: "Timeout",
+    exposed_port: "ExposedPort",
+    definition: "Definition",
+    create_index: "CreateIndex",
+    modify_index: "ModifyIndex",
+});
+
 impl Record for Check {
     fn primary_key(&self, key: &mut Key) {
         key.lower(&self.node).lower(&self.check_id);
@@ -216,6 +269,9 @@ impl Record for Check {
     }
     fn collections_bytes(&self) -> usize {
         list_bytes(&self.service_tags)
+    }
+    fn write_canonical(&self, out: &mut Vec<u8>) {
+        self.pack(out);
     }
 }
 

@@ -6,6 +6,8 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::canonical::{Canonical, pack_text};
+
 /// JSON as text; the empty text means no value.
 ///
 /// The text is not parsed again when it is read from a snapshot: it was validated before it was stored.
@@ -22,6 +24,17 @@ impl<'de> Deserialize<'de> for JsonText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Box::<str>::deserialize(deserializer)?;
         Ok(Self(Some(text).filter(|it| !it.is_empty())))
+    }
+}
+
+impl Canonical for JsonText {
+    fn pack(&self, out: &mut Vec<u8>) {
+        pack_text(self.as_str(), out);
+    }
+
+    fn unpack(rest: &mut &[u8]) -> Option<Self> {
+        let text = String::unpack(rest)?;
+        Some(Self((!text.is_empty()).then(|| text.into())))
     }
 }
 

@@ -88,6 +88,11 @@ pub trait Record: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone 
     /// Prefetches the strings and lists that every listing reads.
     #[doc(hidden)]
     fn prefetch_fields(&self) {}
+    /// Appends the canonical bytes.
+    #[doc(hidden)]
+    fn write_canonical(&self, out: &mut Vec<u8>) {
+        rmp_serde::encode::write_named(out, self).expect("records are plain data in memory");
+    }
 }
 
 /// A record that is too long to be kept.
@@ -127,10 +132,6 @@ struct Parts<T> {
 /// Room that the canonical bytes of most records fit into, bytes.
 const USUAL_RECORD_BYTES: usize = 512;
 
-fn encode(record: &impl Record, out: &mut Vec<u8>) {
-    rmp_serde::encode::write_named(out, record).expect("records are plain data in memory");
-}
-
 impl<T> Clone for RecordRow<T> {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
@@ -164,7 +165,7 @@ impl<T: Record> RecordRow<T> {
         if key.len() > RECORD_KEY_BYTES_MAX {
             return Err(RecordError::Key { bytes: key.len() });
         }
-        encode(&record, bytes);
+        record.write_canonical(bytes);
         if bytes.len() > RECORD_BYTES_MAX {
             return Err(RecordError::Size { bytes: bytes.len() });
         }
@@ -225,7 +226,7 @@ impl<T: Record> Keyed for RecordRow<T> {
 impl<T: Record> Row for RecordRow<T> {
     #[inline(never)]
     fn encode(&self, out: &mut Vec<u8>) {
-        encode(&self.0.record, out);
+        self.0.record.write_canonical(out);
     }
 
     #[inline(never)]

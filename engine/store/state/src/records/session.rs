@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::{Check, Record};
-use crate::{index::Key, memory::list_bytes};
+use crate::{canonical::Canonical, canonical_struct, index::Key, memory::list_bytes};
 
 /// A check of a service that a session is bound to. Consul: `structs.ServiceCheck`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,11 @@ pub struct ServiceCheck {
     /// Consul Enterprise's namespace; empty here.
     pub namespace: String,
 }
+
+canonical_struct!(ServiceCheck {
+    id: "ID",
+    namespace: "Namespace",
+});
 
 /// A session, which can hold locks. Consul: `structs.Session`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +58,21 @@ pub struct Session {
     /// at level 2 it is later ([`Session::begin`]). At least [`NOT_BEGUN`] while the TTL waits for a tick.
     pub renewed_at_ms: u64,
 }
+
+canonical_struct!(Session {
+    id: "ID",
+    name: "Name",
+    node: "Node",
+    lock_delay: "LockDelay",
+    behavior: "Behavior",
+    ttl: "TTL",
+    node_checks: "NodeChecks",
+    service_checks: "ServiceChecks",
+    create_index: "CreateIndex",
+    modify_index: "ModifyIndex",
+    ttl_ms: "TtlMs",
+    renewed_at_ms: "RenewedAtMs",
+});
 
 /// Values from this one up are not times: they mark a TTL or lock-delay that waits for a tick of the lease
 /// clock. It cannot start earlier, because the next tick includes time from before it was created.
@@ -152,6 +172,9 @@ impl Record for Session {
     }
     fn collections_bytes(&self) -> usize {
         list_bytes(&self.node_checks) + list_bytes(&self.service_checks)
+    }
+    fn write_canonical(&self, out: &mut Vec<u8>) {
+        self.pack(out);
     }
 }
 

@@ -112,6 +112,9 @@ fn head(key: &[u8], skip: usize) -> u64 {
 
 /// Heads in a cache line.
 const LINE_HEADS: usize = 8;
+/// Most cache lines of the heads of a node.
+const LINES_MAX: usize = 8;
+const _: () = assert!(LEAF_ROWS_MAX <= LINES_MAX * LINE_HEADS);
 
 /// The number of leading heads for which `before` is true.
 ///
@@ -119,10 +122,19 @@ const LINE_HEADS: usize = 8;
 /// sooner than the dependent loads of a binary search.
 #[inline]
 fn rank(heads: &[u64], before: impl Fn(u64) -> bool) -> usize {
+    let Some(last) = heads.len().checked_sub(LINE_HEADS) else {
+        return heads.partition_point(|head| before(*head));
+    };
     let (lines, _) = heads.as_chunks::<LINE_HEADS>();
-    let passed = lines.iter().filter(|line| before(line[LINE_HEADS - 1]));
-    let first = passed.count() * LINE_HEADS;
-    let line = &heads[first..heads.len().min(first + LINE_HEADS)];
+    // Both loops have a constant length, so that the compiler unrolls them.
+    let is_passed = |at: &usize| {
+        lines
+            .get(*at)
+            .is_some_and(|line| before(line[LINE_HEADS - 1]))
+    };
+    let passed = (0..LINES_MAX).filter(is_passed).count();
+    let first = last.min(passed * LINE_HEADS);
+    let line = &heads[first..][..LINE_HEADS];
     first + line.iter().filter(|head| before(**head)).count()
 }
 
@@ -131,7 +143,8 @@ fn rank(heads: &[u64], before: impl Fn(u64) -> bool) -> usize {
 fn ties(heads: &[u64], head: u64) -> Range<usize> {
     let low = rank(heads, |other| other < head);
     let same = match heads[low..] {
-        [first, second, ..] if first == second => rank(&heads[low..], |other| other <= head),
+        [.., last] if last == head => heads.len() - low,
+        [_, second, ..] if second == head => rank(&heads[low..], |other| other <= head),
         [first, ..] => usize::from(first == head),
         [] => 0,
     };
@@ -518,6 +531,25 @@ impl<T: Keyed> Link<T> {
                         inner.children[at].check(low, high)
                     })
                     .sum()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The nodes of other tests fit into one cache line.
+    #[test]
+    fn equal_heads_are_found_in_a_node_of_any_fill() {
+        for fill in 0..=(LINES_MAX * LINE_HEADS) as u64 {
+            for repeats in [1, 2, 3, 20] {
+                let heads = Vec::from_iter((0..fill).map(|at| at / repeats * 2 + 1));
+                let below = |head| heads.partition_point(|other| *other < head);
+                for head in 0..=2 * fill {
+                    assert_eq!(ties(&heads, head), below(head)..below(head + 1));
+                }
             }
         }
     }

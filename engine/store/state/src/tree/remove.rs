@@ -18,13 +18,18 @@ impl<T: Keyed> Tree<T> {
     pub fn remove(&mut self, key: &[u8]) -> Option<T> {
         // Looked up first, so that a miss copies no node.
         self.get(key)?;
+        Some(self.remove_present(key))
+    }
+
+    /// [`Self::remove`] for a row that must exist.
+    pub(crate) fn remove_present(&mut self, key: &[u8]) -> T {
         self.begin_write();
-        let removed = take(self.root.as_mut()?, key, None, None);
+        let removed = take(self.root.as_mut().expect("the row exists"), key, None, None);
         self.versions
             .count_write(removed.heap_bytes() as u64, removed.stamp());
         self.len -= 1;
         self.trim_root();
-        Some(removed)
+        removed
     }
 
     /// Removes empty and single-child nodes at the top.
@@ -46,7 +51,7 @@ fn take<T: Keyed>(link: &mut Link<T>, key: &[u8], low: Fence<'_>, high: Fence<'_
     match link {
         Link::Leaf(leaf) => {
             let leaf = Rc::make_mut(leaf);
-            let at = leaf.find(key).expect("looked up before");
+            let at = leaf.find(key).expect("the row exists");
             leaf.remove(at)
         }
         Link::Inner(inner) => {

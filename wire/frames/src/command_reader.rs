@@ -1,24 +1,39 @@
-//! Verifies and reads a KV command in one pass.
+//! Verifies and reads a KV or record command in one pass.
 //!
 //! Every server decodes every entry, and the general flatbuffers verifier takes longer than the lookup of
 //! the key. Invariant: [`read`] accepts only what that verifier accepts, with the same result. Everything
 //! else, including every error, is left to the verifier.
 
-use crate::{KvCommand, KvVerb, generated::wire as fb, limits};
+use crate::{Command, KvCommand, KvVerb, RecordCommand, RecordKind, generated::wire as fb, limits};
 
-/// Length of the longest vtable of the two tables, bytes.
+/// Length of the longest vtable of these tables, bytes.
 const VTABLE_BYTES_MAX: usize = 16;
 
-/// The KV command in `bytes`; `None` for any other content.
-pub(crate) fn read(bytes: &[u8]) -> Option<KvCommand<'_>> {
+/// The KV or record command in `bytes`; `None` for any other content.
+pub(crate) fn read(bytes: &[u8]) -> Option<Command<'_>> {
     let command = Table::at(bytes, follow(bytes, 0)?)?;
-    let is_kv = command.scalar(fb::Command::VT_VERSION)? == [limits::COMMAND_VERSION]
-        && command.scalar(fb::Command::VT_IGNORE_UNKNOWN)? == [0]
-        && command.scalar(fb::Command::VT_BODY_TYPE)? == [fb::CommandBody::KvCommand.0];
-    if !is_kv {
+    let is_usual = command.scalar(fb::Command::VT_VERSION)? == [limits::COMMAND_VERSION]
+        && command.scalar(fb::Command::VT_IGNORE_UNKNOWN)? == [0];
+    if !is_usual {
         return None;
     }
-    let kv = Table::at(bytes, follow(bytes, command.field(fb::Command::VT_BODY)?)?)?;
+    let [body_type] = command.scalar(fb::Command::VT_BODY_TYPE)?;
+    let body = Table::at(bytes, follow(bytes, command.field(fb::Command::VT_BODY)?)?)?;
+    match fb::CommandBody(body_type) {
+        fb::CommandBody::KvCommand => read_kv(&body).map(Command::Kv),
+        fb::CommandBody::RecordCommand => read_record(&body).map(Command::Record),
+        _ => None,
+    }
+}
+
+fn read_record<'a>(record: &Table<'a>) -> Option<RecordCommand<'a>> {
+    let [kind] = record.scalar(fb::RecordCommand::VT_KIND)?;
+    let kind = RecordKind::from_number(kind)?;
+    let body = record.vector(fb::RecordCommand::VT_BODY)?;
+    (body.len() <= limits::RECORD_BYTES_MAX).then_some(RecordCommand { kind, body })
+}
+
+fn read_kv<'a>(kv: &Table<'a>) -> Option<KvCommand<'a>> {
     let [verb] = kv.scalar(fb::KvCommand::VT_VERB)?;
     let read = KvCommand {
         verb: *KvVerb::ALL.get(usize::from(verb))?,
@@ -87,27 +102,38 @@ impl<'a> Table<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Command;
 
     #[test]
     fn any_changed_byte_or_cut_is_refused_or_read_as_by_the_verifier() {
         let agrees = |bytes: &[u8]| {
-            if let Some(kv) = read(bytes) {
-                assert_eq!(Command::verify(bytes), Ok(Command::Kv(kv)), "{bytes:?}");
+            if let Some(command) = read(bytes) {
+                assert_eq!(Command::verify(bytes), Ok(command), "{bytes:?}");
             }
         };
-        let set = (KvVerb::Set, 0, &b""[..]);
-        for (verb, number, session) in [set, (KvVerb::Lock, 7, b"session")] {
-            let kv = KvCommand {
+        let kv = |verb, number, session| {
+            Command::Kv(KvCommand {
                 verb,
                 key: b"key",
                 value: b"value",
                 flags: number,
                 index: number,
                 session,
-            };
-            let bytes = Command::Kv(kv).encode();
-            assert_eq!(read(&bytes), Some(kv));
+            })
+        };
+        let record = |kind| {
+            Command::Record(RecordCommand {
+                kind,
+                body: b"body",
+            })
+        };
+        for command in [
+            kv(KvVerb::Set, 0, &b""[..]),
+            kv(KvVerb::Lock, 7, b"session"),
+            record(RecordKind::Register),
+            record(RecordKind::Session),
+        ] {
+            let bytes = command.encode();
+            assert_eq!(read(&bytes), Some(command));
             for at in 0..bytes.len() {
                 agrees(&bytes[..at]);
                 let mut changed = bytes.to_vec();
