@@ -9,5 +9,6 @@ mod initial_token;
 mod login;
 mod management;
 mod native;
+mod renewals;
 mod revocation;
 mod token_cache;

@@ -15,9 +15,12 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Subject, append, json,
+    Subject, append,
     list::{Made, Rows},
 };
+
+/// Room that the JSON of most sessions fits into, bytes.
+const USUAL_DOCUMENT_BYTES: usize = 320;
 
 /// A query on sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +92,9 @@ impl SessionQuery {
         let rows = match self {
             Self::Info { id } => {
                 let found = sessions::get(tables, &id).map(|session| Shown::new(session));
-                return Made::Whole(json(&Vec::from_iter(found)));
+                let mut document = Vec::with_capacity(USUAL_DOCUMENT_BYTES);
+                append(&found.as_slice(), &mut document);
+                return Made::Whole(document);
             }
             Self::Node { node } => {
                 let query = [Arg::Text(&node)];

@@ -30,6 +30,7 @@ use super::{
     config_entries::config_entry,
     held::{Held, Lookup},
     keys::check_key,
+    renewals::is_renewable_here,
     resolver::{Principal, ask, forbidden},
 };
 use crate::Cluster;
@@ -106,6 +107,9 @@ async fn session<G: Cluster>(
     let node = match request.op {
         SessionVerb::Create => Some(request.session.node.clone()),
         _ if principal.may_write_all(Resource::Session) => return Ok(()),
+        SessionVerb::Renew if is_renewable_here(gateway, principal, &request.session.id).await => {
+            return Ok(());
+        }
         SessionVerb::Destroy | SessionVerb::Renew => {
             let id = request.session.id.clone();
             let query = RecordQuery::from(AclQuery::SessionNode { id });

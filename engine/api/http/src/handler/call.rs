@@ -294,14 +294,31 @@ impl<G: Gateway> Call<'_, G> {
         &mut self,
         op: &RecordOp,
     ) -> Result<Result<Written, String>, HttpError> {
+        self.begin_write(op)?;
+        self.authorize(op).await?;
+        self.commit(op).await
+    }
+
+    /// The first step of [`Self::apply`]: acquires the permit, and names the command's object in the audit log.
+    pub(crate) fn begin_write(&self, op: &RecordOp) -> Result<(), HttpError> {
         self.acquire(false)?;
         if let Some(audited) = self.audited() {
             audited.name(Object::of_record(op));
         }
+        Ok(())
+    }
+
+    /// The second step: refuses a command that the caller may not run.
+    pub(crate) async fn authorize(&mut self, op: &RecordOp) -> Result<(), HttpError> {
         if self.need == Permission::Command {
             let principal = self.principal().await?;
             auth::check_command(&self.context.gateway, &principal, op).await?;
         }
+        Ok(())
+    }
+
+    /// The last step, for a command that is authorized.
+    pub(crate) async fn commit(&self, op: &RecordOp) -> Result<Result<Written, String>, HttpError> {
         let _timer = timed(op).map(|what| self.context.meter.begin(what));
         let written = self.context.gateway.server()?.record(op.encode()).await;
         self.admitted.note_result(&written);

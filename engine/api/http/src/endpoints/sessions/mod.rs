@@ -13,8 +13,8 @@ use curia_fsm::{
     records::RecordOp,
     sessions::{SessionRequest, SessionVerb},
 };
-use curia_gateway::Gateway;
-use curia_query::{RecordQuery, SessionQuery};
+use curia_gateway::{Gateway, auth::renewable_here};
+use curia_query::SessionQuery;
 use curia_state::records::{ServiceCheck, Session, catalog::SERF_HEALTH};
 use curia_syntax::{
     durations::{parse_duration, print_duration},
@@ -57,15 +57,10 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         check_id(&mut call, &missing("Missing session")?).await?;
     }
     match name {
-        "create" => create(call).await,
-        "destroy" => {
-            let written =
-                write(&mut call, SessionVerb::Destroy, named(argument.to_owned())).await?;
-            let style = call.context.style(call.params.pretty);
-            Ok(Reply::written(true, written.index.0, style))
-        }
+        "create" => Box::pin(create(call)).await,
+        "destroy" => Box::pin(destroy(call, argument)).await,
         "ended" => Box::pin(ended::answer(call)).await,
-        "renew" => renew(call, argument.to_owned()).await,
+        "renew" => renew(&mut call, argument).await,
         "info" => {
             let id = missing("Missing session")?;
             call.read(SessionQuery::Info { id }.into()).await
@@ -95,24 +90,26 @@ async fn check_id<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Result<(), Ht
     }
 }
 
-fn named(id: String) -> Session {
-    Session {
-        id,
+/// A command that names its session only by the id.
+fn command(op: SessionVerb, id: &str) -> RecordOp {
+    let session = Session {
+        id: id.to_owned(),
         ..Session::default()
-    }
+    };
+    RecordOp::Session(SessionRequest { op, session })
 }
 
-async fn write<G: Gateway>(
-    call: &mut Call<'_, G>,
-    op: SessionVerb,
-    session: Session,
-) -> Result<curia_gateway::Written, HttpError> {
-    let op = RecordOp::Session(SessionRequest { op, session });
-    call.write(&op, APPLY_FAILED).await
+/// The error for a refusal of the state machine.
+fn apply_failed(why: String) -> HttpError {
+    HttpError::internal(format!("apply failed: {why}"))
 }
 
-/// Prefix of the state machine's reason for a refusal.
-const APPLY_FAILED: &str = "apply failed: ";
+async fn destroy<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+    let applied = call.apply(&command(SessionVerb::Destroy, id)).await?;
+    let written = applied.map_err(apply_failed)?;
+    let style = call.context.style(call.params.pretty);
+    Ok(Reply::written(true, written.index.0, style))
+}
 
 async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let body = call.body().await?;
@@ -134,21 +131,39 @@ async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             applied = call.apply(&op).await?;
         }
     }
-    let written = applied.map_err(|why| HttpError::internal(format!("{APPLY_FAILED}{why}")))?;
+    let written = applied.map_err(apply_failed)?;
     let document = serde_json::json!({ "ID": id }).to_string();
     let reply = Reply::json(Content::Whole(call.styled(document.into())));
     Ok(reply.index(written.index.0))
 }
 
-async fn renew<G: Gateway>(mut call: Call<'_, G>, id: String) -> Outcome<G> {
-    let not_found = format!("Session id '{id}' not found");
-    let gone = || HttpError::new(StatusCode::NOT_FOUND, not_found.clone());
-    let written = write(&mut call, SessionVerb::Renew, named(id.clone())).await?;
-    if !written.ok {
+/// Reads from the leader only if this server's own state does not suffice. Those reads are boxed, because they are rare.
+async fn renew<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Outcome<G> {
+    let gone = || {
+        HttpError::new(
+            StatusCode::NOT_FOUND,
+            format!("Session id '{id}' not found"),
+        )
+    };
+    let op = command(SessionVerb::Renew, id);
+    call.begin_write(&op)?;
+    let principal = call.principal().await?;
+    let local = renewable_here(&call.context.gateway, &principal, id).await;
+    if local.is_none() {
+        Box::pin(call.authorize(&op)).await?;
+    }
+    if !call.commit(&op).await?.map_err(apply_failed)?.ok {
         return Err(gone());
     }
-    let question = RecordQuery::Session(SessionQuery::Info { id });
-    let (_, document) = call.ask(ReadOptions::default(), question).await?;
+    let document = match local {
+        Some(document) => document,
+        None => {
+            let question = SessionQuery::Info { id: id.to_owned() };
+            Box::pin(call.ask(ReadOptions::default(), question.into()))
+                .await?
+                .1
+        }
+    };
     // The session may have ended since.
     match &document[..] {
         b"[]" => Err(gone()),
