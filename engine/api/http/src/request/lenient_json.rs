@@ -3,37 +3,98 @@
 //! Field names match in any case, and of repeated ones the last counts. `null` is the zero value of any type.
 //! The keys of maps are left unchanged. A struct that is read here needs `#[serde(default)]`.
 
-use std::{fmt, vec};
+use std::{borrow::Cow, fmt, vec};
 
 use serde::{
     Deserialize, Deserializer,
     de::{
-        DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor, value::SeqDeserializer,
+        DeserializeSeed, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor,
+        value::SeqDeserializer,
     },
     forward_to_deserialize_any,
 };
-use serde_json::{Error, Map, Value, value::RawValue};
+use serde_json::{Error, Map, Value, de::StrRead, value::RawValue};
+
+/// Room for the members of most objects.
+const USUAL_MEMBERS: usize = 16;
 
 /// Reads a document. An error names the fields that lead to the wrong value.
 pub(crate) fn from_slice<'de, T: Deserialize<'de>>(json: &'de [u8]) -> Result<T, Error> {
     // Raw values have no limit on nesting, and parts that are stored must be readable again.
-    serde_json::from_slice::<Value>(json)?;
-    T::deserialize(Lenient(serde_json::from_slice(json)?))
+    if serde_json::from_slice::<Readable>(json).is_err() {
+        serde_json::from_slice::<Value>(json)?;
+    }
+    let text = str::from_utf8(json).map_err(Error::custom)?;
+    T::deserialize(Lenient(text.trim_ascii()))
 }
 
-/// One value, as text: a [`Value`] would lose the order of an object's members.
-struct Lenient<'de>(&'de RawValue);
+/// Reads a document without building it, and succeeds only if [`Value`] would.
+struct Readable;
 
-impl Lenient<'_> {
+impl<'de> Deserialize<'de> for Readable {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self)
+    }
+}
+
+macro_rules! accept {
+    ($($method:ident($($value:ty)?)),*) => {$(
+        fn $method<E>(self $(, _: $value)?) -> Result<Self, E> {
+            Ok(self)
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for Readable {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("any value")
+    }
+
+    accept!(
+        visit_unit(),
+        visit_bool(bool),
+        visit_i64(i64),
+        visit_u64(u64),
+        visit_f64(f64)
+    );
+
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Self, E> {
+        match text.starts_with("$serde_json") {
+            true => Err(E::custom("`Value` interprets such a key")),
+            false => Ok(self),
+        }
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self, A::Error> {
+        while members.next_entry::<Self, Self>()?.is_some() {}
+        Ok(self)
+    }
+}
+
+/// One valid value, as text: a [`Value`] would lose the order of an object's members.
+struct Lenient<'de>(&'de str);
+
+impl<'de> Lenient<'de> {
+    fn parser(&self) -> serde_json::Deserializer<StrRead<'de>> {
+        serde_json::Deserializer::from_str(self.0)
+    }
+
     fn is_null(&self) -> bool {
-        self.0.get() == "null"
+        self.0 == "null"
     }
 
     /// The value, or `zero` in place of `null`.
     fn or(&self, zero: impl Into<Value>) -> Result<Value, Error> {
         match self.is_null() {
             true => Ok(zero.into()),
-            false => serde_json::from_str(self.0.get()),
+            false => serde_json::from_str(self.0),
         }
     }
 }
@@ -57,11 +118,17 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         deserialize_u64 => 0,
         deserialize_f64 => 0,
         deserialize_str => "",
-        deserialize_string => "",
     }
 
     forward_to_deserialize_any! {
         i8 i16 i32 u8 u16 f32 char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+            Some(text) if !text.contains('\\') => visitor.visit_str(text),
+            _ => self.deserialize_str(visitor),
+        }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -81,22 +148,23 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.0.deserialize_newtype_struct(name, visitor)
+        self.parser().deserialize_newtype_struct(name, visitor)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if !self.0.get().starts_with('[') {
+        if !self.0.starts_with('[') {
             return self.or(Vec::<Value>::new())?.deserialize_seq(visitor);
         }
-        let items = Vec::<&RawValue>::deserialize(self.0)?;
-        visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(Lenient)))
+        let items = Vec::<&RawValue>::deserialize(&mut self.parser())?;
+        let items = items.into_iter().map(|item| Lenient(item.get()));
+        visitor.visit_seq(SeqDeserializer::new(items))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if !self.0.get().starts_with('{') {
+        if !self.0.starts_with('{') {
             return self.or(Map::new())?.deserialize_map(visitor);
         }
-        visitor.visit_map(Members::new(self.0.deserialize_map(InOrder)?))
+        visitor.visit_map(Members::new(self.parser().deserialize_map(InOrder)?))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -105,11 +173,12 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if !self.0.get().starts_with('{') {
+        if !self.0.starts_with('{') {
             return self.deserialize_map(visitor);
         }
-        let (mut known, mut unknown) = (Vec::<Member<'de>>::new(), Vec::new());
-        for mut member in self.0.deserialize_map(InOrder)? {
+        let (mut known, mut unknown) =
+            (Vec::<Member<'de>>::with_capacity(fields.len()), Vec::new());
+        for mut member in self.parser().deserialize_map(InOrder)? {
             let mut fields = fields.iter().copied();
             member.field = fields.find(|field| field.eq_ignore_ascii_case(&member.name));
             let earlier = known.iter().position(|other| other.field == member.field);
@@ -136,11 +205,15 @@ impl<'de> IntoDeserializer<'de, Error> for Lenient<'de> {
 /// A member of an object.
 struct Member<'de> {
     /// As the client wrote it.
-    name: String,
+    name: Cow<'de, str>,
     /// The field of a struct that it sets.
     field: Option<&'static str>,
     value: Lenient<'de>,
 }
+
+/// The name of a member, which is copied only if it has an escape.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Collects the members of an object in the order in which they were written.
 struct InOrder;
@@ -153,9 +226,9 @@ impl<'de> Visitor<'de> for InOrder {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
-        let mut members = Vec::new();
-        while let Some((name, value)) = object.next_entry()? {
-            let (field, value) = (None, Lenient(value));
+        let mut members = Vec::with_capacity(USUAL_MEMBERS);
+        while let Some((Name(name), value)) = object.next_entry::<_, &RawValue>()? {
+            let (field, value) = (None, Lenient(value.get()));
             members.push(Member { name, field, value });
         }
         Ok(members)
@@ -271,6 +344,29 @@ mod tests {
         ] {
             let error = read(text).unwrap_err();
             assert!(error.starts_with(why), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn names_and_strings_may_have_escapes() {
+        assert_eq!(
+            read(r#"{"Check\u0049D": "a\"\n"}"#).unwrap().checkid,
+            "a\"\n"
+        );
+    }
+
+    #[test]
+    fn an_unknown_field_is_refused_exactly_if_it_is_no_readable_value() {
+        for value in [
+            "[1, -1, 0.5, true, null, {}]",
+            "1e999",
+            r#""\ud800""#,
+            r#""$serde_json""#,
+            r#"{"$serde_json::private::RawValue": "["}"#,
+        ] {
+            let text = format!(r#"{{"x": {value}}}"#);
+            let expected = serde_json::from_str::<Value>(&text).err();
+            assert_eq!(read(&text).err(), expected.map(|it| it.to_string()));
         }
     }
 

@@ -319,7 +319,7 @@ pub(crate) enum Family {
 }
 
 impl Family {
-    const ALL: &[Self] = &[
+    pub(super) const ALL: &[Self] = &[
         Self::Acl,
         Self::Agent,
         Self::Autopilot,

@@ -3,6 +3,8 @@
 //! A request reaches an endpoint only if [`place_of`] finds its route, so nothing is served that
 //! the table does not list.
 
+use std::sync::LazyLock;
+
 use curia_gateway::route_table::{ROUTES, TIMED_ROUTES, at_pattern};
 
 use super::path::{Family, Route};
@@ -20,19 +22,37 @@ pub(crate) fn place_of(route: &Route<'_>) -> Option<usize> {
     }
 }
 
+/// The routes of one family: the index of each in [`ROUTES`], and its pattern after the family's name.
+type FamilyRoutes = Vec<(usize, &'static str)>;
+
+static BY_FAMILY: LazyLock<Vec<(Family, FamilyRoutes)>> =
+    LazyLock::new(|| Family::ALL.iter().map(|&it| (it, routes_of(it))).collect());
+
+fn routes_of(family: Family) -> FamilyRoutes {
+    let below = |pattern: &'static str| pattern.strip_prefix("/v1/")?.strip_prefix(family.name());
+    let routes = ROUTES.iter().enumerate();
+    routes
+        .filter_map(|(at, served)| Some((at, below(served.pattern)?)))
+        .collect()
+}
+
 /// The route of a family that matches what follows the family's name.
 fn of_family(family: Family, rest: &str) -> Option<usize> {
-    ROUTES.iter().position(|served| {
-        let below = served.pattern.strip_prefix("/v1/");
-        let below = below.and_then(|below| below.strip_prefix(family.name()));
-        below.is_some_and(|below| match below.strip_prefix('/') {
+    let (_, routes) = BY_FAMILY.iter().find(|(other, _)| *other == family)?;
+    let found = routes
+        .iter()
+        .find(|(_, below)| match below.strip_prefix('/') {
             Some(below) => matches(below, rest),
             None => below.is_empty() && rest.is_empty(),
-        })
-    })
+        });
+    found.map(|(at, _)| *at)
 }
 
 fn matches(pattern: &str, path: &str) -> bool {
+    // Most patterns differ in their first byte, and need not be split.
+    if !pattern.starts_with('{') && pattern.bytes().next() != path.bytes().next() {
+        return false;
+    }
     let mut segments = path.split('/');
     let mut wanted = pattern.split('/').peekable();
     while let Some(want) = wanted.next() {

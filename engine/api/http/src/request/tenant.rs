@@ -29,11 +29,12 @@ pub(crate) fn only(name: &str, value: &str) -> Result<(), HttpError> {
 /// Refuses a body that names another tenant. Malformed JSON is left to the handler.
 pub(crate) fn only_in(body: &[u8]) -> Result<(), HttpError> {
     // Few bodies name a tenant, so a byte search saves most of them a second parse.
-    let names = |word: &[u8]| {
-        body.windows(word.len())
-            .any(|part| part.eq_ignore_ascii_case(word))
+    let names = |word: &[u8; 9]| match word[0] {
+        b'n' | b'N' => word.eq_ignore_ascii_case(b"namespace"),
+        b'p' | b'P' => word.eq_ignore_ascii_case(b"partition"),
+        _ => false,
     };
-    if !names(b"namespace") && !names(b"partition") {
+    if !body.array_windows().any(names) {
         return Ok(());
     }
     match serde_json::from_slice(body) {
