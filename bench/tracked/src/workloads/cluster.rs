@@ -13,6 +13,7 @@ use curia_shard::{
     Core, CoreConfig, Effects, Event, Reply, Request, ShardSettings, SnapshotConfig, Ticket,
     Transfer, bootstrap_log, open_shards,
 };
+use curia_state::Tables;
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use flatbuffers::FlatBufferBuilder;
 use wire::{
@@ -28,7 +29,7 @@ pub const SERVERS: usize = 3;
 const CLUSTER: ClusterId = Uuid([9; 16]);
 const TICK_NS: u64 = 50_000_000;
 const ELECTION_TICKS: usize = 10;
-/// The time in which each server has one turn. No region under callgrind is long enough for a tick.
+/// The time in which each server has one turn. Under callgrind, only [`Cluster::tick`] reaches a tick.
 const ROUND_NS: u64 = 1_000;
 /// Size of the entry cache and of the change history: small, so that both evict, as on a busy server.
 const CACHE_BYTES: usize = 1 << 20;
@@ -161,13 +162,7 @@ impl Cluster {
             messages: Default::default(),
             frames: BytesMut::new(),
         };
-        for tick in 1..=5 * ELECTION_TICKS as u64 {
-            cluster.now_ns = tick * TICK_NS;
-            for server in &mut cluster.servers {
-                server.events.push(Event::Wake);
-            }
-            cluster.settle();
-        }
+        (0..5 * ELECTION_TICKS).for_each(|_| cluster.tick());
         let leads = |server: &Server| {
             let shard = server.core.member(SHARD);
             shard.is_some_and(|shard| shard.replica().is_leader())
@@ -198,6 +193,21 @@ impl Cluster {
     /// Lets time pass until the next request.
     pub fn wait(&mut self, ns: u64) {
         self.now_ns += ns;
+    }
+
+    /// Lets one tick of Raft pass, with the leader tasks that are due.
+    pub fn tick(&mut self) {
+        self.now_ns = (self.now_ns / TICK_NS + 1) * TICK_NS;
+        for server in &mut self.servers {
+            server.events.push(Event::Wake);
+        }
+        self.settle();
+    }
+
+    /// The state of each server.
+    pub fn tables(&self) -> impl Iterator<Item = &Tables> {
+        let shards = self.servers.iter().map(|it| it.core.member(SHARD));
+        shards.map(|shard| shard.expect("a member").fsm().store().tables())
     }
 
     /// The Raft snapshots that each server has completed.

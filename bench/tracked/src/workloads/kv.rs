@@ -26,7 +26,8 @@ fn write(cluster: &mut Cluster, commands: Vec<ClassifiedCommand>, batch: u64) {
     }
 }
 
-fn read(mode: ReadMode, body: QueryBody) -> Request {
+/// A read that does not block.
+pub fn read(mode: ReadMode, body: QueryBody) -> Request {
     Request::Read(Query {
         mode,
         min_index: Index(0),
@@ -35,7 +36,8 @@ fn read(mode: ReadMode, body: QueryBody) -> Request {
     })
 }
 
-fn body(reply: Reply) -> ReadBody {
+/// The result of a read.
+pub fn body(reply: Reply) -> ReadBody {
     match reply {
         Reply::Read(answer) => answer.body,
         other => panic!("{other:?} does not answer a read"),

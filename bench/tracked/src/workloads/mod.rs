@@ -9,6 +9,7 @@ mod crossing;
 mod frames;
 mod kv;
 mod log;
+mod records;
 
 use bytes::Bytes;
 use wire::{Command, KvCommand, KvVerb, ReadMode, ShardId};
@@ -33,6 +34,8 @@ pub const ALL: &[Benchmark] = &[
     ("read/get-consistent", || kv::get(ReadMode::Consistent)),
     ("read/list", kv::list),
     ("write/batch", || kv::put(BATCH, 2048)),
+    ("write/check", records::check_update),
+    ("write/renewal", records::renewal),
     ("write/single", || kv::put(1, 256)),
 ];
 
