@@ -2,9 +2,9 @@
 //!
 //! A value is ciphertext as far as a compressor can tell. It starts with the number of its key and that of its write.
 
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, rc::Rc, thread};
 
-use super::{Call, Workload};
+use super::{Call, FILL_IN_FLIGHT, Workload};
 use crate::{
     Result,
     measure::load::{Keys, Ticket, Verdict},
@@ -58,11 +58,24 @@ impl Data {
     }
 
     /// Names sessions instead of keys. `create` makes one, and returns its id.
-    pub(super) fn replace_names(&mut self, create: impl Fn() -> Result<String>) -> Result<()> {
-        for name in &mut self.names {
-            *name = create()?.into_bytes();
-        }
-        Ok(())
+    pub(super) fn replace_names(
+        &mut self,
+        create: impl Fn() -> Result<String> + Sync,
+    ) -> Result<()> {
+        let replace = &|names: &mut [Vec<u8>]| -> Result<()> {
+            for name in names {
+                *name = create()?.into_bytes();
+            }
+            Ok(())
+        };
+        let share = self.names.len().div_ceil(FILL_IN_FLIGHT);
+        let shares = self.names.chunks_mut(share);
+        thread::scope(|scope| {
+            let threads = Vec::from_iter(shares.map(|names| scope.spawn(move || replace(names))));
+            threads
+                .into_iter()
+                .try_for_each(|it| it.join().expect("a request does not panic"))
+        })
     }
 
     fn append_name(&mut self, out: &mut Vec<u8>) -> u32 {
@@ -122,6 +135,12 @@ impl Expected {
         verdict(count as usize == wanted, || {
             format!("{count} keys instead of {wanted}")
         })
+    }
+
+    /// For the last write: the number of its key, and how often that key was written before.
+    pub(super) fn last_write(&self) -> (usize, usize) {
+        let earlier = self.writes.get() as usize - 1;
+        (earlier % self.workload.keys, earlier / self.workload.keys)
     }
 
     fn number_of(&self, key: &[u8]) -> Option<u32> {

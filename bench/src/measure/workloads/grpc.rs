@@ -72,6 +72,7 @@ impl Calls for EtcdCalls {
     fn classify(&self, _: Op, message: &[u8]) -> Verdict {
         match self.call {
             Call::Put => Verdict::Done,
+            Call::Register | Call::UpdateCheck => unreachable!("etcd has no catalog"),
             Call::Transaction => {
                 let written = fields(message, 3).count();
                 verdict(written == TRANSACTION_KEYS, || {

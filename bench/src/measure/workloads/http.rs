@@ -23,6 +23,8 @@ use crate::{
 
 const GO_HEADERS: &str = "User-Agent: Go-http-client/1.1\r\nAccept-Encoding: gzip";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The services among which the nodes are divided.
+const SERVICES: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 type Decoded = std::result::Result<Verdict, Box<dyn std::error::Error>>;
@@ -65,6 +67,27 @@ impl GoClient {
             .check(entries.map(|(row, value)| (row.key.as_bytes(), &value[..])))
     }
 
+    /// The body that registers the next node, or gives its check the other status.
+    fn registration(&self) -> String {
+        let (number, writes) = self.expected.last_write();
+        let status = ["passing", "warning"][writes % 2];
+        let service = match self.call {
+            Call::Register => {
+                let name = format!("web-{}", number % SERVICES);
+                json!({"ID": "web", "Service": name, "Tags": ["http", "v1"], "Port": 80})
+            }
+            _ => Value::Null,
+        };
+        // Consecutive nodes are far apart in the order of names.
+        let node = format!(r#""Node":"node-{:08x}""#, (number as u32).reverse_bits());
+        let check = format!(
+            r#"{node},"CheckID":"service:web","Name":"Health of web","Status":"{status}","Output":"HTTP GET /health: {status}","ServiceID":"web""#
+        );
+        format!(
+            r#"{{{node},"Address":"10.0.0.1","Service":{service},"Check":{{{check}}},"SkipNodeUpdate":true}}"#
+        )
+    }
+
     fn decode(&self, body: &[u8]) -> Decoded {
         let mut body = Cow::Borrowed(body);
         if body.starts_with(&GZIP_MAGIC) {
@@ -74,7 +97,9 @@ impl GoClient {
         }
         let unexpected = || format!("unexpected response {:.80}", String::from_utf8_lossy(&body));
         Ok(match self.call {
-            Call::Put => verdict(body.trim_ascii() == b"true", unexpected),
+            Call::Put | Call::Register | Call::UpdateCheck => {
+                verdict(body.trim_ascii() == b"true", unexpected)
+            }
             Call::Transaction => {
                 let result: Value = serde_json::from_slice(&body)?;
                 let written = result["Results"].as_array().map(Vec::len);
@@ -98,6 +123,10 @@ impl GoClient {
 
 impl Dialect for GoClient {
     fn put(&self, host: SocketAddr, key: &[u8], value: &[u8], out: &mut BytesMut) {
+        if matches!(self.call, Call::Register | Call::UpdateCheck) {
+            let body = self.registration();
+            return encode("/v1/catalog/register", host, Some(body.as_bytes()), out);
+        }
         let key = String::from_utf8_lossy(key);
         if self.call != Call::Transaction {
             return encode(&format!("/v1/kv/{key}"), host, Some(value), out);

@@ -8,7 +8,7 @@ mod grpc;
 mod http;
 mod watchers;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, thread::sleep, time::Duration};
 
 use data::{Data, Expected};
 use watchers::Watchers;
@@ -29,7 +29,9 @@ const TRANSACTION_KEYS: usize = 16;
 const WATCHERS: usize = 1000;
 /// The TTL of a session, seconds. None expires during a run.
 const TTL_S: u32 = 3600;
-/// Requests in flight while keys are written beforehand.
+/// The time in which curia's lease clock ticks twice. The second tick starts a renewed TTL, which writes its row again.
+const TTL_START: Duration = Duration::from_millis(2100);
+/// Requests in flight while keys, sessions or nodes are written beforehand.
 const FILL_IN_FLIGHT: usize = 32;
 
 /// What an operation does.
@@ -45,6 +47,10 @@ enum Call {
     Names,
     /// Renews a session or a lease.
     Renew,
+    /// Registers a node with an instance and its check.
+    Register,
+    /// Changes the status and the output of that check.
+    UpdateCheck,
     /// Gets a change from a stream.
     Watch,
     /// Gets a change by a blocking query. etcd has only streams, and uses one.
@@ -59,7 +65,7 @@ pub struct Workload {
     /// One operation, in words.
     pub title: &'static str,
     call: Call,
-    /// The number of its keys or sessions.
+    /// The number of its keys, sessions or nodes.
     keys: usize,
     value_bytes: usize,
     /// Requests in flight, or watchers.
@@ -70,7 +76,7 @@ pub struct Workload {
 
 /// All workloads. The first two are controls, whose figures other benchmarks also give.
 #[rustfmt::skip]
-pub const WORKLOADS: [Workload; 12] = [
+pub const WORKLOADS: [Workload; 13] = [
     row("put",         "put, 256 B",                    Call::Put,           1024,   256,       64,       4096),
     row("get",         "get, 256 B",                    Call::Get,           1024,   256,       64,       8192),
     row("put-64k",     "put, 64 KiB",                   Call::Put,           128,    64 << 10,  8,        256),
@@ -82,7 +88,8 @@ pub const WORKLOADS: [Workload; 12] = [
     row("names-10000", "names of 10,000 keys",          Call::Names,         10_000, 128,       2,        48),
     row("watch",       "event, 1,000 watches",          Call::Watch,         1,      256,       WATCHERS, 10),
     row("blocking",    "event, 1,000 blocking queries", Call::BlockingQuery, 1,      256,       WATCHERS, 10),
-    row("renew",       "session renewal",               Call::Renew,         256,    0,         64,       4096),
+    row("renew",       "session renewal",               Call::Renew,         8192,   0,         64,       8192),
+    row("check",       "update of a check",             Call::UpdateCheck,   4096,   0,         64,       8192),
 ];
 
 const fn row(
@@ -112,9 +119,12 @@ impl Workload {
         found.ok_or_else(|| format!("choose from {}", WORKLOADS.map(|it| it.name).join(", ")))
     }
 
-    /// Whether a product has the request. Consul has no `?watch`.
+    /// Whether a product has the request. Consul has no `?watch`, and etcd no catalog.
     pub fn runs_on(&self, product: &Product) -> bool {
-        self.call != Call::Watch || !matches!(product, Product::Consul(_))
+        !matches!(
+            (self.call, product),
+            (Call::Watch, Product::Consul(_)) | (Call::UpdateCheck, Product::Etcd(_))
+        )
     }
 }
 
@@ -132,14 +142,18 @@ enum Clients {
 }
 
 impl Prepared {
-    /// Writes the workload's keys or creates its sessions, and connects its clients.
+    /// Writes the workload's keys, sessions or nodes, and connects its clients.
     pub fn new(workload: Workload, cluster: &mut Cluster) -> Result<Self> {
         let leader = cluster.wait_ready()?;
         let address = cluster.http_addresses()[leader];
         let is_etcd = matches!(cluster.product(), Product::Etcd(_));
         let mut data = Data::new(&workload);
         let expected = data.expected();
-        let mut writer = load(is_etcd, address, Call::Put, &expected)?;
+        let write = match workload.call {
+            Call::UpdateCheck => Call::Register,
+            _ => Call::Put,
+        };
+        let mut writer = load(is_etcd, address, write, &expected)?;
         match workload.call {
             Call::Put | Call::Transaction => {}
             Call::Renew if is_etcd => data.replace_names(|| grpc::grant_lease(address))?,
@@ -175,14 +189,20 @@ impl Prepared {
             run(cluster, &mut **writer, data, fill(workload))?;
             cluster.wait_idle()?;
         }
-        let is_put = matches!(workload.call, Call::Put | Call::Transaction);
+        let is_put = matches!(
+            workload.call,
+            Call::Put | Call::Transaction | Call::UpdateCheck
+        );
         let meter = Meter::of(cluster.pids()).with_threads(|_| String::new());
         meter.measure(|| match clients {
             Clients::Requests(load) => {
                 let op = if is_put { Op::Put } else { Op::Get };
                 let rung = rung(op, workload.clients, workload.requests);
                 let outcome = run(cluster, &mut **load, data, rung)?;
-                if is_put {
+                if workload.call == Call::Renew && matches!(cluster.product(), Product::Curia(_)) {
+                    sleep(TTL_START);
+                    cluster.wait_idle()?;
+                } else if is_put {
                     cluster.wait_idle()?;
                 }
                 Ok(outcome)
