@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Call, TRANSACTION_KEYS, TTL_S,
+    Call, TRANSACTION_KEYS,
     data::{Expected, verdict},
 };
 use crate::{
@@ -175,8 +175,8 @@ fn encode(target: &str, host: SocketAddr, body: Option<&[u8]>, out: &mut BytesMu
 }
 
 /// Creates a session, and returns its id. That fails until the server's node is in the catalog.
-pub(super) fn create_session(host: SocketAddr) -> Result<String> {
-    let body = json!({"TTL": format!("{TTL_S}s")}).to_string();
+pub(super) fn create_session(host: SocketAddr, ttl_s: u32) -> Result<String> {
+    let body = json!({"TTL": format!("{ttl_s}s")}).to_string();
     let request = http::request("PUT", "/v1/session/create", host, body.as_bytes());
     wait_until("a session is created", || {
         let response = http::fetch(host, &request, TIMEOUT)?;

@@ -29,8 +29,10 @@ const TRANSACTION_KEYS: usize = 16;
 const WATCHERS: usize = 1000;
 /// The TTL of a session, seconds. None expires during a run.
 const TTL_S: u32 = 3600;
-/// The time in which curia's lease clock ticks twice. The second tick starts a renewed TTL, which writes its row again.
-const TTL_START: Duration = Duration::from_millis(2100);
+/// The TTL of one more session, seconds. The shortest TTL sets the pace of curia's lease clock.
+const PACING_TTL_S: u32 = 10;
+/// The time in which that clock then ticks twice. The second tick starts a renewed TTL, which writes its row again.
+const TTL_START: Duration = Duration::from_millis(700);
 /// Requests in flight while keys, sessions or nodes are written beforehand.
 const FILL_IN_FLIGHT: usize = 32;
 
@@ -157,7 +159,7 @@ impl Prepared {
         match workload.call {
             Call::Put | Call::Transaction => {}
             Call::Renew if is_etcd => data.replace_names(|| grpc::grant_lease(address))?,
-            Call::Renew => data.replace_names(|| http::create_session(address))?,
+            Call::Renew => data.replace_names(|| http::create_session(address, TTL_S))?,
             _ => drop(run(cluster, &mut *writer, &mut data, fill(&workload))?),
         }
         let clients = if matches!(workload.call, Call::Watch | Call::BlockingQuery) {
@@ -193,15 +195,20 @@ impl Prepared {
             workload.call,
             Call::Put | Call::Transaction | Call::UpdateCheck
         );
+        let starts_ttls =
+            workload.call == Call::Renew && matches!(cluster.product(), Product::Curia(_));
+        if starts_ttls {
+            // A longer wait for the ticks would charge the renewals for much idle time.
+            http::create_session(cluster.http_addresses()[0], PACING_TTL_S)?;
+        }
         let meter = Meter::of(cluster.pids()).with_threads(|_| String::new());
         meter.measure(|| match clients {
             Clients::Requests(load) => {
                 let op = if is_put { Op::Put } else { Op::Get };
                 let rung = rung(op, workload.clients, workload.requests);
                 let outcome = run(cluster, &mut **load, data, rung)?;
-                if workload.call == Call::Renew && matches!(cluster.product(), Product::Curia(_)) {
+                if starts_ttls {
                     sleep(TTL_START);
-                    cluster.wait_idle()?;
                 } else if is_put {
                     cluster.wait_idle()?;
                 }
