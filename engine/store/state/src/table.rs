@@ -475,6 +475,22 @@ impl<D: TableDef> Table<D> {
         })
     }
 
+    /// Whether at most `rows_max` rows were found. It reads none of them.
+    pub fn has_at_most(&self, found: Found, rows_max: usize) -> bool {
+        let mut entries = match found.0 {
+            Under::Entries(entries) => entries,
+            Under::Prefix { prefix, .. } => return self.view().count_prefix(&prefix) <= rows_max,
+        };
+        let (mut rows, mut has_more) = (0, true);
+        while has_more && rows <= rows_max {
+            has_more = entries.scan(|_| {
+                rows += 1;
+                rows <= rows_max
+            });
+        }
+        rows <= rows_max
+    }
+
     /// Calls `each` with the rows whose keys in an index start with the query's, in order of these
     /// keys, until it returns false. A row with several such keys comes several times.
     pub fn find_prefix<'q, L: Lookup<D::Row>>(
