@@ -1,5 +1,7 @@
-//! Checks that every write after an [outage recovery](super::outage) has a greater index than all that its shard
-//! acknowledged before. The index of an acquisition is its fencing token.
+//! Checks that indexes keep rising across an [outage recovery](super::outage).
+//!
+//! Every later write has a greater index than all that its shard acknowledged before. The index of an acquisition is its
+//! fencing token.
 
 use std::collections::BTreeMap;
 

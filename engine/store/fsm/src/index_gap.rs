@@ -1,5 +1,4 @@
-//! Leaves a gap in the client index where writes may have been lost: after an outage recovery, and after a restore
-//! into another cluster.
+//! Leaves a gap in the client index after an outage recovery or a rebuild, where writes may have been lost.
 //!
 //! Clients still hold the indexes of those writes, as fencing tokens and in blocking queries. No server knows the
 //! greatest of them, so the gap has a fixed size. It only decides the arguments of commands, not their outcomes.
