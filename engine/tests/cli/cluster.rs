@@ -60,7 +60,7 @@ fn a_server_is_set_up_in_a_folder_and_a_deleted_token_stays_deleted() {
         "backups.log",
         &["snapshot", "agent", "-config-dir=../curia-snapshot.d"],
     );
-    run(&group, "curia cluster finish prod").has(0, "Quorum: 1 of 1");
+    run(&group, "cp -r prod first; curia cluster finish prod").has(0, "Quorum: 1 of 1");
     run(
         &group,
         ". prod/env; curia kv put a 1; curia snapshot inspect 's 1'/backups/consul-*",
@@ -142,6 +142,17 @@ fn the_cluster_is_asked(group: &Group, agent: &Running) {
     );
     finish(finishing, "").has(0, "Revoked the token");
     assert!(!is_valid("older"));
+    run(
+        group,
+        "cp -r first second; curia cluster bundle -role=client second web=192.0.2.1 >/dev/null",
+    )
+    .has(0, "");
+    assert!(read(&group.home().join("second/cluster.json")).contains("\"running\""));
+    for copy in ["first", "second"] {
+        run(group, &format!("curia cluster finish -timeout=5s {copy}"))
+            .has(1, "a token of s1 was deleted");
+        assert!(!is_valid(copy), "{copy}");
+    }
     for name in ["s1", "s1.node.consul", "consul.service.consul", "a.example"] {
         run(
             group,

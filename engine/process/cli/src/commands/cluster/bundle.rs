@@ -87,7 +87,10 @@ pub(super) fn run(flags: &BundleFlags) -> Result<(), CliError> {
     };
     let cluster = ask(&folder, &flags.access)?;
     if let Some((_, listing)) = &cluster {
-        folder.plan.phase = Phase::Running;
+        // This machine's tokens are new, or are checked below.
+        let machine = folder.plan.machines[&name].clone();
+        tokens::end_build(&mut folder.plan, listing);
+        folder.plan.machines.insert(name.clone(), machine);
         if !flags.replace {
             verify(&folder, listing, &name)?;
         }

@@ -147,8 +147,8 @@ fn report_tokens(folder: &Folder, listing: &Listing) -> Result<(), CliError> {
         .iter()
         .map(|name| format!("\n  {}", install_command(folder, "-replace ", name)));
     Err(CliError(format!(
-        "Error: a token of {} was deleted, or lost by a restore. Take such a machine out with `curia cluster \
-         remove`, or give it new tokens, and then run this command again:{}",
+        "Error: a token of {} was deleted, or lost by a restore. If this is the folder's newest copy, take such a \
+         machine out with `curia cluster remove`, or give it new tokens, and then run this command again:{}",
         names.join(", "),
         String::from_iter(commands)
     )))

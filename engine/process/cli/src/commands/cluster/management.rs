@@ -11,7 +11,7 @@ use super::{
     folder::{Folder, MANAGEMENT_TOKEN},
     plan::Phase,
     rebuild::restore_command,
-    tokens::{self, own_accessor},
+    tokens::{self, Listing, own_accessor},
     wait::retry,
 };
 use crate::{client::Client, error::CliError, format::output::say};
@@ -41,10 +41,11 @@ pub(super) fn take_control(folder: &mut Folder, server: &Endpoint) -> Result<boo
             own_accessor(&bootstrap).ok().flatten().ok_or(())
         });
     }
-    folder.plan.phase = Phase::Running;
+    let client = server.client(&folder.management_secret()?)?;
+    tokens::end_build(&mut folder.plan, &Listing::fetch(&client)?);
     folder.save()?;
     if let Some(accessor) = own_accessor(&bootstrap)? {
-        tokens::delete(&server.client(&folder.management_secret()?)?, &accessor)?;
+        tokens::delete(&client, &accessor)?;
         say("Deleted the bootstrap token; the management token is in the folder")?;
     }
     Ok(true)

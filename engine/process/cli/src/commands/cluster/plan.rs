@@ -176,8 +176,20 @@ impl Plan {
         for (name, _) in self.servers() {
             self.revoke(&name);
         }
+        // An archive exists, so another copy of the folder has finished the set-up.
+        if self.phase == Phase::New {
+            self.assume_tokens_created();
+        }
         self.phase = Phase::Rebuilding;
         self.begin_build(servers)
+    }
+
+    /// For an outdated copy, which cannot tell a revoked token from one that never existed.
+    pub(super) fn assume_tokens_created(&mut self) {
+        let machines = self.machines.values_mut();
+        for token in machines.flat_map(|it| it.tokens.values_mut()) {
+            token.was_created = true;
+        }
     }
 
     fn begin_build(&mut self, servers: &[(String, IpAddr)]) -> Result<(), CliError> {
@@ -333,15 +345,20 @@ mod tests {
     fn running() -> Plan {
         let mut plan = Plan::new("dc1", 1, &servers(3)).unwrap();
         plan.add("web", Role::Client, ip(11)).unwrap();
-        let tokens = plan
-            .machines
-            .values_mut()
-            .flat_map(|it| it.tokens.values_mut());
-        tokens.for_each(|token| token.was_created = true);
+        plan.assume_tokens_created();
         Plan {
             phase: Phase::Running,
             ..plan
         }
+    }
+
+    #[test]
+    fn a_rebuild_from_a_copy_before_finish_creates_only_the_new_servers_tokens() {
+        let mut plan = Plan::new("dc1", 1, &servers(1)).unwrap();
+        plan.add("web", Role::Client, ip(11)).unwrap();
+        plan.rebuild(&servers(1)).unwrap();
+        let was_created = |name: &str| plan.machines[name].tokens[&Purpose::Agent].was_created;
+        assert!(was_created("web") && !was_created("s1"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     folder::Folder,
-    plan::{Machine, Plan, Purpose, Token},
+    plan::{Machine, Phase, Plan, Purpose, Token},
 };
 use crate::{
     client::{Client, path_of},
@@ -153,6 +153,23 @@ pub(super) fn delete(client: &Client, accessor: &str) -> Result<(), CliError> {
         .delete(&path_of("/v1/acl/token", accessor), &[])?
         .success()
         .map(drop)
+}
+
+/// Ends a build of the cluster. Its tokens are created only afterwards, so any that exist are from another copy of the
+/// folder, which may have revoked the rest.
+pub(super) fn end_build(plan: &mut Plan, listing: &Listing) {
+    let is_outdated = match plan.phase {
+        Phase::New => listing.iter().any(|it| it.owner().is_some()),
+        // Only the servers' tokens cannot be from the archive.
+        Phase::Rebuilding => plan
+            .backup_accessors()
+            .any(|it| listing.0.contains_key(&it)),
+        Phase::Running => false,
+    };
+    if is_outdated {
+        plan.assume_tokens_created();
+    }
+    plan.phase = Phase::Running;
 }
 
 /// Creates the tokens that never existed.
