@@ -415,10 +415,27 @@ impl AclResolver {
         if let Some(known) = self.known(gateway, secret) {
             return known;
         }
+        if let Some(bearer) = self.newer_than_replayed(gateway, secret) {
+            return alive(&bearer);
+        }
         let meter = gateway.meter();
         let _timer = meter.begin(crate::metrics::Timed::AclResolveToken);
         let resolved = Box::pin(self.resolve(gateway, secret, Lookup::Here(permit))).await;
         resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
+    }
+
+    /// On a client agent: a token that `acl.down_policy` extends, if it is newer than the server's replayed state.
+    /// Only a leader could replace it, and each request would wait the whole hold time for one.
+    fn newer_than_replayed<G: Cluster>(&self, gateway: &G, secret: &str) -> Option<Rc<Bearer>> {
+        let extends = matches!(
+            self.options.down_policy,
+            DownPolicy::ExtendCache | DownPolicy::AsyncCache
+        );
+        if !extends || gateway.client_state().is_none() || !gateway.is_replayed() {
+            return None;
+        }
+        self.cached_for(secret)
+            .filter(|it| it.is_latest() && gateway.acl_index() < it.index.get())
     }
 
     /// Waits for one of [`WATCHER_LOOKUPS_MAX`] where that applies, for at most the hold time.

@@ -260,6 +260,10 @@ impl ClusterView for Fake {
         self.0.borrow().is_behind
     }
 
+    fn is_replayed(&self) -> bool {
+        self.0.borrow().age_ms >= crate::AGE_UNKNOWN_MS
+    }
+
     fn is_stalled(&self) -> bool {
         self.0.borrow().is_stalled
     }

@@ -364,3 +364,23 @@ fn a_client_keeps_a_token_that_a_state_of_unknown_age_only_repeats() {
         [Ok(false), UNKNOWN]
     );
 }
+
+#[test]
+fn a_client_awaits_no_leader_for_a_token_that_is_newer_than_a_replayed_state() {
+    for (down_policy, lookups) in [
+        (DownPolicy::ExtendCache, 0),
+        (DownPolicy::Deny, 1),
+        (DownPolicy::Allow, 1),
+    ] {
+        let client = Agent::client(down_policy);
+        client.inside().here = revoked();
+        assert_eq!([2, 3].map(|it| client.reads(0, it)), [REFUSED, Ok(true)]);
+        client.inside().here = issued();
+        client.inside().there = Some(revoked());
+        client.inside().age_ms = AGE_UNKNOWN_MS;
+        client.inside().asked.clear();
+        assert_eq!(client.reads(0, 3), Ok(true));
+        assert_eq!(client.fake.asked(), (0, lookups), "{down_policy:?}");
+        assert_eq!(client.reads(0, 2), REFUSED);
+    }
+}
