@@ -24,8 +24,12 @@ use std::{
 pub const STRANGERS_MAX: usize = 1024;
 /// Those of them whose handshakes have begun. The other places let new callers send their first bytes.
 const BEGUN_MAX: usize = STRANGERS_MAX / 4 * 3;
-/// Age from which a begun handshake gives way at [`BEGUN_MAX`].
-const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// Age from which a begun handshake gives way at [`BEGUN_MAX`]. A client agent has given up by then.
+const STALLED_AFTER: Duration = Duration::from_secs(4);
+/// Age from which it gives way to one batch in each [`SLOW_EVICTION_INTERVAL`]. At a faster pace, a crowd of slow callers
+/// would close each other's handshakes, and none would finish.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+const SLOW_EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Callers that wait for their batch. All native clients of a server may connect at once.
 pub(super) const WAITING_MAX: usize = 4096;
 /// A wait that counts as a backlog.
@@ -67,6 +71,7 @@ pub struct HandshakeOrder {
     /// The moving average of the time for one step of a TLS handshake.
     step: Option<Duration>,
     has_evicted_unserved: bool,
+    next_slow_eviction: Duration,
 }
 
 impl HandshakeOrder {
@@ -122,7 +127,12 @@ impl HandshakeOrder {
         let fitting = BATCH_TIME_MAX.div_duration_f64(self.step.unwrap_or_default()) as usize;
         let size = fitting.clamp(1, BATCH_CALLERS_MAX).min(self.waiting.len());
         let excess = (self.begun.len() + size).saturating_sub(BEGUN_MAX);
-        let stalled = (self.begun).extract_if(.., |_, since| now - *since >= STALLED_AFTER);
+        let mut age_max = STALLED_AFTER;
+        if excess > 0 && now >= self.next_slow_eviction {
+            age_max = SLOW_AFTER;
+            self.next_slow_eviction = now + SLOW_EVICTION_INTERVAL;
+        }
+        let stalled = (self.begun).extract_if(.., |_, since| now - *since >= age_max);
         (self.evicted).extend(
             stalled
                 .take(excess)

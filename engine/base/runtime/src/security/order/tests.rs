@@ -48,9 +48,27 @@ fn stalled_handshakes_give_way_at_begun_max() {
     while !order.next_batch(START).is_empty() {}
     assert!(!order.has_waiting());
     let last = enqueue(&mut order, 1);
-    assert!(order.next_batch(STALLED_AFTER / 2).is_empty());
-    assert_eq!(order.next_batch(STALLED_AFTER), last);
+    assert!(order.next_batch(SLOW_AFTER / 2).is_empty());
+    assert_eq!(order.next_batch(SLOW_AFTER), last);
     assert_eq!(order.take_evicted(), [(stalled[0], Eviction::Stalled)]);
+}
+
+#[test]
+fn a_crowd_lets_most_slow_handshakes_finish() {
+    let mut order = HandshakeOrder::default();
+    enqueue(&mut order, WAITING_MAX);
+    let mut evicted_at = |now| {
+        while !order.next_batch(now).is_empty() {}
+        order.take_evicted().len()
+    };
+    assert_eq!(evicted_at(START), 0);
+    assert_eq!(evicted_at(SLOW_AFTER), BATCH_CALLERS_MAX);
+    assert_eq!(evicted_at(SLOW_AFTER + SLOW_EVICTION_INTERVAL / 2), 0);
+    assert_eq!(
+        evicted_at(SLOW_AFTER + SLOW_EVICTION_INTERVAL),
+        BATCH_CALLERS_MAX
+    );
+    assert!(evicted_at(STALLED_AFTER) >= BEGUN_MAX - 2 * BATCH_CALLERS_MAX);
 }
 
 #[test]
