@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use curia_membership::clients::{
     FAILED_AFTER, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT,
-    backoff::{Allowance, Backoff, Setback},
+    backoff::{Allowance, Backoff, DIAL_DELAY, Setback},
 };
 use curia_runtime::dial::DIAL_TIMEOUT;
 
 use super::{Event, World};
-
-/// Between the dials of two servers.
-const DIAL_DELAY: Duration = Duration::from_millis(200);
 
 /// A connection of an agent.
 #[derive(Clone, Copy)]
@@ -29,6 +26,7 @@ pub(super) struct Agent {
     deadlines: Vec<Duration>,
     refusals: usize,
     backoff: Backoff,
+    dial_delay: Duration,
     /// `None` while it is attached.
     searches_since: Option<Duration>,
     pub(super) died_at: Option<Duration>,
@@ -41,6 +39,7 @@ impl Agent {
             deadlines: vec![Duration::ZERO; servers],
             refusals: 0,
             backoff: Backoff::WITHOUT_SERVER,
+            dial_delay: DIAL_DELAY,
             searches_since: None,
             died_at: None,
         }
@@ -78,7 +77,8 @@ impl World {
         let mut servers = Vec::from_iter(0..self.plan.servers);
         servers.sort_by_cached_key(|_| self.draw.next());
         for (position, server) in (0..).zip(servers) {
-            let (dial, delay) = (self.dial_of(agent, server), DIAL_DELAY * position);
+            let dial = self.dial_of(agent, server);
+            let delay = self.agents[agent].dial_delay * position;
             self.at(self.now + delay, Event::Connect(dial));
             self.give_up_after(dial, delay + DIAL_TIMEOUT);
         }
@@ -105,6 +105,7 @@ impl World {
             searched_for: self.now - *agent.searches_since.get_or_insert(self.now),
         };
         let allowance = Allowance::of(self.plan.agents, FAILED_AFTER);
+        agent.dial_delay = allowance.dial_delay(setback);
         let pause = agent.backoff.pause(setback, allowance, self.draw.next());
         self.at(self.now + pause, Event::Search(number));
     }

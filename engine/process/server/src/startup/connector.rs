@@ -25,7 +25,7 @@ use curia_membership::clients::{
     ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Incarnation, KNOWN_SERVERS_FILE,
     KnownServers, News, Standing, TokenChanges,
     advice::{self, AclMode},
-    backoff::{Backoff, SHORT_PAUSE_MAX, Setback},
+    backoff::{Backoff, DIAL_DELAY, SHORT_PAUSE_MAX, Setback},
 };
 use curia_runtime::latch::Latch;
 use curia_runtime::{
@@ -230,6 +230,7 @@ impl Connector {
         backoff: &mut Backoff,
     ) -> Attached {
         let (id, begun) = (self.agent.node().id, Instant::now());
+        let mut dial_delay = DIAL_DELAY;
         loop {
             if let Some(NoServer {
                 why,
@@ -238,10 +239,16 @@ impl Connector {
             {
                 self.warn_throttled(format!("not attached to a server: {why}"));
                 self.upstream.set_problem(why);
-                let pause = self.pause(backoff, may_be_overload, begun);
+                let setback = Setback {
+                    may_be_overload,
+                    searched_for: begun.elapsed(),
+                };
+                let allowance = self.upstream.cluster(|cluster| cluster.allowance);
+                dial_delay = allowance.dial_delay(setback);
+                let pause = backoff.pause(setback, allowance, random_u64());
                 timer::timeout(pause, self.search_now.notified()).await;
             }
-            let attached = match self.search.any(&id, last).await {
+            let attached = match self.search.any(&id, last, dial_delay).await {
                 Ok(dialled) => {
                     last = Some(dialled.answer.address);
                     self.attach(dialled).await
@@ -256,14 +263,10 @@ impl Connector {
         }
     }
 
-    fn pause(
-        &self,
-        backoff: &mut Backoff,
-        may_be_overload: bool,
-        searched_since: Instant,
-    ) -> Duration {
+    /// The pause of an attached client between two searches for a better server.
+    fn pause(&self, backoff: &mut Backoff, searched_since: Instant) -> Duration {
         let setback = Setback {
-            may_be_overload,
+            may_be_overload: true,
             searched_for: searched_since.elapsed(),
         };
         backoff.pause(

@@ -21,7 +21,7 @@ use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
 use curia_membership::{
     LinkDetails,
-    clients::{Choice, KnownServers, ServerAnswer, StaleReads},
+    clients::{Choice, KnownServers, ServerAnswer, StaleReads, backoff::DIAL_DELAY},
 };
 use curia_runtime::{
     dial::{DIAL_TIMEOUT, DialError},
@@ -37,9 +37,6 @@ use super::{
     enrolment::{Enrolment, RENEWAL_POLL},
     retry_join::{Seed, look_up, seeds},
 };
-
-/// Between the dials of two candidates.
-const DIAL_DELAY: Duration = Duration::from_millis(200);
 
 /// Candidates that are dialled one at a time. Further ones, such as the client agents that a join program prints, are
 /// dialled [`DIALS_AT_ONCE`] together.
@@ -202,7 +199,7 @@ impl ServerSearch {
         let known = self.known.borrow().clone();
         let is_own = |it: &Dialled| known.own() == Some(it.answer.incarnation);
         let dialled = self
-            .first(&addresses, true, is_own)
+            .first(&addresses, DIAL_DELAY, true, is_own)
             .await
             .or_else(|round| {
                 let choice = KnownServers::largest(&round.answers());
@@ -214,17 +211,22 @@ impl ServerSearch {
         Ok(dialled)
     }
 
-    /// Dials a server that the client with the node id `id` may use, `last` only after all others.
+    /// Dials a server that the client with the node id `id` may use, `last` only after all others. `delay` is the
+    /// time between two dials.
     pub(crate) async fn any(
         &self,
         id: &str,
         last: Option<SocketAddr>,
+        delay: Duration,
     ) -> Result<Dialled, NoServer> {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.sort_by_key(|address| Some(*address) == last);
         let is_own = |it: &Dialled| known.recognises(&it.answer, &candidates);
-        let dialled = match self.fittest(&candidates, known.is_empty(), is_own).await {
+        let dialled = match self
+            .fittest(&candidates, delay, known.is_empty(), is_own)
+            .await
+        {
             Ok(dialled) => dialled,
             Err(mut round) => {
                 for other in round.others.iter_mut().filter(|_| !known.is_empty()) {
@@ -248,7 +250,7 @@ impl ServerSearch {
         }
         members.sort_by_key(|address| Some(*address) == last);
         let is_peer = |it: &Dialled| it.answer.incarnation == dialled.answer.incarnation;
-        Ok(match self.fittest(&members, false, is_peer).await {
+        Ok(match self.fittest(&members, delay, false, is_peer).await {
             Ok(peer) => Dialled {
                 warning: dialled.warning,
                 ..peer
@@ -260,7 +262,12 @@ impl ServerSearch {
     /// Dials the server at `address`, if it belongs to the client's cluster.
     pub(super) async fn member(&self, address: SocketAddr) -> Option<Link> {
         let is_own = |it: &Dialled| self.known.borrow().own() == Some(it.answer.incarnation);
-        Some(self.first(&[address], false, is_own).await.ok()?.link)
+        Some(
+            self.first(&[address], DIAL_DELAY, false, is_own)
+                .await
+                .ok()?
+                .link,
+        )
     }
 
     /// Dials a server of the client's cluster that knows a leader, except at the `skipped` addresses. If there is none,
@@ -273,7 +280,9 @@ impl ServerSearch {
         let mut candidates = self.candidates(&known).await;
         candidates.retain(|address| !skipped(*address));
         let is_better = |it: &Dialled| it.has_leader() && known.recognises(&it.answer, &candidates);
-        let found = self.fittest(&candidates, false, is_better).await;
+        let found = self
+            .fittest(&candidates, DIAL_DELAY, false, is_better)
+            .await;
         found.map_err(|round| round.others)
     }
 
@@ -298,11 +307,14 @@ impl ServerSearch {
     async fn fittest(
         &self,
         candidates: &[SocketAddr],
+        delay: Duration,
         may_be_clients: bool,
         is_wanted: impl Fn(&Dialled) -> bool,
     ) -> Result<Dialled, Round> {
         let is_current = |server: &Dialled| is_wanted(server) && !server.is_last_resort();
-        let found = self.first(candidates, may_be_clients, is_current).await;
+        let found = self
+            .first(candidates, delay, may_be_clients, is_current)
+            .await;
         found.or_else(|round| round.fall_back(is_wanted))
     }
 
@@ -311,6 +323,7 @@ impl ServerSearch {
     async fn first(
         &self,
         candidates: &[SocketAddr],
+        delay: Duration,
         may_be_clients: bool,
         is_wanted: impl Fn(&Dialled) -> bool,
     ) -> Result<Dialled, Round> {
@@ -326,7 +339,7 @@ impl ServerSearch {
         let start = |(position, &address): (u32, &SocketAddr)| {
             let (greeter, own, results) = (self.greeter.clone(), self.own.clone(), results.clone());
             OwnedTask::spawn(async move {
-                sleep(position.min(DIALS_APART_MAX + position / DIALS_AT_ONCE) * DIAL_DELAY).await;
+                sleep(position.min(DIALS_APART_MAX + position / DIALS_AT_ONCE) * delay).await;
                 // Another candidate may have won.
                 let _ = results.unbounded_send((address, dial(&greeter, address, own).await));
             })

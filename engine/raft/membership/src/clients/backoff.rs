@@ -14,6 +14,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(40);
 pub const SHORT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The longest pause with one.
 const LONG_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Between the dials of two servers in one search.
+pub const DIAL_DELAY: Duration = Duration::from_millis(200);
+/// The same under an allowance. It is the timeout of a handshake, so that a search has one handshake at a time.
+const LONG_DIAL_DELAY: Duration = Duration::from_secs(2);
 /// An allowance has a second for so many clients, which keeps the rate of their dials the same for any fleet.
 const CLIENTS_PER_SECOND: usize = 2000;
 
@@ -38,6 +42,20 @@ impl Allowance {
     /// The longest pause of any client.
     pub fn pause_max(self) -> Duration {
         Duration::from_secs(self.pause_s).clamp(SHORT_PAUSE_MAX, LONG_PAUSE_MAX)
+    }
+
+    /// The time between two dials in the search that follows a setback.
+    pub fn dial_delay(self, setback: Setback) -> Duration {
+        match self.applies_to(setback) {
+            true => LONG_DIAL_DELAY,
+            false => DIAL_DELAY,
+        }
+    }
+
+    fn applies_to(self, setback: Setback) -> bool {
+        self.pause_max() > SHORT_PAUSE_MAX
+            && setback.may_be_overload
+            && setback.searched_for.as_secs() >= self.after_s
     }
 }
 
@@ -66,9 +84,7 @@ impl Backoff {
 
     /// The pause before the next search.
     pub fn pause(&mut self, setback: Setback, allowance: Allowance, random: u64) -> Duration {
-        let is_allowed =
-            setback.may_be_overload && setback.searched_for.as_secs() >= allowance.after_s;
-        let bound = self.next.min(match is_allowed {
+        let bound = self.next.min(match allowance.applies_to(setback) {
             true => allowance.pause_max(),
             false => SHORT_PAUSE_MAX,
         });
@@ -110,6 +126,7 @@ mod tests {
                 may_be_overload,
                 searched_for,
             };
+            assert_eq!(allowance.dial_delay(setback) == DIAL_DELAY, range == short);
             let mut backoff = Backoff::WITHOUT_SERVER;
             let mut pause = |random| backoff.pause(setback, allowance, random);
             assert!((0..20).all(|_| pause(u64::MAX) <= range[1]));

@@ -151,7 +151,7 @@ impl Connector {
         while !is_fit {
             self.until(|cluster| cluster.reaches_leader && !cluster.leader.is_empty())
                 .await;
-            sleep(self.pause(&mut backoff, true, begun)).await;
+            sleep(self.pause(&mut backoff, begun)).await;
             let own = Box::pin(report_of(&current.link)).await;
             is_fit = own.is_some_and(|report| report.is_fit);
             if !is_fit && let Some(attached) = self.attach_fit(current).await {
@@ -222,7 +222,7 @@ impl Connector {
                     }
                 }
             }
-            sleep(self.pause(&mut backoff, true, begun)).await;
+            sleep(self.pause(&mut backoff, begun)).await;
         }
     }
 
