@@ -545,7 +545,10 @@ fn the_packages_have_a_licence_notice_for_each_linked_crate() {
     let mut missing = packages("normal,no-proc-macro", "-p engine", "{p}");
     // Our own crates are listed with their paths.
     missing.retain(|name| !name.contains(" (/") && !notices.contains(&format!("\n{name}: ")));
-    assert!(missing.is_empty(), "run scripts/regen-licenses: {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "run scripts/regen-licenses: {missing:?}"
+    );
 }
 
 #[test]
