@@ -476,6 +476,7 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Whether at most `rows_max` rows were found. It reads none of them.
+    #[doc(hidden)]
     pub fn has_at_most(&self, found: Found, rows_max: usize) -> bool {
         let mut entries = match found.0 {
             Under::Entries(entries) => entries,
