@@ -59,7 +59,7 @@ use curia_state::{Store, TableViews, Tables, Txn, ends::Ends, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
-use observers::{CHANGES_KEPT_MAX, Observers};
+use observers::{CHANGES_KEPT_MAX, Observers, Watched};
 pub use refusal::Refusal;
 use restore::piecewise::{self, Staged};
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
@@ -147,6 +147,16 @@ pub struct Fsm {
     scratch: Vec<u8>,
 }
 
+fn decoded<B: AsRef<[u8]>>(entries: &[(Index, Term, B)]) -> impl Iterator<Item = Decoded<'_>> {
+    entries.iter().map(|(index, term, bytes)| {
+        let command = match bytes.as_ref() {
+            [] => Ok(None),
+            bytes => Command::decode(bytes).map(Some),
+        };
+        (*index, *term, command)
+    })
+}
+
 impl Default for Fsm {
     fn default() -> Self {
         Self::new()
@@ -183,7 +193,7 @@ impl Fsm {
         entries: &[(Index, Term, B)],
         outcomes: &mut Vec<Outcome>,
     ) -> Result<(), FsmError> {
-        self.apply_run_watched(entries, outcomes, None)
+        self.apply_run_while(entries, outcomes, None, |_| true)
     }
 
     /// Like [`Self::apply_run`], and passes each entry's changes to `watch`, oldest first, before the run is
@@ -194,11 +204,11 @@ impl Fsm {
         outcomes: &mut Vec<Outcome>,
         watch: Option<Watch<'_>>,
     ) -> Result<(), FsmError> {
-        self.apply_run_while(entries, outcomes, watch, |_| true)
+        self.apply_commands(decoded(entries), outcomes, watch, Watched::All, |_| true)
     }
 
     /// Like [`Self::apply_run_watched`], and ends after the first entry at which `goes_on` returns false for the
-    /// outcomes so far.
+    /// outcomes so far. `watch` may miss the changes that no query shows.
     #[doc(hidden)]
     pub fn apply_run_while<B: AsRef<[u8]>>(
         &mut self,
@@ -207,14 +217,7 @@ impl Fsm {
         watch: Option<Watch<'_>>,
         goes_on: impl FnMut(&[Outcome]) -> bool,
     ) -> Result<(), FsmError> {
-        let commands = entries.iter().map(|(index, term, bytes)| {
-            let command = match bytes.as_ref() {
-                [] => Ok(None),
-                bytes => Command::decode(bytes).map(Some),
-            };
-            (*index, *term, command)
-        });
-        self.apply_commands(commands, outcomes, watch, goes_on)
+        self.apply_commands(decoded(entries), outcomes, watch, Watched::Visible, goes_on)
     }
 
     /// [`Self::apply_run`] on decoded commands; `None` is an entry without a command.
@@ -223,6 +226,7 @@ impl Fsm {
         commands: impl Iterator<Item = Decoded<'a>>,
         outcomes: &mut Vec<Outcome>,
         watch: Option<Watch<'_>>,
+        watched: Watched,
         mut goes_on: impl FnMut(&[Outcome]) -> bool,
     ) -> Result<(), FsmError> {
         let Self {
@@ -238,7 +242,7 @@ impl Fsm {
         earlier_offsets.clear();
         let mut txn = store.begin();
         let mut result = Ok(());
-        let mut observers = Observers::new(staged, watch, *applied);
+        let mut observers = Observers::new(staged, watch, watched, *applied);
         let mut commands = Lookahead::new(commands);
         while let Some((index, term, command)) = commands.next(&txn) {
             assert_eq!(
@@ -247,7 +251,7 @@ impl Fsm {
                 "entries are applied once, in order, without a gap"
             );
             let offset = txn.index_offset();
-            observers.begin(&txn, index);
+            observers.begin(&mut txn, index);
             let outcome = command
                 .map_err(|source| FsmError::UnknownCommand { index, source })
                 .and_then(|command| match command {

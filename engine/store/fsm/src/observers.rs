@@ -18,10 +18,19 @@ pub(crate) const CHANGES_KEPT_MAX: usize = 64;
 /// What a command calls between changes, once nothing can roll it back. It may forget the undo log.
 pub(crate) type Flush<'a> = &'a mut dyn FnMut(&mut Txn<'_>);
 
+/// The changes that the caller's callback needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Watched {
+    All,
+    /// Those that a query can show, which excludes the restart and the start of a TTL.
+    Visible,
+}
+
 /// The observers of one run.
 pub(crate) struct Observers<'a, 'w> {
     pub staged: &'a mut Option<Staged>,
     watch: Option<Watch<'w>>,
+    watched: Watched,
     /// The log index of the entry that is being applied, or of the last one.
     index: Index,
     /// If a restore was staged when that entry began: its client index then.
@@ -33,10 +42,16 @@ pub(crate) struct Observers<'a, 'w> {
 }
 
 impl<'a, 'w> Observers<'a, 'w> {
-    pub fn new(staged: &'a mut Option<Staged>, watch: Option<Watch<'w>>, applied: Index) -> Self {
+    pub fn new(
+        staged: &'a mut Option<Staged>,
+        watch: Option<Watch<'w>>,
+        watched: Watched,
+        applied: Index,
+    ) -> Self {
         Self {
             staged,
             watch,
+            watched,
             index: applied,
             restoring_at: None,
             followed: 0,
@@ -46,7 +61,8 @@ impl<'a, 'w> Observers<'a, 'w> {
 
     /// Notes the start of the entry at this log index.
     #[inline]
-    pub fn begin(&mut self, txn: &Txn<'_>, index: Index) {
+    pub fn begin(&mut self, txn: &mut Txn<'_>, index: Index) {
+        txn.set_amends_in_place(self.watched == Watched::Visible && self.staged.is_none());
         self.index = index;
         self.restoring_at = (self.staged.is_some()).then(|| self.client_index(txn));
         self.followed = txn.changes().len();

@@ -25,11 +25,16 @@ use crate::{
     system::RestoreGrace,
 };
 
-pub(crate) fn restart_ttl(txn: &Txn<'_>, session: &mut Session) {
-    match txn.has(Feature::TwoTtls) {
-        true => clock::restart_ttl(txn.tables(), session),
-        false => level_1::restart_ttl(txn.tables(), session),
-    }
+/// What a creation or a renewal now does to a session that has a TTL.
+pub(crate) fn ttl_restart(txn: &Txn<'_>) -> impl Fn(&mut Session) + use<> {
+    let (restart, now): (fn(&mut Session, u64), _) = match txn.has(Feature::TwoTtls) {
+        true => (
+            Session::await_tick_after,
+            clock::lease_clock_moved(txn.tables()),
+        ),
+        false => (level_1::restart_ttl, clock::lease_clock_ms(txn.tables())),
+    };
+    move |session| restart(session, now)
 }
 
 pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64, flush: Flush<'_>) {

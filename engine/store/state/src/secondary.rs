@@ -163,6 +163,19 @@ impl<R> Secondary<R> {
         Ok(())
     }
 
+    /// Calls `change` with a row, and follows it if that returns true. The index must not be unique.
+    pub(crate) fn amend(&mut self, row: &mut R, change: impl FnOnce(&mut R) -> bool)
+    where
+        R: Keyed,
+    {
+        debug_assert!(!self.def.attributes.unique);
+        (self.def.keys_of(row, &mut self.going)).expect("a stored row fits its indexes");
+        if change(row) {
+            (self.def.keys_of(row, &mut self.coming)).expect("an amended row fits its index");
+            self.apply(row.key());
+        }
+    }
+
     /// Applies the prepared change to the row with this primary key.
     pub(crate) fn apply(&mut self, primary: &[u8]) {
         let Self {
@@ -244,12 +257,12 @@ impl<R> Secondary<R> {
         });
     }
 
-    /// Calls `each` with the primary keys under index keys with this prefix until it returns false.
-    pub(crate) fn find_prefix(&self, prefix: &[u8], mut each: impl FnMut(&[u8]) -> bool) {
+    /// Calls `each` with the index keys that have this prefix, and their primary keys, until it returns false.
+    pub(crate) fn find_prefix(&self, prefix: &[u8], mut each: impl FnMut(&[u8], &[u8]) -> bool) {
         self.scan(prefix, |entry| {
             let (index_key, primary) = entry.split();
             // An entry with a shorter index key matches the prefix only through its primary key.
-            index_key.len() < prefix.len() || each(primary)
+            index_key.len() < prefix.len() || each(index_key, primary)
         });
     }
 

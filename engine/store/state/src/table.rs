@@ -1,9 +1,8 @@
 //! A table: its rows and indexes, kept consistent with each other.
 //!
 //! A table has its rows in a [`Tree`] by primary key, a [`PointIndex`] where that pays off, and a tree
-//! of entries for each further index. Every change goes through [`Table::put`], [`Table::remove`] or
-//! [`Table::remove_prefix`], which run every check that can fail before they change anything, and
-//! update rows and indexes together.
+//! of entries for each further index. Every change runs all checks that can fail before it changes anything, and
+//! updates rows and indexes together.
 //!
 //! Only the removal of a prefix reaches the point index lazily: removing a million rows from it would
 //! stall the server for half a second. The rows are cut out of the tree and the prefix is recorded as a
@@ -264,6 +263,22 @@ impl<D: TableDef> Table<D> {
         Ok(())
     }
 
+    /// Changes a row in place, as [`Txn::amend`](crate::Txn::amend) describes.
+    pub(crate) fn amend(
+        &mut self,
+        key: &[u8],
+        index: &str,
+        change: impl Fn(&mut D::Row) -> bool,
+    ) -> bool {
+        const { assert!(!D::POINT_INDEX, "it would keep the former row") };
+        let secondary = self.secondaries.iter_mut().find(|it| it.name() == index);
+        let secondary = secondary.expect("an index of the table");
+        self.rows.amend(key, &mut |row| {
+            Self::count_work(row);
+            secondary.amend(row, &change);
+        })
+    }
+
     /// Removes the row with this primary key.
     #[inline(never)]
     pub fn remove(&mut self, key: &[u8]) -> Option<D::Row> {
@@ -508,10 +523,25 @@ impl<D: TableDef> Table<D> {
         index.read_prefix(query, &mut key)?;
         if def.name != D::primary().name && !Self::is_leading(&def) {
             self.secondary(&def)
-                .find_prefix(key.as_bytes(), |primary| each(self.indexed(primary)));
+                .find_prefix(key.as_bytes(), |_, primary| each(self.indexed(primary)));
             return Ok(());
         }
         self.rows.each_within(key.as_bytes(), &mut each);
+        Ok(())
+    }
+
+    /// As [`Self::find_prefix`] for a secondary index, without reading a row. `each` gets an index key and a primary key.
+    #[doc(hidden)]
+    pub fn find_entries<L: Lookup<D::Row>>(
+        &self,
+        index: &L,
+        query: L::Query<'_>,
+        each: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), IndexError> {
+        let mut key = Key::default();
+        index.read_prefix(query, &mut key)?;
+        self.secondary(&index.def())
+            .find_prefix(key.as_bytes(), each);
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use wire::Index;
 use crate::{
     Store,
     ends::Mark,
-    index::IndexError,
+    index::{IndexError, Lookup},
     records::{Record, RecordError, RecordRow},
     row::{IndexRow, KvRow},
     schema::{Change, InSchema, Indexes, RowChange, Tables},
@@ -25,6 +25,8 @@ use crate::{
 const CHANGES_KEPT: usize = 16 * 1024;
 /// The [work] of making a change and undoing it.
 const UNDONE_UNITS: usize = 8;
+/// That of an amendment in place, which no caller can count by its change.
+const AMENDED_UNITS: usize = 4;
 
 /// Tables whose modify index rises with this run.
 type Touched = ArrayVec<(&'static str, Index), { Tables::ALL.len() }>;
@@ -62,9 +64,10 @@ pub struct Txn<'s> {
     named: Vec<Named>,
     /// See [`Self::begin_group`]: each group, its index, and where its rows start in `named`.
     groups: Vec<(String, Index, usize)>,
-    /// The calls of [`Self::forget_changes`].
+    /// The calls of [`Self::forget_changes`], and the amendments in place.
     forgotten: usize,
     is_dry_run: bool,
+    amends_in_place: bool,
 }
 
 impl<'s> Txn<'s> {
@@ -77,6 +80,7 @@ impl<'s> Txn<'s> {
             named: Vec::new(),
             groups: Vec::new(),
             is_dry_run: false,
+            amends_in_place: false,
             forgotten: 0,
         }
     }
@@ -138,6 +142,44 @@ impl<'s> Txn<'s> {
         T: Record,
     {
         Ok(self.put::<D>(RecordRow::new(record)?)?)
+    }
+
+    /// Changes fields of a record that no query shows; false if it does not exist. `change` returns whether the record
+    /// differs. It must keep the record within its limit, and all its keys except those in `index`, which is not unique.
+    #[doc(hidden)]
+    pub fn amend<D, T>(
+        &mut self,
+        key: &[u8],
+        index: &impl Lookup<D::Row>,
+        change: impl Fn(&mut T) -> bool,
+    ) -> bool
+    where
+        D: InSchema<Row = RecordRow<T>>,
+        T: Record,
+    {
+        if self.amends_in_place {
+            self.forgotten += 1;
+            work::visited(AMENDED_UNITS);
+            let table = D::of_mut(&mut self.store.tables);
+            return table.amend(key, index.def().name, |row| row.amend(&change));
+        }
+        let Some(old) = self.get::<D>(key).cloned() else {
+            return false;
+        };
+        work::handled(&old);
+        let mut new = old.clone();
+        if new.amend(change) {
+            (self.put_over::<D>(Some(old), new)).expect("an amended row fits its index");
+        }
+        true
+    }
+
+    /// Sets whether [`Self::amend`] saves the copy of the record. Its changes are then final, and missing from
+    /// [`Self::changes`]. No earlier savepoint can be returned to after one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_amends_in_place(&mut self, is_on: bool) {
+        self.amends_in_place = is_on;
     }
 
     /// Removes a row; false if it does not exist.

@@ -7,31 +7,22 @@
 use std::mem;
 
 use curia_state::{
-    Tables, Txn,
+    Txn,
     records::{AclRole, AclToken, Session},
-    schema::Sessions,
 };
 
-use crate::{
-    acl,
-    sessions::{clock::pending_ttls, lease_clock_ms},
-};
+use crate::{acl, sessions::clock::change_pending};
 
-pub(crate) fn restart_ttl(tables: &Tables, session: &mut Session) {
+pub(crate) fn restart_ttl(session: &mut Session, now_ms: u64) {
     if session.has_begun() {
-        session.renewed_at_ms = lease_clock_ms(tables);
+        session.renewed_at_ms = now_ms;
     }
 }
 
 pub(crate) fn begin_ttls(txn: &mut Txn<'_>, now_ms: u64) {
-    for session in pending_ttls(txn.tables(), u64::MAX) {
-        let begun = Session {
-            renewed_at_ms: now_ms,
-            ..Session::clone(&session)
-        };
-        txn.put_record::<Sessions, _>(begun)
-            .expect("no longer than it was");
-    }
+    change_pending(txn, u64::MAX, &mut |_| {}, |session| {
+        session.renewed_at_ms = now_ms
+    });
 }
 
 /// Templated policies keep their duplicates, and do not enter the hash.

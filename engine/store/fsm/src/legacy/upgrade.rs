@@ -31,7 +31,7 @@ fn restart_ttls(txn: &mut Txn<'_>) {
         expect_valid_query(txn.tables().sessions.find_prefix(&SESSIONS_TTL, &[], each))
     });
     for session in all {
-        clock::restart(txn, session);
+        clock::renew(txn, &session.id);
     }
 }
 

@@ -17,6 +17,7 @@
 use curia_state::{
     RecordRow, Tables, Txn,
     ends::Cause,
+    index::{Key, Keys},
     records::{LockDelay, NOT_BEGUN, Session},
     schema::{LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions},
     tree::Keyed,
@@ -37,6 +38,9 @@ pub const EXPIRED_PER_TICK_MAX: usize = 256;
 pub(crate) const RELEASED_PER_TICK_MAX: usize = 1024;
 /// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
 pub const BEGUN_PER_TICK_MAX: usize = 4096;
+/// TTLs that are looked up together, so that their index entries are still in the CPU's cache when they start.
+const BEGUN_TOGETHER: usize = 64;
+const _: () = assert!(BEGUN_PER_TICK_MAX.is_multiple_of(BEGUN_TOGETHER));
 
 /// The leader's report of elapsed time, which advances the lease clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,28 +140,25 @@ pub fn with_ttl(tables: &Tables) -> usize {
     tables.sessions.len_of(&SESSIONS_TTL)
 }
 
-/// Restarts a session's TTL, if it has one.
-pub(crate) fn restart(txn: &mut Txn<'_>, session: RecordRow<Session>) {
-    if session.ttl_ms == 0 {
-        return;
-    }
-    let mut renewed = Session::clone(&session);
-    rules::restart_ttl(txn, &mut renewed);
-    if renewed.renewed_at_ms != session.renewed_at_ms {
-        replace(txn, session, renewed);
-    }
+/// Restarts a session's TTL, if it has one; false without that session. No index rises, so a renewal wakes no
+/// blocking query.
+pub(crate) fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
+    let restart = rules::ttl_restart(txn);
+    set_deadline(txn, Key::default().lower(id).as_bytes(), |session| {
+        if session.ttl_ms > 0 {
+            restart(session);
+        }
+    })
 }
 
-/// Replaces the current row of a session by one with another `renewed_at_ms`.
-fn replace(txn: &mut Txn<'_>, old: RecordRow<Session>, new: Session) {
-    let new = RecordRow::new(new).expect("no longer than it was while pending");
-    txn.put_over::<Sessions>(Some(old), new)
-        .expect("only a number changed");
-}
-
-/// Makes a TTL pending until the second tick from now.
-pub(crate) fn restart_ttl(tables: &Tables, session: &mut Session) {
-    session.await_tick_after(lease_clock_moved(tables));
+/// Changes `renewed_at_ms` of the session with this primary key; false if there is none. No value makes the record
+/// longer than it was while its TTL was pending.
+fn set_deadline(txn: &mut Txn<'_>, key: &[u8], set: impl Fn(&mut Session)) -> bool {
+    txn.amend::<Sessions, _>(key, &SESSIONS_DEADLINE, |session| {
+        let before = session.renewed_at_ms;
+        set(session);
+        session.renewed_at_ms != before
+    })
 }
 
 /// Advances the lease clock: invalidates expired sessions, the longest overdue first, removes expired
@@ -201,28 +202,43 @@ fn expired(tables: &Tables, now_ms: u64, locks_max: usize) -> Vec<RecordRow<Sess
     })
 }
 
-/// The longest pending TTLs that await no tick after the one at index `moved`, as many as one tick starts.
-pub(crate) fn pending_ttls(tables: &Tables, moved: u64) -> Vec<RecordRow<Session>> {
-    first(BEGUN_PER_TICK_MAX, |each| {
-        let sessions = &tables.sessions;
-        expect_valid_query(sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |row| {
-            row.awaited_index() <= Some(moved) && each(row)
-        }));
-    })
+/// Calls `begin` with the longest pending TTLs that await no tick after the one at index `moved`, as many as one tick
+/// starts. It must start each, or let it await a later tick.
+pub(crate) fn change_pending(
+    txn: &mut Txn<'_>,
+    moved: u64,
+    flush: Flush<'_>,
+    begin: impl Fn(&mut Session),
+) {
+    let (mut keys, mut latest) = (Keys::default(), Key::default());
+    latest.unsigned(NOT_BEGUN | moved);
+    for _ in 0..BEGUN_PER_TICK_MAX / BEGUN_TOGETHER {
+        keys.clear();
+        let add = |deadline: &[u8], session: &[u8]| {
+            deadline <= latest.as_bytes() && {
+                keys.add(|key| _ = key.raw(session));
+                keys.len() < BEGUN_TOGETHER
+            }
+        };
+        let sessions = &txn.tables().sessions;
+        expect_valid_query(sessions.find_entries(&SESSIONS_DEADLINE, &NOT_BEGUN, add));
+        for key in keys.iter() {
+            set_deadline(txn, key, &begin);
+            flush(txn);
+        }
+        if keys.len() < BEGUN_TOGETHER {
+            return;
+        }
+    }
 }
 
 /// Starts the TTLs that waited for this tick. `moved` is the index of the previous tick.
 pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64, flush: Flush<'_>) {
-    for session in pending_ttls(txn.tables(), moved) {
-        let mut begun = Session::clone(&session);
-        match session.awaited_index() {
-            // Restored, possibly while this tick was in flight.
-            Some(0) => begun.await_tick_after(moved),
-            _ => begun.begin(now_ms),
-        }
-        replace(txn, session, begun);
-        flush(txn);
-    }
+    change_pending(txn, moved, flush, |session| match session.awaited_index() {
+        // Restored, possibly while this tick was in flight.
+        Some(0) => session.await_tick_after(moved),
+        _ => session.begin(now_ms),
+    });
 }
 
 /// As [`begin_ttls`], for lock-delays.

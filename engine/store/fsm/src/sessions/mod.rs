@@ -37,7 +37,6 @@ use curia_state::{
         SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
     },
     tree::Keyed,
-    work,
 };
 pub use delays::is_delayed;
 use ends::Why;
@@ -112,7 +111,7 @@ pub(crate) fn apply(
             invalidate(txn, index, [id], Cause::Destroyed.into());
             Ok(true)
         }
-        SessionVerb::Renew => Ok(renew(txn, id)),
+        SessionVerb::Renew => Ok(clock::renew(txn, id)),
     }
 }
 
@@ -181,7 +180,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
         _ => NOT_BEGUN,
     };
     if session.ttl_ms > 0 {
-        rules::restart_ttl(txn, &mut session);
+        rules::ttl_restart(txn)(&mut session);
     }
     shards::outbox::created(txn, index, &session)?;
     bind(txn, &session)?;
@@ -200,16 +199,6 @@ fn bound_checks(session: &Session) -> impl Iterator<Item = &str> {
         .iter()
         .map(|id| &**id)
         .chain(of_services)
-}
-
-/// Restarts the TTL. No index rises, so a renewal does not wake blocking queries on sessions.
-fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
-    let Some(session) = get(txn.tables(), id).cloned() else {
-        return false;
-    };
-    work::handled(&session);
-    clock::restart(txn, session);
-    true
 }
 
 /// Binds a session to its checks.

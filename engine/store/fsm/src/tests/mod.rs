@@ -366,8 +366,14 @@ fn keys_and_sessions_over_their_limits_are_refused_not_panicked_on() {
         .iter()
         .zip(1..)
         .map(|(kv, index)| (Index(index), Term(1), Ok(Some(Command::Kv(*kv)))));
-    fsm.apply_commands(commands, &mut outcomes, None, |_| true)
-        .expect("known commands");
+    fsm.apply_commands(
+        commands,
+        &mut outcomes,
+        None,
+        crate::Watched::Visible,
+        |_| true,
+    )
+    .expect("known commands");
     assert_eq!(outcomes[0], YES);
     assert!(
         outcomes[1..]

@@ -118,6 +118,7 @@ pub struct RecordRow<T>(Rc<Parts<T>>);
 // The allocator's next size after 384 bytes is 448.
 const _: () = assert!(RC_HEADER_BYTES + size_of::<Parts<Check>>() <= 384);
 
+#[derive(Clone)]
 struct Parts<T> {
     key: Box<[u8]>,
     /// Filled only by [`RecordRow::bytes`]. The second box makes the pointer thin.
@@ -127,6 +128,28 @@ struct Parts<T> {
     encoded_bytes: u32,
     heap_bytes: u32,
     record: T,
+}
+
+impl<T: Record> Parts<T> {
+    /// Sets the digest and the sizes. The empty buffer `bytes` receives the canonical bytes.
+    #[inline]
+    fn measure(&mut self, bytes: &mut Vec<u8>) -> Result<(), RecordError> {
+        self.record.write_canonical(bytes);
+        if bytes.len() > RECORD_BYTES_MAX {
+            return Err(RecordError::Size { bytes: bytes.len() });
+        }
+        // The record's strings are no longer than its canonical bytes.
+        let blocks = [
+            RC_HEADER_BYTES + size_of::<Self>(),
+            self.key.len(),
+            bytes.len(),
+        ];
+        let heap_bytes =
+            blocks.map(block_bytes).iter().sum::<usize>() + self.record.collections_bytes();
+        self.digest = xxh3_64(bytes);
+        (self.encoded_bytes, self.heap_bytes) = (bytes.len() as u32, heap_bytes as u32);
+        Ok(())
+    }
 }
 
 /// Room that the canonical bytes of most records fit into, bytes.
@@ -165,25 +188,31 @@ impl<T: Record> RecordRow<T> {
         if key.len() > RECORD_KEY_BYTES_MAX {
             return Err(RecordError::Key { bytes: key.len() });
         }
-        record.write_canonical(bytes);
-        if bytes.len() > RECORD_BYTES_MAX {
-            return Err(RecordError::Size { bytes: bytes.len() });
-        }
-        // The record's strings are no longer than its canonical bytes.
-        let blocks = [
-            RC_HEADER_BYTES + size_of::<Parts<T>>(),
-            key.len(),
-            bytes.len(),
-        ];
-        let heap_bytes = blocks.map(block_bytes).iter().sum::<usize>() + record.collections_bytes();
-        Ok(Self(Rc::new(Parts {
+        let mut parts = Parts {
             key: key.as_bytes().into(),
             bytes: OnceCell::new(),
-            digest: xxh3_64(bytes),
-            encoded_bytes: bytes.len() as u32,
-            heap_bytes: heap_bytes as u32,
+            digest: 0,
+            encoded_bytes: 0,
+            heap_bytes: 0,
             record,
-        })))
+        };
+        parts.measure(bytes)?;
+        Ok(Self(Rc::new(parts)))
+    }
+
+    /// Changes the record, or a copy if the row has other holders. Returns what `change` does: whether it differs now.
+    ///
+    /// # Panics
+    /// If the record has become too large.
+    pub(crate) fn amend(&mut self, change: impl Fn(&mut T) -> bool) -> bool {
+        let parts = Rc::make_mut(&mut self.0);
+        let differs = change(&mut parts.record);
+        if differs {
+            parts.bytes.take();
+            let measured = parts.measure(&mut Vec::with_capacity(USUAL_RECORD_BYTES));
+            measured.expect("an amendment keeps a record within its limit");
+        }
+        differs
     }
 
     /// The canonical bytes. The row keeps them from the first call on, so a server uses [`Row::encode`] instead.

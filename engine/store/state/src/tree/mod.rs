@@ -19,6 +19,7 @@
 //! lies between the separators around it; every node's `skip` is at most the common prefix of those two
 //! separators; summaries are exact; only the root may be empty.
 
+mod amend;
 mod build;
 mod cut;
 mod drain;

@@ -12,6 +12,7 @@ use wire::{Command, Index, KvCommand, KvVerb, Term, TxnOp, TxnOps, TxnVerb, Uuid
 use super::*;
 use crate::{Fsm, Outcome, records::RecordOp};
 
+mod in_place;
 mod level_2;
 mod level_7;
 mod noted_ends;
