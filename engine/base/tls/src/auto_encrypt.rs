@@ -216,8 +216,14 @@ pub fn is_issued(certificate: &CertificateDer<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rustls::pki_types::UnixTime;
+
     use super::*;
-    use crate::{Claim, Credentials, Policy, Settings, verify::has_name};
+    use crate::{
+        Claim, Credentials, Policy, Settings,
+        chain::{Authorities, Usage},
+        verify::has_name,
+    };
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -266,6 +272,33 @@ mod tests {
             Claim::NativeClient,
         ] {
             assert!(policy.authorize(claim, &credentials).is_err(), "{claim:?}");
+        }
+    }
+
+    #[test]
+    fn the_key_of_the_ca_cannot_hide_its_name_behind_an_intermediate() {
+        for (ca_name, is_valid) in [("another CA", true), (CA_NAME, false)] {
+            let [root, intermediate, leaf] = [ca_name, "intermediate", "leaf"].map(|name| {
+                let mut params = params(name, NOW, LIFETIME_DEFAULT);
+                if name != "leaf" {
+                    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+                }
+                (params, issue::new_key().unwrap())
+            });
+            let sign = |own: &(CertificateParams, KeyPair), by: &(CertificateParams, KeyPair)| {
+                let issuer = rcgen::Issuer::from_params(&by.0, &by.1);
+                own.0.signed_by(&own.1, &issuer).unwrap().der().clone()
+            };
+            let authorities = Authorities::new(&[sign(&root, &root)]);
+            let (chain, now) = (
+                [sign(&intermediate, &root)],
+                UnixTime::since_unix_epoch(NOW),
+            );
+            for usage in [Usage::Server, Usage::Client] {
+                let verify = |issuer| authorities.verify(&sign(&leaf, issuer), &chain, usage, now);
+                assert_eq!(verify(&root), Ok(()));
+                assert_eq!(verify(&intermediate).is_ok(), is_valid, "{ca_name}");
+            }
         }
     }
 

@@ -10,10 +10,12 @@ use rustls::{
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring},
     pki_types::{CertificateDer, TrustAnchor, UnixTime},
 };
-use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
+use webpki::{
+    EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter, VerifiedPath,
+};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate, time::ASN1Time};
 
-use crate::{defect, pem::Certificate};
+use crate::{auto_encrypt, defect, pem::Certificate};
 
 /// The side of a connection that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +84,8 @@ pub(crate) struct Authorities {
     certificates: Vec<Certificate>,
     /// One for each certificate.
     anchors: Vec<TrustAnchor<'static>>,
+    /// Those of the anchors that are CAs of `auto_encrypt`.
+    of_auto_encrypt: Vec<TrustAnchor<'static>>,
 }
 
 impl Authorities {
@@ -90,6 +94,9 @@ impl Authorities {
         let mut all = Self::default();
         for certificate in certificates {
             if let Ok(anchor) = webpki::anchor_from_trusted_cert(certificate) {
+                if auto_encrypt::is_issued(certificate) {
+                    all.of_auto_encrypt.push(anchor.to_owned());
+                }
                 all.anchors.push(anchor.to_owned());
                 all.certificates.push(certificate.clone());
             }
@@ -125,7 +132,24 @@ impl Authorities {
     ) -> Result<(), CertificateError> {
         let parsed = EndEntityCert::try_from(leaf).map_err(|_| defect::unreadable(leaf))?;
         let (all, anchors) = (algorithms().all, &self.anchors);
-        let path = parsed.verify_for_usage(all, anchors, intermediates, now, usage, None, None);
+        // webpki ignores the path length of an anchor. An intermediate CA would hide the issuer's name, which restricts
+        // a certificate of `auto_encrypt`, and every server has the key to create one.
+        let shows_issuer =
+            |path: &VerifiedPath<'_>| match self.of_auto_encrypt.contains(path.anchor())
+                && !auto_encrypt::is_issued(leaf)
+            {
+                true => Err(webpki::Error::PathLenConstraintViolated),
+                false => Ok(()),
+            };
+        let path = parsed.verify_for_usage(
+            all,
+            anchors,
+            intermediates,
+            now,
+            usage,
+            None,
+            Some(&shows_issuer),
+        );
         let Err(error) = path else {
             return Ok(());
         };
