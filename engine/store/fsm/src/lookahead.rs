@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use curia_state::Txn;
-use wire::{Command, Index, Term, WireError};
+use wire::{Command, Index, RecordKind, Term, WireError};
+
+use crate::sessions::SessionRequest;
 
 /// An entry and its command; `None` for an entry without one.
 pub(crate) type Decoded<'a> = (Index, Term, Result<Option<Command<'a>>, WireError>);
@@ -14,6 +16,11 @@ pub(crate) const GROUP_KEYS: usize = 16;
 /// Prefetches the rows of the next [`GROUP_KEYS`] keys.
 #[inline]
 pub(crate) fn prefetch<'k>(txn: &Txn<'_>, keys: impl Iterator<Item = &'k [u8]>) {
+    with_group(keys, |keys| txn.prefetch_keys(keys));
+}
+
+#[inline]
+fn with_group<'k>(keys: impl Iterator<Item = &'k [u8]>, prefetch: impl FnOnce(&[&[u8]])) {
     let (mut group, mut count) = ([&[][..]; GROUP_KEYS], 0);
     for key in keys.take(GROUP_KEYS) {
         group[count] = key;
@@ -21,7 +28,7 @@ pub(crate) fn prefetch<'k>(txn: &Txn<'_>, keys: impl Iterator<Item = &'k [u8]>) 
     }
     // A single key has nothing to overlap with.
     if count > 1 {
-        txn.prefetch_keys(&group[..count]);
+        prefetch(&group[..count]);
     }
 }
 
@@ -47,6 +54,14 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
                 _ => None,
             });
             prefetch(txn, keys);
+            let ids = self.group.iter().filter_map(|(.., command)| match command {
+                Ok(Some(Command::Record(record))) if record.kind == RecordKind::Session => {
+                    SessionRequest::renewed_id(record.body)
+                }
+                _ => None,
+            });
+            // An id in lower case is the start of its primary key, which suffices for a hint.
+            with_group(ids, |ids| txn.tables().sessions.prefetch_from_tree(ids));
         }
         self.group.pop_front()
     }

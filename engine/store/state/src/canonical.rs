@@ -91,6 +91,13 @@ pub fn pack_text(text: &str, out: &mut Vec<u8>) {
     }
 }
 
+/// Takes the bytes of a string, which may not be UTF-8.
+#[inline]
+pub fn unpack_text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = Header::TEXT.unpack(rest)? as usize;
+    rest.split_off(..length)
+}
+
 /// Takes the name of a field or of a variant, if it is next. It has at most 31 bytes.
 #[inline(always)]
 pub fn skip_name(name: &str, rest: &mut &[u8]) -> Option<()> {

@@ -152,6 +152,13 @@ impl<D: TableDef> Table<D> {
         }
     }
 
+    /// As [`Self::prefetch_rows`], without a point index. The second search repays only for rows that are then written.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn prefetch_from_tree(&self, keys: &[&[u8]]) {
+        self.rows.prefetch_rows(keys);
+    }
+
     /// Number of rows.
     pub fn len(&self) -> usize {
         self.rows.len()

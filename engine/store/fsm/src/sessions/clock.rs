@@ -38,7 +38,7 @@ pub const EXPIRED_PER_TICK_MAX: usize = 256;
 pub(crate) const RELEASED_PER_TICK_MAX: usize = 1024;
 /// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
 pub const BEGUN_PER_TICK_MAX: usize = 4096;
-/// TTLs that are looked up together, so that their index entries are still in the CPU's cache when they start.
+/// TTLs that are looked up together and prefetched. Their rows are still in the CPU's cache when they start.
 const BEGUN_TOGETHER: usize = 64;
 const _: () = assert!(BEGUN_PER_TICK_MAX.is_multiple_of(BEGUN_TOGETHER));
 
@@ -222,6 +222,7 @@ pub(crate) fn change_pending(
         };
         let sessions = &txn.tables().sessions;
         expect_valid_query(sessions.find_entries(&SESSIONS_DEADLINE, &NOT_BEGUN, add));
+        sessions.prefetch_from_tree(&Vec::from_iter(keys.iter()));
         for key in keys.iter() {
             set_deadline(txn, key, &begin);
             flush(txn);

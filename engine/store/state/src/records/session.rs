@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::{Check, Record};
-use crate::{canonical::Canonical, canonical_struct, index::Key, memory::list_bytes};
+use crate::{
+    canonical::Canonical, canonical_struct, index::Key, memory::list_bytes, prefetch::prefetch,
+};
 
 /// A check of a service that a session is bound to. Consul: `structs.ServiceCheck`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,6 +174,14 @@ impl Record for Session {
     }
     fn collections_bytes(&self) -> usize {
         list_bytes(&self.node_checks) + list_bytes(&self.service_checks)
+    }
+    fn prefetch_fields(&self) {
+        let texts = [&self.id, &self.name, &self.node, &self.behavior, &self.ttl];
+        for text in texts.into_iter().chain(self.node_checks.first()) {
+            if !text.is_empty() {
+                prefetch(text.as_ptr(), 1);
+            }
+        }
     }
     fn write_canonical(&self, out: &mut Vec<u8>) {
         self.pack(out);

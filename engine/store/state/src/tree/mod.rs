@@ -35,6 +35,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
+use arrayvec::ArrayVec;
 pub use build::TreeBuilder;
 pub(crate) use drain::Drain;
 pub use graveyard::Graveyard;
@@ -50,6 +51,8 @@ pub const RELEASED_PER_WRITE: usize = 96;
 
 /// Rows from which a tree's leaves no longer fit a core's cache, so that prefetching repays a second descent.
 const PREFETCH_ROWS_MIN: usize = if cfg!(test) { 2 } else { 32 * 1024 };
+/// Keys whose cache misses [`Tree::prefetch_rows`] overlaps.
+const PREFETCHED_TOGETHER: usize = 16;
 
 /// A row of a tree: a cheap handle on a value that contains its own key.
 pub trait Keyed: Clone {
@@ -131,7 +134,23 @@ impl<T: Keyed> Tree<T> {
     /// Prefetches the leaves of these keys.
     pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         if let Some(root) = self.root.as_ref().filter(|_| self.len >= PREFETCH_ROWS_MIN) {
-            keys.for_each(|key| root.prefetch(key));
+            keys.for_each(|key| _ = root.prefetch(key));
+        }
+    }
+
+    /// Prefetches the rows of these keys. Each step is taken for many keys, so that their cache misses overlap.
+    pub(crate) fn prefetch_rows(&self, keys: &[&[u8]]) {
+        let Some(root) = &self.root else { return };
+        for keys in keys.chunks(PREFETCHED_TOGETHER) {
+            let leaves: ArrayVec<_, PREFETCHED_TOGETHER> =
+                keys.iter().map(|key| root.prefetch(key)).collect();
+            let rows = leaves
+                .iter()
+                .zip(keys)
+                .filter_map(|(leaf, key)| leaf.likely_row(key));
+            let rows: ArrayVec<_, PREFETCHED_TOGETHER> = rows.collect();
+            rows.iter().for_each(|row| row.prefetch_heap());
+            rows.iter().for_each(|row| row.prefetch_fields());
         }
     }
 

@@ -200,6 +200,12 @@ impl<T: Keyed> Leaf<T> {
         }
     }
 
+    /// The row that has `key` if any has, unless several share its head. Reads no row.
+    pub(super) fn likely_row(&self, key: &[u8]) -> Option<&T> {
+        let wanted = head(key, self.skip);
+        self.rows.get(rank(&self.heads, |other| other < wanted))
+    }
+
     /// Inserts a row at the position that [`Self::find`] returned. The leaf must not be full.
     pub(super) fn insert(&mut self, at: usize, row: T) {
         self.heads.insert(at, head(row.key(), self.skip));
@@ -463,8 +469,8 @@ impl<T: Keyed> Link<T> {
         }
     }
 
-    /// Prefetches the heads of the leaf that `key` belongs in, and the summaries on the way.
-    pub(super) fn prefetch(&self, key: &[u8]) {
+    /// Prefetches the heads of the leaf that `key` belongs in, and the summaries on the way. Returns that leaf.
+    pub(super) fn prefetch(&self, key: &[u8]) -> &Leaf<T> {
         let mut link = self;
         loop {
             match link {
@@ -478,7 +484,8 @@ impl<T: Keyed> Link<T> {
                 }
                 Self::Leaf(leaf) => {
                     let start = Rc::as_ptr(leaf).cast::<u8>().wrapping_sub(RC_HEADER_BYTES);
-                    return prefetch(start, RC_HEADER_BYTES + offset_of!(Leaf<T>, rows) + 8);
+                    prefetch(start, RC_HEADER_BYTES + offset_of!(Leaf<T>, rows) + 8);
+                    return leaf;
                 }
             }
         }

@@ -74,3 +74,16 @@ fn a_renewal_is_reported_as_a_change_or_counted_as_work() {
         assert!(reports_all || work::spent() > spent);
     }
 }
+
+#[test]
+fn the_id_of_a_renewal_is_found_without_decoding_it() {
+    for (op, id) in [
+        (SessionVerb::Renew, Some(&b"s"[..])),
+        (SessionVerb::Create, None),
+    ] {
+        let session = wanted("s", 0);
+        let body = crate::records::packed(&SessionRequest { op, session });
+        assert_eq!(SessionRequest::renewed_id(&body), id);
+        assert_eq!(SessionRequest::renewed_id(&body[..20]), None);
+    }
+}
