@@ -186,8 +186,15 @@ fn an_issued_certificate_passes_for_no_server_and_no_native_client() {
             let mut greeting = curia_membership::Greeting::anonymous();
             greeting.hello.role = role;
             let (address, hello) = (group[0].server_address(), greeting.frame());
-            let Err(DialError::Refused(why)) =
-                security.dial(address, None, Some("dc1"), &hello).await
+            let Err(DialError::Refused(why)) = security
+                .dial(
+                    address,
+                    None,
+                    Some("dc1"),
+                    &hello,
+                    curia_runtime::dial::DIAL_TIMEOUT,
+                )
+                .await
             else {
                 panic!("{role:?} is not refused");
             };

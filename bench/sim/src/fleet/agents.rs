@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use curia_membership::clients::{
-    FAILED_AFTER, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT,
-    backoff::{Allowance, Backoff, DIAL_DELAY, Setback},
+    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT,
+    backoff::{Backoff, Setback},
+    patience::DIAL_DELAY,
 };
 use curia_runtime::dial::DIAL_TIMEOUT;
 
-use super::{Event, World};
+use super::{Event, Host, World};
 
 /// A connection of an agent.
 #[derive(Clone, Copy)]
@@ -26,7 +27,6 @@ pub(super) struct Agent {
     deadlines: Vec<Duration>,
     refusals: usize,
     backoff: Backoff,
-    dial_delay: Duration,
     /// `None` while it is attached.
     searches_since: Option<Duration>,
     pub(super) died_at: Option<Duration>,
@@ -39,7 +39,6 @@ impl Agent {
             deadlines: vec![Duration::ZERO; servers],
             refusals: 0,
             backoff: Backoff::WITHOUT_SERVER,
-            dial_delay: DIAL_DELAY,
             searches_since: None,
             died_at: None,
         }
@@ -76,12 +75,24 @@ impl World {
     pub(super) fn search(&mut self, agent: usize) {
         let mut servers = Vec::from_iter(0..self.plan.servers);
         servers.sort_by_cached_key(|_| self.draw.next());
-        for (position, server) in (0..).zip(servers) {
+        let searched_for = self.now - self.agents[agent].searches_since.expect("it has no link");
+        let delay = self.plan.allowance().patience().dial_delay(searched_for);
+        let mut start = self.now;
+        for server in servers {
             let dial = self.dial_of(agent, server);
-            let delay = self.agents[agent].dial_delay * position;
-            self.at(self.now + delay, Event::Connect(dial));
-            self.give_up_after(dial, delay + DIAL_TIMEOUT);
+            self.at(start, Event::Connect(dial));
+            self.give_up_after(dial, start - self.now + DIAL_TIMEOUT);
+            // The next dial follows sooner if this one fails.
+            start += match self.plan.host(server, start) {
+                Host::Refusing => DIAL_DELAY,
+                Host::Off => delay.min(DIAL_TIMEOUT + DIAL_DELAY),
+                Host::Hung | Host::Up => delay,
+            };
         }
+    }
+
+    pub(super) fn await_answer(&mut self, dial: Dial) {
+        self.give_up_after(dial, self.plan.allowance().patience().answer());
     }
 
     pub(super) fn refuse(&mut self, dial: Dial) {
@@ -104,8 +115,7 @@ impl World {
             may_be_overload: std::mem::take(&mut agent.refusals) < self.plan.servers,
             searched_for: self.now - *agent.searches_since.get_or_insert(self.now),
         };
-        let allowance = Allowance::of(self.plan.agents, FAILED_AFTER);
-        agent.dial_delay = allowance.dial_delay(setback);
+        let allowance = self.plan.allowance();
         let pause = agent.backoff.pause(setback, allowance, self.draw.next());
         self.at(self.now + pause, Event::Search(number));
     }
@@ -113,7 +123,7 @@ impl World {
     /// Ends the search's other dials, and waits for the first news on this one.
     pub(super) fn choose(&mut self, dial: Dial) {
         self.agents[dial.agent].deadlines.fill(Duration::ZERO);
-        self.give_up_after(dial, HEARTBEAT_TIMEOUT);
+        self.await_answer(dial);
     }
 
     pub(super) fn attach(&mut self, dial: Dial) {

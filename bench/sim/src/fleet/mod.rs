@@ -12,7 +12,7 @@ use std::time::Duration;
 use agents::{Agent, Dial};
 use curia_membership::clients::{
     ClientNode, ClientNodes, FAILED_AFTER, HEARTBEAT_INTERVAL, Liveness, PresenceMessage, TICK,
-    Timeouts, Verdict,
+    Timeouts, Verdict, backoff::Allowance,
 };
 use curia_runtime::security::order::Ticket;
 use servers::{HANDSHAKE_STEP, Server};
@@ -33,6 +33,16 @@ enum Outage {
     Restart,
     /// The machines are off for a minute, and dials time out.
     PowerCut,
+    /// A majority is down for a minute. The others hang for good, and still accept connections.
+    HungMinority,
+}
+
+/// What a dial meets.
+enum Host {
+    Up,
+    Refusing,
+    Off,
+    Hung,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,8 +68,22 @@ impl Plan {
     fn return_at(&self) -> Duration {
         match self.outage {
             Outage::Restart => OUTAGE_AT + 5 * SECOND,
-            Outage::PowerCut => OUTAGE_AT + 60 * SECOND,
+            Outage::PowerCut | Outage::HungMinority => OUTAGE_AT + 60 * SECOND,
         }
+    }
+
+    fn host(&self, server: usize, at: Duration) -> Host {
+        match self.outage {
+            _ if at < OUTAGE_AT => Host::Up,
+            Outage::HungMinority if server > self.servers / 2 => Host::Hung,
+            _ if at >= self.return_at() => Host::Up,
+            Outage::PowerCut => Host::Off,
+            Outage::Restart | Outage::HungMinority => Host::Refusing,
+        }
+    }
+
+    fn allowance(&self) -> Allowance {
+        Allowance::of(self.agents, FAILED_AFTER)
     }
 
     /// The manual's bound for the verdict on a dead agent.
@@ -263,7 +287,7 @@ fn assert_returns(plan: Plan) {
 #[test]
 fn no_live_agent_fails_and_every_dead_one_does() {
     let setting = |name| Some(std::env::var(name).ok()?.parse::<usize>().expect(name));
-    for outage in [Outage::Restart, Outage::PowerCut] {
+    for outage in [Outage::Restart, Outage::PowerCut, Outage::HungMinority] {
         assert_returns(Plan {
             seed: setting("FLEET_SEED").map_or(Plan::SMALL.seed, |seed| seed as u64),
             agents: setting("FLEET_AGENTS").unwrap_or(Plan::SMALL.agents),

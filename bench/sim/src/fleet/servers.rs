@@ -6,12 +6,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use curia_membership::clients::Presence;
-use curia_runtime::{
-    dial::DIAL_TIMEOUT,
-    security::order::{HandshakeOrder, Ticket},
-};
+use curia_runtime::security::order::{HandshakeOrder, Ticket};
 
-use super::{Dial, Event, Outage, World, node_id};
+use super::{Dial, Event, Host, World, node_id};
 
 /// Each of a handshake's two steps.
 pub(super) const HANDSHAKE_STEP: Duration = Duration::from_micros(500);
@@ -55,11 +52,15 @@ impl World {
         if !self.is_awaited(dial) {
             return;
         }
-        if self.is_down() && self.plan.outage == Outage::Restart {
-            self.refuse(dial);
-        } else if !self.is_down() && self.servers[dial.server].unaccepted < UNACCEPTED_MAX {
-            self.servers[dial.server].unaccepted += 1;
-            self.execute(dial.server, ACCEPT, Event::Accepted(dial));
+        match self.plan.host(dial.server, self.now) {
+            Host::Refusing => self.refuse(dial),
+            Host::Hung => self.await_answer(dial),
+            Host::Up if self.servers[dial.server].unaccepted < UNACCEPTED_MAX => {
+                self.await_answer(dial);
+                self.servers[dial.server].unaccepted += 1;
+                self.execute(dial.server, ACCEPT, Event::Accepted(dial));
+            }
+            Host::Up | Host::Off => {}
         }
     }
 
@@ -106,7 +107,7 @@ impl World {
         let step = self.plan.handshake_step;
         self.servers[dial.server].order.note_step(step);
         if self.is_awaited(dial) {
-            self.give_up_after(dial, DIAL_TIMEOUT);
+            self.await_answer(dial);
             self.compute(dial.server, step, Event::SecondStep(dial, ticket));
         } else {
             self.servers[dial.server].order.leave(ticket);

@@ -35,8 +35,8 @@ pub enum DialError {
     #[error("{0}")]
     Wire(#[from] WireError),
     /// No answer in time.
-    #[error("no answer within {DIAL_TIMEOUT:?}")]
-    Timeout,
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
     /// Closed without an answer.
     #[error("the connection was closed without an answer")]
     Closed,
@@ -52,7 +52,7 @@ impl DialError {
     /// Whether the server may have been too busy. One that is down, or refuses the caller, answers at once.
     pub fn may_be_overload(&self) -> bool {
         match self {
-            Self::Timeout | Self::Closed => true,
+            Self::Timeout(_) | Self::Closed => true,
             Self::Io(error) => error.kind() == io::ErrorKind::ConnectionReset,
             Self::Wire(_) | Self::Unexpected(_) | Self::Refused(_) => false,
         }
@@ -64,8 +64,16 @@ pub async fn dial(
     address: SocketAddr,
     bind: Option<IpAddr>,
 ) -> Result<(Socket, Stream), DialError> {
-    let connected = timer::timeout(DIAL_TIMEOUT, connect(address, bind)).await;
-    connected.ok_or(DialError::Timeout)?
+    within(DIAL_TIMEOUT, connect(address, bind)).await
+}
+
+/// Limits the time of one step.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    step: impl Future<Output = Result<T, DialError>>,
+) -> Result<T, DialError> {
+    let result = timer::timeout(limit, step).await;
+    result.ok_or(DialError::Timeout(limit))?
 }
 
 /// As [`dial`], for a caller with its own timeout.
@@ -126,8 +134,7 @@ pub async fn next_frame(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
 ) -> Result<Frame, DialError> {
-    let frame = timer::timeout(DIAL_TIMEOUT, read_frame(stream, decoder)).await;
-    frame.ok_or(DialError::Timeout)?
+    within(DIAL_TIMEOUT, read_frame(stream, decoder)).await
 }
 
 /// Waits for the next frame, without a time limit.

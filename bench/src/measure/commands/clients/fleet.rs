@@ -33,12 +33,8 @@ struct Generator {
 
 impl Generator {
     fn start(plan: &Plan) -> io::Result<Self> {
-        // Real agents have their own cores, so their handshakes go before the servers' work. Without root, `nice` warns.
-        let niceness = if plan.tls.is_some() { "-8" } else { "0" };
-        let mut command = Command::new("nice");
+        let mut command = Command::new(std::env::current_exe()?);
         command
-            .args(["-n", niceness])
-            .arg(std::env::current_exe()?)
             .arg("clients-generator")
             .arg(serde_json::to_string(plan)?);
         let mut process = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;

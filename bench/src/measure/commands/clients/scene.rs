@@ -27,6 +27,8 @@ pub(super) enum Scene {
     Survivor,
     /// All servers are paused for 15 s.
     Pause,
+    /// The leader is paused for 5 s.
+    Stall,
 }
 
 impl Scene {
@@ -58,6 +60,11 @@ impl Scene {
                 cluster.start_server(first)?;
                 sleep(LONG);
                 Self::Quorum.play(cluster, leader)?;
+            }
+            Self::Stall => {
+                cluster.signal(leader, libc::SIGSTOP);
+                sleep(SHORT);
+                cluster.signal(leader, libc::SIGCONT);
             }
             Self::Pause => {
                 (0..SERVERS).for_each(|server| cluster.signal(server, libc::SIGSTOP));

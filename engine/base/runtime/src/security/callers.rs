@@ -135,7 +135,9 @@ impl Callers {
         let callers = Rc::clone(self);
         let place = Place { callers, ticket };
         let first = timer::timeout(patience, stream.peek()).await;
-        let first = first.ok_or(DialError::Timeout)??.ok_or(DialError::Closed)?;
+        let first = first
+            .ok_or(DialError::Timeout(patience))??
+            .ok_or(DialError::Closed)?;
         if !self.order.borrow().has_priority(ticket) {
             self.change(|order, now| order.enqueue(ticket, now));
             if !self.is_batching.replace(true) {

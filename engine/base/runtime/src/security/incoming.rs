@@ -77,11 +77,14 @@ impl Security {
         let accept = async {
             let place = self.https_callers.wait(&mut stream, None, timeout).await?;
             let handshake = timer::timeout(timeout, self.https_handshake(&mut stream));
-            place.pace(handshake).await.ok_or(DialError::Timeout)?
+            place
+                .pace(handshake)
+                .await
+                .ok_or(DialError::Timeout(timeout))?
         };
         let error = match accept.await {
             Ok(()) => return stream.detach().ok(),
-            Err(DialError::Timeout) => late_handshake(timeout, "https"),
+            Err(DialError::Timeout(_)) => late_handshake(timeout, "https"),
             Err(error) => error,
         };
         Paced::new(
@@ -158,7 +161,7 @@ impl Security {
         let timeout = policy.settings().rpc.handshake_timeout;
         let late = || match is_handshaking.get() {
             true => Err(late_handshake(timeout, "rpc")),
-            false => Err(DialError::Timeout),
+            false => Err(DialError::Timeout(timeout)),
         };
         match timer::timeout(timeout, accept).await.unwrap_or_else(late) {
             Ok(caller) => Ok(caller),

@@ -24,7 +24,7 @@ use std::{
 pub const STRANGERS_MAX: usize = 1024;
 /// Those of them whose handshakes have begun. The other places let new callers send their first bytes.
 const BEGUN_MAX: usize = STRANGERS_MAX / 4 * 3;
-/// Age from which a begun handshake gives way at [`BEGUN_MAX`]. A client agent has given up by then.
+/// Age from which a begun handshake gives way at [`BEGUN_MAX`].
 const STALLED_AFTER: Duration = Duration::from_secs(4);
 /// Age from which it gives way to one batch in each [`SLOW_EVICTION_INTERVAL`]. At a faster pace, a crowd of slow callers
 /// would close each other's handshakes, and none would finish.

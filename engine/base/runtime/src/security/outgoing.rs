@@ -5,7 +5,7 @@
 use std::{
     cell::Cell,
     net::{IpAddr, SocketAddr},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use curia_tls::{
@@ -21,9 +21,8 @@ use super::{
     handshake::handshake,
 };
 use crate::{
-    dial::{DIAL_TIMEOUT, DialError, dial, next_frame},
+    dial::{DIAL_TIMEOUT, DialError, dial, read_frame, within},
     stream::Stream,
-    timer,
 };
 
 const CLIENT_CA_UNKNOWN: &str = "the server does not know the CA of this agent's auto_encrypt certificate: it has had no \
@@ -41,7 +40,8 @@ pub struct Answered {
 }
 
 impl Security {
-    /// Connects from `bind` to a server of `datacenter`, or of any if that is `None`, and sends `hello`.
+    /// Connects from `bind` to a server of `datacenter`, or of any if that is `None`, and sends `hello`. `patience` is
+    /// the wait for each answer once the server's host has accepted the connection.
     ///
     /// # Errors
     /// When no server answers, or one side refuses the other. A refusal is logged.
@@ -51,13 +51,14 @@ impl Security {
         bind: Option<IpAddr>,
         datacenter: Option<&str>,
         hello: &Frame,
+        patience: Duration,
     ) -> Result<Answered, DialError> {
         // Only the servers of this datacenter are dialled by its name, and they will dial back.
         if datacenter.is_some() {
             self.note_server(address.ip());
         }
         let answered = self
-            .dial_with(&self.policy(), address, bind, datacenter, hello)
+            .dial_with(&self.policy(), address, bind, datacenter, hello, patience)
             .await;
         if let Err(DialError::Refused(_)) = answered {
             self.was_refused.set(true);
@@ -78,7 +79,14 @@ impl Security {
         hello: &Frame,
     ) -> Result<Frame, DialError> {
         let policy = Policy::new(self.settings.borrow().clone());
-        let answered = self.dial_with(&policy, address, Some(bind), Some(datacenter), hello);
+        let answered = self.dial_with(
+            &policy,
+            address,
+            Some(bind),
+            Some(datacenter),
+            hello,
+            DIAL_TIMEOUT,
+        );
         Ok(answered.await?.hello)
     }
 
@@ -94,9 +102,18 @@ impl Security {
         bind: Option<IpAddr>,
         datacenter: Option<&str>,
         hello: &Frame,
+        patience: Duration,
     ) -> Result<Answered, DialError> {
         let (_, stream) = dial(address, bind).await?;
-        let answered = introduce(policy, stream, datacenter, hello, &self.handshakes_dialled).await;
+        let answered = introduce(
+            policy,
+            stream,
+            datacenter,
+            hello,
+            patience,
+            &self.handshakes_dialled,
+        )
+        .await;
         let answered = answered.map_err(|error| match &error {
             DialError::Io(io) if lacks_client_ca(policy, io) => {
                 DialError::Refused(CLIENT_CA_UNKNOWN.to_owned())
@@ -128,11 +145,11 @@ async fn introduce(
     mut stream: Stream,
     datacenter: Option<&str>,
     hello: &Frame,
+    patience: Duration,
     handshakes: &Cell<u64>,
 ) -> Result<Answered, DialError> {
     if let Some(session) = policy.connect(datacenter).map_err(DialError::Refused)? {
-        let done = timer::timeout(DIAL_TIMEOUT, handshake(&mut stream, session, None)).await;
-        done.ok_or(DialError::Timeout)??;
+        within(patience, handshake(&mut stream, session, None)).await?;
         handshakes.update(|count| count + 1);
         // Before anything is sent: the CA of `auto_encrypt` may have been put into `ca_file`.
         if let Some(certificate) = stream
@@ -145,8 +162,10 @@ async fn introduce(
     let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
     let (hello, key) = (encoded(hello), policy.settings().key.as_ref());
     let answer = match key.filter(|key| key.verify_outgoing) {
-        Some(key) => exchange_with_proofs(&mut stream, &mut decoder, &key.primary, &hello).await?,
-        None => exchange(&mut stream, &mut decoder, &hello).await?,
+        Some(key) => {
+            exchange_with_proofs(&mut stream, &mut decoder, &key.primary, &hello, patience).await?
+        }
+        None => exchange(&mut stream, &mut decoder, &hello, patience).await?,
     };
     if answer.kind != FrameKind::Hello {
         return Err(DialError::Unexpected(answer.kind));
@@ -167,9 +186,10 @@ async fn exchange(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
     frames: &[u8],
+    patience: Duration,
 ) -> Result<Frame, DialError> {
     stream.write_all(frames).await?;
-    unless_refused(next_frame(stream, decoder).await?)
+    unless_refused(within(patience, read_frame(stream, decoder)).await?)
 }
 
 async fn exchange_with_proofs(
@@ -177,9 +197,10 @@ async fn exchange_with_proofs(
     decoder: &mut FrameDecoder,
     key: &ClusterKey,
     hello: &[u8],
+    patience: Duration,
 ) -> Result<Frame, DialError> {
     let own = nonce();
-    let theirs = nonce_in(exchange(stream, decoder, &challenge(&own)).await?)?;
+    let theirs = nonce_in(exchange(stream, decoder, &challenge(&own), patience).await?)?;
     let mut transcript = Transcript {
         nonces: &[own, theirs],
         hello,
@@ -187,8 +208,8 @@ async fn exchange_with_proofs(
     };
     let mut frames = challenge(&key.prove(&transcript));
     frames.extend_from_slice(hello);
-    let proof = proof_in(exchange(stream, decoder, &frames).await?)?;
-    let answer = next_frame(stream, decoder).await?;
+    let proof = proof_in(exchange(stream, decoder, &frames, patience).await?)?;
+    let answer = within(patience, read_frame(stream, decoder)).await?;
     let answer_bytes = encoded(&answer);
     transcript.answer = Some(&answer_bytes);
     if !key.verifies(&transcript, &proof) {

@@ -73,7 +73,7 @@ impl ClientAgents {
             claims: RefCell::default(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
             is_stopping: Cell::new(false),
-            allowance: Cell::default(),
+            allowance: Cell::new(Allowance::default().provisional(true)),
         }
     }
 
@@ -141,8 +141,7 @@ impl ClientAgents {
         self.send_changes();
         let news = self.attachments.news();
         // With an old state, a server would deny in `stale` reads what the client has already seen.
-        let is_current =
-            |shard| self.event_loop.status_cache.ages().age_ns(ShardId(shard)) < OLD_AFTER_NS;
+        let is_current = |shard| self.is_current(ShardId(shard));
         ServerReport {
             leaders: news.leaders(),
             is_fit: news.reaches_leader && !news.is_stopping && (0..self.shards()).all(is_current),
@@ -291,6 +290,10 @@ impl ClientAgents {
         };
         self.attachments
             .publish(news, || status_cache.take_changed_tags());
+    }
+
+    fn is_current(&self, shard: ShardId) -> bool {
+        self.event_loop.status_cache.ages().age_ns(shard) < OLD_AFTER_NS
     }
 
     fn server_addresses(&self) -> Vec<String> {

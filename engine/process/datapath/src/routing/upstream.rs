@@ -167,11 +167,14 @@ impl Upstream {
     pub fn give_up(self: &Rc<Self>, link: Link) {
         link.retire();
         let upstream = Rc::clone(self);
+        let patience = self.cluster(|cluster| cluster.allowance.patience());
         let close = async move {
             let is_silent = async || {
                 link.traffic().quiet_for() >= HEARTBEAT_TIMEOUT
                     && upstream.current_link().is_some()
-                    && timer::timeout(SILENT_AFTER, link.ping()).await.is_none()
+                    && timer::timeout(patience.silent_after(), link.ping())
+                        .await
+                        .is_none()
             };
             let ended = async {
                 while !link.traffic().is_idle() && !is_silent().await {

@@ -129,7 +129,7 @@ impl From<DialError> for End {
             DialError::Io(error) => Self::Io(error),
             DialError::Closed => Self::Io(std::io::ErrorKind::UnexpectedEof.into()),
             DialError::Wire(error) => Self::Wire(error),
-            DialError::Timeout => Self::Late,
+            DialError::Timeout(_) => Self::Late,
             DialError::Unexpected(_) => Self::Refused(error.to_string()),
             DialError::Refused(why) => Self::Unauthenticated(why),
         }

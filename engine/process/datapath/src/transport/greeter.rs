@@ -11,7 +11,12 @@ use std::{
 };
 
 use curia_membership::{Admission, Directory, Greeting};
-use curia_runtime::{dial::DialError, security::Security, stream::Stream, timer};
+use curia_runtime::{
+    dial::{DIAL_TIMEOUT, DialError},
+    security::Security,
+    stream::Stream,
+    timer,
+};
 use wire::{FrameDecoder, Hello, Role, texts::SERVER_REMOVED};
 
 /// How long a member's old address has to answer before its new one is accepted. The member itself waits twice
@@ -139,11 +144,12 @@ impl Greeter {
     /// When no server answers there, or one side refuses the other's credentials.
     pub async fn greet(&self, address: SocketAddr, own: &Greeting) -> Result<Greeted, DialError> {
         let datacenter = (self.hello)().datacenter;
-        self.greet_in(Some(&datacenter), address, own).await
+        self.greet_in(Some(&datacenter), address, own, DIAL_TIMEOUT)
+            .await
     }
 
     /// As [`Self::greet`], for a server of `datacenter`. With `None` it may be of any, and its certificate is
-    /// checked against the datacenter that it names.
+    /// checked against the datacenter that it names. `patience` is the wait for each of its answers.
     ///
     /// # Errors
     /// As [`Self::greet`].
@@ -152,9 +158,10 @@ impl Greeter {
         datacenter: Option<&str>,
         address: SocketAddr,
         own: &Greeting,
+        patience: Duration,
     ) -> Result<Greeted, DialError> {
         let hello = own.frame();
-        let dialled = (self.security).dial(address, Some(self.bind), datacenter, &hello);
+        let dialled = (self.security).dial(address, Some(self.bind), datacenter, &hello, patience);
         let answered = dialled.await?;
         Ok(Greeted {
             theirs: Greeting::decode(&answered.hello)?,

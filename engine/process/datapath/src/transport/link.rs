@@ -11,11 +11,11 @@
 //! An older server answers the probe without `Details::link`, and the dialler closes the connection. The
 //! server speaks HTTP/2 only after `START`, so none of it ends up in the dialler's frame decoder.
 
-use std::{io, net::SocketAddr};
+use std::{io, net::SocketAddr, time::Duration};
 
 use curia_link::Link;
 use curia_membership::{Details, Greeting, LinkDetails};
-use curia_runtime::dial::DialError;
+use curia_runtime::dial::{DIAL_TIMEOUT, DialError};
 use futures_lite::AsyncWriteExt;
 use wire::{Hello, Role, limits};
 
@@ -33,6 +33,19 @@ pub async fn dial(
     address: SocketAddr,
     own: LinkDetails,
 ) -> Result<(Link, Greeting), DialError> {
+    dial_with_patience(greeter, address, own, DIAL_TIMEOUT).await
+}
+
+/// As [`dial`], with another wait for each of the server's answers.
+///
+/// # Errors
+/// As [`dial`].
+pub async fn dial_with_patience(
+    greeter: &Greeter,
+    address: SocketAddr,
+    own: LinkDetails,
+    patience: Duration,
+) -> Result<(Link, Greeting), DialError> {
     // A server dials other datacenters, and its caller checks which one has answered.
     let datacenter = (!own.is_server).then(|| own.datacenter.clone());
     let greeting = Greeting {
@@ -48,7 +61,7 @@ pub async fn dial(
         }),
     };
     let greeted = greeter
-        .greet_in(datacenter.as_deref(), address, &greeting)
+        .greet_in(datacenter.as_deref(), address, &greeting, patience)
         .await;
     let mut greeted = greeted?;
     let (theirs, stream) = (greeted.theirs, &mut greeted.stream);

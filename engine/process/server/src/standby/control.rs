@@ -19,7 +19,7 @@ use curia_datapath::{
 use curia_fsm::migration::REPORT_BYTES_MAX;
 use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
-use curia_membership::{Directory, clients::backoff::DIAL_DELAY};
+use curia_membership::Directory;
 use curia_migration::{
     Attempt, Report,
     standby::{PASSES_RENEWALS, RECORD_FILE, Record, Stand, Standby, Step},
@@ -151,7 +151,7 @@ impl Control {
                 });
                 let why = match self
                     .search
-                    .any("", last, DIAL_DELAY)
+                    .any("", last, Duration::ZERO)
                     .await
                     .map_err(|failure| failure.why)
                 {

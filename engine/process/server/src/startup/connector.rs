@@ -25,7 +25,7 @@ use curia_membership::clients::{
     ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Incarnation, KNOWN_SERVERS_FILE,
     KnownServers, News, Standing, TokenChanges,
     advice::{self, AclMode},
-    backoff::{Backoff, DIAL_DELAY, SHORT_PAUSE_MAX, Setback},
+    backoff::{Backoff, SHORT_PAUSE_MAX, Setback},
 };
 use curia_runtime::latch::Latch;
 use curia_runtime::{
@@ -230,7 +230,6 @@ impl Connector {
         backoff: &mut Backoff,
     ) -> Attached {
         let (id, begun) = (self.agent.node().id, Instant::now());
-        let mut dial_delay = DIAL_DELAY;
         loop {
             if let Some(NoServer {
                 why,
@@ -244,11 +243,10 @@ impl Connector {
                     searched_for: begun.elapsed(),
                 };
                 let allowance = self.upstream.cluster(|cluster| cluster.allowance);
-                dial_delay = allowance.dial_delay(setback);
                 let pause = backoff.pause(setback, allowance, random_u64());
                 timer::timeout(pause, self.search_now.notified()).await;
             }
-            let attached = match self.search.any(&id, last, dial_delay).await {
+            let attached = match self.search.any(&id, last, begun.elapsed()).await {
                 Ok(dialled) => {
                     last = Some(dialled.answer.address);
                     self.attach(dialled).await
@@ -338,6 +336,7 @@ impl Connector {
                 .map(|()| None)
         };
         let replaced = async {
+            sleep(self.search.patience.get().late_pause()).await;
             Ok(Some(
                 self.find_server(Some(address), problem, &mut backoff).await,
             ))
@@ -398,9 +397,10 @@ impl Connector {
                 _ => Err(STOPPING.to_owned()),
             }
         };
-        let opened = timer::timeout(HEARTBEAT_TIMEOUT, opened).await;
+        let patience = self.search.patience.get().answer();
+        let opened = timer::timeout(patience, opened).await;
         let may_be_overload = opened.is_none();
-        let late = || Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"));
+        let late = || Err(format!("no answer within {patience:?}"));
         let (news, cluster) = opened.unwrap_or_else(late).map_err(|why| {
             self.upstream.give_up(link.clone());
             let why = format!("{address}: {why}");
@@ -508,6 +508,9 @@ impl Connector {
             changes.since = own_index(changes.since);
             self.agent.tokens_changed(&changes, cluster.acl_index);
         }
+        cluster.allowance =
+            (cluster.allowance).or(self.upstream.cluster(|former| former.allowance));
+        self.search.patience.set(cluster.allowance.patience());
         self.upstream.set_cluster(cluster);
         self.store()
     }

@@ -41,7 +41,7 @@ pub async fn probe(
     let found = greeter.greet(address, own).await;
     match usual_port(address, own_port) {
         // A silent address has used up the time of a round.
-        Some(usual) if !matches!(found, Ok(_) | Err(DialError::Timeout)) => {
+        Some(usual) if !matches!(found, Ok(_) | Err(DialError::Timeout(_))) => {
             greeter.greet(usual, own).await
         }
         _ => found,

@@ -8,23 +8,27 @@ use std::{
     cell::{Cell, RefCell},
     net::SocketAddr,
     rc::Rc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use curia_config::AgentConfig;
 use curia_datapath::{
     routing::upstream::Upstream,
-    transport::{greeter::Greeter, link::dial},
+    transport::{greeter::Greeter, link::dial_with_patience},
 };
 use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
 use curia_membership::{
-    LinkDetails,
-    clients::{Choice, KnownServers, ServerAnswer, StaleReads, backoff::DIAL_DELAY},
+    Greeting, LinkDetails,
+    clients::{
+        Choice, KnownServers, ServerAnswer, StaleReads,
+        patience::{DIAL_DELAY, Patience},
+    },
 };
 use curia_runtime::{
     dial::{DIAL_TIMEOUT, DialError},
+    latch::Latch,
     owned_task::OwnedTask,
     security::auto_encrypt::AutoEncrypt,
     timer::{self, sleep},
@@ -42,6 +46,8 @@ use super::{
 /// dialled [`DIALS_AT_ONCE`] together.
 const DIALS_APART_MAX: u32 = 8;
 const DIALS_AT_ONCE: u32 = 32;
+
+type DialResult = Result<(Link, Greeting), DialError>;
 
 /// A link that has no heartbeat stream yet.
 pub(crate) struct Dialled {
@@ -132,6 +138,8 @@ pub struct ServerSearch {
     seeds: RefCell<Vec<Rc<Seed>>>,
     /// The client's cluster and its peer set.
     pub(crate) known: RefCell<KnownServers>,
+    /// For the size of the fleet, as the servers have last announced it.
+    pub(super) patience: Cell<Patience>,
     /// With `auto_encrypt`.
     pub(crate) enrolment: Option<Enrolment>,
 }
@@ -144,6 +152,7 @@ impl ServerSearch {
             own,
             seeds: RefCell::new(seeds),
             known: RefCell::default(),
+            patience: Cell::default(),
             enrolment: None,
         }
     }
@@ -199,7 +208,7 @@ impl ServerSearch {
         let known = self.known.borrow().clone();
         let is_own = |it: &Dialled| known.own() == Some(it.answer.incarnation);
         let dialled = self
-            .first(&addresses, DIAL_DELAY, true, is_own)
+            .first(&addresses, DIAL_DELAY, true, is_own, |_| false)
             .await
             .or_else(|round| {
                 let choice = KnownServers::largest(&round.answers());
@@ -211,14 +220,14 @@ impl ServerSearch {
         Ok(dialled)
     }
 
-    /// Dials a server that the client with the node id `id` may use, `last` only after all others. `delay` is the
-    /// time between two dials.
+    /// Dials a server that the client with the node id `id` may use, `last` only after all others.
     pub(crate) async fn any(
         &self,
         id: &str,
         last: Option<SocketAddr>,
-        delay: Duration,
+        searched_for: Duration,
     ) -> Result<Dialled, NoServer> {
+        let delay = self.patience.get().dial_delay(searched_for);
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.sort_by_key(|address| Some(*address) == last);
@@ -263,7 +272,7 @@ impl ServerSearch {
     pub(super) async fn member(&self, address: SocketAddr) -> Option<Link> {
         let is_own = |it: &Dialled| self.known.borrow().own() == Some(it.answer.incarnation);
         Some(
-            self.first(&[address], DIAL_DELAY, false, is_own)
+            self.first(&[address], DIAL_DELAY, false, is_own, |_| false)
                 .await
                 .ok()?
                 .link,
@@ -275,14 +284,14 @@ impl ServerSearch {
     pub(super) async fn with_leader(
         &self,
         skipped: impl Fn(SocketAddr) -> bool,
+        searched_for: Duration,
     ) -> Result<Dialled, Vec<Dialled>> {
+        let delay = self.patience.get().dial_delay(searched_for);
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.retain(|address| !skipped(*address));
         let is_better = |it: &Dialled| it.has_leader() && known.recognises(&it.answer, &candidates);
-        let found = self
-            .fittest(&candidates, DIAL_DELAY, false, is_better)
-            .await;
+        let found = self.fittest(&candidates, delay, false, is_better).await;
         found.map_err(|round| round.others)
     }
 
@@ -313,19 +322,20 @@ impl ServerSearch {
     ) -> Result<Dialled, Round> {
         let is_current = |server: &Dialled| is_wanted(server) && !server.is_last_resort();
         let found = self
-            .first(candidates, delay, may_be_clients, is_current)
+            .first(candidates, delay, may_be_clients, is_current, &is_wanted)
             .await;
         found.or_else(|round| round.fall_back(is_wanted))
     }
 
     /// The first candidate that accepts a link and is wanted. With `may_be_clients`, no candidate is known to be
-    /// a server.
+    /// a server. Once one has answered that `will_do`, the others get only [`DIAL_TIMEOUT`] more.
     async fn first(
         &self,
         candidates: &[SocketAddr],
         delay: Duration,
         may_be_clients: bool,
         is_wanted: impl Fn(&Dialled) -> bool,
+        will_do: impl Fn(&Dialled) -> bool,
     ) -> Result<Dialled, Round> {
         if let Some(enrolment) = &self.enrolment
             && let Err(failures) = enrolment.ensure(candidates).await
@@ -336,18 +346,12 @@ impl ServerSearch {
             });
         }
         let (results, mut finished) = mpsc::unbounded();
-        let start = |(position, &address): (u32, &SocketAddr)| {
-            let (greeter, own, results) = (self.greeter.clone(), self.own.clone(), results.clone());
-            OwnedTask::spawn(async move {
-                sleep(position.min(DIALS_APART_MAX + position / DIALS_AT_ONCE) * delay).await;
-                // Another candidate may have won.
-                let _ = results.unbounded_send((address, dial(&greeter, address, own).await));
-            })
-        };
-        let _dials: Vec<_> = (0..).zip(candidates).map(start).collect();
-        drop(results);
-        let mut round = Round::default();
-        while let Some((address, result)) = finished.next().await {
+        let _dials = self.dial_in_turn(candidates.to_vec(), delay, results);
+        let (mut round, mut deadline) = (Round::default(), None);
+        while let Some((address, result)) = match deadline {
+            Some(deadline) => timer::timeout_at(deadline, finished.next()).await.flatten(),
+            None => finished.next().await,
+        } {
             round.may_be_overload |= result.as_ref().is_err_and(DialError::may_be_overload);
             let why = match result {
                 Ok((_, theirs)) if theirs.hello.datacenter != self.own.datacenter => format!(
@@ -368,6 +372,9 @@ impl ServerSearch {
                     if is_wanted(&dialled) {
                         return Ok(dialled);
                     }
+                    if will_do(&dialled) {
+                        deadline.get_or_insert(Instant::now() + DIAL_TIMEOUT);
+                    }
                     round.others.push(dialled);
                     continue;
                 }
@@ -381,6 +388,40 @@ impl ServerSearch {
             round.failures.push(format!("{address}: {why}"));
         }
         Err(round)
+    }
+
+    /// Starts the dials `delay` apart, or [`DIAL_DELAY`] after the end of the previous one if that is sooner.
+    fn dial_in_turn(
+        &self,
+        candidates: Vec<SocketAddr>,
+        delay: Duration,
+        results: mpsc::UnboundedSender<(SocketAddr, DialResult)>,
+    ) -> OwnedTask {
+        let (greeter, own) = (self.greeter.clone(), self.own.clone());
+        let patience = self.patience.get().answer();
+        OwnedTask::spawn(async move {
+            let mut dials: Vec<(OwnedTask, Latch)> = Vec::new();
+            for (position, address) in (0..).zip(candidates) {
+                if let Some((_, ended)) = dials.last()
+                    && (position <= DIALS_APART_MAX || position % DIALS_AT_ONCE == 0)
+                {
+                    timer::timeout(delay.saturating_sub(DIAL_DELAY), ended.wait()).await;
+                    sleep(DIAL_DELAY).await;
+                }
+                let (greeter, own, results) = (greeter.clone(), own.clone(), results.clone());
+                let ended = Latch::default();
+                let end = ended.clone();
+                let dial = OwnedTask::spawn(async move {
+                    let result = dial_with_patience(&greeter, address, own, patience).await;
+                    // Another candidate may have won.
+                    let _ = results.unbounded_send((address, result));
+                    end.set();
+                });
+                dials.push((dial, ended));
+            }
+            drop(results);
+            std::future::pending().await
+        })
     }
 }
 

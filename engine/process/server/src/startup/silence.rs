@@ -6,12 +6,12 @@ use std::{
 };
 
 use curia_link::Link;
-use curia_membership::clients::choice::{self, PING_AFTER, SILENT_AFTER, Silence};
+use curia_membership::clients::{
+    choice::{self, PING_AFTER, Silence},
+    patience::Patience,
+};
 use curia_runtime::timer::{self, sleep};
 use futures_lite::FutureExt;
-
-/// Between two decisions on a silent server.
-const DECISION_PAUSE: Duration = Duration::from_millis(50);
 
 /// A link whose server may fall silent.
 pub(super) struct Monitored<'m> {
@@ -21,6 +21,7 @@ pub(super) struct Monitored<'m> {
     pub(super) own_streams: usize,
     /// The leaders of the shards, as the server has last named them.
     pub(super) leaders: &'m dyn Fn() -> Vec<String>,
+    pub(super) patience: Patience,
 }
 
 impl Monitored<'_> {
@@ -33,8 +34,8 @@ impl Monitored<'_> {
                 None
             };
             let decided = async {
-                sleep(SILENT_AFTER).await;
-                let mut silence = Silence::new(self.server, (self.leaders)());
+                sleep(self.patience.silent_after()).await;
+                let mut silence = Silence::new(self.server, (self.leaders)(), self.patience);
                 loop {
                     let begun = Instant::now();
                     if silence.needs_reports()
@@ -42,7 +43,7 @@ impl Monitored<'_> {
                     {
                         return Some(result);
                     }
-                    sleep(DECISION_PAUSE).await;
+                    sleep(self.patience.poll_pause()).await;
                     silence.tick(begun.elapsed());
                 }
             };
@@ -57,7 +58,8 @@ impl Monitored<'_> {
         let time_left = || {
             let streams = traffic.streams().saturating_sub(self.own_streams);
             let may_lead = choice::may_lead(self.server, &(self.leaders)());
-            let after = choice::ping_after(traffic.short_requests(), streams, may_lead)?;
+            let after =
+                choice::ping_after(traffic.short_requests(), streams, may_lead, self.patience)?;
             Some(after.saturating_sub(traffic.quiet_for()))
         };
         loop {

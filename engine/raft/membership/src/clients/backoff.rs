@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::patience::Patience;
+
 /// The first pause. The clients of a dead leader have another server by the time that its successor is elected.
 const PAUSE_MIN: Duration = Duration::from_millis(40);
 /// The longest pause without an allowance.
 pub const SHORT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The longest pause with one.
 const LONG_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Between the dials of two servers in one search.
-pub const DIAL_DELAY: Duration = Duration::from_millis(200);
-/// The same under an allowance. It is the timeout of a handshake, so that a search has one handshake at a time.
-const LONG_DIAL_DELAY: Duration = Duration::from_secs(2);
 /// An allowance has a second for so many clients, which keeps the rate of their dials the same for any fleet.
 const CLIENTS_PER_SECOND: usize = 2000;
 
@@ -28,6 +26,7 @@ pub struct Allowance {
     pause_s: u64,
     /// How long a client must have searched. Calm servers have failed it by then, so the pause costs it no lock.
     after_s: u64,
+    is_provisional: bool,
 }
 
 impl Allowance {
@@ -36,6 +35,7 @@ impl Allowance {
         Self {
             pause_s: (live_clients / CLIENTS_PER_SECOND) as u64,
             after_s: failed_after.as_secs(),
+            is_provisional: false,
         }
     }
 
@@ -44,18 +44,35 @@ impl Allowance {
         Duration::from_secs(self.pause_s).clamp(SHORT_PAUSE_MAX, LONG_PAUSE_MAX)
     }
 
-    /// The time between two dials in the search that follows a setback.
-    pub fn dial_delay(self, setback: Setback) -> Duration {
-        match self.applies_to(setback) {
-            true => LONG_DIAL_DELAY,
-            false => DIAL_DELAY,
+    /// How long the clients wait for a server.
+    pub fn patience(self) -> Patience {
+        let steps = self.pause_s.try_into().unwrap_or(u32::MAX);
+        let failed_after = Duration::from_secs(self.after_s);
+        Patience {
+            steps,
+            failed_after,
+        }
+    }
+
+    /// Marks the allowance of a server with an old state, whose catalog may lack most of the fleet.
+    pub fn provisional(self, is_provisional: bool) -> Self {
+        Self {
+            is_provisional,
+            ..self
+        }
+    }
+
+    /// The allowance of a client that has had `former`, and is told this one.
+    pub fn or(self, former: Self) -> Self {
+        if self.is_provisional && self.pause_s < former.pause_s {
+            former
+        } else {
+            self
         }
     }
 
     fn applies_to(self, setback: Setback) -> bool {
-        self.pause_max() > SHORT_PAUSE_MAX
-            && setback.may_be_overload
-            && setback.searched_for.as_secs() >= self.after_s
+        setback.may_be_overload && setback.searched_for.as_secs() >= self.after_s
     }
 }
 
@@ -105,6 +122,17 @@ mod tests {
     use crate::clients::FAILED_AFTER;
 
     #[test]
+    fn an_allowance_lasts_at_a_server_that_is_catching_up_but_not_at_one_of_an_earlier_release() {
+        let former = Allowance::of(10_000, FAILED_AFTER);
+        let provisional = Allowance::of(4000, FAILED_AFTER).provisional(true);
+        assert_eq!(provisional.or(former), former);
+        assert_eq!(provisional.or(Allowance::default()), provisional);
+        for told in [Allowance::default(), Allowance::of(10, FAILED_AFTER)] {
+            assert_eq!(told.or(former), told);
+        }
+    }
+
+    #[test]
     fn a_long_pause_needs_an_overload_a_long_search_and_an_allowance() {
         let fleet = |clients| Allowance::of(clients, FAILED_AFTER);
         let short = [SHORT_PAUSE_MAX / 2, SHORT_PAUSE_MAX];
@@ -126,7 +154,6 @@ mod tests {
                 may_be_overload,
                 searched_for,
             };
-            assert_eq!(allowance.dial_delay(setback) == DIAL_DELAY, range == short);
             let mut backoff = Backoff::WITHOUT_SERVER;
             let mut pause = |random| backoff.pause(setback, allowance, random);
             assert!((0..20).all(|_| pause(u64::MAX) <= range[1]));

@@ -5,13 +5,11 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::{HEARTBEAT_TIMEOUT, ServerReport, StaleReads};
+use super::{HEARTBEAT_TIMEOUT, ServerReport, StaleReads, patience::Patience};
 
 /// How long a link may be quiet before it is pinged, while a short request waits on it.
 pub const PING_AFTER: Duration = Duration::from_millis(200);
-/// The same for a link to a leader that has only blocking queries and streams.
-const STREAMS_PING_AFTER: Duration = Duration::from_millis(900);
-/// A server is silent once it has sent nothing for this long after a ping.
+/// In a small fleet, a server is silent once it has sent nothing for this long after a ping.
 pub const SILENT_AFTER: Duration = Duration::from_millis(200);
 /// How long a server that has refused a request gets none that another has refused.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(250);
@@ -46,9 +44,16 @@ pub fn may_lead(server: SocketAddr, leaders: &[String]) -> bool {
 }
 
 /// How long a link may be quiet before it is pinged; `None` if heartbeats suffice.
-pub fn ping_after(short_requests: usize, streams: usize, may_lead: bool) -> Option<Duration> {
+pub fn ping_after(
+    short_requests: usize,
+    streams: usize,
+    may_lead: bool,
+    patience: Patience,
+) -> Option<Duration> {
     match short_requests {
-        0 => (streams > 0 && may_lead).then_some(STREAMS_PING_AFTER),
+        0 => patience
+            .streams_ping_after()
+            .filter(|_| streams > 0 && may_lead),
         _ => Some(PING_AFTER),
     }
 }
@@ -63,12 +68,12 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// A silence that has lasted for [`SILENT_AFTER`].
-    pub fn new(server: SocketAddr, leaders: Vec<String>) -> Self {
+    /// A silence that has lasted for [`Patience::silent_after`].
+    pub fn new(server: SocketAddr, leaders: Vec<String>, patience: Patience) -> Self {
         Self {
             server,
             leaders,
-            length: SILENT_AFTER,
+            length: patience.silent_after(),
         }
     }
 

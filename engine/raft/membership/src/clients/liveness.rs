@@ -366,7 +366,7 @@ impl Liveness {
 
     fn attaching_for(&self) -> Duration {
         let allowance = Allowance::of(self.catalog.live(), self.timeouts.failed_after);
-        self.evidence.time_left(allowance.pause_max())
+        self.evidence.time_left(allowance)
     }
 
     fn delay_max(&self) -> Duration {

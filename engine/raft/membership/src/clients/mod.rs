@@ -23,6 +23,7 @@ mod liveness;
 mod messages;
 mod news_feed;
 mod nodes;
+pub mod patience;
 mod presence;
 mod shared_map;
 mod silences;

@@ -27,10 +27,11 @@ impl ClientAgents {
     pub(super) async fn fail_silent(&self, timeouts: Timeouts) {
         let (mut last, mut attaching_since) = (Instant::now(), None);
         loop {
+            let is_current = self.is_current(SYSTEM);
             self.scan().await;
             let catalog = self.catalog();
-            self.allowance
-                .set(Allowance::of(catalog.live(), timeouts.failed_after));
+            let allowance = Allowance::of(catalog.live(), timeouts.failed_after);
+            self.allowance.set(allowance.provisional(!is_current));
             let passed = std::mem::replace(&mut last, Instant::now()).elapsed();
             let mut slice = self.as_leader(|liveness| {
                 liveness.note_own_server(&self.presence.borrow());

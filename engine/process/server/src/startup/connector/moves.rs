@@ -67,18 +67,20 @@ impl Connector {
 
     /// Waits until the current server is silent, and another one can take its place.
     async fn after_silence(&self, current: &Server) -> Attached {
-        let monitored = Monitored {
-            link: &current.link,
-            server: current.advertised,
-            own_streams: 1,
-            leaders: &|| self.upstream.cluster(ClusterNews::leaders),
-        };
         let successor = async |silence: &Silence| {
             let others = self.spares.survey(SILENT_AFTER).await;
             let chosen = silence.successor(&others, random_u64())?;
             self.attach_spare(current, chosen).await
         };
+        sleep(self.search.patience.get().unpinged_for()).await;
         loop {
+            let monitored = Monitored {
+                link: &current.link,
+                server: current.advertised,
+                own_streams: 1,
+                leaders: &|| self.upstream.cluster(ClusterNews::leaders),
+                patience: self.search.patience.get(),
+            };
             // The server may have become a leader, whose link is pinged sooner.
             let changed = async {
                 self.upstream.changed().await;
@@ -181,6 +183,7 @@ impl Connector {
         let (mut backoff, begun) = (Backoff::WITHOUT_LEADER, Instant::now());
         // For each address that has answered: the server behind it, and when.
         let mut answers = BTreeMap::<SocketAddr, (SocketAddr, Instant)>::new();
+        sleep(self.search.patience.get().leaderless_pause(random_u64())).await;
         loop {
             let others = self.spares.survey_open(SILENT_AFTER).await;
             if let Some(chosen) = choice::with_leader(&others, random_u64())
@@ -202,7 +205,7 @@ impl Connector {
                     || server == current.advertised
                     || self.spares.link_to(server).is_some()
             };
-            match self.search.with_leader(has_link).await {
+            match self.search.with_leader(has_link, begun.elapsed()).await {
                 Ok(dialled) => match self.attach(dialled).await {
                     Ok(attached) if attached.cluster.reaches_leader => return Ok(attached),
                     Ok(attached) => self.keep_as_spare(current, attached.server),

@@ -146,12 +146,12 @@ fn a_new_leader_waits_for_pausing_clients_after_an_outage_or_a_crowd_but_not_aft
         it[0].tick(TICK, Some(ServerId(1)));
     };
     for (at, (before, clients, delay_s)) in [
-        (started, 10_000, 3),
-        (paused, 10_000, 3),
-        (leaderless, 10_000, 3),
-        (crowded, 10_000, 9),
+        (started, 10_000, 15),
+        (paused, 10_000, 15),
+        (leaderless, 10_000, 15),
+        (crowded, 10_000, 21),
         (failover, 10_000, 0),
-        (started, 4000, 0),
+        (started, 1999, 0),
     ]
     .into_iter()
     .enumerate()

@@ -1,0 +1,145 @@
+//! How long a client agent waits for a server before it turns to others.
+//!
+//! All clients of a slow server lose their patience together. Their dials slow the other servers, and a handshake that
+//! they give up must be computed again. So these times grow with the fleet, each up to a bound.
+
+use std::time::Duration;
+
+use super::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, choice::SILENT_AFTER};
+
+/// The least time between the dials of two servers in one search.
+pub const DIAL_DELAY: Duration = Duration::from_millis(200);
+/// The longest one when a search begins.
+const FIRST_DIAL_DELAY_MAX: Duration = Duration::from_secs(1);
+const DIAL_DELAY_MAX: Duration = Duration::from_secs(4);
+/// The longest wait for an answer on a new connection. By default, a server has closed an unserved caller by then.
+const ANSWER_MAX: Duration = Duration::from_secs(6);
+/// How long a link to a leader may be quiet before it is pinged, if it has only blocking queries and streams.
+const STREAMS_PING_AFTER: Duration = Duration::from_millis(900);
+const UNPINGED_MAX: Duration = Duration::from_secs(10);
+/// Between two polls of the other servers, while the client's own is silent.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// The hung servers that a search may meet before one that answers: a minority of five.
+const HUNG_SERVERS_MAX: u32 = 2;
+
+/// The waits in a fleet of some size. The default has those of a small one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Patience {
+    /// The seconds of the fleet's [`Allowance`](super::backoff::Allowance).
+    pub(super) steps: u32,
+    /// The silence after which the servers fail a client.
+    pub(super) failed_after: Duration,
+}
+
+impl Patience {
+    /// The wait for each step of a handshake, and for the first news.
+    pub fn answer(self) -> Duration {
+        self.stretch(HEARTBEAT_TIMEOUT).min(ANSWER_MAX)
+    }
+
+    /// How long a dial is the only new one, unless it ends sooner. After an outage, all servers are busy alike.
+    pub fn dial_delay(self, searched_for: Duration) -> Duration {
+        // A client whose heartbeat is late must get past the hung servers before it is failed.
+        let time_left = (self.failed_after).saturating_sub(HEARTBEAT_INTERVAL + HEARTBEAT_TIMEOUT);
+        let first_max =
+            (time_left / (HUNG_SERVERS_MAX + 1)).clamp(DIAL_DELAY, FIRST_DIAL_DELAY_MAX);
+        let first = self.stretch(DIAL_DELAY).min(first_max);
+        let longest = Duration::from_secs(self.steps.into()).min(DIAL_DELAY_MAX);
+        searched_for.min(longest).max(first)
+    }
+
+    /// The pause between a late heartbeat and the search. The late link stands for the search's first dial.
+    pub fn late_pause(self) -> Duration {
+        self.dial_delay(Duration::ZERO) - DIAL_DELAY
+    }
+
+    /// How long a new link gets no pings. Its server may have the first queries of thousands of others.
+    pub fn unpinged_for(self) -> Duration {
+        (self.stretch(HEARTBEAT_TIMEOUT) - HEARTBEAT_TIMEOUT).min(UNPINGED_MAX)
+    }
+
+    /// The wait for the answer to a ping.
+    pub fn silent_after(self) -> Duration {
+        self.stretch(SILENT_AFTER).min(HEARTBEAT_TIMEOUT)
+    }
+
+    /// Between two polls of the other servers, while the client's own is silent.
+    pub fn poll_pause(self) -> Duration {
+        self.stretch(POLL_PAUSE).min(SILENT_AFTER)
+    }
+
+    /// The pause before the client of a server that has lost the leader dials the others.
+    pub fn leaderless_pause(self, random: u64) -> Duration {
+        (self.silent_after() - SILENT_AFTER).mul_f64(random as f64 / u64::MAX as f64)
+    }
+
+    /// How long a link to a leader may be quiet while it has only streams; `None` if heartbeats suffice.
+    pub(super) fn streams_ping_after(self) -> Option<Duration> {
+        Some(self.stretch(STREAMS_PING_AFTER)).filter(|after| *after < HEARTBEAT_INTERVAL)
+    }
+
+    /// How much longer hung servers can hold up a search than in a small fleet.
+    pub(super) fn longer_search(self) -> Duration {
+        let wait = |it: Self| it.answer() + HUNG_SERVERS_MAX * it.dial_delay(Duration::MAX);
+        wait(self) - wait(Self::default())
+    }
+
+    fn stretch(self, time: Duration) -> Duration {
+        time + time * self.steps
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::{FAILED_AFTER, backoff::Allowance};
+
+    #[test]
+    fn a_short_failure_timeout_shortens_the_first_delay_between_dials() {
+        let patience = Allowance::of(10_000, Duration::from_secs(6)).patience();
+        assert_eq!(
+            patience.dial_delay(Duration::ZERO),
+            Duration::from_secs(1) / 3
+        );
+    }
+
+    #[test]
+    fn each_wait_grows_with_the_fleet_up_to_its_bound() {
+        for (clients, waits_ms, ping_ms) in [
+            (1999, [2000, 200, 200, 200, 50, 0, 0, 0, 0], Some(900)),
+            (
+                2000,
+                [4000, 400, 1000, 400, 100, 200, 3600, 200, 2000],
+                Some(1800),
+            ),
+            (
+                10_000,
+                [6000, 1000, 4000, 1200, 200, 1000, 11_600, 800, 10_000],
+                None,
+            ),
+            (
+                usize::MAX,
+                [6000, 1000, 4000, 2000, 200, 1800, 11_600, 800, 10_000],
+                None,
+            ),
+        ] {
+            let patience = Allowance::of(clients, FAILED_AFTER).patience();
+            let waits = [
+                patience.answer(),
+                patience.dial_delay(Duration::ZERO),
+                patience.dial_delay(FAILED_AFTER),
+                patience.silent_after(),
+                patience.poll_pause(),
+                patience.leaderless_pause(u64::MAX),
+                patience.longer_search(),
+                patience.late_pause(),
+                patience.unpinged_for(),
+            ];
+            assert_eq!(waits, waits_ms.map(Duration::from_millis), "{clients}");
+            assert_eq!(
+                patience.streams_ping_after(),
+                ping_ms.map(Duration::from_millis)
+            );
+        }
+    }
+}
