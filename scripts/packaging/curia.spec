@@ -34,16 +34,16 @@ getent passwd curia >/dev/null || useradd --system --gid curia --home-dir /var/l
 %post
 # The server is neither started nor restarted: a cluster is upgraded one server at a time.
 [ -e /var/log/curia ] || install -d -o curia -g curia -m 750 /var/log/curia
-[ ! -d /run/systemd/system ] || systemctl daemon-reload
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
 
 %preun
 # The argument is the number of versions that stay installed.
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
-  systemctl disable --now curia-snapshot.service curia.service
+  systemctl disable --now curia-snapshot.service curia.service || :
 fi
 
 %postun
-[ ! -d /run/systemd/system ] || systemctl daemon-reload
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
 
 %files
 /usr/bin/curia
@@ -57,5 +57,6 @@ fi
 # The configuration may hold tokens.
 %dir %attr(750, root, curia) /etc/curia.d
 %dir %attr(750, root, curia) /etc/curia-snapshot.d
-%config(noreplace) /etc/curia.d/curia.hcl
-%config(noreplace) /etc/curia-snapshot.d/snapshot.hcl
+# Without missingok, an upgrade would bring a deleted file back, and with it `bootstrap = true`.
+%config(noreplace, missingok) /etc/curia.d/curia.hcl
+%config(noreplace, missingok) /etc/curia-snapshot.d/snapshot.hcl
