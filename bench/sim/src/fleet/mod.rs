@@ -26,6 +26,8 @@ const ELECTION: Duration = SECOND;
 /// One in so many agents dies, within [`DEATHS_WITHIN`] of the servers' return.
 const DEAD_ONE_IN: usize = 100;
 const DEATHS_WITHIN: Duration = Duration::from_secs(10);
+/// The agents that a modelled server carries. Their heartbeats alone take four fifths of its one executor.
+const SERVER_AGENTS_MAX: usize = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
@@ -288,13 +290,17 @@ fn assert_returns(plan: Plan) {
 fn no_live_agent_fails_and_every_dead_one_does() {
     let setting = |name| Some(std::env::var(name).ok()?.parse::<usize>().expect(name));
     for outage in [Outage::Restart, Outage::PowerCut, Outage::HungMinority] {
-        assert_returns(Plan {
+        let mut plan = Plan {
             seed: setting("FLEET_SEED").map_or(Plan::SMALL.seed, |seed| seed as u64),
             agents: setting("FLEET_AGENTS").unwrap_or(Plan::SMALL.agents),
             servers: setting("FLEET_SERVERS").unwrap_or(Plan::SMALL.servers),
             outage,
             ..Plan::SMALL
-        });
+        };
+        if outage == Outage::HungMinority {
+            plan.agents = plan.agents.min(SERVER_AGENTS_MAX * (plan.servers / 2 + 1));
+        }
+        assert_returns(plan);
     }
 }
 
