@@ -12,16 +12,12 @@ use std::{
 use curia_state::prefetch::prefetch;
 use libmimalloc_sys::mi_free;
 
-/// The largest size that is kept, bytes.
+/// The sizes that are kept, bytes: above the first, and up to the second.
+const BLOCK_BYTES_MIN: usize = 64;
 const BLOCK_BYTES_MAX: usize = 1024;
-/// The classes are mimalloc's, so that rounding a size up wastes nothing. The short ones have 8, 16, 32, 48 and 64 bytes.
-const SHORT_CLASSES: usize = 5;
-const SHORT_BYTES_MAX: usize = 64;
+/// As in mimalloc, so that rounding a size up to its class wastes nothing.
 const CLASSES_PER_DOUBLING: usize = 4;
-const CLASSES: usize =
-    SHORT_CLASSES + CLASSES_PER_DOUBLING * (BLOCK_BYTES_MAX / SHORT_BYTES_MAX).ilog2() as usize;
-/// Most blocks that a thread keeps of a short class: the strings of the records that are applied together.
-const SHORT_BLOCKS_MAX: usize = 256;
+const CLASSES: usize = CLASSES_PER_DOUBLING * (BLOCK_BYTES_MAX / BLOCK_BYTES_MIN).ilog2() as usize;
 /// Most that a thread keeps of one class, bytes: a little more than the rows that are applied together.
 const STACK_BYTES_MAX: usize = 48 * 1024;
 
@@ -42,21 +38,16 @@ impl SizeClass {
     #[inline]
     pub fn of(layout: Layout) -> Option<Self> {
         let last = layout.size().wrapping_sub(1);
-        if last >= BLOCK_BYTES_MAX || layout.align() > align_of::<usize>() {
+        if !(BLOCK_BYTES_MIN..BLOCK_BYTES_MAX).contains(&last)
+            || layout.align() > align_of::<usize>()
+        {
             return None;
         }
-        if last < SHORT_BYTES_MAX {
-            let index = usize::from(last >= 8) + last / 16;
-            return Some(Self {
-                index,
-                bytes: (16 * index).max(8),
-            });
-        }
-        let doublings = (last.ilog2() - SHORT_BYTES_MAX.ilog2()) as usize;
+        let doublings = (last.ilog2() - BLOCK_BYTES_MIN.ilog2()) as usize;
         let step_bits = last.ilog2() - CLASSES_PER_DOUBLING.ilog2();
         let steps = last >> step_bits;
         Some(Self {
-            index: SHORT_CLASSES + doublings * CLASSES_PER_DOUBLING + steps % CLASSES_PER_DOUBLING,
+            index: doublings * CLASSES_PER_DOUBLING + steps % CLASSES_PER_DOUBLING,
             bytes: (steps + 1) << step_bits,
         })
     }
@@ -82,12 +73,10 @@ impl SizeClass {
         let push = |stacks: &[Stack; CLASSES]| {
             let stack = &stacks[self.index];
             let bytes = stack.bytes.get() + self.bytes;
-            match self.bytes {
-                ..=SHORT_BYTES_MAX if bytes > SHORT_BLOCKS_MAX * self.bytes => return false,
-                ..=SHORT_BYTES_MAX => {}
-                _ if bytes > STACK_BYTES_MAX => return false,
-                _ => prefetch(block, self.bytes),
+            if bytes > STACK_BYTES_MAX {
+                return false;
             }
+            prefetch(block, self.bytes);
             // SAFETY: the block is ours, and its size and alignment suffice for a pointer.
             unsafe { block.cast::<*mut u8>().write(stack.top.replace(block)) };
             stack.bytes.set(bytes);
@@ -145,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_classes_are_those_of_mimalloc() {
-        let sizes = 1..=BLOCK_BYTES_MAX;
+        let sizes = BLOCK_BYTES_MIN + 1..=BLOCK_BYTES_MAX;
         let mut classes = Vec::from_iter(sizes.clone().map(|it| class(it).unwrap()));
         assert!(
             sizes
@@ -154,7 +143,10 @@ mod tests {
         );
         classes.dedup();
         assert!(classes.iter().map(|it| it.index).eq(0..CLASSES));
-        assert_eq!([0, BLOCK_BYTES_MAX + 1].map(class), [None; 2]);
+        assert_eq!(
+            [0, BLOCK_BYTES_MIN, BLOCK_BYTES_MAX + 1].map(class),
+            [None; 3]
+        );
         assert_eq!(SizeClass::of(Layout::new::<[u128; 8]>()), None);
     }
 
@@ -170,20 +162,9 @@ mod tests {
     }
 
     #[test]
-    fn short_blocks_are_kept_up_to_short_blocks_max() {
-        let blocks = Vec::from_iter((0..2 * SHORT_BLOCKS_MAX).map(Box::new));
-        drop(std::hint::black_box(blocks));
-        let class = class(size_of::<usize>()).unwrap();
-        assert_eq!(
-            std::iter::from_fn(|| class.take()).count(),
-            SHORT_BLOCKS_MAX
-        );
-    }
-
-    #[test]
     fn a_zeroed_or_resized_block_fits_every_size_of_its_class() {
         let mut grown = Vec::<u8>::new();
-        for bytes in 1..=BLOCK_BYTES_MAX {
+        for bytes in BLOCK_BYTES_MIN + 1..=BLOCK_BYTES_MAX {
             drop(vec![1u8; bytes]);
             let zeroed = vec![0u8; bytes];
             assert!(zeroed.iter().all(|it| *it == 0));
