@@ -10,6 +10,7 @@ mod client_identity;
 mod client_kv;
 mod datacenters;
 mod deltas;
+mod large_fleet;
 mod outages;
 mod routes;
 mod server_trouble;

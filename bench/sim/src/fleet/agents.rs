@@ -72,11 +72,15 @@ impl World {
         }
     }
 
+    fn searched_for(&self, agent: usize) -> Duration {
+        self.now - self.agents[agent].searches_since.expect("it has no link")
+    }
+
     pub(super) fn search(&mut self, agent: usize) {
         let mut servers = Vec::from_iter(0..self.plan.servers);
         servers.sort_by_cached_key(|_| self.draw.next());
-        let searched_for = self.now - self.agents[agent].searches_since.expect("it has no link");
-        let delay = self.plan.allowance().patience().dial_delay(searched_for);
+        let patience = self.plan.allowance().patience();
+        let delay = patience.dial_delay(self.searched_for(agent));
         let mut start = self.now;
         for server in servers {
             let dial = self.dial_of(agent, server);
@@ -123,7 +127,8 @@ impl World {
     /// Ends the search's other dials, and waits for the first news on this one.
     pub(super) fn choose(&mut self, dial: Dial) {
         self.agents[dial.agent].deadlines.fill(Duration::ZERO);
-        self.await_answer(dial);
+        let patience = self.plan.allowance().patience();
+        self.give_up_after(dial, patience.first_news(self.searched_for(dial.agent)));
     }
 
     pub(super) fn attach(&mut self, dial: Dial) {

@@ -249,7 +249,7 @@ impl Connector {
             let attached = match self.search.any(&id, last, begun.elapsed()).await {
                 Ok(dialled) => {
                     last = Some(dialled.answer.address);
-                    self.attach(dialled).await
+                    self.attach(dialled, begun.elapsed()).await
                 }
                 Err(_) if self.forget_if_deleted().await => continue,
                 Err(failure) => Err(failure),
@@ -371,8 +371,9 @@ impl Connector {
     }
 
     /// Attaches to a server that a search has found.
-    async fn attach(&self, dialled: Dialled) -> Result<Attached, NoServer> {
-        let attached = self.open_heartbeats(Server::of(&dialled)).await?;
+    async fn attach(&self, dialled: Dialled, searched_for: Duration) -> Result<Attached, NoServer> {
+        let patience = self.search.patience.get().first_news(searched_for);
+        let attached = self.open_heartbeats(Server::of(&dialled), patience).await?;
         if let Some(warning) = dialled.warning {
             log::warn!(target: "agent.client", "{warning}");
         }
@@ -380,7 +381,11 @@ impl Connector {
     }
 
     /// Opens the heartbeat stream, and waits for the first news.
-    async fn open_heartbeats(&self, server: Server) -> Result<Attached, NoServer> {
+    async fn open_heartbeats(
+        &self,
+        server: Server,
+        patience: Duration,
+    ) -> Result<Attached, NoServer> {
         let Server { link, address, .. } = &server;
         let token = self.upstream.agent_token();
         let request = LinkRequest::internal("heartbeat", Bytes::new(), false).with_token(&token);
@@ -397,7 +402,6 @@ impl Connector {
                 _ => Err(STOPPING.to_owned()),
             }
         };
-        let patience = self.search.patience.get().answer();
         let opened = timer::timeout(patience, opened).await;
         let may_be_overload = opened.is_none();
         let late = || Err(format!("no answer within {patience:?}"));

@@ -23,7 +23,7 @@ use curia_membership::{
     Greeting, LinkDetails,
     clients::{
         Choice, KnownServers, ServerAnswer, StaleReads,
-        patience::{DIAL_DELAY, Patience},
+        patience::{DIAL_DELAY, Patience, is_early},
     },
 };
 use curia_runtime::{
@@ -290,8 +290,13 @@ impl ServerSearch {
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
         candidates.retain(|address| !skipped(*address));
-        let is_better = |it: &Dialled| it.has_leader() && known.recognises(&it.answer, &candidates);
-        let found = self.fittest(&candidates, delay, false, is_better).await;
+        let is_own = |it: &Dialled| known.recognises(&it.answer, &candidates);
+        let is_better = |it: &Dialled| it.has_leader() && is_own(it);
+        let is_current = |it: &Dialled| is_better(it) && !it.is_last_resort();
+        // A server without a leader may be about to elect one, and is asked again only after this round.
+        let will_do = |it: &Dialled| is_own(it) && (it.has_leader() || is_early(searched_for));
+        let found = self.first(&candidates, delay, false, is_current, will_do);
+        let found = found.await.or_else(|round| round.fall_back(is_better));
         found.map_err(|round| round.others)
     }
 

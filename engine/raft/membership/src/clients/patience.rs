@@ -22,6 +22,12 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// The hung servers that a search may meet before one that answers: a minority of five.
 const HUNG_SERVERS_MAX: u32 = 2;
 
+/// Whether a search has only begun. Calm servers may then be counting the client's silence, so a server that has hung
+/// must not hold the client up for longer than in a small fleet.
+pub fn is_early(searched_for: Duration) -> bool {
+    searched_for < HEARTBEAT_TIMEOUT
+}
+
 /// The waits in a fleet of some size. The default has those of a small one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Patience {
@@ -32,9 +38,17 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// The wait for each step of a handshake, and for the first news.
+    /// The wait for each step of a handshake, and for the first news on a spare link.
     pub fn answer(self) -> Duration {
         self.stretch(HEARTBEAT_TIMEOUT).min(ANSWER_MAX)
+    }
+
+    /// The wait for the first news of the server that a search has found. No other server is dialled meanwhile.
+    pub fn first_news(self, searched_for: Duration) -> Duration {
+        match is_early(searched_for) {
+            true => HEARTBEAT_TIMEOUT,
+            false => self.answer(),
+        }
     }
 
     /// How long a dial is the only new one, unless it ends sooner. After an outage, all servers are busy alike.
@@ -101,6 +115,15 @@ mod tests {
             patience.dial_delay(Duration::ZERO),
             Duration::from_secs(1) / 3
         );
+    }
+
+    #[test]
+    fn a_server_that_hangs_after_its_hello_leaves_time_for_the_next() {
+        let patience = Allowance::of(10_000, FAILED_AFTER).patience();
+        let found_after = patience.dial_delay(Duration::ZERO);
+        let silence = HEARTBEAT_INTERVAL + found_after + patience.first_news(found_after);
+        assert!(silence + found_after < FAILED_AFTER, "{silence:?}");
+        assert_eq!(patience.first_news(HEARTBEAT_TIMEOUT), ANSWER_MAX);
     }
 
     #[test]

@@ -206,7 +206,7 @@ impl Connector {
                     || self.spares.link_to(server).is_some()
             };
             match self.search.with_leader(has_link, begun.elapsed()).await {
-                Ok(dialled) => match self.attach(dialled).await {
+                Ok(dialled) => match self.attach(dialled, begun.elapsed()).await {
                     Ok(attached) if attached.cluster.reaches_leader => return Ok(attached),
                     Ok(attached) => self.keep_as_spare(current, attached.server),
                     Err(_) => {}
@@ -263,7 +263,8 @@ impl Connector {
             was_fit: self.spares.is_fit(address),
             link: self.spares.link_to(address)?,
         };
-        Box::pin(self.open_heartbeats(server)).await.ok()
+        let patience = self.search.patience.get().answer();
+        Box::pin(self.open_heartbeats(server, patience)).await.ok()
     }
 
     /// Waits until the news of the cluster meet a condition.
