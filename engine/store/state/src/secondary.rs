@@ -170,9 +170,19 @@ impl<R> Secondary<R> {
     {
         debug_assert!(!self.def.attributes.unique);
         (self.def.keys_of(row, &mut self.going)).expect("a stored row fits its indexes");
-        if change(row) {
-            (self.def.keys_of(row, &mut self.coming)).expect("an amended row fits its index");
-            self.apply(row.key());
+        if !change(row) {
+            return;
+        }
+        (self.def.keys_of(row, &mut self.coming)).expect("an amended row fits its index");
+        match (self.going.only(), self.coming.only()) {
+            // The entry keeps its memory, unless a view has it too.
+            (Some(old), Some(new)) if old.len() == new.len() => {
+                let old = IndexEntry::encode(old, row.key(), &mut self.buffer);
+                let mut entry = self.entries.remove_present(old);
+                Rc::make_mut(&mut entry.0)[..new.len()].copy_from_slice(new);
+                self.entries.insert(entry);
+            }
+            _ => self.apply(row.key()),
         }
     }
 

@@ -172,6 +172,12 @@ impl Keys {
         self.keys[..self.count].iter().map(Key::as_bytes)
     }
 
+    /// The key, if there is exactly one.
+    #[inline]
+    pub(crate) fn only(&self) -> Option<&[u8]> {
+        (self.count == 1).then(|| self.keys[0].as_bytes())
+    }
+
     /// Whether `key` is present. The keys must be sorted.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.keys[..self.count]

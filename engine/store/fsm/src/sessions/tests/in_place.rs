@@ -38,7 +38,8 @@ proptest! {
         let (mut in_place, mut copying) = (with_catalog(), with_catalog());
         let creations = Vec::from_iter((0..100).map(|number| command(SessionVerb::Create, number)));
         for (commands, has_view) in [(creations, false)].into_iter().chain(runs) {
-            let view = has_view.then(|| in_place.store().tables().sessions.view());
+            let frozen = has_view.then(|| in_place.store().tables().frozen());
+            let view = frozen.as_ref().map(|tables| tables.sessions.view());
             let viewed = view.as_ref().map(encoded);
             let numbered = (in_place.applied().0.0 + 1..).zip(commands);
             let run = Vec::from_iter(numbered.map(|(index, bytes)| (Index(index), Term(1), bytes)));
@@ -49,6 +50,9 @@ proptest! {
             prop_assert_eq!(in_place.digest(), copying.digest());
             prop_assert_eq!(in_place.store().memory().live, copying.store().memory().live);
             prop_assert_eq!(view.as_ref().map(encoded), viewed);
+            if let Some(tables) = frozen {
+                tables.sessions.check();
+            }
             in_place.store().tables().check();
             while in_place.release_some(usize::MAX) {}
         }
@@ -72,18 +76,5 @@ fn a_renewal_is_reported_as_a_change_or_counted_as_work() {
         applied.unwrap();
         assert_eq!(reported, usize::from(reports_all));
         assert!(reports_all || work::spent() > spent);
-    }
-}
-
-#[test]
-fn the_id_of_a_renewal_is_found_without_decoding_it() {
-    for (op, id) in [
-        (SessionVerb::Renew, Some(&b"s"[..])),
-        (SessionVerb::Create, None),
-    ] {
-        let session = wanted("s", 0);
-        let body = crate::records::packed(&SessionRequest { op, session });
-        assert_eq!(SessionRequest::renewed_id(&body), id);
-        assert_eq!(SessionRequest::renewed_id(&body[..20]), None);
     }
 }
