@@ -400,6 +400,10 @@ fn apply(
     digests: &DigestHistory,
     scratch: &mut Vec<u8>,
 ) -> Result<Outcome, FsmError> {
+    if let Some(Ok(id)) = sessions::renewal::renewed_id(&command).map(str::from_utf8) {
+        let ok = sessions::clock::renew(txn, id);
+        return Ok(Outcome::Done { ok });
+    }
     let index = Index(log_index.0 + txn.index_offset());
     let unknown = |source| FsmError::UnknownCommand {
         index: log_index,

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use curia_state::Txn;
-use wire::{Command, Index, RecordKind, Term, WireError};
+use wire::{Command, Index, Term, WireError};
 
-use crate::sessions::SessionRequest;
+use crate::sessions::renewal::renewed_id;
 
 /// An entry and its command; `None` for an entry without one.
 pub(crate) type Decoded<'a> = (Index, Term, Result<Option<Command<'a>>, WireError>);
@@ -55,9 +55,7 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
             });
             prefetch(txn, keys);
             let ids = self.group.iter().filter_map(|(.., command)| match command {
-                Ok(Some(Command::Record(record))) if record.kind == RecordKind::Session => {
-                    SessionRequest::renewed_id(record.body)
-                }
+                Ok(Some(command)) => renewed_id(command),
                 _ => None,
             });
             // An id in lower case is the start of its primary key, which suffices for a hint.

@@ -15,6 +15,7 @@ pub mod delays;
 pub(crate) mod ends;
 pub(crate) mod health;
 pub(crate) mod locks;
+pub(crate) mod renewal;
 pub mod shards;
 
 use std::collections::VecDeque;
@@ -97,20 +98,6 @@ canonical_struct!(SessionRequest {
     op: "Op",
     session: "Session",
 });
-
-impl SessionRequest {
-    /// The session's id, if `body` begins as a canonical renewal does.
-    pub(crate) fn renewed_id(mut body: &[u8]) -> Option<&[u8]> {
-        let rest = &mut body;
-        canonical::Header::MAP.unpack(rest)?;
-        canonical::skip_name("Op", rest)?;
-        canonical::skip_name(SessionVerb::Renew.name(), rest)?;
-        canonical::skip_name("Session", rest)?;
-        canonical::Header::MAP.unpack(rest)?;
-        canonical::skip_name("ID", rest)?;
-        canonical::unpack_text(rest)
-    }
-}
 
 /// Applies a session command at `index`; `Err` is Consul's error message.
 pub(crate) fn apply(

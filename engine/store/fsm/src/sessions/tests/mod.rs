@@ -17,6 +17,7 @@ mod level_2;
 mod level_7;
 mod noted_ends;
 mod outliving;
+mod renewal;
 
 const NODES: [&str; 2] = ["alpha", "Beta"];
 const CHECKS: [&str; 2] = ["serfHealth", "disk"];
