@@ -44,6 +44,12 @@ impl Allowance {
         Duration::from_secs(self.pause_s).clamp(SHORT_PAUSE_MAX, LONG_PAUSE_MAX)
     }
 
+    /// The least size of a fleet that has this allowance.
+    pub fn clients_min(self) -> u32 {
+        let clients = self.pause_s.saturating_mul(CLIENTS_PER_SECOND as u64);
+        clients.try_into().unwrap_or(u32::MAX)
+    }
+
     /// How long the clients wait for a server.
     pub fn patience(self) -> Patience {
         let steps = self.pause_s.try_into().unwrap_or(u32::MAX);
@@ -129,6 +135,13 @@ mod tests {
         assert_eq!(provisional.or(Allowance::default()), provisional);
         for told in [Allowance::default(), Allowance::of(10, FAILED_AFTER)] {
             assert_eq!(told.or(former), told);
+        }
+    }
+
+    #[test]
+    fn an_allowance_tells_the_size_of_a_large_fleet() {
+        for (clients, least) in [(1999, 0), (11_000, 10_000), (usize::MAX, u32::MAX)] {
+            assert_eq!(Allowance::of(clients, FAILED_AFTER).clients_min(), least);
         }
     }
 

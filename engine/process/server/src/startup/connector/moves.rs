@@ -104,7 +104,10 @@ impl Connector {
 
     /// Waits until the current server has more than its share of the clients, and another one has less.
     async fn less_loaded(&self, current: &Server) -> Attached {
-        let mut all_clients = 0;
+        // After an outage, a whole fleet would otherwise survey the servers while it is still attaching.
+        let mut all_clients = self
+            .upstream
+            .cluster(|cluster| cluster.allowance.clients_min());
         loop {
             sleep(choice::balance_pause(all_clients, random_u64())).await;
             let servers = self.upstream.cluster(|cluster| cluster.servers.len());
