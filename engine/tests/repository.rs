@@ -611,9 +611,12 @@ const COMPARISONS: &str = ".contains( .starts_with( .ends_with( .strip_prefix( .
     .trim_end_matches( .find( .rfind( .split( .split_once( .rsplit_once( .includes( .startsWith( \
     .endsWith( .indexOf( .match( .search( == !=";
 
-/// Whether a text has words and spaces, unlike a key, a path or a name.
+/// Whether a text has words and spaces, unlike a key, a path or a name. A continued line's indentation is no part of it.
 fn is_prose(text: &str) -> bool {
-    text.contains(' ') && text.contains(char::is_alphabetic)
+    let mut continued = text.split("\\\n");
+    let first = continued.next();
+    let mut lines = first.into_iter().chain(continued.map(str::trim_start));
+    lines.any(|line| line.contains(' ')) && text.contains(char::is_alphabetic)
 }
 
 /// The content of the string literal that `code` starts with, up to its first quote.
@@ -706,6 +709,7 @@ fn comparisons_with_messages_are_found_in_rust_and_javascript() {
         (r#"match why.starts_with("403") {"#, "403"),
         ("error.to_string()\n    .contains(\n \"gone\")", "gone"),
         (r#"body == b"No leader""#, "No leader"),
+        ("body == \"No \\\n  leader\"", "No \\\n  leader"),
         (r#""No leader" != text"#, "No leader"),
         (r#"Some("No leader") => retry(),"#, "No leader"),
         (
@@ -722,6 +726,7 @@ fn comparisons_with_messages_are_found_in_rust_and_javascript() {
         r#"const GONE: &str = "is gone"; why.contains(texts::GONE) || why === texts.GONE"#,
         r#"path.starts_with("/v1/") && line.split(" ").count() == 2"#,
         r#"Kind::Gone => "is gone","#,
+        "body == b\"Name\\\n  Node\"",
         r#"say("==> Saved it"); say("more")"#,
     ] {
         assert!(compared(code).is_empty(), "{code}");
