@@ -188,16 +188,18 @@ impl<T: Record> RecordRow<T> {
         if key.len() > RECORD_KEY_BYTES_MAX {
             return Err(RecordError::Key { bytes: key.len() });
         }
-        let mut parts = Parts {
+        // Measured in its final place, which saves a copy of the record.
+        let mut parts = Rc::new(Parts {
             key: key.as_bytes().into(),
             bytes: OnceCell::new(),
             digest: 0,
             encoded_bytes: 0,
             heap_bytes: 0,
             record,
-        };
-        parts.measure(bytes)?;
-        Ok(Self(Rc::new(parts)))
+        });
+        let own = Rc::get_mut(&mut parts).expect("a new row has one holder");
+        own.measure(bytes)?;
+        Ok(Self(parts))
     }
 
     /// Changes the record, or a copy if the row has other holders. Returns what `change` does: whether it differs now.
