@@ -16,7 +16,9 @@ use std::{
 
 use clap::Args;
 use curia_membership::clients::advice::AclMode;
-use curia_runtime::{executor::spawn_thread, security::Security, spawn_local, timer::sleep};
+use curia_runtime::{
+    executor::spawn_thread, pacing, security::Security, spawn_local, timer::sleep,
+};
 use curia_tls::{
     Settings,
     pem::{self, FileError, Identity},
@@ -141,6 +143,7 @@ async fn simulate(
     acl_mode: AclMode,
     shared: Arc<Mutex<Shared>>,
 ) {
+    pacing::disable();
     let mut agents: Vec<Rc<Agent>> = Vec::new();
     let (first, mut reading, watching) = (plan.numbers.start, 0, Rc::new(Cell::new(0u32)));
     loop {

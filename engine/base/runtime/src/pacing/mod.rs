@@ -61,6 +61,7 @@ struct Pacer {
     account: RefCell<Option<Arc<Account>>>,
     /// A bit for each kind that has run in this round, has a debt or has waiting tasks.
     active: Cell<u16>,
+    is_disabled: Cell<bool>,
 }
 
 thread_local! {
@@ -72,6 +73,7 @@ thread_local! {
             since_ns: Cell::new(0),
             account: RefCell::new(None),
             active: Cell::new(0),
+            is_disabled: Cell::new(false),
         })
     };
 }
@@ -155,6 +157,12 @@ pub(crate) fn reset() {
     Work::ALL
         .into_iter()
         .for_each(|work| with_queue(work, Queue::forget));
+}
+
+/// Lets no task of this thread wait for a share. A load generator runs many agents on one executor, where the
+/// handshakes of some, which are not paced, would leave the links of the others almost no time.
+pub fn disable() {
+    PACER.with(|pacer| pacer.is_disabled.set(true));
 }
 
 /// The kind of the running task; `None` if it is not paced.
@@ -294,6 +302,9 @@ impl TaskState {
             return true;
         }
         if place.is_none() {
+            if PACER.with(|pacer| pacer.is_disabled.get()) {
+                return true;
+            }
             // Without a ring there are no rounds.
             let Ok(ring) = reactor::ring() else {
                 return true;

@@ -55,6 +55,16 @@ fn many_woken_tasks_keep_their_share_and_their_order() {
 }
 
 #[test]
+fn no_task_waits_for_a_share_after_disable() {
+    run(async {
+        disable();
+        let done = woken_crowd(Work::BlockingQuery, 100).await;
+        let_others_run().await;
+        assert_eq!(done.borrow().len(), 100);
+    });
+}
+
+#[test]
 fn no_kind_waits_for_the_queue_of_another() {
     for (crowd, single) in [(Work::Read, Work::Renewal), (Work::Renewal, Work::Read)] {
         run(async {
