@@ -217,7 +217,7 @@ impl Startup {
         let Some((shard, repair)) = self.repair() else {
             return;
         };
-        let peers = Box::new(repair.peers().clone());
+        let peers = repair.peers();
         match repair.question(&self.log) {
             RepairRequest::Entries(fetch) => {
                 let others = peers.members.iter().map(|member| member.raft_id);
@@ -231,7 +231,10 @@ impl Startup {
                     .push((to, shard, Transfer::SnapshotFetch(fetch)));
             }
         }
-        effects.notices.push(Notice::PeerSet(shard, peers));
+        if !repair.may_be_guessing(&self.log) {
+            let committed = Box::new(peers.clone());
+            effects.notices.push(Notice::PeerSet(shard, committed));
+        }
     }
 
     /// Takes an event during a repair, and returns whether it was useful. Raft messages and all other events that

@@ -16,7 +16,8 @@
 //!   server starts at the newest term reported, with its vote given to itself, and so cannot vote twice.
 //! - *A lost snapshot* is replaced by any snapshot that reaches as far (`snapshot`).
 //! - *A lost peer set* is replaced by the system shard's, which only says whom to ask. If that has ever changed, the
-//!   shard may not have followed yet: the hard state is then put in doubt, so that a leader's set is taken.
+//!   shard may not have followed yet: the hard state is then put in doubt, so that a leader's set is taken. The guess
+//!   is not announced, because a joining server starts with the sets that any member announces.
 //! - *A shard that has lost every record* is treated as having lost its hard state and its whole log.
 //!
 //! Invariant: the doubt is recorded in the log before the first entry is replaced by a leader's. So an
@@ -167,6 +168,12 @@ impl ShardRepair {
     /// The peer set whose members are asked.
     pub fn peers(&self) -> &PeerSet {
         &self.peers
+    }
+
+    /// Whether [`Self::peers`] may be a guess for a lost set. After a restart, the log cannot tell a guess from the
+    /// shard's initial set.
+    pub(crate) fn may_be_guessing(&self, log: &Log) -> bool {
+        self.shard.0 != 0 && self.peers.index == Index(0) && log.hard_state_in_doubt(self.shard)
     }
 
     /// Takes a committed peer set. Returns whether it is newer: then all its voters are asked anew.
