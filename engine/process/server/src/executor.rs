@@ -696,9 +696,10 @@ impl Executor {
         if self.core_channels.index() >= self.place.logs() || self.config.is_client {
             return;
         }
+        let logs = self.place.logs();
         self.event_loop.post(Event::Profile(Box::new(Profile {
-            meta: profile(&in_force.config).meta,
-            ..profile(&self.config)
+            meta: profile(&in_force.config, logs).meta,
+            ..profile(&self.config, logs)
         })));
         let snapshots = snapshot_config(&in_force.config, self.place.identity.server_id());
         self.event_loop.post(Event::Compaction(CompactionBounds {

@@ -356,6 +356,7 @@ fn server_state(view: &View, server: &Server) -> ServerState {
         zone: view.zone(server).unwrap_or_default().to_owned(),
         meta: profile.meta,
         no_vote_reason: view.lack_of_memory(server).unwrap_or_default(),
+        logs: profile.logs,
     }
 }
 

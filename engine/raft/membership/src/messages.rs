@@ -13,7 +13,7 @@ use wire::{Frame, FrameKind, Hello, PeerSet, RequestId, ShardId, WireError};
 use crate::PeerSets;
 use crate::operator::Candidate;
 
-/// The facts about a server that change only with its configuration or its build.
+/// The facts about a server that change only with its configuration, its build or its data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Profile {
@@ -29,6 +29,9 @@ pub struct Profile {
     pub read_replica: bool,
     /// Its `node_meta`.
     pub meta: BTreeMap<String, String>,
+    /// Its number of logs, which is the most executors that its shards can use; `None` up to release 0.8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logs: Option<u16>,
 }
 
 /// The state of the disk that holds a shard's log.

@@ -169,6 +169,8 @@ pub struct ServerState {
     pub meta: BTreeMap<String, String>,
     /// Why autopilot does not promote it, if only an operator can change that; otherwise empty.
     pub no_vote_reason: String,
+    /// Its number of logs; `None` if it has not reported that, or if it or the leader runs release 0.8 or earlier.
+    pub logs: Option<u16>,
 }
 
 /// The progress of an upgrade migration.

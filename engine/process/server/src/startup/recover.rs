@@ -87,7 +87,7 @@ pub(super) fn log_identity(place: &ExecutorSpec, index: u16) -> LogIdentity {
 }
 
 /// What this server reports of itself.
-pub(crate) fn profile(config: &AgentConfig) -> Profile {
+pub(crate) fn profile(config: &AgentConfig, logs: u16) -> Profile {
     Profile {
         name: config.node_name.clone(),
         address: config.server_advertise.to_string(),
@@ -95,6 +95,7 @@ pub(crate) fn profile(config: &AgentConfig) -> Profile {
         feature_level: curia_fsm::FEATURE_LEVEL,
         read_replica: config.membership.read_replica,
         meta: locality::without(&config.node_meta).into_owned(),
+        logs: Some(logs),
     }
 }
 
@@ -217,7 +218,7 @@ impl Opened {
             snapshots: snapshot_config(config, id),
             history_bytes_max: place.memory.history_bytes(system.shards) as usize,
             membership: Settings {
-                profile: profile(config),
+                profile: profile(config, place.logs()),
                 autopilot: config.autopilot.config(),
                 failed_after_ns: SILENCE_NS_MAX,
                 reconnect_timeout_ns: reconnect_timeout.as_nanos().try_into().unwrap_or(u64::MAX),
