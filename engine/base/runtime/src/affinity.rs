@@ -11,6 +11,9 @@
 use std::{fs, sync::OnceLock, thread::available_parallelism};
 
 use glommio::Placement;
+use rustix::thread::{CpuSet, sched_setaffinity};
+
+use crate::executor::Backend;
 
 // Both are cached at their first use: a pinned thread, and the threads that it starts, see only one processor.
 static GIVEN: OnceLock<Vec<usize>> = OnceLock::new();
@@ -49,6 +52,19 @@ pub fn placement(executor: usize, floats: bool) -> Placement {
     match pinned(executor, given(), floats, usable_cpus()) {
         Some(processor) => Placement::Fixed(processor),
         None => Placement::Unbound,
+    }
+}
+
+/// Pins the running executor with this number, as [`placement`] would have at its start.
+pub fn pin(executor: usize) {
+    let floats = Backend::current() == Backend::Epoll;
+    let processor = pinned(executor, given(), floats, usable_cpus());
+    if let Some(processor) = processor.filter(|processor| *processor < CpuSet::MAX_CPU) {
+        let mut only = CpuSet::new();
+        only.set(processor);
+        if let Err(error) = sched_setaffinity(None, &only) {
+            log::warn!(target: "agent", "executor {executor} runs on any CPU, because CPU {processor} is refused: {error}");
+        }
     }
 }
 

@@ -8,6 +8,7 @@ mod client;
 pub mod dns;
 mod http_connections;
 mod lifecycle;
+mod logs;
 mod own_address;
 
 use std::{
@@ -80,7 +81,9 @@ use crate::{
         connector::Connector,
         discovery,
         error::{Context, StartError},
-        host, other_clusters,
+        host,
+        logs::warn_of_mismatch,
+        other_clusters,
         recover::{ExecutorSpec, Opened, RepairTransport, profile, snapshot_config, tick},
         systemd,
     },
@@ -118,8 +121,8 @@ pub struct Executor {
     /// The configuration at the start. Reloaded settings are stored where they take effect.
     config: AgentConfig,
     reload: Arc<Reload>,
-    /// The generation of the last configuration that was applied here.
-    generation: Cell<u64>,
+    /// The last reloaded configuration that was applied here.
+    reloaded: RefCell<Option<Arc<InForce>>>,
     /// The feature level that this configuration holds.
     held_level: Cell<Option<u32>>,
     /// HTTP connections by client; only the first executor counts.
@@ -176,7 +179,7 @@ impl Executor {
             ring.map_err(|error| StartError::explained(host::io_uring_error(&error), error))?;
         let core_channels = CoreChannels::new(ends);
         let greeter = greeter(&config, &place, core_channels.index(), status_cache.clone());
-        let peers = PeerPool::new(greeter.clone(), core_channels.index() < place.logs());
+        let peers = PeerPool::new(greeter.clone(), place.logs.clone());
         // A server that rejoins after it has left must not become a founder of another cluster.
         let may_inherit = !config.membership.read_replica && place.departure.is_none();
         let bootstrap_state =
@@ -187,7 +190,7 @@ impl Executor {
             Rc::clone(&core_channels),
             peers,
             status_cache.clone(),
-            place.logs(),
+            place.logs.clone(),
             config.crossing_batch_max,
         );
         let info = server_info(&config, &place, status_cache);
@@ -237,7 +240,7 @@ impl Executor {
             held_level: Cell::new(hold::level(&config.node_meta)),
             config,
             reload,
-            generation: Cell::new(0),
+            reloaded: RefCell::default(),
             shed_to: Cell::new(0),
             dns: RefCell::default(),
             place,
@@ -383,9 +386,7 @@ impl Executor {
         let _balancing = curia_runtime::spawn_local(Rc::clone(&self).balance_http());
         let serving = async {
             let index = self.core_channels.index();
-            if index < self.place.logs() {
-                (self.has_cluster.wait().or(self.stopping.wait())).await;
-            }
+            (self.has_cluster.wait().or(self.stopping.wait())).await;
             if index >= self.place.logs() || !self.has_cluster.is_set() {
                 self.serve_connections_only().await;
                 return Ok(());
@@ -434,10 +435,14 @@ impl Executor {
         discovery::refuse_copy(&self.config, &self.greeter, &system)
             .await
             .context(format_args!("-data-dir: {}", self.place.path.display()))?;
+        warn_of_mismatch(&self.config, system.shards, self.place.logs());
+        self.adapt_to_logs();
+        self.has_cluster.set();
         let cluster = system.clone();
         self.core_channels.run_on_others(|other: Rc<Self>| {
             other.router.set_shards(cluster.shards);
             other.cluster.replace(cluster);
+            other.adapt_to_logs();
             other.has_cluster.set();
         });
         let event_loop = Rc::clone(&self.event_loop);
@@ -670,12 +675,13 @@ impl Executor {
     }
 
     /// Applies the reloadable settings.
-    fn configure(&self, in_force: &InForce) {
+    fn configure(&self, in_force: &Arc<InForce>) {
         // Concurrent reloads may arrive in either order.
-        if in_force.generation <= self.generation.get() {
+        let applied = self.reloaded.borrow().as_ref().map(|last| last.generation);
+        if applied >= Some(in_force.generation) {
             return;
         }
-        self.generation.set(in_force.generation);
+        self.reloaded.replace(Some(Arc::clone(in_force)));
         self.held_level.set(hold::level(&in_force.config.node_meta));
         let http = in_force.config.http;
         self.configure_http(&in_force.config);
@@ -693,6 +699,11 @@ impl Executor {
             let all = Configured::of(&in_force.config);
             curia_runtime::spawn_local(async move { agent.configure(&meta, all).await }).detach();
         }
+        self.configure_shards(in_force);
+    }
+
+    /// Passes the reloadable settings to this executor's shards, if it has any.
+    fn configure_shards(&self, in_force: &InForce) {
         if self.core_channels.index() >= self.place.logs() || self.config.is_client {
             return;
         }
@@ -787,16 +798,17 @@ fn greeter(
         http_address: (config.http_address()).map_or(String::new(), |address| address.to_string()),
         datacenter: own.datacenter,
         lane,
-        lanes: place.logs(),
         expect: own.expect,
         ..Hello::default()
     };
+    let logs = place.logs.clone();
     Greeter {
         directory: place.directory.clone(),
         bind: config.server_bind.ip(),
         security: Security::new(&config.security.settings),
         hello: Rc::new(move || Hello {
             leader: status_cache.status(ShardId(0)).leader,
+            lanes: logs.get(),
             ..hello.clone()
         }),
     }

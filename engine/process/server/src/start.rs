@@ -45,7 +45,7 @@ use crate::{
         cluster_key,
         error::{Context, StartError},
         executors::{self, Worker},
-        host, https,
+        host, https, logs,
         outage::apply_peers_file,
         recover::ExecutorSpec,
         rejoin,
@@ -63,7 +63,7 @@ pub fn run_agent(
 ) -> Result<(), StartError> {
     config.check_cluster_key(false)?;
     let descriptors = getrlimit(Resource::Nofile);
-    let mut choice = host::prepare(config.executors, config.io_backend)?;
+    let mut choice = host::prepare(logs::executors_max(&config), config.io_backend)?;
     let mut as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
     let path = match (&config.data_dir, &temporary) {
@@ -93,8 +93,7 @@ pub fn run_agent(
         }
     }
     standby::release_read_capability()?;
-    let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
-    let mut data = open_data_dir(&path, &config, wanted_logs)?;
+    let mut data = open_data_dir(&path, &config, logs::guess(&config))?;
     data.hold_until_exit()
         .context(format_args!("-data-dir: {}", path.display()))?;
     if config.is_client && data.identity().cluster_id.is_some() {
@@ -107,14 +106,7 @@ pub fn run_agent(
     if temporary.is_none() && !config.is_client {
         host::check_file_system(&path);
     }
-    let logs = data.identity().logs.len();
-    config.executors = crate::startup::memory::executors(&config, logs as u16);
-    if logs > usize::from(config.executors) {
-        return Err(StartError::from(format!(
-            "-executors={}: the data directory has {logs} logs, each of which needs an executor; start with -executors={logs} or more",
-            config.executors
-        )));
-    }
+    let log_count = logs::prepare(&mut data, &mut config);
     https::serve_watches(&mut config, data.path());
     let (listeners, _socket_files) =
         ports.map_or_else(|| listen(&mut config, &mut closed_ports), Ok)?;
@@ -164,9 +156,10 @@ pub fn run_agent(
         )?),
         fronts: Arc::new(Fronts::new(
             config.executors,
-            logs as u16,
+            log_count.clone(),
             config.executors_chosen,
         )),
+        logs: log_count,
         native_requests: Default::default(),
         token_lookups,
         audit,
@@ -180,9 +173,8 @@ pub fn run_agent(
     if !config.is_client {
         apply_peers_file(&config, &place)?;
     }
-    // Unless every executor has shards, some processors are idle, and the scheduler should be free to use them.
-    let is_pinned =
-        !config.executors_chosen && !config.is_client && place.logs() >= config.executors;
+    // The executors of a new server are pinned once it has joined.
+    let is_pinned = place.identity.cluster_id.is_some() && logs::are_pinned(&config, place.logs());
     let (executor, workers) =
         choice.attempt(|backend| executors::make_all(config.executors, is_pinned, backend))?;
     choice.log();

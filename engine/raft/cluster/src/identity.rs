@@ -273,6 +273,17 @@ impl DataDir {
         Ok(())
     }
 
+    /// Sets the number of logs of a directory that has no cluster. The first logs keep their names. Nothing is
+    /// written until [`Self::join_cluster`] or [`Self::save`].
+    #[doc(hidden)]
+    pub fn resize_logs(&mut self, logs: u16) {
+        assert!(
+            self.identity.cluster_id.is_none() && logs > 0,
+            "shards stay in their logs"
+        );
+        self.identity.logs.resize_with(logs.into(), new_log_name);
+    }
+
     /// Writes, durably, another datacenter into a directory that has no cluster.
     #[doc(hidden)]
     pub fn change_datacenter(&mut self, datacenter: &str) -> Result<(), IdentityError> {
@@ -412,16 +423,18 @@ fn new_identity(
         node_id: node_id.to_string(),
         raft_id: random_u64().max(1),
         datacenter: datacenter.to_owned(),
-        logs: (0..logs)
-            .map(|_| LogName {
-                id: random_u64(),
-                salt: random_u64(),
-            })
-            .collect(),
+        logs: (0..logs).map(|_| new_log_name()).collect(),
         cluster_id: None,
         bootstrap: None,
         checksum: String::new(),
     })
+}
+
+fn new_log_name() -> LogName {
+    LogName {
+        id: random_u64(),
+        salt: random_u64(),
+    }
 }
 
 fn read_identity(file: &Path) -> Result<Identity, IdentityError> {

@@ -32,7 +32,9 @@ use super::{
     backpressure::Backpressure, calls::Calls, leader_changes::LeaderChanges, mailbox::Mailbox,
     raft_frames::RaftFrames, status::StatusCache,
 };
-use crate::transport::{cross_core::CoreChannels, greeter::SharedDirectory, peers::PeerPool};
+use crate::transport::{
+    cross_core::CoreChannels, greeter::SharedDirectory, log_count::LogCount, peers::PeerPool,
+};
 
 /// Reads the core between two turns.
 type Inspection = Box<dyn FnOnce(&Core)>;
@@ -46,8 +48,7 @@ pub struct EventLoop {
     pub(super) calls: Calls,
     /// The channels to the other executors.
     pub channels: Rc<CoreChannels>,
-    /// The number of executors that have a log and shards. Shard `s` is on executor `s mod logs`.
-    logs: u16,
+    logs: LogCount,
     inspections: RefCell<Vec<Inspection>>,
     /// The leader of each shard, as the shard's executor has last published it.
     leaders: RefCell<Vec<Leader>>,
@@ -85,7 +86,7 @@ impl EventLoop {
         channels: Rc<CoreChannels>,
         peers: PeerPool,
         status_cache: StatusCache,
-        logs: u16,
+        logs: LogCount,
         batch_max: usize,
     ) -> Rc<Self> {
         Rc::new(Self {
@@ -94,7 +95,7 @@ impl EventLoop {
             waker: RefCell::default(),
             calls: Calls::new(batch_max),
             channels,
-            logs: logs.max(1),
+            logs,
             inspections: RefCell::default(),
             leaders: RefCell::default(),
             is_running: Cell::new(false),
@@ -109,9 +110,14 @@ impl EventLoop {
         })
     }
 
+    /// The number of executors that have a log and shards.
+    pub fn logs(&self) -> u16 {
+        self.logs.get()
+    }
+
     /// The executor that a shard is on.
     pub fn executor_of(&self, shard: ShardId) -> u16 {
-        shard.0 % self.logs
+        shard.0 % self.logs()
     }
 
     /// The ring of this executor.
@@ -195,7 +201,7 @@ impl EventLoop {
         if self.directory_generation.replace(generation) != generation {
             let (peers, sets) = self.directory().with(|it| (it.peers(), it.sets().clone()));
             self.peers.set_peers(peers);
-            if self.channels.index() < self.logs {
+            if self.channels.index() < self.logs() {
                 self.post(Event::PeerSets(sets));
                 if let Some(index) = self.directory().with(|directory| directory.missed_change()) {
                     self.post(Event::MissedChange(index));

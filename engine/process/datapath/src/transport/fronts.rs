@@ -12,6 +12,8 @@ use std::sync::{
 
 use curia_runtime::cpu_usage::Usage;
 
+use super::log_count::LogCount;
+
 /// Executors for each log from which those with a log are left to their shards.
 const EXECUTORS_PER_LOG_MIN: u16 = 4;
 /// Fronts for each log that take connections to the server port, with default flags: so many saturate a shard.
@@ -58,7 +60,7 @@ impl Load {
 #[derive(Debug)]
 pub struct Fronts {
     loads: Box<[Load]>,
-    logs: u16,
+    logs: LogCount,
     is_count_chosen: bool,
     http_placed: AtomicUsize,
     port_placed: AtomicUsize,
@@ -66,10 +68,10 @@ pub struct Fronts {
 
 impl Fronts {
     /// For `executors`, of which the first `logs` have shards. `is_count_chosen`: `-executors` was given.
-    pub fn new(executors: u16, logs: u16, is_count_chosen: bool) -> Self {
+    pub fn new(executors: u16, logs: impl Into<LogCount>, is_count_chosen: bool) -> Self {
         Self {
             loads: (0..executors).map(|_| Load::default()).collect(),
-            logs: logs.max(1),
+            logs: logs.into(),
             is_count_chosen,
             http_placed: AtomicUsize::new(0),
             port_placed: AtomicUsize::new(0),
@@ -82,15 +84,15 @@ impl Fronts {
 
     /// The first executor that is a front; all later ones are.
     fn first(&self) -> u16 {
-        match self.executors() >= EXECUTORS_PER_LOG_MIN * self.logs {
-            true => self.logs,
+        match self.executors() >= EXECUTORS_PER_LOG_MIN * self.logs.get() {
+            true => self.logs.get(),
             false => 0,
         }
     }
 
     /// Whether HTTP connections move with the load.
     pub fn is_adaptive(&self) -> bool {
-        !self.is_count_chosen && self.logs == 1
+        !self.is_count_chosen && self.logs.get() == 1
     }
 
     fn round_robin(&self, placed: &AtomicUsize, fronts_max: u16) -> u16 {
@@ -103,13 +105,13 @@ impl Fronts {
         match self.is_count_chosen {
             true => self.round_robin(&self.port_placed, u16::MAX),
             false if self.is_adaptive() && self.first() == 0 => 0,
-            false => self.round_robin(&self.port_placed, PORT_FRONTS_PER_LOG_MAX * self.logs),
+            false => self.round_robin(&self.port_placed, PORT_FRONTS_PER_LOG_MAX * self.logs.get()),
         }
     }
 
     /// The executor with the shards that another server has on its executor `lane`, if both have as many logs.
     pub fn for_lane(&self, lane: u16) -> u16 {
-        lane % self.logs
+        lane % self.logs.get()
     }
 
     /// The executor that serves DNS: the front that gets other connections last.

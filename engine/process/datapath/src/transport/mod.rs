@@ -8,4 +8,5 @@ pub mod greeter;
 pub mod lines;
 pub mod link;
 pub(crate) mod link_limit;
+pub mod log_count;
 pub mod peers;

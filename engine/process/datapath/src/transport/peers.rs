@@ -34,6 +34,7 @@ use wire::{Frame, FrameDecoder, FrameKind, Role, ServerId, ShardId};
 use super::{
     forwarder::{Forwarder, NotSent},
     greeter::{Greeted, Greeter},
+    log_count::LogCount,
 };
 
 /// Bytes waiting for a peer that does not read, beyond which messages to it are dropped.
@@ -91,11 +92,22 @@ struct Peer {
 
 struct Inner {
     greeter: Greeter,
-    /// The connections that are kept to each server.
-    kept: &'static [Purpose],
+    executor: u16,
+    logs: LogCount,
     peers: RefCell<BTreeMap<ServerId, Rc<Peer>>>,
     notify: RefCell<Option<Notify>>,
     notify_greeted: RefCell<Option<Notify>>,
+}
+
+impl Inner {
+    /// The connections that are kept to each server.
+    fn kept(&self) -> &'static [Purpose] {
+        match self.executor {
+            0 => &[Purpose::Raft, Purpose::Forwarding, Purpose::Reports],
+            executor if executor < self.logs.get() => &[Purpose::Raft, Purpose::Forwarding],
+            _ => &[],
+        }
+    }
 }
 
 /// Connections of one executor to all other servers.
@@ -104,15 +116,11 @@ pub struct PeerPool(Rc<Inner>);
 
 impl PeerPool {
     /// An empty pool.
-    pub fn new(greeter: Greeter, has_shards: bool) -> Self {
-        let kept: &[Purpose] = match (has_shards, (greeter.hello)().lane) {
-            (false, _) => &[],
-            (true, 0) => &[Purpose::Raft, Purpose::Forwarding, Purpose::Reports],
-            (true, _) => &[Purpose::Raft, Purpose::Forwarding],
-        };
+    pub fn new(greeter: Greeter, logs: LogCount) -> Self {
         Self(Rc::new(Inner {
+            executor: (greeter.hello)().lane,
             greeter,
-            kept,
+            logs,
             peers: RefCell::default(),
             notify: RefCell::default(),
             notify_greeted: RefCell::default(),
@@ -154,7 +162,7 @@ impl PeerPool {
                 None => {
                     let peer = Rc::new(Peer::new(address));
                     peers.insert(id, Rc::clone(&peer));
-                    for &purpose in self.0.kept {
+                    for &purpose in self.0.kept() {
                         let (inner, peer) = (Rc::clone(&self.0), Rc::clone(&peer));
                         curia_runtime::spawn_local(keep(inner, id, peer, purpose)).detach();
                     }
@@ -223,7 +231,7 @@ impl PeerPool {
         payload: Bytes,
     ) -> Result<ReplyStream, NotSent> {
         let forwarder = self.forwarder(to).ok_or(NotSent)?;
-        if self.0.kept.is_empty() && forwarder.write_buffer().is_none() {
+        if self.0.kept().is_empty() && forwarder.write_buffer().is_none() {
             Box::pin(timer::timeout(DIAL_TIMEOUT, self.dial(to))).await;
         }
         forwarder.forward(kind, shard, payload).await

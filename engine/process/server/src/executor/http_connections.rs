@@ -128,6 +128,8 @@ impl Executor {
     /// Moves this executor's active connections to others while that helps.
     pub(super) async fn balance_http(self: Rc<Self>) {
         let (fronts, own) = (&self.place.fronts, self.core_channels.index());
+        // Only then is the number of logs final.
+        self.has_cluster.wait().await;
         if !fronts.is_adaptive() || self.core_channels.count() == 1 {
             return;
         }

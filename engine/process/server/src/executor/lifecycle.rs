@@ -35,7 +35,6 @@ use crate::startup::{
     bootstrap::find_cluster,
     discovery::{ask_to_join, contact, with_port},
     error::StartError,
-    recover::create_logs,
     rejoin::next_start,
     systemd,
 };
@@ -126,13 +125,8 @@ impl Executor {
         };
         refuse(None);
         let system = formed.peer_sets[0].clone();
-        // A directory that names a cluster always has its logs. A server that rejoins still names its old one.
-        if let Some(departure) = &self.place.departure {
-            // From here on only this file names the cluster, which one of release 0.5 does not.
-            departure.write(data.path())?;
-            data.save().map_err(StartError::of)?;
-        }
-        create_logs(&self.config, &self.place, &formed.peer_sets)?;
+        // A directory that names a cluster always has its logs.
+        self.create_logs(data, &formed.peer_sets)?;
         data.join_cluster(system.cluster_id, &system.encode())
             .map_err(StartError::of)?;
         Departure::remove(data.path())?;

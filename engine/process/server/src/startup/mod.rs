@@ -11,6 +11,7 @@ pub(crate) mod host;
 pub(crate) mod https;
 pub(crate) mod join_program;
 pub(crate) mod last_served;
+pub(crate) mod logs;
 pub(crate) mod memory;
 pub(crate) mod other_clusters;
 pub(crate) mod outage;

@@ -13,7 +13,7 @@ use curia_config::{AgentConfig, options::MaintenanceOptions};
 use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_datapath::{
     driver::{devices::RealDevices, disk_space::DiskSpace, event_loop::EventLoop},
-    transport::greeter::SharedDirectory,
+    transport::{greeter::SharedDirectory, log_count::LogCount},
 };
 use curia_gateway::rate_limit::Buckets;
 use curia_io::{BackgroundLane, Dir, Disk, LogRing, RingOptions, private, random::random_u64};
@@ -349,8 +349,10 @@ async fn open(
 pub struct ExecutorSpec {
     /// The data directory.
     pub path: PathBuf,
-    /// The data directory's identity.
+    /// The data directory's identity at the start. Without a cluster, it names a log for each executor.
     pub identity: Identity,
+    /// How many of those logs are used.
+    pub logs: LogCount,
     /// Set if the server had left its cluster before this start, and may join it again.
     pub departure: Option<curia_cluster::departure::Departure>,
     /// When the server last served, before this start.
@@ -378,7 +380,7 @@ pub struct ExecutorSpec {
 impl ExecutorSpec {
     /// Number of logs.
     pub fn logs(&self) -> u16 {
-        self.identity.logs.len() as u16
+        self.logs.get()
     }
 
     /// Folder of the snapshots.
