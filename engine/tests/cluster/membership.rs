@@ -81,6 +81,16 @@ impl Group {
         });
     }
 
+    /// Waits until one server leads all `shards`, and returns its position.
+    pub fn wait_until_gathered(&self, shards: u16) -> usize {
+        wait_for("one leader of all shards", || {
+            let leader = self.leader()?;
+            let led = self[leader].metric("curia.raft.shards_led");
+            check(led == f64::from(shards), || format!("{led} shards"))?;
+            Ok(leader)
+        })
+    }
+
     /// Waits until the peer set has exactly the servers at these positions, on each of them that runs.
     pub fn wait_for_peers(&self, voters: &[usize], non_voters: &[usize]) {
         let members = || voters.iter().chain(non_voters);

@@ -14,6 +14,7 @@ mod readiness;
 mod rejoin;
 mod replayed_state;
 mod restarted_minority;
+mod shard_leaders;
 mod status;
 mod status_risks;
 mod status_slow;

@@ -11,9 +11,8 @@ use glommio::{LocalExecutor, timer::sleep};
 use wire::{ReadMode, shard_of};
 
 use crate::cluster::{
-    PATIENCE, check,
+    PATIENCE,
     group::{Group, STEADY},
-    wait_for,
 };
 
 const SHARDS: u16 = 4;
@@ -27,25 +26,10 @@ fn folder(shard: u16) -> String {
     name.unwrap()
 }
 
-/// Moves the leadership of all shards to one server, and returns its position.
-fn gather(group: &Group) -> usize {
-    let at = group.wait_for_leader();
-    let path = format!(
-        "/v1/operator/raft/transfer-leader?id={}",
-        group[at].node_id()
-    );
-    wait_for("one leader of all shards", || {
-        let answer = group[at].http().post(&path, b"").unwrap();
-        let led = group[at].metric("curia.raft.shards_led");
-        check(led == f64::from(SHARDS), || answer.text())
-    });
-    at
-}
-
 /// Waits until writes to all shards reach the leader without passing from one executor to another.
 async fn wait_for_direct_writes(client: &Client, group: &Group) {
     let begun = Instant::now();
-    gather(group);
+    group.wait_until_gathered(SHARDS);
     let crossed = || -> f64 {
         let running = group.servers.iter().filter(|it| it.is_running());
         running.map(|it| it.metric("curia.crossing.calls")).sum()

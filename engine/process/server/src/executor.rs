@@ -26,7 +26,7 @@ use curia_cluster::{bootstrap::Own, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, Changes, changes::InForce};
 use curia_consensus::Configuration;
 use curia_datapath::{
-    driver::{event_loop, event_loop::EventLoop, status::StatusCache},
+    driver::{event_loop, event_loop::EventLoop, shard_0_role, status::StatusCache},
     reply::admission::{Admission, AdmissionLimits},
     routing::{
         agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter,
@@ -532,6 +532,7 @@ impl Executor {
                 system.cluster_id, system.members.len(), Configuration::of(system).quorum(), system.shards
             );
         }
+        curia_runtime::spawn_local(shard_0_role::pass_on(Rc::clone(&self.event_loop))).detach();
         event_loop::run(
             Rc::clone(&self.event_loop),
             core,

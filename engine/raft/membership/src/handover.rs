@@ -45,12 +45,7 @@ impl DiskWatch {
             };
             return Some((to.id(), why.to_owned()));
         }
-        let is_faster = |it: &Server| {
-            let theirs = it.disk.write_us;
-            theirs != 0
-                && own.write_us / SLOW_RATIO_MIN >= theirs
-                && own.write_us - theirs >= SLOW_US_MIN
-        };
+        let is_faster = |other: &Server| is_much_slower(own.write_us, other.disk.write_us);
         let Some(to) = successor(view, |it| it.reporting && !it.disk.low && is_faster(it)) else {
             // A throttled disk works in bursts, so one good check does not erase the others.
             self.slow_checks = self.slow_checks.saturating_sub(2);
@@ -74,6 +69,11 @@ impl DiskWatch {
         );
         Some((to.id(), why))
     }
+}
+
+/// Whether a disk with writes of `write_us` is slow beside one with `other_us`, which is 0 for an idle disk.
+pub(crate) fn is_much_slower(write_us: u64, other_us: u64) -> bool {
+    other_us != 0 && write_us / SLOW_RATIO_MIN >= other_us && write_us - other_us >= SLOW_US_MIN
 }
 
 /// The successor of a leader whose write has been pending for `pending_us`, if the voters whose recent writes were much

@@ -2,7 +2,8 @@
 //!
 //! Servers send each other [`Report`]s. A [`Roster`] keeps them, and gives the leader a [`View`] of the
 //! cluster. Pure functions turn a view into the next single [`MembershipStep`]: [`autopilot`] by itself,
-//! [`operations`] for an operator, [`handover`] and [`reach`] when the leader should give way. The [`Directory`] decides
+//! [`operations`] for an operator, [`handover`] and [`reach`] when the leader should give way, and [`gather`] to put the
+//! leaders of all shards on one server. The [`Directory`] decides
 //! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
 //! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
 //! [`events`] is the list of what has happened to the cluster, and [`ended_sessions`] that of the sessions that have ended.
@@ -20,6 +21,7 @@ mod directory;
 mod divergence;
 pub mod ended_sessions;
 pub mod events;
+pub mod gather;
 pub mod handover;
 pub mod hold;
 pub mod leave;

@@ -8,7 +8,9 @@ use curia_fsm::Feature;
 use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId};
 
-use crate::{Disk, Memory, Profile, Report, Server, View, change::event_line, hold};
+use crate::{
+    Disk, Memory, Profile, Report, Server, View, change::event_line, handover::SLOW_RATIO_MIN, hold,
+};
 
 /// For this long after a suspension has ended, a further one ends only when the server is stable, ns.
 pub(crate) const FLAP_NS_MAX: u64 = 600_000_000_000;
@@ -95,6 +97,8 @@ pub struct Roster {
     pub memory: Option<Memory>,
     /// Whether this server is shutting down.
     pub stopping: bool,
+    /// Whether this server [asks](crate::gather) to lead the shard.
+    pub asks_to_lead: bool,
 }
 
 impl Roster {
@@ -112,6 +116,7 @@ impl Roster {
             disk: Disk::default(),
             memory: None,
             stopping: false,
+            asks_to_lead: false,
         }
     }
 
@@ -274,6 +279,7 @@ impl Roster {
             unheard: peer.is_some_and(|peer| peer.silent_ns >= self.silence_ns_max),
             awaited: false,
             has_leader: None,
+            asks_to_lead: self.asks_to_lead,
             unreached: (peers.shards > 1).then(|| self.unreached(peers, self.election_ns())),
         }
     }
@@ -286,6 +292,14 @@ impl Roster {
         let voters = self.peers.iter().filter(|(id, _)| peers.is_voter(**id));
         let unreached = voters.filter(|(_, peer)| !is_reached(peer));
         unreached.map(|(id, _)| id.0).collect()
+    }
+
+    /// Whether `peer` has reported that it does not reach this server, or a voter that this server reaches.
+    fn reaches_fewer(&self, peer: &Peer, peers: &PeerSet) -> bool {
+        let report = peer.report.as_ref();
+        let theirs = report.and_then(|report| report.unreached.as_ref());
+        let is_reached = |id| !self.unreached(peers, self.election_ns()).contains(id);
+        theirs.is_some_and(|theirs| theirs.iter().any(is_reached))
     }
 
     /// A voter that `other` reaches and this server does not, provided that `other` reaches all that this one does.
@@ -383,7 +397,10 @@ impl Roster {
             }
             let unknown = Peer::default();
             let peer = self.peers.get(&member.raft_id).unwrap_or(&unknown);
-            self.follower(now_ns, member, peer, progress, config)
+            Server {
+                reaches_fewer: self.reaches_fewer(peer, peers),
+                ..self.follower(now_ns, member, peer, progress, config)
+            }
         };
         View {
             peers: peers.clone(),
@@ -465,6 +482,11 @@ impl Roster {
             last_index: progress.matched,
             disk: report.map(|report| report.disk).unwrap_or_default(),
             stopping: report.is_some_and(|report| report.stopping),
+            had_slow_write: self
+                .had_slow_write(member.raft_id, SLOW_RATIO_MIN * self.election_ns()),
+            reaches_fewer: false,
+            asks_to_lead: peer.report_age_ns <= self.election_ns()
+                && report.is_some_and(|report| report.asks_to_lead),
         }
     }
 }

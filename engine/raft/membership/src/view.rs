@@ -49,6 +49,12 @@ pub struct Server {
     pub stopping: bool,
     /// What its state may take, bytes; `None` if it has no limit.
     pub capacity_bytes: Option<u64>,
+    /// Whether it has lately reported a write of an election timeout or more.
+    pub had_slow_write: bool,
+    /// With several shards: whether it does not reach a voter that the leader reaches.
+    pub reaches_fewer: bool,
+    /// Whether it leads shard 0, and asks to lead this shard too.
+    pub asks_to_lead: bool,
 }
 
 impl Server {
@@ -146,6 +152,11 @@ impl View {
         !server.member.voter && self.peers.superseded.contains(&server.id())
     }
 
+    /// How many of a server's logs have shards; `None` if it has not reported that.
+    pub(crate) fn logs(&self, server: &Server) -> Option<u16> {
+        Some(server.profile.as_ref()?.logs?.min(self.peers.shards))
+    }
+
     /// A server's redundancy zone.
     pub(crate) fn zone<'s>(&self, server: &'s Server) -> Option<&'s str> {
         let zone = server.meta(&self.config.redundancy_zone_tag);
@@ -195,7 +206,8 @@ impl View {
         let candidates = candidates.filter(|it| !it.member.leader && it.can_append());
         let best = candidates.max_by_key(|it| {
             let stays = !self.is_superseded(it) && !it.is_read_replica();
-            (it.healthy, stays, !self.is_outdated(it), it.last_index)
+            let is_current = !self.is_outdated(it);
+            (it.healthy, stays, is_current, self.logs(it), it.last_index)
         });
         best.map(Server::id)
     }

@@ -487,6 +487,11 @@ impl Core {
                     shard.set_refusing(is_refusing);
                 }
             }
+            Event::LeadsShard0(leads) => {
+                for shard in self.shards.values_mut() {
+                    shard.set_leads_shard_0(leads);
+                }
+            }
             Event::Profile(profile) => {
                 for shard in self.shards.values_mut() {
                     shard.set_profile(*profile.clone());

@@ -162,6 +162,8 @@ pub enum Event {
     MissedChange(Index),
     /// The server has begun (true) or ceased to refuse all requests, because it was removed or its state is outdated.
     Refusing(bool),
+    /// This server has become (true) or ceased to be the leader of shard 0, which may be on another executor.
+    LeadsShard0(bool),
     /// This server's profile has changed.
     Profile(Box<Profile>),
     /// Sets new compaction limits.

@@ -17,7 +17,7 @@ use crate::{
         cluster::{
             Cluster, Product,
             curia::{self, Flags},
-            operator, wait_until,
+            wait_until,
         },
         process,
         report::table::{Table, number},
@@ -51,7 +51,7 @@ pub(super) fn writes(
         run.start(0, first, Flags::ONE_EXECUTOR, servers, protocol)?,
         run.start(1, ("new", &curia), &flags, servers, protocol)?,
     ];
-    let leader = gather_leaders(sides[1].subject.cluster(), shards)?;
+    let leader = wait_until_gathered(sides[1].subject.cluster(), shards)?;
     if protocol == Protocol::Native {
         let nodes = sides[1].subject.cluster().nodes().iter();
         let addresses = nodes.map(|node| node.at(curia::SERVER_PORT)).collect();
@@ -85,7 +85,7 @@ pub(super) fn idle(run: &mut Run<'_>, executor_counts: &[u16]) -> Result<()> {
         let curia = run.curia.clone();
         let mut side = run.start(0, ("new", &curia), &flags, SERVERS, Protocol::Http)?;
         let cluster = side.subject.cluster();
-        let leader = gather_leaders(cluster, IDLE_SHARDS)?;
+        let leader = wait_until_gathered(cluster, IDLE_SHARDS)?;
         std::thread::sleep(SETTLE);
         let cpu_ns =
             || (cluster.pids().into_iter().map(process::cpu_ns)).collect::<Result<Vec<_>>>();
@@ -112,17 +112,11 @@ pub(super) fn idle(run: &mut Run<'_>, executor_counts: &[u16]) -> Result<()> {
     Ok(())
 }
 
-/// Transfers all shards to the leader of the first, and returns its position.
-fn gather_leaders(cluster: &mut Cluster, shards: u16) -> Result<usize> {
-    let leader = cluster.wait_ready()?;
-    let node = &cluster.nodes()[leader];
-    let id = operator::node_id(node)?;
-    let path = format!("/v1/operator/raft/transfer-leader?id={id}");
+/// Waits until one server leads all shards, and returns its position.
+fn wait_until_gathered(cluster: &mut Cluster, shards: u16) -> Result<usize> {
     wait_until("one leader of all shards", || {
-        if check_leads_all(cluster, leader, shards).is_ok() {
-            return Ok(Some(leader));
-        }
-        operator::request(node, "POST", &path, operator::ANSWER_MAX).map(|_| None)
+        let leader = cluster.wait_ready()?;
+        check_leads_all(cluster, leader, shards).map(|()| Some(leader))
     })
 }
 

@@ -83,30 +83,25 @@ impl Cluster {
             leader,
             follower,
         };
-        cluster.place_leaders(run)?;
+        cluster.place_leaders()?;
         cluster.start_clients(&config("client")?, place, home)?;
         Ok(cluster)
     }
 
-    /// Gives shard 0 to the scene's leader, and the other shards to its follower. A leader whose disk will hang gets
-    /// them all: a transfer to a named server moves every shard.
-    fn place_leaders(&mut self, run: &Run) -> Result<()> {
-        let is_split = run.shards > 1 && self.servers.at(self.leader).disk.is_none();
-        let first = if is_split { self.follower } else { self.leader };
-        self.leader = self
-            .servers
+    /// Gives all shards to the scene's leader.
+    fn place_leaders(&mut self) -> Result<()> {
+        let wanted = self.leader;
+        self.servers
             .wait("no leadership transfer", PATIENCE, |servers| {
-                let is_done = membership::transfer(servers, first, Some(first))
-                    && (!is_split || membership::transfer(servers, first, None));
+                let is_done = membership::transfer(servers, wanted, Some(wanted));
                 let leader = agreed_leader(servers.agents(), |_, agent| agent.leader(PATIENCE))?;
-                match is_done && is_split == (leader != first) {
-                    true => Ok(leader),
-                    false => Err(Error::Server(format!(
-                        "the server at position {leader} leads"
-                    ))),
+                if is_done && leader == wanted {
+                    return Ok(());
                 }
-            })?;
-        Ok(())
+                Err(Error::Server(format!(
+                    "the server at position {leader} leads"
+                )))
+            })
     }
 
     /// A client agent chooses its server at random, so all others refuse it until it is attached.

@@ -12,8 +12,7 @@ use crate::verify::nemesis::faults::Need;
 /// servers time out, and even a status that ignores slow commits is seldom healthy.
 const LOSS_PERCENT: u8 = 15;
 
-/// One lasting fault. The leader is that of shard 0. The follower leads any other shards, unless the leader's disk
-/// hangs.
+/// One lasting fault. When it begins, the leader leads all shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scene {
     /// The leader's disk hangs.

@@ -14,6 +14,8 @@ const LEADER_WAITERS_MAX: usize = 4096;
 pub struct LeaderChanges {
     count: Cell<u64>,
     waiters: RefCell<Vec<Waker>>,
+    /// The task in [`Self::observe`].
+    observer: RefCell<Option<Waker>>,
 }
 
 impl LeaderChanges {
@@ -25,7 +27,8 @@ impl LeaderChanges {
     /// Records a change.
     pub fn record(&self) {
         self.count.set(self.count.get() + 1);
-        self.waiters.take().into_iter().for_each(Waker::wake);
+        let wakers = self.observer.take().into_iter().chain(self.waiters.take());
+        wakers.for_each(Waker::wake);
     }
 
     /// Whether there have been more waits since the last change than the next one ends.
@@ -43,6 +46,18 @@ impl LeaderChanges {
             if waiters.len() < LEADER_WAITERS_MAX {
                 waiters.push(cx.waker().clone());
             }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// As [`Self::after`], for the executor's one task that has no timeout. It is woken however many requests wait.
+    pub(super) async fn observe(&self, seen: u64) {
+        poll_fn(|cx| {
+            if self.count.get() != seen {
+                return Poll::Ready(());
+            }
+            self.observer.replace(Some(cx.waker().clone()));
             Poll::Pending
         })
         .await;

@@ -14,4 +14,5 @@ mod leader_changes;
 mod mailbox;
 mod raft_frames;
 mod raft_metrics;
+pub mod shard_0_role;
 pub mod status;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use curia_fsm::Feature;
 use curia_gateway::ClusterView;
-use curia_membership::operator::Operation;
+use curia_membership::operator::{ClusterState, Operation, Selector};
 use curia_runtime::clock::unix_time;
 use curia_shard::Request;
 use wire::{Failure, FailureKind, FrameKind, ShardId};
@@ -39,13 +39,22 @@ impl Router {
         carried.await.unwrap_or_else(|| Err(stopping()))
     }
 
-    /// Runs an operation without a result on the leaders of all shards. Returns the first failure.
-    pub(super) async fn run_on_all_shards(&self, operation: &Operation) -> Result<Bytes, Failure> {
+    /// Transfers the leadership of all shards to `target`, or to the voter that shard 0 chooses. Returns the first failure.
+    pub(super) async fn transfer_all_shards(
+        &self,
+        target: Option<Selector>,
+    ) -> Result<Bytes, Failure> {
         // Shard 0 goes first, so that an invalid request is refused once.
-        self.run_operation(ShardId(0), operation).await?;
-        if !Feature::TransferAllShards.is_on(self.feature_level()) {
+        self.run_operation(ShardId(0), &Operation::Transfer(target.clone()))
+            .await?;
+        if self.shards() == 1 || !Feature::TransferAllShards.is_on(self.feature_level()) {
             return Ok(Bytes::new());
         }
+        let target = match target {
+            Some(target) => target,
+            None => self.ask_for_leader().await?,
+        };
+        let operation = Operation::Transfer(Some(target));
         let carry = |shard| {
             let (router, operation) = (self.clone(), operation.clone());
             curia_runtime::spawn_local(async move {
@@ -60,6 +69,18 @@ impl Router {
             }));
         }
         result.map(|()| Bytes::new())
+    }
+
+    /// Asks the leader of shard 0 who it is. This server may not have heard of a new one yet.
+    async fn ask_for_leader(&self) -> Result<Selector, Failure> {
+        let json = self.run_operation(ShardId(0), &Operation::State).await?;
+        let servers = ClusterState::decode(&json).unwrap_or_default().servers;
+        let leader = servers.iter().find(|server| server.leader).ok_or_else(|| {
+            let why =
+                "the new leader's autopilot state cannot be read; repeat the transfer with its id";
+            Failure::new(FailureKind::Internal, why)
+        })?;
+        Ok(Selector::RaftId(leader.raft_id))
     }
 
     /// On the shard's executor.

@@ -553,7 +553,7 @@ impl ServerRequests for Router {
         // Behind `dyn`, this long and rare future is not compiled again in each crate that awaits it.
         Box::pin(async move {
             match operation {
-                Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
+                Operation::Transfer(target) => self.transfer_all_shards(target).await,
                 Operation::MayStop(_) => self.may_stop(&operation).await,
                 _ => self.run_operation(ShardId(0), &operation).await,
             }

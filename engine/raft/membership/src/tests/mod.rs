@@ -6,6 +6,7 @@
 
 mod autopilot;
 mod directory;
+mod gather;
 mod handover;
 mod leave;
 mod operations;
@@ -85,6 +86,10 @@ fn server(text: &str) -> Server {
             ("low", _) => it.disk.low = true,
             ("us", us) => it.disk.write_us = us.parse().unwrap(),
             ("last", index) => it.last_index = index.parse().unwrap(),
+            ("slow_write", _) => it.had_slow_write = true,
+            ("reaches_fewer", _) => it.reaches_fewer = true,
+            ("asks", _) => it.asks_to_lead = true,
+            ("logs", count) => profile.logs = Some(count.parse().unwrap()),
             ("replica", _) => profile.read_replica = true,
             ("v", version) => profile.version = version.to_owned(),
             ("name", name) => profile.name = name.to_owned(),

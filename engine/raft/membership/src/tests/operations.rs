@@ -167,6 +167,7 @@ fn transfer() {
         (": a leader; b; c last=9 behind", "transfer b"),
         (": a leader; b; c last=9; set superseded=c", "transfer b"),
         (": a leader; b v=2; c last=9", "transfer b"),
+        (": a leader; b logs=2; c logs=1 last=9; set shards=2", "transfer b"),
         (": a leader; b nonvoter; c full", "cannot transfer leadership: no other voter is available"),
         ("b: a leader; b; c", "transfer b"),
         ("b: a leader; b silent; b'", "transfer b'"),

@@ -10,6 +10,7 @@ use curia_fsm::{autopilot::get as stored_config, records::RecordOp};
 use curia_membership::{
     Change, Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View,
     autopilot, describe_changes,
+    gather::{Candidacy, GatherWatch},
     handover::{DiskWatch, faster_successor},
     reach::ReachWatch,
     recovery,
@@ -52,6 +53,8 @@ pub(crate) struct Membership {
     step_index: Index,
     disk_watch: DiskWatch,
     reach_watch: ReachWatch,
+    pub(super) gather_watch: GatherWatch,
+    candidacy: Candidacy,
     health: Option<(bool, usize)>,
     /// Reports since the start, while the first election of a recovery is pending.
     waited: u32,
@@ -78,6 +81,8 @@ impl Membership {
             step_index: Index(0),
             disk_watch: DiskWatch::default(),
             reach_watch: ReachWatch::default(),
+            gather_watch: GatherWatch::default(),
+            candidacy: Candidacy::default(),
             health: None,
             waited: 0,
             clock_index: 0,
@@ -91,6 +96,10 @@ impl Membership {
     pub(super) fn role_changed(&mut self, now_ns: u64, replica: &Replica) {
         self.roster.elected(now_ns, replica.last_index().0);
         self.reach_watch = ReachWatch::default();
+        self.gather_watch.restart();
+        if !replica.is_leader() {
+            self.candidacy.deposed();
+        }
         (self.step_index, self.health, self.reconsider) = (Index(0), None, true);
     }
 }
@@ -124,6 +133,12 @@ impl Shard {
     /// Replaces this server's profile.
     pub fn set_profile(&mut self, profile: Profile) {
         self.membership.roster.set_profile(profile);
+    }
+
+    /// Records whether this server leads shard 0, and should therefore lead this shard too.
+    pub(crate) fn set_leads_shard_0(&mut self, leads: bool) {
+        let asks = leads && self.shard.0 != 0;
+        self.membership.candidacy.set_leads_shard_0(asks);
     }
 
     /// Takes the peer sets of the server's directory.
@@ -230,6 +245,10 @@ impl Shard {
             }
             let step = match self.system_peer_set() {
                 _ if self.shard.0 == 0 => autopilot::next_step(&view),
+                // A handover that gathers the leaders can arrive just after the request to step down.
+                _ if self.membership.roster.stopping => {
+                    view.next_leader().map(MembershipStep::Transfer)
+                }
                 Some(_) if self.lacks_known_change() => None,
                 Some(target) => autopilot::follow(&view, target),
                 None => None,
@@ -261,6 +280,9 @@ impl Shard {
     fn report(&mut self, effects: &mut Effects) {
         let ticks = std::mem::take(&mut self.membership.ticks);
         self.learn_known();
+        let (applied, commit) = (self.replica.applied_index(), self.replica.commit());
+        self.membership.roster.asks_to_lead = self.membership.candidacy.asks(applied.0, commit.0);
+        self.membership.gather_watch.count_interval();
         self.report_to_all(effects);
         let passed_ns = ticks * self.replica.tick_ns();
         self.limit_commit_wait(passed_ns, effects);
@@ -284,14 +306,15 @@ impl Shard {
         self.choose_awaited_log(passed_ns, effects);
     }
 
-    /// The leader's periodic check of all servers' health, and of its own disk and connections.
+    /// The leader's periodic check of all servers' health, and of its own disk and connections. The leaders are gathered
+    /// only if it has no reason to give way.
     fn check_servers(&mut self, now_ns: u64, effects: &mut Effects) {
         let view = self.view(now_ns);
         let membership = &mut self.membership;
         (membership.roster).record_health(now_ns, &view, self.replica.last_index().0);
         membership.health = Some(autopilot::health(&view));
         if membership.handover.is_some() || now_ns < membership.pause_until_ns {
-            return;
+            return membership.gather_watch.restart();
         }
         let mut successor = membership.disk_watch.check(&view);
         if successor.is_some() {
@@ -303,6 +326,10 @@ impl Shard {
             let line = format!("shard {}: giving up leadership: {why}", self.shard);
             effects.notices.push(Notice::Warn(line));
             self.begin_transfer(now_ns, to, None, effects);
+        } else if view.peers.is_recovering() || !self.membership.queue.is_empty() {
+            self.membership.gather_watch.restart();
+        } else if let Some((to, why)) = self.membership.gather_watch.check(self.shard, &view) {
+            self.begin_optional_transfer(now_ns, to, why, effects);
         }
     }
 

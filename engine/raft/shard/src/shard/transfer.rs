@@ -3,6 +3,8 @@
 //! The leader defers new requests, waits until the proposed ones are answered, and tells its successor to
 //! campaign. Once the new leader is known, the deferred requests are refused with its address. Nothing was done with
 //! them, so their senders repeat them there.
+//!
+//! A transfer that only gathers the leaders is *optional*: it is abandoned before it could leave a write's outcome unknown.
 
 use bytes::Bytes;
 use wire::{Failure, FailureKind, ReadMode, ServerId, Term};
@@ -24,6 +26,7 @@ pub(super) struct Handover {
     to: ServerId,
     term: Term,
     began_ns: u64,
+    is_optional: bool,
     /// When the successor was last told to campaign.
     timeout_now_sent_ns: Option<u64>,
     /// The operations that wait for the outcome.
@@ -52,30 +55,59 @@ impl Shard {
         ticket: Option<Ticket>,
         effects: &mut Effects,
     ) {
+        let name = self.name_of(to);
+        let line = format!("shard {}: transferring leadership to {name}", self.shard);
+        effects.notices.push(Notice::Info(line));
+        self.membership.handover = Some(Handover {
+            requesters: ticket.into_iter().collect(),
+            ..self.handover_to(now_ns, to)
+        });
+    }
+
+    /// Begins a transfer that gathers the leaders. `why` describes `to`.
+    pub(super) fn begin_optional_transfer(
+        &mut self,
+        now_ns: u64,
+        to: ServerId,
+        why: &str,
+        effects: &mut Effects,
+    ) {
+        let name = self.name_of(to);
+        let line = format!(
+            "shard {}: transferring leadership to {name}, because {why}",
+            self.shard
+        );
+        effects.notices.push(Notice::Info(line));
+        self.membership.handover = Some(Handover {
+            is_optional: true,
+            ..self.handover_to(now_ns, to)
+        });
+    }
+
+    fn handover_to(&self, now_ns: u64, to: ServerId) -> Handover {
         assert!(
             to != self.replica.id() && self.replica.peer_set().is_voter(to),
             "leadership goes to another voter"
         );
-        let line = format!(
-            "shard {}: transferring leadership to {}",
-            self.shard,
-            self.name_of(to)
-        );
-        effects.notices.push(Notice::Info(line));
-        self.membership.handover = Some(Handover {
+        Handover {
             to,
             term: self.replica.term(),
             began_ns: now_ns,
+            is_optional: false,
             timeout_now_sent_ns: None,
-            requesters: ticket.into_iter().collect(),
+            requesters: Vec::new(),
             deferred: Vec::new(),
-        });
+        }
     }
 
-    /// Lets `ticket` wait for the transfer under way. Returns false if there is none.
+    /// Lets `ticket` wait for the transfer under way, which is then no longer optional. Returns false if there is none.
     pub(super) fn attach_to_transfer(&mut self, ticket: Ticket) -> bool {
-        let handover = self.membership.handover.as_mut();
-        handover.map(|it| it.requesters.push(ticket)).is_some()
+        let Some(handover) = &mut self.membership.handover else {
+            return false;
+        };
+        handover.is_optional = false;
+        handover.requesters.push(ticket);
+        true
     }
 
     /// The queue in which a request must wait for the transfer under way, if it must.
@@ -108,8 +140,8 @@ impl Shard {
         let Some(handover) = &mut self.membership.handover else {
             return;
         };
-        let is_drained =
-            self.proposals.is_empty() || now_ns >= handover.began_ns + self.membership.election_ns;
+        let is_late = now_ns >= handover.began_ns + self.membership.election_ns;
+        let is_drained = self.proposals.is_empty() || is_late && !handover.is_optional;
         let is_due = (handover.timeout_now_sent_ns).is_none_or(|timeout_now_sent_ns| {
             now_ns >= timeout_now_sent_ns + self.replica.tick_ns()
         });
@@ -125,8 +157,13 @@ impl Shard {
             let is_same_term = self.replica.term() == handover.term;
             let is_elected = !is_same_term && self.replica.leader().is_some();
             let is_gone = is_same_term && self.membership.roster.is_gone(handover.to);
-            let deadline_ns =
-                handover.began_ns + TRANSFER_ELECTIONS_MAX * self.membership.election_ns;
+            let is_withdrawable = handover.is_optional && handover.timeout_now_sent_ns.is_none();
+            let elections = if is_withdrawable {
+                1
+            } else {
+                TRANSFER_ELECTIONS_MAX
+            };
+            let deadline_ns = handover.began_ns + elections * self.membership.election_ns;
             is_elected || is_gone || now_ns >= deadline_ns
         })
     }
@@ -144,7 +181,12 @@ impl Shard {
                 None => "it did not take over in time".to_owned(),
             };
             let to = self.name_of(handover.to);
-            let why = format!("leadership transfer to {to} failed: {cause}; try again");
+            let remedy = if handover.is_optional {
+                "it is repeated after a pause"
+            } else {
+                "try again"
+            };
+            let why = format!("leadership transfer to {to} failed: {cause}; {remedy}");
             effects
                 .notices
                 .push(Notice::Warn(format!("shard {}: {why}", self.shard)));
@@ -156,7 +198,10 @@ impl Shard {
                 Some(failure) => effects.fail(ticket, failure.clone()),
             }
         }
-        if let Some(failure) = failure.filter(|_| self.replica.is_leader()) {
+        if failure.is_some() && handover.is_optional {
+            // The pause below would also delay the rules by which a leader gives way.
+            self.membership.gather_watch.failed();
+        } else if let Some(failure) = failure.filter(|_| self.replica.is_leader()) {
             // A queued removal of this server would start one transfer after the other.
             self.abandon_operations(&failure, effects);
             self.membership.pause_until_ns = now_ns + PAUSE_ELECTIONS * self.membership.election_ns;

@@ -1,0 +1,173 @@
+//! Gathers the leaders of all shards on the leader of shard 0.
+//!
+//! Clients talk to the leader of shard 0, which must forward the requests for every shard that it does not lead. So it
+//! *asks* for each shard in that shard's reports, and the shard's leader hands over. A server with fewer logs than
+//! another voter would run several shards on one thread, so it gets none, and hands shard 0 over instead.
+//!
+//! Invariant: no shard moves to a voter that [`handover`](crate::handover) or [`reach`](crate::reach) would make give
+//! way. Reports can miss such a fault, so each move that fails or is undone doubles the pause before the next.
+
+use wire::{ServerId, ShardId};
+
+use crate::{Server, View, handover::is_much_slower};
+
+/// Consecutive checks that must find the same voter ready; there is one per report interval.
+pub const READY_CHECKS_MIN: u32 = 4;
+/// The first pause after a setback, in checks.
+pub const PAUSE_CHECKS_MIN: u32 = 20;
+/// Most doublings of [`PAUSE_CHECKS_MIN`].
+pub const PAUSE_DOUBLINGS_MAX: u32 = 6;
+/// Checks after the end of a pause at which the doublings are forgotten.
+pub const CALM_CHECKS: u32 = 1200;
+
+/// A pause that doubles with each setback.
+#[derive(Debug, Default)]
+struct Backoff {
+    /// Checks until the pause ends.
+    pause_checks: u32,
+    /// Checks from then until the doublings are forgotten.
+    calm_checks: u32,
+    doublings: u32,
+}
+
+impl Backoff {
+    fn begin_pause(&mut self) {
+        self.pause_checks = PAUSE_CHECKS_MIN << self.doublings;
+        self.calm_checks = CALM_CHECKS;
+        self.doublings = (self.doublings + 1).min(PAUSE_DOUBLINGS_MAX);
+    }
+
+    fn count_check(&mut self) {
+        if self.is_paused() {
+            self.pause_checks -= 1;
+        } else if self.calm_checks > 0 {
+            self.calm_checks -= 1;
+        } else {
+            self.doublings = 0;
+        }
+    }
+
+    fn is_paused(&self) -> bool {
+        self.pause_checks > 0
+    }
+}
+
+/// Decides whether a replica asks to lead its shard.
+#[derive(Debug, Default)]
+pub struct Candidacy {
+    leads_shard_0: bool,
+    /// The replica's commit index at its previous report.
+    reported_commit: u64,
+    backoff: Backoff,
+}
+
+impl Candidacy {
+    /// Records whether this server leads shard 0. Each period as that leader begins without a pause.
+    pub fn set_leads_shard_0(&mut self, leads: bool) {
+        self.leads_shard_0 = leads;
+        self.backoff = Backoff::default();
+    }
+
+    /// Records that this server has lost the leadership of the replica's shard, perhaps because of its disk.
+    pub fn deposed(&mut self) {
+        if self.leads_shard_0 {
+            self.backoff.begin_pause();
+        }
+    }
+
+    /// Whether the next report asks for the leadership. A replica that is still replaying its log could not serve.
+    pub fn asks(&mut self, applied: u64, commit: u64) -> bool {
+        let has_caught_up = applied >= std::mem::replace(&mut self.reported_commit, commit);
+        let asks = self.leads_shard_0 && has_caught_up && !self.backoff.is_paused();
+        self.backoff.count_check();
+        asks
+    }
+}
+
+/// Decides when a shard's leader hands over to gather the leaders.
+#[derive(Debug, Default)]
+pub struct GatherWatch {
+    /// The voter that the last checks have chosen. The backoff applies to it alone.
+    target: Option<ServerId>,
+    ready_checks: u32,
+    /// The leader's last index at the previous check.
+    checked_index: u64,
+    backoff: Backoff,
+}
+
+impl GatherWatch {
+    /// Counts a report interval, whether this server leads or not.
+    pub fn count_interval(&mut self) {
+        self.backoff.count_check();
+    }
+
+    /// Starts the count of checks again, for a new term or because another rule is moving the leadership.
+    pub fn restart(&mut self) {
+        self.ready_checks = 0;
+    }
+
+    /// Records that the handover of the last [`Self::check`] has failed.
+    pub fn failed(&mut self) {
+        if !self.backoff.is_paused() {
+            self.backoff.begin_pause();
+        }
+    }
+
+    /// One check of the leader of `shard`. Returns the voter to hand over to, and the reason for the log.
+    pub fn check(&mut self, shard: ShardId, view: &View) -> Option<(ServerId, &'static str)> {
+        let ready_checks = std::mem::take(&mut self.ready_checks);
+        let leader = view.servers.iter().find(|server| server.member.leader)?;
+        let needed_index = std::mem::replace(&mut self.checked_index, leader.last_index);
+        let own_logs = view.logs(leader)?;
+        let ready = view
+            .voters()
+            .filter(|voter| voter.last_index >= needed_index && is_fit(view, voter));
+        let (to, why) = if shard == ShardId(0) {
+            let larger = ready.filter(|voter| view.logs(voter) > Some(own_logs));
+            let largest = larger.max_by_key(|voter| view.logs(voter))?;
+            (largest.id(), "it has more logs than this server")
+        } else {
+            let mut asking = ready.filter(|voter| voter.asks_to_lead);
+            let largest = asking.find(|voter| has_most_logs(view, voter))?;
+            (largest.id(), "it leads shard 0")
+        };
+        if self.target.replace(to) == Some(to) {
+            self.ready_checks = ready_checks;
+        } else {
+            self.backoff = Backoff::default();
+        }
+        self.ready_checks = (self.ready_checks + 1).min(READY_CHECKS_MIN);
+        if self.ready_checks < READY_CHECKS_MIN || self.backoff.is_paused() {
+            return None;
+        }
+        self.ready_checks = 0;
+        if shard == ShardId(0) {
+            // A successor that gives shard 0 back must not get it again at once.
+            self.backoff.begin_pause();
+        }
+        Some((to, why))
+    }
+}
+
+/// Whether `voter` could take over from the leader, and would have no reason to give way.
+fn is_fit(view: &View, voter: &Server) -> bool {
+    let is_faster = |other: &&Server| is_much_slower(voter.disk.write_us, other.disk.write_us);
+    let has_slow_disk =
+        voter.had_slow_write || view.voters().filter(is_faster).count() >= view.quorum();
+    let keeps_its_vote = !view.is_superseded(voter) && !voter.is_read_replica();
+    !voter.member.leader
+        && voter.reporting
+        && voter.can_append()
+        && keeps_its_vote
+        && !voter.disk.low
+        && !has_slow_disk
+        && !voter.reaches_fewer
+}
+
+/// Whether no voter has more logs. One of release 0.8 does not report its number, and may have a log for each shard.
+fn has_most_logs(view: &View, server: &Server) -> bool {
+    let known = view.voters().filter(|voter| voter.profile.is_some());
+    let mut counts = known.map(|voter| view.logs(voter).unwrap_or(view.peers.shards));
+    view.logs(server)
+        .is_some_and(|logs| counts.all(|count| count <= logs))
+}
