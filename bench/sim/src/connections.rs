@@ -65,13 +65,20 @@ impl Connections {
 }
 
 impl World {
-    /// Passes the peer sets among a server's notices to its directory.
+    /// Passes the peer sets among a server's notices to its directory, and its role in shard 0 to its shards.
     pub(super) fn take_notices(&mut self, at: usize, effects: &mut Effects) {
         effects.ends.clear();
         for notice in effects.notices.drain(..) {
             if let Notice::PeerSet(shard, peers) = &notice {
                 let directory = &mut self.servers[at].connections.directory;
                 directory.learn(*shard, peers);
+            }
+            if let Notice::Leader {
+                shard: ShardId(0),
+                leads,
+            } = notice
+            {
+                self.post(at, Event::LeadsShard0(leads));
             }
             self.narrate(|| match notice {
                 Notice::PeerSet(shard, peers) => {

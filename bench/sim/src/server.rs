@@ -413,6 +413,7 @@ impl Server {
                     feature_level: curia_fsm::FEATURE_LEVEL,
                     read_replica: self.node.read_replica,
                     meta: hold.into_iter().collect(),
+                    logs: plan.logs(place_of(self.id)),
                     ..Profile::default()
                 },
                 autopilot: AutopilotConfig {

@@ -3,8 +3,10 @@
 //! The other runs heal all faults before they ask for progress, so they pass a server that blocks the others or serves
 //! frozen state. Here a cluster with the product's timing first goes through ordinary faults, and
 //! recovers. Then one fault begins, and what the [`probes`] see must keep the bounds of
-//! [`curia_checker::liveness`]. All invariants of the other runs are checked too.
+//! [`curia_checker::liveness`]. The [`leaders`] must not flap, and must gather in the end. All invariants of the other
+//! runs are checked too.
 
+mod leaders;
 pub mod probes;
 
 use wire::ShardId;
@@ -123,7 +125,10 @@ impl World {
         };
         self.network.cut(&cut, true);
         self.nemesis.strikes += 1;
+        let terms = self.terms();
         self.probe_until(&mut probes, period.end)?;
+        self.check_flapping(&terms)
+            .map_err(|why| format!("{why}; during {scene}"))?;
 
         let figures = self.stop_probes(probes).figures(&period);
         self.narrate(|| format!("{scene} ends: {figures:?}"));
@@ -133,6 +138,8 @@ impl World {
         }
         self.counts.judged += figures.0.values().map(|it| it.samples).sum::<u64>();
         self.become_calm();
+        self.settle()?;
+        self.check_gathering()?;
         self.finish()
     }
 
