@@ -5,6 +5,7 @@
 //! printed seed reproduces the random choices, but not process scheduling. The run ends with an error
 //! at the first violation and keeps all related data. A report is written in either case.
 
+mod handovers;
 mod liveness;
 mod outdated;
 
@@ -105,8 +106,8 @@ pub struct Options {
     /// Only these kinds of data, separated by commas.
     #[arg(long, value_delimiter = ',', requires = "memory_mb")]
     fill: Vec<fill::Data>,
-    /// The executable of the previous release, for every second server and one client agent.
-    #[arg(long, value_name = "BINARY", conflicts_with = "shards")]
+    /// The executable of the previous release, for every second server and one client agent. With --shards, 0.8 or later.
+    #[arg(long, value_name = "BINARY")]
     previous: Option<PathBuf>,
     /// Starts all servers with --previous, and upgrades them one by one when the fault `kill` hits them. The run lasts
     /// until all are upgraded, and the feature level must then rise.
@@ -130,6 +131,10 @@ pub struct Options {
     /// all]. It must serve nothing from its old state.
     #[arg(long, value_enum, value_name = "SCENES", value_delimiter = ',', num_args = 0.., conflicts_with_all = ["set_up", "servers", "kills", "faults", "clients", "executors", "rust_client", "memory_mb", "previous"])]
     outdated: Option<Vec<OutdatedScene>>,
+    /// Instead of random faults, restarts, kills and transfers the leaders of several shards. They must gather on one
+    /// server each time, and no request may fail.
+    #[arg(long, conflicts_with_all = ["set_up", "outdated", "servers", "kills", "faults", "executors", "rust_client", "memory_mb", "upgrade"])]
+    handovers: bool,
     /// Plants this fault in every agent, and succeeds only if its checker fails. With --production:
     /// RevokedTokenExtended, LockDelaySkipped or StaleServiceKept. With --liveness: AgeFromHeartbeat, HungLeaderStays,
     /// SilentServerKept, SymptomsIgnored or StopIgnoresLinks. Needs a curia with the feature `simulation`.
@@ -197,6 +202,9 @@ pub fn run(options: &Options) -> Result<()> {
         now.map_or(1, |now| now.as_micros() as u64 % 1_000_000_000)
     });
     println!("seed {seed}");
+    if options.handovers {
+        return handovers::run(options, &binary, &site, seed);
+    }
     if options.liveness {
         return liveness::run(options, &binary, &site, seed);
     }

@@ -13,7 +13,7 @@ use std::{
     collections::HashMap,
     net::{Ipv4Addr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::{JoinHandle, sleep},
@@ -58,6 +58,7 @@ pub struct Stage {
     generation: AtomicU64,
     decided: AtomicU64,
     odd: Mutex<Vec<String>>,
+    first_failure: OnceLock<String>,
 }
 
 impl Stage {
@@ -78,6 +79,7 @@ impl Stage {
             generation: AtomicU64::new(0),
             decided: AtomicU64::new(0),
             odd: Mutex::default(),
+            first_failure: OnceLock::new(),
         })
     }
 
@@ -97,6 +99,11 @@ impl Stage {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    /// The first call that was not decided, with its outcome. The history omits such reads.
+    pub fn first_failure(&self) -> Option<&String> {
+        self.first_failure.get()
     }
 
     /// Nanoseconds since time zero.
@@ -358,6 +365,15 @@ impl Client {
         };
         let answered_ns = self.stage.now_ns();
         let decided = matches!(outcome, CallOutcome::Answer(_));
+        if !decided {
+            let protocol = if self.native.is_some() {
+                "native"
+            } else {
+                "HTTP"
+            };
+            let describe = || format!("{protocol} {call:?}: {outcome:?}");
+            self.stage.first_failure.get_or_init(describe);
+        }
         let answer = match outcome {
             CallOutcome::Answer(answer) => {
                 self.stage.decided.fetch_add(1, Ordering::Relaxed);

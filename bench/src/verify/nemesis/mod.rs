@@ -23,6 +23,7 @@
 //! | [`final_checks`] | convergence, final reads, history checks, and saving the data of a failure |
 //! | [`production`] | TLS, ACLs, client agents, a second datacenter, restores, and their checkers |
 //! | [`liveness`] | a mode in which one server's fault stays in place, and applications must be served in time |
+//! | [`handovers`] | scenes in which the leaders of all shards must gather, while no request may fail |
 //! | [`outdated`] | scenes in which a server returns after a recovery, or on an old copy of its disk |
 //! | [`rust_client`] | lock holders and watchers of `curia-client`, and their checkers |
 //!
@@ -38,6 +39,7 @@ pub mod endpoints;
 pub mod faults;
 pub mod fill;
 pub mod final_checks;
+pub mod handovers;
 pub mod http;
 pub mod link;
 pub mod liveness;
