@@ -3,6 +3,7 @@
 mod access_states;
 mod audit;
 mod audit_outcomes;
+mod current_consul;
 mod endpoints;
 mod explain;
 mod initial_token;

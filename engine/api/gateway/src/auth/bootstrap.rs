@@ -1,15 +1,15 @@
-//! Decides whether an ACL bootstrap may be proposed, for every protocol.
+//! Decides whether an ACL bootstrap may be proposed, for every protocol, and tells a caller that it is missing.
 //!
 //! A bootstrap needs no token, so it is open only in a primary datacenter that has never held one. Everywhere else
 //! it needs the reset index, which an operator writes into a server's data directory.
 
 use curia_fsm::{Refusal, replication::Kind};
 use curia_query::acl::Duties;
-use wire::{Failure, FailureKind};
+use wire::{Failure, FailureKind, ReadMode, texts};
 
 use super::{
-    AccessState, forbidden, internal,
-    ready::{initial_management, until},
+    AccessState, ask, forbidden, internal,
+    ready::{initial_management, initialization_query, until},
 };
 use crate::Cluster;
 
@@ -51,6 +51,31 @@ pub async fn check_bootstrap<G: Cluster>(gateway: &G, reset_index: u64) -> Resul
         }
     };
     Err(Failure::new(FailureKind::Refused, why))
+}
+
+/// Adds Consul's hint to the refusal of an unknown token, on a server of a primary datacenter that awaits its first
+/// bootstrap. Scripts match those words. Any other failure is returned as it is.
+pub async fn with_bootstrap_hint<G: Cluster>(gateway: &G, failure: Failure) -> Failure {
+    if Refusal::of(&failure.message) != Refusal::TokenNotFound("")
+        || gateway.client_state().is_some()
+    {
+        return failure;
+    }
+    // This server's state spares the leader a request once there is a token, but it may lag behind the bootstrap.
+    for mode in [ReadMode::Stale, ReadMode::Default] {
+        let duties = ask::<_, Duties>(gateway, mode, &initialization_query("")).await;
+        if !duties.is_ok_and(|duties| duties.bootstrapped_index == 0) {
+            return failure;
+        }
+    }
+    let info = gateway.info();
+    if info.datacenter != info.primary_datacenter || !initial_management(&info.acl).is_empty() {
+        return failure;
+    }
+    forbidden(format!(
+        "ACL system must be bootstrapped before making any requests that require authorization: {}",
+        texts::ACL_NOT_FOUND
+    ))
 }
 
 /// The reset index of a primary datacenter; 0 if the first bootstrap is open to any caller.

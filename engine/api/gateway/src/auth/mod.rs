@@ -50,7 +50,7 @@ mod tests;
 mod watches;
 
 pub use agent_sync::{Bearer, SyncAuthorizer};
-pub use bootstrap::check_bootstrap;
+pub use bootstrap::{check_bootstrap, with_bootstrap_hint};
 pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
 pub use derived::Derived;

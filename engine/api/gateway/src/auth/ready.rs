@@ -34,7 +34,7 @@ pub(super) async fn anonymous_token<G: Cluster>(gateway: &G) {
     }
 }
 
-fn initialization_query(initial_management: &str) -> RecordQuery {
+pub(super) fn initialization_query(initial_management: &str) -> RecordQuery {
     RecordQuery::from(AclQuery::Duties {
         now_ns: 0,
         initial_management: initial_management.to_owned(),

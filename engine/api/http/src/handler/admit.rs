@@ -22,6 +22,7 @@ use curia_config::http_rules;
 use curia_gateway::{
     Gateway, Written,
     audit::{Audited, AuditedRequest, Effect},
+    auth::with_bootstrap_hint,
     metrics::Counted,
     rate_limit::Rated,
     route_table::{ROUTES, TIMED_ROUTES},
@@ -396,12 +397,18 @@ impl<G: Gateway> Context<G> {
             return Ok(Principal::ANYONE);
         };
         let secret = resolver.token_of(token);
-        let principal = resolver.bearer_for(&self.gateway, &secret, purpose).await?;
-        let application = pacing::client().application();
-        pacing::identify(|address| {
-            (self.meter).account_of_application(principal.accessor(), address, application)
-        });
-        Ok(principal)
+        let refusal = match resolver.bearer_for(&self.gateway, &secret, purpose).await {
+            Ok(principal) => {
+                let application = pacing::client().application();
+                pacing::identify(|address| {
+                    (self.meter).account_of_application(principal.accessor(), address, application)
+                });
+                return Ok(principal);
+            }
+            // Boxed, so that it does not enlarge every request's future.
+            Err(failure) => Box::pin(with_bootstrap_hint(&self.gateway, failure)),
+        };
+        Err(refusal.await.into())
     }
 
     /// The result of [`Self::principal_of`] for a valid token that needs no lookup.

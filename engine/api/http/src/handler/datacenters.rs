@@ -18,6 +18,7 @@ use super::{
     call::{Call, Outcome, decode},
     context::Context,
     forward::{Destination, relay},
+    refused_tokens::{NO_SUCH_SECRET, reads_own_token},
     request::Request,
 };
 use crate::{
@@ -42,6 +43,12 @@ pub(crate) fn forward<'a, G: Gateway>(
         let destination = Destination::new(wan.links(datacenter)?);
         let token = context.token(parts, &Params::parse(parts.uri.query())?);
         let token = wan.outgoing_token(&context.gateway, &token).await?;
+        // The anonymous token stands in for a missing or a local one, and is not the caller's own.
+        let token = if token == curia_acl::ANONYMOUS_SECRET && reads_own_token(parts) {
+            NO_SUCH_SECRET
+        } else {
+            token
+        };
         let mut token = HeaderValue::from_bytes(token.as_bytes())
             .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, texts::ACL_NOT_FOUND))?;
         token.set_sensitive(true);

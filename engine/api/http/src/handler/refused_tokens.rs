@@ -3,7 +3,10 @@
 //! Servers authorize forwarded requests from their own state, and the client's next server may not have applied the
 //! token's deletion. So the client remembers the refusal, and asks the leader before it forwards the token again.
 //! Unless the leader has it, a secret that no token has takes its place, and routes that need no token still work.
+//!
+//! The same secret replaces the anonymous token where that only stands in for the caller's in `token/self`.
 
+use curia_acl::ANONYMOUS_SECRET;
 use curia_fsm::Refusal;
 use curia_gateway::{
     Gateway,
@@ -18,7 +21,19 @@ use super::{
 };
 use crate::{auth, request::params::Params};
 
-const NO_SUCH_SECRET: &str = "<refused>";
+pub(super) const NO_SUCH_SECRET: &str = "<refused>";
+
+/// Whether a request reads its own token.
+pub(super) fn reads_own_token(parts: &Parts) -> bool {
+    parts.uri.path() == "/v1/acl/token/self"
+}
+
+/// Whether a request itself presents the anonymous token's secret.
+fn presents_anonymous(parts: &Parts) -> bool {
+    Params::parse(parts.uri.query()).is_ok_and(|params| {
+        auth::presented_token(&parts.headers, params.get("token")) == Some(ANONYMOUS_SECRET)
+    })
+}
 
 impl<G: Gateway> Context<G> {
     /// Calls `then` with the request's token, on a client agent with ACLs and for its own datacenter.
@@ -37,9 +52,16 @@ impl<G: Gateway> Context<G> {
         then(resolver, &resolver.token_of(presented))
     }
 
-    /// The request's token, if it did not exist when this agent last heard of it.
+    /// The request's token, if it did not exist when this agent last heard of it, or if the request reads its own token
+    /// and has none that a server knows.
     pub(super) fn refused_token(&self, parts: &Parts) -> Option<String> {
         self.with_forwarded_token(parts, |resolver, secret| {
+            if reads_own_token(parts)
+                && (secret == ANONYMOUS_SECRET && !presents_anonymous(parts)
+                    || must_stay_local(&self.info, secret))
+            {
+                return Some(NO_SUCH_SECRET.to_owned());
+            }
             // These need no token, and must not wait for a leader.
             let is_status = parts.uri.path().starts_with("/v1/status/");
             (!is_status && resolver.is_unknown(secret)).then(|| secret.to_owned())
@@ -50,7 +72,9 @@ impl<G: Gateway> Context<G> {
     /// leader has that token by now.
     pub(super) async fn replace_token(&self, parts: &Parts, secret: &str) -> Option<Box<Parts>> {
         let resolver = self.acl_resolver.as_ref()?;
-        resolver.bearer_of(&self.gateway, secret).await.err()?;
+        if secret != NO_SUCH_SECRET {
+            resolver.bearer_of(&self.gateway, secret).await.err()?;
+        }
         let mut parts = Box::new(parts.clone());
         (parts.headers).insert(X_CONSUL_TOKEN, HeaderValue::from_static(NO_SUCH_SECRET));
         parts.uri = target(parts.uri.path(), parts.uri.query()).parse().ok()?;
@@ -65,13 +89,14 @@ impl<G: Gateway> Context<G> {
     ) -> Result<(), LinkError> {
         // These routes may give that error for a token that the request or a prepared query names.
         let path = parts.uri.path();
-        if path.starts_with("/v1/query/")
-            || path.starts_with("/v1/acl/") && path != "/v1/acl/token/self"
+        if path.starts_with("/v1/query/") || path.starts_with("/v1/acl/") && !reads_own_token(parts)
         {
             return Ok(());
         }
         let may_look_up = |_: &AclResolver, secret: &str| {
-            (!must_stay_local(&self.info, secret)).then(|| secret.to_owned())
+            let can_be_deleted = ![ANONYMOUS_SECRET, NO_SUCH_SECRET].contains(&secret)
+                && !must_stay_local(&self.info, secret);
+            can_be_deleted.then(|| secret.to_owned())
         };
         let (Some(secret), Some(resolver)) = (
             self.with_forwarded_token(parts, may_look_up),

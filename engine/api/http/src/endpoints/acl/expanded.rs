@@ -1,33 +1,46 @@
 //! `?expanded=true`: a token with its policies and roles written out.
 //!
 //! This is Consul's response for diagnosing a denied request. It is meant for people, so the linked objects
-//! are simply looked up one by one, in their current state. The policies implied by service and node
-//! identities are not expanded; templated policies are.
+//! are simply looked up one by one, in their current state. Identities and templated policies appear as synthetic
+//! policies.
 
 use curia_acl::Template;
 use curia_config::acl::DownPolicy;
 use curia_gateway::Gateway;
 use curia_query::AclQuery;
-use serde_json::{Map, Value};
+use curia_syntax::go_compat::quote;
+use serde_json::{Map, Value, json};
 
-use super::templates::synthetic_policy;
+use super::templates::{synthetic_policy, templated_policy};
 use crate::{error::HttpError, handler::call::Call, request::reads::ReadOptions};
 
+/// Whether the expanded policies include those of service and node identities.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Identities {
+    Include,
+    Omit,
+}
+
 /// The token's document with its policies and roles.
-pub(crate) async fn token<G: Gateway>(
+pub(super) async fn token<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
     token: &[u8],
+    identities: Identities,
 ) -> Result<Vec<u8>, HttpError> {
     let asked = asked.at_once();
     let mut token: Map<String, Value> = serde_json::from_slice(token).expect("it was just written");
     let mut policies = linked(&token, "Policies");
-    let mut synthetic = templated(&token);
+    let implied = |document: &Map<String, Value>| match identities {
+        Identities::Include => [of_identities(document), templated(document)].concat(),
+        Identities::Omit => templated(document),
+    };
+    let mut synthetic = implied(&token);
     let mut roles = Vec::new();
     for id in linked(&token, "Roles") {
         if let Some(role) = ask(call, asked, AclQuery::Role { id }).await? {
             policies.extend(linked(&role, "Policies"));
-            synthetic.extend(templated(&role));
+            synthetic.extend(implied(&role));
             roles.push(Value::Object(role));
         }
     }
@@ -88,7 +101,7 @@ fn templated(document: &Map<String, Value>) -> Vec<Value> {
         let template = given["TemplateName"].as_str()?;
         let variable = given["TemplateVariables"]["name"].as_str();
         let rules = Template::rules_of(template, variable.unwrap_or_default())?;
-        let mut policy = synthetic_policy(template, &rules);
+        let mut policy = templated_policy(template, &rules);
         if let Some(datacenters) = given.get("Datacenters") {
             policy["Datacenters"] = datacenters.clone();
         }
@@ -96,6 +109,33 @@ fn templated(document: &Map<String, Value>) -> Vec<Value> {
     };
     let all = document.get("TemplatedPolicies").and_then(Value::as_array);
     all.into_iter().flatten().filter_map(synthetic).collect()
+}
+
+/// The policies that the service and node identities of a token or role stand for.
+fn of_identities(document: &Map<String, Value>) -> Vec<Value> {
+    let mut policies = Vec::new();
+    for (kind, list, name_field) in [
+        ("service", "ServiceIdentities", "ServiceName"),
+        ("node", "NodeIdentities", "NodeName"),
+    ] {
+        let template = Template::named(&format!("builtin/{kind}")).expect("it is built in");
+        let identities = document.get(list).and_then(Value::as_array);
+        for identity in identities.into_iter().flatten() {
+            let name = identity[name_field].as_str().unwrap_or_default();
+            let Ok(rules) = template.render(Some(name)) else {
+                continue;
+            };
+            let description = format!("synthetic policy for {kind} identity {}", quote(name));
+            let mut policy = synthetic_policy(&description, &rules);
+            if let Some(datacenters) = identity.get("Datacenters") {
+                policy["Datacenters"] = datacenters.clone();
+            } else if let Some(datacenter) = identity.get("Datacenter") {
+                policy["Datacenters"] = json!([datacenter]);
+            }
+            policies.push(policy);
+        }
+    }
+    policies
 }
 
 async fn ask<G: Gateway>(

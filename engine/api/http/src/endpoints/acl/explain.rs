@@ -79,7 +79,9 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>, accessor: &str) ->
     if token == "null" {
         return Err(no_token());
     }
-    let token: Expanded = serde_json::from_slice(&expanded::token(&mut call, asked, &token).await?)
+    // `sources` takes the identities from the resolved token.
+    let token = expanded::token(&mut call, asked, &token, expanded::Identities::Omit).await?;
+    let token: Expanded = serde_json::from_slice(&token)
         .map_err(|error| HttpError::internal(format!("internal error: {error}")))?;
     let datacenter = &context.info.datacenter;
     let query = AclQuery::Resolve {

@@ -14,7 +14,7 @@ mod methods;
 pub(crate) mod request;
 mod templates;
 
-use std::path::Path;
+use std::{borrow::Cow, path::Path};
 
 use curia_acl::{ANONYMOUS_SECRET, Access, GLOBAL_MANAGEMENT, Resource};
 use curia_fsm::{
@@ -33,6 +33,7 @@ use curia_query::{AclQuery, RecordQuery, acl::View};
 use curia_state::records::{AclToken, PolicyLink};
 use curia_syntax::go_compat::parse_bool;
 use http::{Method, StatusCode};
+use percent_encoding::percent_decode_str;
 use wire::{FailureKind, ReadMode, texts};
 
 use super::sessions::random_uuid;
@@ -54,6 +55,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ));
     }
     let (kind, argument) = rest.split_once('/').unwrap_or((rest, ""));
+    let argument = &*decode_name(kind, argument);
     let allowed: &[Method] = match (kind, argument) {
         ("bootstrap", "") => &[Method::PUT],
         (
@@ -95,6 +97,15 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
                 _ => Box::pin(methods::answer(call, kind, argument)).await,
             }
         }
+    }
+}
+
+/// Decodes the name in a path a second time, because Consul's Go client escapes it twice. No valid name has a `%`.
+fn decode_name<'a>(kind: &str, argument: &'a str) -> Cow<'a, str> {
+    match (kind, argument.split_once('/')) {
+        ("policy" | "role" | "templated-policy", Some(("name" | "preview", _)))
+        | ("auth-method", _) => percent_decode_str(argument).decode_utf8_lossy(),
+        _ => Cow::Borrowed(argument),
     }
 }
 
@@ -151,7 +162,8 @@ async fn one<G: Gateway>(
     let reply = match &document[..] {
         b"null" => Reply::refusal(missing),
         token if is_token && expands => {
-            let expanded = Box::pin(expanded::token(call, asked, token)).await?;
+            let expanded = expanded::token(call, asked, token, expanded::Identities::Include);
+            let expanded = Box::pin(expanded).await?;
             Reply::json(Content::Whole(call.styled(expanded.into())))
         }
         _ => Reply::json(Content::Whole(call.styled(document))),

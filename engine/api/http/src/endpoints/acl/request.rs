@@ -253,12 +253,9 @@ pub(crate) fn policy(body: &[u8]) -> Result<AclPolicy, HttpError> {
     if wanted.name.is_empty() {
         return Err(HttpError::internal("Invalid Policy: no Name is set"));
     }
-    // A built-in policy's own name has a slash.
-    let builtin = builtin_policy(&wanted.id).is_some_and(|builtin| builtin.name == wanted.name);
-    if !builtin && !is_valid_name(&wanted.name, POLICY_NAME_BYTES_MAX) {
-        return Err(HttpError::internal(
-            "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
-        ));
+    // A built-in policy keeps its reserved name.
+    if builtin_policy(&wanted.id).is_none_or(|builtin| builtin.name != wanted.name) {
+        check_policy_name(&wanted.name)?;
     }
     // Not stored, because Consul could not parse the policy after restoring an archive.
     let rules = wanted.rules.strip_prefix(BOM).unwrap_or(&wanted.rules);
@@ -352,6 +349,22 @@ pub(crate) fn template_variable(body: &[u8]) -> Result<String, HttpError> {
         true => Ok(String::new()),
         false => Ok(parse::<Variables>(body, "Request")?.name),
     }
+}
+
+/// Applies Consul's rules for the name of a policy, with its texts.
+fn check_policy_name(name: &str) -> Result<(), HttpError> {
+    let why = if name.len() > POLICY_NAME_BYTES_MAX {
+        format!("Length must be greater than 0 and less than {POLICY_NAME_BYTES_MAX}")
+    } else if name.starts_with('/') || name.starts_with("builtin/") {
+        "Names cannot be prefixed with '/' or 'builtin/'".to_owned()
+    } else if !is_valid_name(&name.replacen('/', "", 1), POLICY_NAME_BYTES_MAX) {
+        "Only alphanumeric characters, a single '/', '-' and '_' are allowed".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(HttpError::internal(format!(
+        "Invalid Policy: invalid Name. {why}"
+    )))
 }
 
 fn is_valid_name(name: &str, bytes_max: usize) -> bool {
@@ -614,7 +627,12 @@ mod tests {
         let policy_of = |name: &str| policy(body(name).as_bytes()).is_ok();
         assert!(policy_of(&"a".repeat(POLICY_NAME_BYTES_MAX)));
         assert!(!policy_of(&"a".repeat(POLICY_NAME_BYTES_MAX + 1)));
-        assert!(!policy_of("a b") && !policy_of("") && !policy_of("a/b"));
+        for name in ["a/b", "a/", "builtin", "a/builtin"] {
+            assert!(policy_of(name), "{name}");
+        }
+        for name in ["", "a b", "a/b/c", "a//", "/a", "/", "builtin/a", "a%2Fb"] {
+            assert!(!policy_of(name), "{name}");
+        }
         let role_of = |name: &str| role(body(name).as_bytes()).is_ok();
         assert!(role_of(&"a".repeat(ROLE_NAME_BYTES_MAX)));
         assert!(!role_of(&"a".repeat(ROLE_NAME_BYTES_MAX + 1)));

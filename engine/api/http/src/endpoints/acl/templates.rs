@@ -60,11 +60,17 @@ fn preview(name: &str, body: &[u8]) -> Result<Value, HttpError> {
             "validation error for templated policy: {quoted}: {why}"
         ))
     })?;
-    Ok(synthetic_policy(name, &rules))
+    Ok(templated_policy(name, &rules))
 }
 
 /// The policy that a templated policy stands for.
-pub(super) fn synthetic_policy(template: &str, rules: &str) -> Value {
+pub(super) fn templated_policy(template: &str, rules: &str) -> Value {
+    let description = format!("synthetic policy generated from templated policy: {template}");
+    synthetic_policy(&description, rules)
+}
+
+/// A policy that is not stored.
+pub(super) fn synthetic_policy(description: &str, rules: &str) -> Value {
     let id = rules
         .bytes()
         .map(|byte| format!("{byte:02x}"))
@@ -73,7 +79,7 @@ pub(super) fn synthetic_policy(template: &str, rules: &str) -> Value {
     json!({
         "ID": id,
         "Name": format!("synthetic-policy-{id}"),
-        "Description": format!("synthetic policy generated from templated policy: {template}"),
+        "Description": description,
         "Rules": rules,
         "Hash": STANDARD.encode(xxh3_128(rules.as_bytes()).to_be_bytes()),
         "CreateIndex": 0,
