@@ -15,7 +15,8 @@ fn the_agents_and_operators_endpoints_are_guarded() {
     let server = &group.servers[0];
     let agent = bearer(server, "agent", "agent \"s1\" { policy = \"read\" }");
     let operator = bearer(server, "operator", "operator = \"read\"");
-    for path in ["/v1/agent/self", "/v1/agent/metrics", "/v1/agent/version"] {
+    assert_eq!(get(server, "/v1/agent/version", "").status, 200);
+    for path in ["/v1/agent/self", "/v1/agent/metrics"] {
         assert_eq!(get(server, path, &agent).status, 200, "{path}");
         assert_eq!(
             status_and_text(&get(server, path, "")),

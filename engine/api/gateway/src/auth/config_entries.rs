@@ -6,9 +6,10 @@ use curia_acl::{Access, Resource};
 pub fn config_entry<'n>(kind: &str, name: &'n str, access: Access) -> Option<(Resource, &'n str)> {
     Some(match (kind, access) {
         ("service-defaults" | "service-resolver" | "service-router" | "service-splitter", _)
-        | ("ingress-gateway" | "terminating-gateway" | "api-gateway", Access::Read) => {
-            (Resource::Service, name)
-        }
+        | (
+            "ingress-gateway" | "terminating-gateway" | "api-gateway" | "bound-api-gateway",
+            Access::Read,
+        ) => (Resource::Service, name),
         ("service-intentions", _) => (Resource::Intention, name),
         ("proxy-defaults" | "mesh", Access::Read) => return None,
         (
@@ -17,6 +18,10 @@ pub fn config_entry<'n>(kind: &str, name: &'n str, access: Access) -> Option<(Re
             | "ingress-gateway"
             | "terminating-gateway"
             | "api-gateway"
+            | "http-route"
+            | "tcp-route"
+            | "inline-certificate"
+            | "file-system-certificate"
             | "exported-services"
             | "jwt-provider"
             | "sameness-group",

@@ -141,7 +141,8 @@ fn by_method(method: &Method) -> Access {
 fn agent<'p>(rest: &'p str, node: &'p str) -> Permission<'p> {
     let (what, argument) = rest.split_once('/').unwrap_or((rest, ""));
     match what {
-        "self" | "version" | "metrics" | "monitor" => of_name(Resource::Agent, node, Access::Read),
+        "self" | "metrics" | "monitor" => of_name(Resource::Agent, node, Access::Read),
+        "version" => Permission::Nothing,
         "connect" if argument == "ca/roots" => Permission::Nothing,
         // A probe has no token.
         "ready" => Permission::Nothing,
@@ -357,6 +358,22 @@ mod tests {
                 "/v1/config/proxy-defaults/global",
                 of_name(Resource::Mesh, "", Access::Write),
             ),
+            (
+                Method::GET,
+                "/v1/config/http-route/r",
+                of_name(Resource::Mesh, "", Access::Read),
+            ),
+            (
+                Method::DELETE,
+                "/v1/config/inline-certificate/c",
+                of_name(Resource::Mesh, "", Access::Write),
+            ),
+            (
+                Method::GET,
+                "/v1/config/bound-api-gateway/g",
+                of_name(Resource::Service, "g", Access::Read),
+            ),
+            (Method::GET, "/v1/agent/version", Permission::Nothing),
         ] {
             assert_eq!(need(method, path), expected, "{path}");
         }

@@ -41,9 +41,7 @@ fn own() -> Vec<Row> {
         )
         .gives(501, "Service mesh"),
         row("GET", "/v1/agent/ready", "/v1/agent/ready").gives(200, "\"Ready\":true"),
-        row("GET", "/v1/agent/version", "/v1/agent/version")
-            .gives(200, "\"HumanVersion\"")
-            .reads(AGENT, OF_AGENT),
+        row("GET", "/v1/agent/version", "/v1/agent/version").gives(200, "\"HumanVersion\""),
         row("GET", "/v1/agent/metrics", "/v1/agent/metrics")
             .gives(200, "\"Gauges\"")
             .reads(AGENT, OF_AGENT),
