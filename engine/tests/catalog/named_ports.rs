@@ -33,6 +33,7 @@ fn a_service_gets_its_default_port_on_every_way_in() {
         server.put_ok("/v1/txn", txn.to_string());
         for name in ["agent", "catalog", "txn"] {
             expect(name, expected);
+            server.wait_for_log(&format!("service {name:?}: only port {expected} of Ports"));
         }
     }
 }

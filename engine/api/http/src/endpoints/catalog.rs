@@ -223,7 +223,9 @@ async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let level = call.context.gateway.feature_level();
     let request = body.request(level).map_err(HttpError::internal)?;
     check_registration(&request).map_err(HttpError::internal)?;
-    commit(call, RecordOp::Register(request)).await
+    let reply = commit(call, RecordOp::Register(request)).await?;
+    super::named_ports::warn_of_lost(&json);
+    Ok(reply)
 }
 
 /// Whether a registration may be proposed.

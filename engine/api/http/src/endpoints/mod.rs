@@ -10,6 +10,7 @@ pub(crate) mod config;
 pub(crate) mod coordinates;
 pub(crate) mod kv;
 pub(crate) mod migration;
+mod named_ports;
 pub(crate) mod native;
 pub(crate) mod operator_kv;
 pub(crate) mod queries;

@@ -228,7 +228,9 @@ async fn register_service<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         definition: Box::new(definition),
         replace,
     };
-    register(call, request).await
+    let reply = register(call, request).await?;
+    super::named_ports::warn_of_lost(&body);
+    Ok(reply)
 }
 
 async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {

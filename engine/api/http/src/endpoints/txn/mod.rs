@@ -164,7 +164,11 @@ async fn put<G: Gateway>(
     let items = parse(body, context.limits().txn_ops_max)?;
     audit::name(request, &items);
     if items.iter().any(|item| item.kv.is_none()) {
-        return mixed(request, principal, params, &items, style).await;
+        let reply = mixed(request, principal, params, &items, style).await?;
+        if reply.status == StatusCode::OK && items.iter().any(|item| item.service.is_some()) {
+            super::named_ports::warn_of_lost(body);
+        }
+        return Ok(reply);
     }
     let items: Vec<_> = items.into_iter().filter_map(|item| item.kv).collect();
     let mut errors = Vec::new();
