@@ -283,6 +283,30 @@ fn services_come_and_go_and_are_maintained() {
 }
 
 #[test]
+fn a_config_entry_is_deleted_by_its_file() {
+    let dev = Dev::start();
+    let delete = ["config", "delete", "-filename=-"];
+    let web = "kind = \"service-defaults\"\nname = \"web\"\n";
+    for (text, kind, name) in [
+        (web, "service-defaults", "web"),
+        (r#"{"Kind": "mesh"}"#, "mesh", "mesh"),
+    ] {
+        let list = ["config", "list", &format!("-kind={kind}")];
+        dev.run_with(text, &["config", "write", "-"]);
+        dev.run(&list).says(&format!("{name}\n"));
+        dev.run_with(text, &delete)
+            .says(&format!("Config entry deleted: {kind}/{name}\n"));
+        dev.run(&list).says("");
+    }
+    dev.run_with(r#"{"Kind": "service-defaults"}"#, &delete)
+        .fails("Failed to decode config entry input: the file has no Name");
+    dev.run(&["config", "delete", "-filename=web.hcl", "-name=web"])
+        .fails("filename can't be used with kind or name");
+    dev.run(&["config", "delete"])
+        .fails("Must specify the -kind or -filename parameter");
+}
+
+#[test]
 fn config_entries_are_written_listed_read_and_deleted() {
     let dev = Dev::start();
     let text = "kind = \"service-defaults\"\nname = \"web\"\nProtocol = \"http\"\n";

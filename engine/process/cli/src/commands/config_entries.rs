@@ -101,6 +101,7 @@ pub(crate) struct ConfigWrite {
 /// Deletes a config entry.
 ///
 ///   curia config delete -kind=service-defaults -name=web
+///   curia config delete -filename=web.hcl
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ConfigDelete {
@@ -120,6 +121,9 @@ pub(crate) struct ConfigDelete {
         hide_default_value = true
     )]
     name: String,
+    /// File in JSON or HCL that has the entry's kind and name; - for standard input
+    #[arg(long, value_name = "FILE")]
+    filename: Option<String>,
     /// Check-and-set: deletes only if the entry's modify index equals -modify-index
     #[arg(long)]
     cas: bool,
@@ -240,10 +244,35 @@ fn write(flags: &ConfigWrite) -> Result<(), CliError> {
     }
 }
 
+/// Kind and name of the entry to delete, from the flags or from the file.
+fn entry_to_delete(flags: &ConfigDelete) -> Result<(String, String), CliError> {
+    let has_flags = !flags.kind.is_empty() || !flags.name.is_empty();
+    let Some(file) = flags.filename.as_deref().filter(|file| !file.is_empty()) else {
+        if !has_flags {
+            return Err(CliError(
+                "Must specify the -kind or -filename parameter".into(),
+            ));
+        }
+        given("kind", &flags.kind)?;
+        given("name", &flags.name)?;
+        return Ok((flags.kind.clone(), flags.name.clone()));
+    };
+    if has_flags {
+        return Err(CliError("filename can't be used with kind or name".into()));
+    }
+    let failed = "Failed to decode config entry input";
+    let mut entry = document_file::parse(&document_file::text(file)?).context(failed)?;
+    match identity(&mut entry).context(failed)? {
+        // The only entry of this kind has a fixed name, which its file need not have.
+        (kind, _) if kind == "mesh" => Ok((kind.clone(), kind)),
+        (_, name) if name.is_empty() => Err(CliError(format!("{failed}: the file has no Name"))),
+        named => Ok(named),
+    }
+}
+
 fn delete(flags: &ConfigDelete) -> Result<(), CliError> {
     reject_arguments(&flags.args)?;
-    given("kind", &flags.kind)?;
-    given("name", &flags.name)?;
+    let (kind, name) = entry_to_delete(flags)?;
     let query = match (flags.cas, flags.modify_index) {
         (true, 0) => {
             return Err(CliError(
@@ -256,9 +285,9 @@ fn delete(flags: &ConfigDelete) -> Result<(), CliError> {
         (true, index) => vec![format!("cas={index}")],
         (false, 0) => Vec::new(),
     };
-    let entry = format!("{}/{}", flags.kind, flags.name);
+    let entry = format!("{kind}/{name}");
     let body = Client::new(&flags.client)?
-        .delete(&path(&flags.kind, &flags.name), &query)
+        .delete(&path(&kind, &name), &query)
         .and_then(|reply| reply.success())
         .context(format_args!("Error deleting config entry {entry}"))?;
     match flags.cas && body.trim_ascii() == b"false" {
