@@ -1162,7 +1162,7 @@ paths:
       summary: Read the agent's version
       operationId: getVersion
       tags: [Agent]
-      description: "ACL: `agent:read` on the agent's node."
+      description: 'ACL: none.'
       responses:
         '200':
           description: The version.
@@ -3803,7 +3803,7 @@ components:
           type: object
           additionalProperties: {type: object, additionalProperties: {type: string}}
           description: What `curia info` shows, by group and name.
-        Coord: {type: [object, 'null'], description: Always `null`.}
+        Coord: {$ref: '#/components/schemas/Coordinate'}
         xDS: {type: [object, 'null'], description: Always `null`.}
     Readiness:
       description: Whether an agent is ready.
@@ -3815,7 +3815,7 @@ components:
     AgentIdentity:
       description: An agent's names and role.
       type: object
-      required: [NodeName, NodeID, Datacenter, PrimaryDatacenter, Server, Version, Revision]
+      required: [NodeName, NodeID, Datacenter, PrimaryDatacenter, Server, Version, Revision, BuildDate]
       properties:
         NodeName: {type: string}
         NodeID: {type: string}
@@ -3824,14 +3824,16 @@ components:
         Server: {type: boolean, description: False for a client agent.}
         Version: {type: string, description: The version of Consul's API that it serves.}
         Revision: {type: string, description: 'The commit of the build, or empty.'}
+        BuildDate: {type: string, description: 'The time of that commit, or one in 1970.'}
     Version:
       description: The version of an agent.
       type: object
-      required: [Curia, HumanVersion, SHA, FIPS]
+      required: [Curia, HumanVersion, SHA, BuildDate, FIPS]
       properties:
         Curia: {type: string, description: curia's version.}
         HumanVersion: {type: string, description: The version of Consul's API that it serves.}
         SHA: {type: string, description: 'The commit of the build, or empty.'}
+        BuildDate: {type: string, description: 'The time of that commit, or one in 1970.'}
         FIPS: {type: string, description: Always empty.}
     Host:
       description: A machine, for diagnosis.
@@ -4461,7 +4463,7 @@ components:
           required: [Name]
           properties:
             ID: {type: string, readOnly: true}
-            Name: {type: string, description: 'Up to 128 letters, digits, `-` and `_`.'}
+            Name: {type: string, description: 'Up to 128 letters, digits, `-` and `_`, with at most one `/`. It does not begin with `/` or `builtin/`.'}
             Description: {type: string}
             Rules:
               type: string

@@ -39,6 +39,9 @@ const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_LONGEST: Duration = Duration::from_secs(15);
 /// Between two reads of the feature level while localities are withheld.
 const LEVEL_INTERVAL: Duration = Duration::from_millis(250);
+/// Longest time after the start until a node is written only for its `consul-version`. That write wakes the queries of
+/// all services on the node, and an upgrade restarts a whole fleet within minutes.
+const VERSION_DELAY_MS_MAX: u64 = 60 * 60 * 1_000;
 /// Registrations that are compared without letting others run.
 const COMPARED_AT_ONCE: usize = 256;
 
@@ -51,6 +54,8 @@ pub struct AntiEntropy<G> {
     seen: Option<Seen>,
     /// When it is read again at the latest, by [`now_ms`].
     full_at_ms: u64,
+    /// From when a different `consul-version` alone is written, by [`now_ms`].
+    version_at_ms: u64,
     /// Whether it was said that the node is in it.
     said: bool,
     /// Whether the catalog has refused something in this step.
@@ -80,6 +85,7 @@ impl<G: Gateway> AntiEntropy<G> {
             authorizer,
             seen: None,
             full_at_ms: 0,
+            version_at_ms: now_ms() + random_below(VERSION_DELAY_MS_MAX),
             said: false,
             refused: false,
             refused_items: BTreeSet::new(),
@@ -179,7 +185,7 @@ impl<G: Gateway> AntiEntropy<G> {
                         .with_local(|local| local.override_tags(&id, &tags));
                 }
                 let all = self.agent.with_local(|local| seen.all(local));
-                let node = seen.node_update(&self.agent.own());
+                let node = seen.node_update(&self.agent.own(), now_ms() >= self.version_at_ms);
                 self.seen = Some(seen);
                 self.refused_items.clear();
                 if let Some(node) = node {

@@ -18,6 +18,7 @@ pub mod json_elements;
 pub mod json_stream;
 pub mod key_stream;
 pub mod metrics;
+pub mod node_meta;
 pub mod open_views;
 pub mod rate_limit;
 pub mod route_table;

@@ -21,6 +21,7 @@ use curia_fsm::{
     catalog::{DeregisterRequest, RegisterRequest},
     records::{RecordOp, packed},
 };
+use curia_gateway::node_meta;
 use curia_query::NodeRows;
 use curia_registry::{
     local,
@@ -169,7 +170,7 @@ impl OwnNode {
                 address: address.to_owned(),
                 datacenter: datacenter.to_owned(),
                 tagged_addresses: tags.map(|tag| (tag, address.to_owned())).into(),
-                meta: [("consul-network-segment".to_owned(), String::new())].into(),
+                meta: node_meta::of_agent(&BTreeMap::new()),
                 ..Node::default()
             },
         }
@@ -177,9 +178,7 @@ impl OwnNode {
 
     /// The operator's pairs (`node_meta`), beside Consul's own.
     pub fn set_meta(&mut self, meta: &BTreeMap<String, String>) {
-        self.node.meta = meta.clone();
-        let own = ("consul-network-segment".to_owned(), String::new());
-        self.node.meta.extend([own]);
+        self.node.meta = node_meta::of_agent(meta);
     }
 
     /// How other networks reach it, if not as its own does, and what else the operator wants to be shown
@@ -234,14 +233,19 @@ impl Seen {
             .collect()
     }
 
-    /// The catalog update for the node itself.
-    pub fn node_update(&self, own: &OwnNode) -> Option<CatalogUpdate> {
+    /// The catalog update for the node itself. Unless `is_version_due`, a different version alone is no reason for one.
+    pub fn node_update(&self, own: &OwnNode, is_version_due: bool) -> Option<CatalogUpdate> {
         let wanted = &own.node;
+        let is_compared =
+            |(key, _): &(&String, &String)| is_version_due || *key != node_meta::VERSION_KEY;
         let is_same = self.node.as_ref().is_some_and(|held| {
             held.id == wanted.id
                 && held.address == wanted.address
                 && held.tagged_addresses == wanted.tagged_addresses
-                && held.meta == wanted.meta
+                && Iterator::eq(
+                    held.meta.iter().filter(is_compared),
+                    wanted.meta.iter().filter(is_compared),
+                )
         });
         (!is_same).then(|| CatalogUpdate {
             op: RecordOp::Register(RegisterRequest {

@@ -32,9 +32,43 @@ fn the_node_is_registered_without_its_locality_at_level_one() {
     locality::set(&mut meta, locality::Locality { region, zone });
     let mut located = own();
     located.set_meta(&meta);
-    let mut update = Seen::default().node_update(&located).unwrap();
+    let mut update = Seen::default().node_update(&located, true).unwrap();
     assert!(update.remove_localities() && !update.remove_localities());
-    assert_eq!(Some(update), Seen::default().node_update(&own()));
+    assert_eq!(Some(update), Seen::default().node_update(&own(), true));
+}
+
+#[test]
+fn a_node_is_written_for_its_version_alone_only_when_that_is_due() {
+    for stored in [None, Some("1.16.4")] {
+        let mut node = own().node;
+        node.meta.remove(node_meta::VERSION_KEY);
+        let version = stored.map(|version| (node_meta::VERSION_KEY.to_owned(), version.to_owned()));
+        node.meta.extend(version);
+        let mut seen = Seen::new(NodeRows {
+            node: Some(node),
+            ..NodeRows::default()
+        });
+        assert_eq!(seen.node_update(&own(), false), None);
+        assert!(seen.node_update(&own(), true).is_some());
+
+        let mut changed = own();
+        changed.set_meta(&[("rack".to_owned(), "7".to_owned())].into());
+        seen.record(&seen.node_update(&changed, false).unwrap().op);
+        assert_eq!(seen.node.unwrap().meta["consul-version"], "1.21.0");
+    }
+}
+
+#[test]
+fn the_version_gives_way_to_configured_pairs() {
+    let most = catalog::META_PAIRS_MAX;
+    for (configured, has_version) in [(most - 2, true), (most - 1, false)] {
+        let pairs = (0..configured).map(|number| (format!("k{number}"), String::new()));
+        let mut own = own();
+        own.set_meta(&pairs.collect());
+        let update = Seen::default().node_update(&own, false).unwrap();
+        carry_out(&mut Store::new(), &mut 0, &sent(&update));
+        assert_eq!(own.node.meta.contains_key("consul-version"), has_version);
+    }
 }
 
 /// What comes of a command on its way.
@@ -63,7 +97,7 @@ fn full(local: &mut Local, store: &mut Store, index: &mut u64, now_ms: u64) -> u
     for (id, tags) in seen.overridden_tags(local, &changed) {
         local.override_tags(&id, &tags);
     }
-    let mut updates: Vec<CatalogUpdate> = seen.node_update(&own()).into_iter().collect();
+    let mut updates: Vec<CatalogUpdate> = seen.node_update(&own(), true).into_iter().collect();
     updates.extend(seen.updates(local, &own(), now_ms, &seen.all(local)));
     updates
         .iter()

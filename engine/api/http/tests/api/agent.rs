@@ -79,8 +79,13 @@ fn agent_self_has_the_fields_that_client_libraries_read() {
             "Revision": "abc123",
             "Server": true,
             "Version": "1.21.0",
+            "BuildDate": "1970-01-01T00:00:01Z",
         })
     );
+    let origin = json!({"Vec": ([0; 8]), "Error": 1.5, "Adjustment": 0, "Height": 1e-5});
+    assert_eq!(this["Coord"], origin);
+    let meta = json!({"consul-network-segment": "", "consul-version": "1.21.0"});
+    assert_eq!(this["Meta"], meta);
     assert_eq!(this["Member"]["Addr"], "127.0.0.2");
     assert_eq!(this["Member"]["Port"], 8300);
     assert_eq!(this["Member"]["Tags"]["build"], "1.21.0:abc123");
@@ -92,7 +97,7 @@ fn agent_self_has_the_fields_that_client_libraries_read() {
     assert_eq!(this["Stats"]["build"]["curia"], "0.1.0");
     assert_eq!(
         server.get("/v1/agent/version").text(),
-        r#"{"SHA":"abc123","HumanVersion":"1.21.0","FIPS":"","Curia":"0.1.0"}"#
+        r#"{"SHA":"abc123","BuildDate":"1970-01-01T00:00:01Z","HumanVersion":"1.21.0","FIPS":"","Curia":"0.1.0"}"#
     );
 }
 
@@ -113,6 +118,8 @@ fn the_configuration_has_the_names_that_clients_read() {
     let config = &this["DebugConfig"];
     for (name, value) in [
         ("AdvertiseAddrLAN", json!("127.0.0.2")),
+        ("BuildDate", json!("1970-01-01 00:00:01 +0000 UTC")),
+        ("ClientAddrs", json!(["127.0.0.2"])),
         ("EnableDebug", json!(false)),
         ("GRPCPort", json!(-1)),
         ("HTTPAddrs", json!(["tcp://127.0.0.2:8500"])),

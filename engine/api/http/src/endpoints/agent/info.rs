@@ -2,9 +2,12 @@
 //!
 //! They have Consul's JSON shapes. They are requested rarely, so they are serialized with serde.
 
+use std::net::{IpAddr, SocketAddr};
+
 use bytes::Bytes;
 use curia_config::{BootstrapMode, options::TelemetryOptions};
-use curia_gateway::ServerInfo;
+use curia_fsm::catalog::DIMENSIONS;
+use curia_gateway::{ServerInfo, node_meta};
 use curia_runtime::{affinity, clock::unix_time, executor::Backend};
 use curia_state::locality;
 use curia_state::records::catalog::CONSUL_VERSION;
@@ -15,6 +18,12 @@ use wire::{ClusterStatus, PeerSet};
 
 use super::{members::MemberRow, membership::split};
 use crate::{endpoints::raft::RAFT_PROTOCOL, response::json::Style};
+
+/// When this build's commit was made, in RFC 3339 and UTC. Consul has the same default.
+const BUILD_DATE: &str = match option_env!("CURIA_BUILD_DATE") {
+    Some(date) if !date.is_empty() => date,
+    _ => "1970-01-01T00:00:01Z",
+};
 
 pub(crate) fn document(value: &impl Serialize, style: Style) -> Bytes {
     let mut out = Vec::with_capacity(256);
@@ -148,6 +157,19 @@ fn telemetry(options: &TelemetryOptions) -> Value {
     })
 }
 
+/// `DebugConfig.ClientAddrs`: the IP addresses at which clients are served.
+fn client_addresses(info: &ServerInfo) -> Vec<IpAddr> {
+    let http: Option<SocketAddr> = info.http_address.parse().ok();
+    let others = info.https_addresses.iter().chain(&info.dns_addresses);
+    let mut addresses = Vec::new();
+    for address in http.iter().chain(others) {
+        if !addresses.contains(&address.ip()) {
+            addresses.push(address.ip());
+        }
+    }
+    addresses
+}
+
 /// `DebugConfig`: the fields of Consul's that clients read, and curia's own. Unserved ports are -1. There is no gossip,
 /// so the Serf ports name the server port.
 fn debug_config(info: &ServerInfo) -> Value {
@@ -172,6 +194,8 @@ fn debug_config(info: &ServerInfo) -> Value {
         BootstrapMode::Expect(servers) => servers,
         BootstrapMode::None | BootstrapMode::Alone => 0,
     };
+    // As Go prints a time.
+    let build_date = BUILD_DATE.replace('T', " ").replace('Z', " +0000 UTC");
     let fields = [
         ("ACLsEnabled", json!(info.acl.enabled)),
         ("AdvertiseAddrLAN", json!(ip)),
@@ -179,6 +203,8 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("BindAddr", json!(info.bind_ip)),
         ("Bootstrap", json!(info.bootstrap == BootstrapMode::Alone)),
         ("BootstrapExpect", json!(expected)),
+        ("BuildDate", json!(build_date)),
+        ("ClientAddrs", json!(client_addresses(info))),
         ("ConnectEnabled", json!(false)),
         ("CuriaVersion", json!(info.version)),
         ("DNSAddrs", json!(dns_addresses)),
@@ -256,9 +282,11 @@ pub(crate) fn this(
             "Revision": info.revision,
             "Server": !info.is_client,
             "Version": CONSUL_VERSION,
+            "BuildDate": BUILD_DATE,
         },
         "DebugConfig": debug_config(info),
-        "Coord": Value::Null,
+        // The origin, where a new agent of Consul starts.
+        "Coord": {"Vec": ([0; DIMENSIONS]), "Error": 1.5, "Adjustment": 0, "Height": 1e-5},
         "Member": MemberRow::own(info, status, peer_set),
         "Stats": {
             "agent": {
@@ -307,7 +335,7 @@ pub(crate) fn this(
                 "os": std::env::consts::OS,
             },
         },
-        "Meta": locality::without(&info.node_meta),
+        "Meta": locality::without(&node_meta::of_agent(&info.node_meta)),
         "xDS": Value::Null,
     });
     if info.is_client
@@ -325,6 +353,8 @@ pub(crate) fn version(info: &ServerInfo, style: Style) -> Bytes {
     struct Version<'a> {
         #[serde(rename = "SHA")]
         sha: &'a str,
+        #[serde(rename = "BuildDate")]
+        build_date: &'a str,
         #[serde(rename = "HumanVersion")]
         human_version: &'a str,
         #[serde(rename = "FIPS")]
@@ -335,6 +365,7 @@ pub(crate) fn version(info: &ServerInfo, style: Style) -> Bytes {
     document(
         &Version {
             sha: &info.revision,
+            build_date: BUILD_DATE,
             human_version: CONSUL_VERSION,
             fips: "",
             curia: &info.version,
