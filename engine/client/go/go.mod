@@ -1,0 +1,3 @@
+module curia
+
+go 1.24.0

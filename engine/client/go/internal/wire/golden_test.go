@@ -1,0 +1,309 @@
+package wire
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"curia/internal/flat"
+)
+
+const goldenDir = "../../../../../wire/golden"
+
+// fields is an object in a JSON file of goldenDir.
+type fields map[string]any
+
+func (f fields) table(name string) fields {
+	table, _ := f[name].(map[string]any)
+	return table
+}
+
+func (f fields) tables(name string) (tables []fields) {
+	list, _ := f[name].([]any)
+	for _, table := range list {
+		tables = append(tables, table.(map[string]any))
+	}
+	return tables
+}
+
+func (f fields) uint(name string) (n uint64) {
+	if number, ok := f[name].(json.Number); ok {
+		if err := json.Unmarshal([]byte(number), &n); err != nil {
+			panic(err)
+		}
+	}
+	return n
+}
+
+func (f fields) string(name string) string {
+	if table := f.table(name); table != nil {
+		return string(table.hex())
+	}
+	text, _ := f[name].(string)
+	return text
+}
+
+func (f fields) hex() []byte {
+	b, err := hex.DecodeString(f.string("hex"))
+	if err != nil {
+		panic(err)
+	}
+	return b
+}
+
+func readGolden(t testing.TB, file string) []byte {
+	t.Helper()
+	b, err := os.ReadFile(filepath.Join(goldenDir, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func readJSON[T any](t testing.TB, file string) (v T) {
+	t.Helper()
+	decoder := json.NewDecoder(bytes.NewReader(readGolden(t, file)))
+	decoder.UseNumber()
+	if err := decoder.Decode(&v); err != nil {
+		t.Fatalf("%s: %v", file, err)
+	}
+	return v
+}
+
+// goldenNames returns the names of the frames that match a pattern.
+func goldenNames(t testing.TB, pattern string) []string {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(goldenDir, pattern+".frame"))
+	if len(names) == 0 {
+		t.Fatalf("no frame matches %q (error: %v)", pattern, err)
+	}
+	for i, path := range names {
+		names[i] = strings.TrimSuffix(filepath.Base(path), ".frame")
+	}
+	return names
+}
+
+func split(frame []byte) (Header, []byte, error) {
+	return ReadFrame(bufio.NewReader(bytes.NewReader(frame)))
+}
+
+// golden returns the payload of a frame, and its recorded fields.
+func golden(t testing.TB, name string) ([]byte, fields) {
+	t.Helper()
+	_, payload, err := split(readGolden(t, name+".frame"))
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return payload, readJSON[fields](t, name+".json").table("payload")
+}
+
+// decode decodes a frame as a connection does.
+func decode(frame []byte) error {
+	h, payload, err := split(frame)
+	if err == nil && h.Kind == KindHello {
+		_, err = DecodeHello(payload)
+	} else if err == nil {
+		_, err = DecodeReply(payload)
+	}
+	return err
+}
+
+func checkEqual(t *testing.T, name string, got, want any) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		gotText, _ := json.Marshal(got)
+		wantText, _ := json.Marshal(want)
+		t.Errorf("%s:\n got %s\nwant %s", name, gotText, wantText)
+	}
+}
+
+func TestGoldenHeaders(t *testing.T) {
+	for _, name := range goldenNames(t, "*") {
+		got, _, err := split(readGolden(t, name+".frame"))
+		f := readJSON[fields](t, name+".json")
+		want := Header{Kind(f.uint("kind")), uint16(f.uint("shard")), f.uint("request")}
+		if got != want || err != nil {
+			t.Errorf("%s: got %v, %v; want %v", name, got, err, want)
+		}
+	}
+	cancel := AppendFrame(nil, Header{Kind: KindCancel, ID: 11}, nil)
+	checkEqual(t, "cancel", cancel, readGolden(t, "cancel.frame"))
+}
+
+func TestGoldenHellos(t *testing.T) {
+	payload, f := golden(t, "hello-token")
+	got, err := DecodeHello(payload)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := ServerHello{f.string("cluster_id"), uint16(f.uint("shards")), uint16(f.uint("lanes"))}
+	checkEqual(t, "the server's Hello", got, want)
+
+	hello := ClientHello{f.string("token"), uint16(f.uint("lane")), uint16(f.uint("lanes"))}
+	for name, payload := range map[string][]byte{"golden": payload, "encoded": hello.Append(nil)} {
+		r := flat.NewReader(payload)
+		root := r.Root()
+		checkEqual(t, name, ClientHello{root.String(helloToken), root.Uint16(helloLane), root.Uint16(helloLanes)}, hello)
+		checkEqual(t, name, uint64(root.Uint16(helloProtocol)), f.uint("protocol"))
+	}
+}
+
+func TestGoldenReplies(t *testing.T) {
+	for _, name := range goldenNames(t, "reply-*") {
+		payload, f := golden(t, name)
+		got, err := DecodeReply(payload)
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		checkEqual(t, name, got, recordedReply(f))
+	}
+}
+
+func recordedReply(f fields) Reply {
+	bodies := map[string]Body{
+		"Written": BodyWritten, "Rows": BodyRows, "Keys": BodyKeys, "Failed": BodyFailed, "ClusterStatus": BodyStatus,
+		"TxnResult": BodyTxnResult, "Document": BodyDocument, "KvChanges": BodyChanges,
+	}
+	body := f.table("body")
+	reply := Reply{Index: f.uint("index"), More: f["more"] == true, Body: bodies[f.string("body_type")], OK: body["ok"] == true}
+	for _, row := range body.tables("rows") {
+		reply.Rows = append(reply.Rows, recordedRow(row))
+	}
+	for _, e := range body.tables("errors") {
+		reply.TxnErrors = append(reply.TxnErrors, TxnError{uint32(e.uint("op")), e.string("what")})
+	}
+	switch reply.Body {
+	case BodyFailed:
+		reply.Failure = &Failure{FailureKind(body.uint("kind")), body.string("message")}
+	case BodyChanges:
+		reply.Changes = &Changes{Origin: body.uint("origin"), Next: recordedCursor(body), Gone: body["gone"] == true}
+		for _, c := range body.tables("changes") {
+			change := Change{ChangeOp(c.uint("op")), c.uint("index"), recordedRow(c.table("row"))}
+			reply.Changes.Changes = append(reply.Changes.Changes, change)
+		}
+	}
+	return reply
+}
+
+func recordedRow(f fields) Row {
+	return Row{
+		Key: f.string("key"), Value: []byte(f.string("value")), Flags: f.uint("flags"), Session: f.string("session"),
+		CreateIndex: f.uint("create_index"), ModifyIndex: f.uint("modify_index"), LockIndex: f.uint("lock_index"),
+	}
+}
+
+func recordedCursor(f fields) Cursor { return Cursor{f.uint("index"), uint32(f.uint("position"))} }
+
+// The golden frame and this package's encoding must both have the recorded fields.
+func TestGoldenRequests(t *testing.T) {
+	for name, method := range map[string]Method{
+		"propose": Write, "propose-token": Write, "propose-txn": WriteTxn, "query-txn": ReadTxn, "query-get": Get,
+		"query-wait": Get, "query-list": List, "query-status": Status, "query-watch": WatchCursor,
+	} {
+		payload, f := golden(t, name)
+		want := recordedRequest(method, f)
+		checkEqual(t, name, decodeRequest(t, want.IsWrite(), payload), want)
+
+		// The frames of a batch begin at any alignment.
+		frame := want.AppendFrame([]byte("odd"), 7, 1)[len("odd"):]
+		h, payload, err := split(frame)
+		if err != nil || len(frame) > want.Size() {
+			t.Fatalf("%s: %d bytes with Size %d, error %v", name, len(frame), want.Size(), err)
+		}
+		checkEqual(t, name+", encoded", decodeRequest(t, h.Kind == KindPropose, payload), want)
+	}
+}
+
+func recordedRequest(method Method, f fields) Request {
+	op := func(f fields) Op {
+		op := Op{
+			Verb: Verb(f.uint("verb")), Key: f.string("key") + f.string("prefix"), Flags: f.uint("flags"),
+			Session: f.string("session"),
+		}
+		if value := f.string("value"); value != "" {
+			op.Value, op.Index = []byte(value), f.uint("index")
+		}
+		return op
+	}
+	body := f.table("body")
+	r := Request{
+		Method: method, Op: op(body),
+		Mode: uint8(f.uint("mode")), WaitIndex: f.uint("wait_index"), WaitMs: uint32(f.uint("wait_ms")),
+	}
+	switch method {
+	case WatchCursor:
+		r.Cursor = recordedCursor(body)
+	case ReadTxn:
+		body = body.table("command").table("body")
+	}
+	for _, f := range body.tables("ops") {
+		r.Ops = append(r.Ops, op(f))
+	}
+	return r
+}
+
+// decodeRequest reads what Request.AppendFrame writes.
+func decodeRequest(t *testing.T, isWrite bool, payload []byte) (r Request) {
+	t.Helper()
+	reader := flat.NewReader(payload)
+	root := reader.Root()
+	member := root.Uint8(2)
+	body, _ := root.Table(3)
+	op := func(t flat.Table) Op {
+		return Op{Verb(t.Uint8(0)), t.String(1), t.Bytes(2), t.Uint64(3), t.Uint64(4), t.String(5)}
+	}
+	switch {
+	case isWrite && root.Uint8(0) != commandVersion:
+		t.Errorf("the command's version is %d", root.Uint8(0))
+	case isWrite && member == commandKV:
+		r = Request{Method: Write, Op: op(body)}
+	case isWrite && member == commandTxn:
+		r.Method = WriteTxn
+		for t := range body.Tables(0) {
+			r.Ops = append(r.Ops, op(t))
+		}
+	case member == queryTxn:
+		r = Request{Method: ReadTxn, Ops: decodeRequest(t, true, body.Bytes(0)).Ops}
+	case member == queryWatch:
+		r = Request{Method: WatchNow + Method(body.Uint8(1)), Cursor: Cursor{body.Uint64(2), body.Uint32(3)}}
+		r.Op.Key = body.String(0)
+	default:
+		r.Method = map[uint8]Method{queryGet: Get, queryList: List, queryStatus: Status}[member]
+		r.Op.Key = body.String(0)
+	}
+	if !isWrite {
+		r.Mode, r.WaitIndex, r.WaitMs = root.Uint8(0), root.Uint64(4), root.Uint32(5)
+	}
+	if reader.Err() != nil {
+		t.Error(reader.Err())
+	}
+	return r
+}
+
+func TestGoldenShards(t *testing.T) {
+	for _, f := range readJSON[[]fields](t, "shards.json") {
+		key := f.string("key")
+		for name, shards := range map[string]uint16{"of_4": 4, "of_7": 7, "of_64": 64} {
+			checkEqual(t, key+" "+name, uint64(ShardOf(key, shards)), f.uint(name))
+		}
+		checkEqual(t, key+" spans", PrefixSpans(key, 4), f["spans"])
+		if ShardOf(key, 1) != 0 || PrefixSpans(key, 1) {
+			t.Errorf("%q is not in the only shard", key)
+		}
+	}
+}
+
+func TestGoldenDamage(t *testing.T) {
+	for _, f := range readJSON[[]fields](t, "damaged.json") {
+		if err := decode(f.hex()); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: got %v, want ErrDamaged", f.string("damage"), err)
+		}
+	}
+}

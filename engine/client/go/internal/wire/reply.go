@@ -1,0 +1,187 @@
+package wire
+
+import (
+	"bytes"
+
+	"curia/internal/flat"
+)
+
+// A Body is a member of the union ReplyBody.
+type Body uint8
+
+// The members of ReplyBody.
+const (
+	BodyWritten Body = iota + 1
+	BodyRows
+	BodyKeys
+	BodyFailed
+	BodyStatus
+	BodyTxnResult
+	BodyDocument
+	BodyChanges
+)
+
+// A FailureKind says why a request failed. Later releases may add kinds.
+type FailureKind uint8
+
+// The kinds of failures.
+const (
+	NoLeader FailureKind = iota
+	NotLeader
+	OutcomeUnknown
+	Busy
+	Invalid
+	TooLarge
+	DiskFull
+	NotMember
+	ShuttingDown
+	SpansShards
+	Refused
+	Internal
+	Forbidden
+)
+
+// A ChangeOp says what a [Change] has done.
+type ChangeOp uint8
+
+// The operations of changes.
+const (
+	ChangeSet ChangeOp = iota
+	ChangeLock
+	ChangeUnlock
+	ChangeDelete
+	ChangeDeleteTree
+)
+
+// A Reply is the answer to a request, or one piece of it.
+type Reply struct {
+	Index uint64
+	More  bool // whether further pieces follow
+	Body  Body
+
+	OK        bool       // of BodyWritten
+	Rows      []Row      // of BodyRows and BodyTxnResult
+	TxnErrors []TxnError // of BodyTxnResult
+	Failure   *Failure   // of BodyFailed
+	Changes   *Changes   // of BodyChanges
+}
+
+// A Row is the table KvRow.
+type Row struct {
+	Key         string
+	Value       []byte
+	Flags       uint64
+	CreateIndex uint64
+	ModifyIndex uint64
+	LockIndex   uint64
+	Session     string
+}
+
+// A TxnError is the table TxnError.
+type TxnError struct {
+	Op   uint32
+	What string
+}
+
+// A Failure is the table Failed.
+type Failure struct {
+	Kind    FailureKind
+	Message string
+}
+
+// Changes is the table KvChanges.
+type Changes struct {
+	Origin  uint64
+	Next    Cursor
+	Gone    bool
+	Changes []Change
+}
+
+// A Change is the table KvChange.
+type Change struct {
+	Op    ChangeOp
+	Index uint64
+	Row   Row
+}
+
+// DecodeReply decodes the payload of a frame of the kind [KindReply]. The
+// result shares no memory with the payload.
+func DecodeReply(payload []byte) (Reply, error) {
+	r := flat.NewReader(payload)
+	t := r.Root()
+	reply := Reply{Index: t.Uint64(0), More: t.Bool(3), Body: Body(t.Uint8(4))}
+	err := reply.decodeBody(t)
+	if r.Err() != nil {
+		err = Damaged("%v", r.Err())
+	}
+	if err != nil {
+		return Reply{}, err
+	}
+	return reply, nil
+}
+
+func (reply *Reply) decodeBody(root flat.Table) (err error) {
+	t, ok := root.Table(5)
+	if !ok {
+		return Damaged("the reply has no body")
+	}
+	switch reply.Body {
+	case BodyWritten:
+		reply.OK = t.Bool(0)
+	case BodyRows:
+		reply.Rows = decodeRows(t)
+	case BodyFailed:
+		reply.Failure = &Failure{Kind: FailureKind(t.Uint8(0)), Message: t.String(1)}
+	case BodyTxnResult:
+		reply.Rows = decodeRows(t)
+		for e := range t.Tables(1) {
+			reply.TxnErrors = append(reply.TxnErrors, TxnError{Op: e.Uint32(0), What: e.String(1)})
+		}
+	case BodyChanges:
+		reply.Changes, err = decodeChanges(t)
+	case BodyKeys, BodyStatus, BodyDocument:
+		// This client uses none of their fields.
+	default:
+		err = Damaged("the reply has the unknown body %d", reply.Body)
+	}
+	return err
+}
+
+func decodeRows(t flat.Table) (rows []Row) {
+	for row := range t.Tables(0) {
+		rows = append(rows, decodeRow(row))
+	}
+	return rows
+}
+
+func decodeRow(t flat.Table) Row {
+	return Row{
+		Key:         t.String(0),
+		Value:       bytes.Clone(t.Bytes(1)),
+		Flags:       t.Uint64(2),
+		CreateIndex: t.Uint64(3),
+		ModifyIndex: t.Uint64(4),
+		LockIndex:   t.Uint64(5),
+		Session:     t.String(6),
+	}
+}
+
+func decodeChanges(t flat.Table) (*Changes, error) {
+	changes := &Changes{
+		Origin: t.Uint64(0),
+		Next:   Cursor{Index: t.Uint64(1), Position: t.Uint32(2)},
+		Gone:   t.Bool(4),
+	}
+	for change := range t.Tables(5) {
+		op := ChangeOp(change.Uint8(0))
+		if op > ChangeDeleteTree {
+			return nil, Damaged("a change has the unknown operation %d", op)
+		}
+		row, ok := change.Table(3)
+		if !ok {
+			return nil, Damaged("a change has no row")
+		}
+		changes.Changes = append(changes.Changes, Change{Op: op, Index: change.Uint64(1), Row: decodeRow(row)})
+	}
+	return changes, nil
+}
