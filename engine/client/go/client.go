@@ -1,0 +1,106 @@
+package curia
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"curia/internal/wire"
+)
+
+// A Client makes calls to one cluster. It is safe for concurrent use by
+// multiple goroutines. Create it with [Dial].
+type Client struct {
+	pool *pool
+	mode ReadMode
+}
+
+// A ReadMode says how fresh the result of a read must be.
+type ReadMode uint8
+
+const (
+	// Default reads are linearizable. They rely on the leader's lease.
+	Default ReadMode = iota
+	// Consistent reads are linearizable, and confirmed by a quorum.
+	Consistent
+	// Stale reads are answered by any server, and may be out of date.
+	Stale
+)
+
+// Dial connects to an agent. It tries until ctx ends or [Config.Timeout] has
+// passed, unless every agent refuses. Once Dial has returned, ctx does not
+// affect the client.
+func Dial(ctx context.Context, config Config) (*Client, error) {
+	p, err := newPool(config)
+	if err != nil {
+		return nil, callError("dial", "", classified(ErrRefused, "%v", err))
+	}
+	if err := p.open(ctx); err != nil {
+		p.close()
+		return nil, callError("dial", "", err)
+	}
+	return &Client{pool: p}, nil
+}
+
+// Close ends all calls and watches, and waits for the client's goroutines. A
+// write that was sent and not yet answered fails with [ErrOutcomeUnknown].
+// Close always returns nil, and may be called more than once.
+func (c *Client) Close() error {
+	c.pool.close()
+	return nil
+}
+
+// WithReadMode returns a client whose Get, List and Txn use mode. It shares
+// the connections of c, so closing either closes both.
+func (c *Client) WithReadMode(mode ReadMode) *Client {
+	return &Client{pool: c.pool, mode: mode}
+}
+
+// anyCluster is the cluster of a request that has no index.
+var anyCluster *wire.ServerHello
+
+// A notDoneError ends an attempt that has had no effect, so that the request
+// can be made on another connection.
+type notDoneError struct{ cause error }
+
+func (e notDoneError) Error() string { return e.cause.Error() }
+
+// do makes a request, on as many connections as it takes. If the request has
+// an index, cluster names the cluster from which that index comes.
+func (c *Client) do(ctx context.Context, req *wire.Request, cluster *wire.ServerHello) (wire.Reply, error) {
+	if size := req.Size(); size > wire.RequestBytesMax {
+		return wire.Reply{}, classified(ErrTooLarge,
+			"the request has about %d bytes; the limit is %d", size, wire.RequestBytesMax)
+	}
+	l := c.pool.laneOf(req.Key())
+	var deadline time.Time // set at the first delay, which spares most calls the clock
+	for {
+		if err := ctx.Err(); err != nil {
+			return wire.Reply{}, err
+		}
+		conn := l.usable()
+		if conn == nil {
+			if deadline.IsZero() {
+				deadline = time.Now().Add(c.pool.config.Timeout)
+			}
+			var err error
+			if conn, err = l.await(ctx, deadline); err != nil {
+				return wire.Reply{}, err
+			}
+		}
+		if cluster != anyCluster && cluster.ClusterID != conn.hello.ClusterID {
+			return wire.Reply{}, errReplaced
+		}
+		reply, err := conn.roundTrip(ctx, req)
+		notDone, ok := err.(notDoneError)
+		switch {
+		case !ok:
+			return reply, err
+		case errors.Is(notDone.cause, ErrClosed):
+			return wire.Reply{}, ErrClosed
+		case !deadline.IsZero() && time.Now().After(deadline):
+			return wire.Reply{}, unavailable(fmt.Errorf("%s: %w", conn.target, notDone.cause))
+		}
+	}
+}

@@ -1,0 +1,281 @@
+package curia
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"curia/internal/wire"
+)
+
+const (
+	defaultAddress        = "127.0.0.1:8500"
+	defaultTimeout        = 10 * time.Second
+	defaultMaxResultBytes = 256 << 20
+
+	timeoutMin = 20 * time.Millisecond
+)
+
+// A Config says where and how a [Client] connects. The zero Config names the
+// agent at 127.0.0.1:8500.
+type Config struct {
+	// Addresses are the HTTP addresses of agents of one cluster. The client
+	// uses one agent until that fails, and then the next. A host name counts
+	// as each of its IP addresses. The forms are:
+	//
+	//	HOST:PORT
+	//	http://[USER:PASSWORD@]HOST[:PORT][/PREFIX]
+	//	https://[USER:PASSWORD@]HOST[:PORT][/PREFIX]
+	//	unix://PATH
+	Addresses []string
+
+	// Token is the ACL token. If it is empty, the agent's default token
+	// applies.
+	Token string
+
+	// TLS configures the connections to https addresses. If it is not nil,
+	// HOST:PORT means https too.
+	TLS *tls.Config
+
+	// Timeout is how long a call waits for a usable agent before it fails
+	// with [ErrUnavailable]. An agent that is silent for half as long is
+	// given up. Only its context limits a call to a live agent. Zero means
+	// 10 seconds; the minimum is 20 milliseconds.
+	Timeout time.Duration
+
+	// MaxResultBytes limits the encoded result of one read. A longer one
+	// fails with [ErrTooLarge]. Zero means 256 MiB.
+	MaxResultBytes int
+}
+
+// ConfigFromEnv returns the Config that Consul's environment variables
+// describe:
+//
+//	CONSUL_HTTP_ADDR         the agent's address
+//	CONSUL_HTTP_SSL          if true, that address uses TLS
+//	CONSUL_HTTP_AUTH         USER:PASSWORD for a proxy
+//	CONSUL_HTTP_TOKEN_FILE   a file with the token
+//	CONSUL_HTTP_TOKEN        the token, if no file is named
+//	CONSUL_CACERT            a file of CA certificates, in place of the system's
+//	CONSUL_CAPATH            a folder of such files, if no file is named
+//	CONSUL_CLIENT_CERT       a file with the client's certificate
+//	CONSUL_CLIENT_KEY        a file with its private key
+//	CONSUL_TLS_SERVER_NAME   the name in the agent's certificate
+//	CONSUL_HTTP_SSL_VERIFY   if false, that certificate is not verified
+func ConfigFromEnv() (Config, error) {
+	address, addressErr := addressFromEnv()
+	token, tokenErr := tokenFromEnv()
+	tlsConfig, tlsErr := tlsFromEnv()
+	if err := errors.Join(addressErr, tokenErr, tlsErr); err != nil {
+		return Config{}, fmt.Errorf("curia: %w", err)
+	}
+	return Config{Addresses: []string{address}, Token: token, TLS: tlsConfig}, nil
+}
+
+// addressFromEnv returns an address with a scheme, because Consul's variables
+// for certificates do not turn TLS on.
+func addressFromEnv() (string, error) {
+	wantsTLS, err := boolFromEnv("CONSUL_HTTP_SSL", false)
+	if err != nil {
+		return "", err
+	}
+	a, err := parseAddress(cmp.Or(os.Getenv("CONSUL_HTTP_ADDR"), defaultAddress), false)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("CONSUL_HTTP_ADDR: %w", err)
+	case a.socket != "" && wantsTLS:
+		return "", errors.New("CONSUL_HTTP_SSL: a Unix socket has no TLS; unset the variable")
+	case a.socket != "":
+		return a.String(), nil
+	case wantsTLS:
+		a.url.Scheme = "https"
+	}
+	if auth := os.Getenv("CONSUL_HTTP_AUTH"); auth != "" {
+		user, password, _ := strings.Cut(auth, ":")
+		a.url.User = url.UserPassword(user, password)
+	}
+	return a.url.String(), nil
+}
+
+func tokenFromEnv() (string, error) {
+	path := os.Getenv("CONSUL_HTTP_TOKEN_FILE")
+	if path == "" {
+		return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
+	}
+	token, err := os.ReadFile(path)
+	if err != nil {
+		// The path is left out, because it may be a token in the wrong variable.
+		return "", fmt.Errorf("CONSUL_HTTP_TOKEN_FILE: %w", errors.Unwrap(err))
+	}
+	return strings.TrimSpace(string(token)), nil
+}
+
+// tlsFromEnv returns nil if no variable changes the defaults.
+func tlsFromEnv() (*tls.Config, error) {
+	verify, err := boolFromEnv("CONSUL_HTTP_SSL_VERIFY", true)
+	if err != nil {
+		return nil, err
+	}
+	c := &tls.Config{ServerName: os.Getenv("CONSUL_TLS_SERVER_NAME"), InsecureSkipVerify: !verify}
+	if host, _, err := net.SplitHostPort(c.ServerName); err == nil {
+		c.ServerName = host
+	}
+	if name := firstSet("CONSUL_CACERT", "CONSUL_CAPATH"); name != "" {
+		if c.RootCAs, err = loadAuthorities(os.Getenv(name)); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	if firstSet("CONSUL_CLIENT_CERT", "CONSUL_CLIENT_KEY") != "" {
+		certFile, keyFile := os.Getenv("CONSUL_CLIENT_CERT"), os.Getenv("CONSUL_CLIENT_KEY")
+		if certFile == "" || keyFile == "" {
+			return nil, errors.New("set both CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY, or neither")
+		}
+		cert, err := tls.LoadX509KeyPair(certFile, keyFile)
+		if err != nil {
+			return nil, fmt.Errorf("CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY: %w", err)
+		}
+		c.Certificates = []tls.Certificate{cert}
+	}
+	if verify && c.ServerName == "" && c.RootCAs == nil && c.Certificates == nil {
+		return nil, nil
+	}
+	return c, nil
+}
+
+// loadAuthorities reads the certificates in a file, or in a folder's files.
+func loadAuthorities(path string) (*x509.CertPool, error) {
+	files := []string{path}
+	if entries, err := os.ReadDir(path); err == nil {
+		files = nil
+		for _, entry := range entries {
+			file := filepath.Join(path, entry.Name())
+			if info, err := os.Stat(file); err != nil || !info.IsDir() {
+				files = append(files, file)
+			}
+		}
+	}
+	pool, found := x509.NewCertPool(), false
+	for _, file := range files {
+		pem, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		found = pool.AppendCertsFromPEM(pem) || found
+	}
+	if !found {
+		return nil, fmt.Errorf("%s has no certificate in the PEM format", path)
+	}
+	return pool, nil
+}
+
+// firstSet returns the first of the variables that has a value, or "".
+func firstSet(names ...string) string {
+	for _, name := range names {
+		if os.Getenv(name) != "" {
+			return name
+		}
+	}
+	return ""
+}
+
+func boolFromEnv(name string, unset bool) (bool, error) {
+	text := os.Getenv(name)
+	if text == "" {
+		return unset, nil
+	}
+	value, err := strconv.ParseBool(text)
+	if err != nil {
+		return false, fmt.Errorf("%s=%s: must be true or false", name, text)
+	}
+	return value, nil
+}
+
+// withDefaults checks c, and fills in its zero fields.
+func (c Config) withDefaults() (Config, error) {
+	if len(c.Addresses) == 0 {
+		c.Addresses = []string{defaultAddress}
+	}
+	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	c.MaxResultBytes = cmp.Or(c.MaxResultBytes, defaultMaxResultBytes)
+	c.TLS = c.TLS.Clone()
+	switch {
+	case c.Timeout < timeoutMin:
+		return c, fmt.Errorf("Config.Timeout is %v; the minimum is %v", c.Timeout, timeoutMin)
+	case c.MaxResultBytes < 0:
+		return c, errors.New("Config.MaxResultBytes is negative")
+	case len(c.Token) > wire.TokenBytesMax:
+		return c, fmt.Errorf("the token has %d bytes; the limit is %d", len(c.Token), wire.TokenBytesMax)
+	case !utf8.ValidString(c.Token) || strings.ContainsFunc(c.Token, unicode.IsControl):
+		return c, errors.New("the token is not one line of text")
+	}
+	return c, nil
+}
+
+// An address is an element of [Config.Addresses].
+type address struct {
+	url    url.URL
+	socket string // the path of a Unix socket, or "" for TCP
+}
+
+func parseAddress(text string, defaultsToTLS bool) (address, error) {
+	scheme, rest, hasScheme := strings.Cut(text, "://")
+	if !hasScheme {
+		scheme, rest = "http", text
+		if defaultsToTLS {
+			scheme = "https"
+		}
+	}
+	switch scheme {
+	case "unix":
+		if rest != "" {
+			return address{url: url.URL{Scheme: "http", Host: "localhost"}, socket: rest}, nil
+		}
+	case "tcp":
+		return parseAddress("http://"+rest, false)
+	case "http", "https":
+		u, err := url.Parse(scheme + "://" + rest)
+		if err == nil && u.Host != "" && isPort(u.Port()) && !strings.Contains(u.Host, ",") && !strings.ContainsAny(rest, "?#") {
+			return address{url: *u}, nil
+		}
+	}
+	if at := strings.LastIndex(text, "@"); at >= 0 {
+		text = "…" + text[at:] // without the password
+	}
+	return address{}, fmt.Errorf(
+		"the address %q is not HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix://PATH", text)
+}
+
+// isPort reports whether text is a port, or empty.
+func isPort(text string) bool {
+	_, err := strconv.ParseUint(text, 10, 16)
+	return err == nil || text == ""
+}
+
+// host returns the host without the port. No host means this machine.
+func (a *address) host() string { return cmp.Or(a.url.Hostname(), "127.0.0.1") }
+
+func (a *address) port() string {
+	if a.url.Scheme == "https" {
+		return cmp.Or(a.url.Port(), "443")
+	}
+	return cmp.Or(a.url.Port(), "80")
+}
+
+// String returns the address without its user, password and prefix.
+func (a *address) String() string {
+	if a.socket != "" {
+		return "unix://" + a.socket
+	}
+	return a.url.Scheme + "://" + a.url.Host
+}

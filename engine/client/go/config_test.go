@@ -1,0 +1,101 @@
+package curia
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// setEnv sets variables of the form NAME=VALUE, for the duration of the test.
+func setEnv(t *testing.T, variables string) {
+	t.Setenv("CONSUL_HTTP_ADDR", "")
+	for variable := range strings.FieldsSeq(variables) {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+}
+
+func TestAddressFromEnv(t *testing.T) {
+	for variables, want := range map[string]string{
+		"":                                       "http://127.0.0.1:8500",
+		"CONSUL_HTTP_SSL=true":                   "https://127.0.0.1:8500",
+		"CONSUL_HTTP_SSL_VERIFY=false":           "http://127.0.0.1:8500",
+		"CONSUL_HTTP_AUTH=a:b@c":                 "http://a:b%40c@127.0.0.1:8500",
+		"CONSUL_HTTP_ADDR=tcp://host":            "http://host",
+		"CONSUL_HTTP_ADDR=https://[::1]:1/path":  "https://[::1]:1/path",
+		"CONSUL_HTTP_ADDR=unix:///run/a@b?.sock": "unix:///run/a@b?.sock",
+	} {
+		t.Run(want, func(t *testing.T) {
+			setEnv(t, variables)
+			if config, err := ConfigFromEnv(); err != nil || config.Addresses[0] != want {
+				t.Errorf("%s: got %v, %v", variables, config.Addresses, err)
+			}
+		})
+	}
+}
+
+func TestTokenFromEnv(t *testing.T) {
+	setEnv(t, "CONSUL_HTTP_TOKEN=variable")
+	if config, err := ConfigFromEnv(); config.Token != "variable" {
+		t.Errorf("got %q, %v", config.Token, err)
+	}
+	file := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(file, []byte("file\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("CONSUL_HTTP_TOKEN_FILE", file)
+	if config, err := ConfigFromEnv(); config.Token != "file" {
+		t.Errorf("got %q, %v", config.Token, err)
+	}
+}
+
+// An error names the first variable, and no secret.
+func TestBadEnv(t *testing.T) {
+	for _, variables := range []string{
+		"CONSUL_HTTP_ADDR=ftp://host",
+		"CONSUL_HTTP_ADDR=unix://",
+		"CONSUL_HTTP_ADDR=a:1,b:2",
+		"CONSUL_HTTP_ADDR=http://user:secret@host:99999",
+		"CONSUL_HTTP_SSL=yes",
+		"CONSUL_HTTP_SSL=true CONSUL_HTTP_ADDR=unix:///socket",
+		"CONSUL_HTTP_SSL_VERIFY=no",
+		"CONSUL_HTTP_TOKEN_FILE=secret",
+		"CONSUL_CACERT=go.mod",
+		"CONSUL_CAPATH=missing",
+		"CONSUL_CLIENT_KEY=go.mod",
+		"CONSUL_CLIENT_CERT=go.mod CONSUL_CLIENT_KEY=go.mod",
+	} {
+		name, _, _ := strings.Cut(variables, "=")
+		t.Run(name, func(t *testing.T) {
+			setEnv(t, variables)
+			_, err := ConfigFromEnv()
+			if err == nil || !strings.Contains(err.Error(), name) || strings.Contains(err.Error(), "secret") {
+				t.Errorf("%s: got %v", variables, err)
+			}
+		})
+	}
+}
+
+func TestBadConfig(t *testing.T) {
+	for want, config := range map[string]Config{
+		"Config.Timeout":        {Timeout: 10 * time.Nanosecond},
+		"Config.MaxResultBytes": {MaxResultBytes: -1},
+		"513 bytes":             {Token: strings.Repeat("t", 513)},
+		"one line":              {Token: "a\nb"},
+		`"host:port"`:           {Addresses: []string{"host:port"}},
+	} {
+		if _, err := newPool(config); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error about %s", err, want)
+		}
+	}
+}
+
+func TestTLSAppliesToAnAddressWithoutAScheme(t *testing.T) {
+	for text, want := range map[string]string{"host": "https://host 443", ":1": "https://:1 1", "http://host": "http://host 80"} {
+		if a, err := parseAddress(text, true); err != nil || a.String()+" "+a.port() != want {
+			t.Errorf("%s: got %v with the port %s, %v", text, &a, a.port(), err)
+		}
+	}
+}

@@ -1,0 +1,382 @@
+package curia
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"curia/internal/wire"
+)
+
+const (
+	// Calls beyond these limits wait in the queue. Blocking queries do not count.
+	callsInFlightMax = 4096
+	bytesInFlightMax = 32 << 20
+
+	// batchBytesMax ends a batch, so that few calls count as sent while the
+	// socket has not taken them.
+	batchBytesMax = 64 << 10
+
+	// keepAlive is well below the 5 minutes after which an agent closes a
+	// connection that sends nothing.
+	keepAlive = time.Minute
+
+	// probeID is the request ID of status queries. No call has it.
+	probeID = 1
+)
+
+// A conn is one connection to an agent. One goroutine writes to it, one reads
+// from it, and one notices if the agent is silent.
+//
+// A call waits in the queue until the writer encodes it, and is sent from then
+// on. Only a call that leaves the queue unsent is known to have had no effect
+// without an answer. Whoever removes a call from the conn ends it.
+type conn struct {
+	pool   *pool
+	target target
+	socket net.Conn
+	stream net.Conn // the socket, or TLS on it
+	in     *bufio.Reader
+	hello  wire.ServerHello
+
+	wake    chan struct{} // tells the writer to look for work
+	closed  chan struct{}
+	heard   atomic.Bool // whether bytes have arrived since the monitor last looked
+	retired atomic.Bool // whether the conn takes no more calls
+	cause   error       // why it is retired; set once, before retired
+
+	mu            sync.Mutex
+	queue         callQueue
+	sent          map[uint64]*call
+	control       []byte // frames that belong to no call
+	lastID        uint64
+	callsInFlight int
+	bytesInFlight int
+	isClosed      bool
+}
+
+func newConn(p *pool, t target, socket net.Conn) *conn {
+	return &conn{
+		pool:   p,
+		target: t,
+		socket: socket,
+		stream: socket,
+		wake:   make(chan struct{}, 1),
+		closed: make(chan struct{}),
+		sent:   make(map[uint64]*call),
+		lastID: probeID,
+	}
+}
+
+func (c *conn) start() {
+	c.pool.start(func() { c.fail(c.read()) })
+	c.pool.start(c.write)
+	c.pool.start(c.monitor)
+}
+
+// roundTrip makes one attempt at a request. It returns a [notDoneError] if the
+// request may be made again.
+func (c *conn) roundTrip(ctx context.Context, req *wire.Request) (wire.Reply, error) {
+	call := newCall(req)
+	defer call.recycle()
+
+	c.mu.Lock()
+	if c.retired.Load() {
+		c.mu.Unlock()
+		return wire.Reply{}, notDoneError{c.cause}
+	}
+	if c.queue.first == nil {
+		c.wakeWriter()
+	}
+	c.queue.push(call)
+	c.mu.Unlock()
+
+	select {
+	case <-call.done:
+	case <-ctx.Done():
+		c.abandon(call, ctx.Err())
+		<-call.done
+	}
+	return call.reply, call.err
+}
+
+func (c *conn) wakeWriter() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// abandon ends a call whose caller stops waiting, unless it has ended.
+func (c *conn) abandon(call *call, cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case call.hasEnded:
+	case call.id == 0:
+		c.queue.remove(call)
+		call.end(cause)
+		c.wakeWriter() // the next call may fit the limits
+	case call.req.IsWrite():
+		c.endSent(call, outcomeUnknown(cause))
+	default:
+		c.cancel(call, cause)
+	}
+}
+
+// cancel ends a sent read, and tells the agent. The caller holds c.mu.
+func (c *conn) cancel(call *call, err error) {
+	c.control = wire.AppendFrame(c.control, wire.Header{Kind: wire.KindCancel, ID: call.id}, nil)
+	c.wakeWriter()
+	c.endSent(call, err)
+}
+
+// endSent ends a call that was sent. The caller holds c.mu.
+func (c *conn) endSent(call *call, err error) {
+	delete(c.sent, call.id)
+	if !call.req.IsBlocking() {
+		c.callsInFlight--
+		c.bytesInFlight -= call.size
+		if c.queue.first != nil {
+			c.wakeWriter()
+		}
+	}
+	call.end(err)
+	c.closeIfDrained()
+}
+
+// retire moves all calls to another connection, except the sent writes. The
+// conn closes when those have ended.
+func (c *conn) retire(cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.retireLocked(cause)
+}
+
+func (c *conn) retireLocked(cause error) {
+	if c.retired.Load() {
+		return
+	}
+	c.cause = cause
+	c.retired.Store(true)
+	for c.queue.first != nil {
+		call := c.queue.first
+		c.queue.remove(call)
+		call.end(notDoneError{cause})
+	}
+	var err error = notDoneError{cause}
+	if errors.Is(cause, wire.ErrDamaged) {
+		// A repeated read could get the same reply, and break the next connection.
+		err = unavailable(fmt.Errorf("%s: %w", c.target, cause))
+	}
+	for _, call := range c.sent {
+		if !call.req.IsWrite() {
+			c.endSent(call, err)
+		}
+	}
+	c.closeIfDrained()
+}
+
+// closeIfDrained lets the monitor close a retired conn without calls. The
+// caller holds c.mu.
+func (c *conn) closeIfDrained() {
+	if len(c.sent) == 0 && c.retired.Load() && !c.isClosed {
+		c.isClosed = true
+		close(c.closed)
+	}
+}
+
+// fail closes the conn, and ends all of its calls.
+func (c *conn) fail(cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.retireLocked(cause)
+	err := outcomeUnknown(fmt.Errorf("%s: %w", c.target, cause))
+	for _, call := range c.sent {
+		c.endSent(call, err)
+	}
+}
+
+// write sends batches until the conn is closed. A batch has whatever was queued
+// during the last write, so it needs no timer.
+func (c *conn) write() {
+	var batch []byte
+	for {
+		select {
+		case <-c.wake:
+		case <-c.closed:
+			return
+		}
+		// Callers that are ready to run join this batch, which saves system calls.
+		runtime.Gosched()
+		if batch = c.appendBatch(batch[:0]); len(batch) == 0 {
+			continue
+		}
+		if _, err := c.stream.Write(batch); err != nil {
+			// The reader fails the conn, after the replies that have arrived.
+			c.retire(err)
+			return
+		}
+	}
+}
+
+// appendBatch encodes queued calls, and counts them as sent.
+func (c *conn) appendBatch(batch []byte) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	batch = append(batch, c.control...)
+	c.control = c.control[:0]
+	for call := c.queue.first; call != nil; call = c.queue.first {
+		if len(batch) >= batchBytesMax {
+			c.wakeWriter()
+			break
+		}
+		if !call.req.IsBlocking() {
+			if c.callsInFlight == callsInFlightMax || c.bytesInFlight+call.size > bytesInFlightMax {
+				break
+			}
+			c.callsInFlight++
+			c.bytesInFlight += call.size
+		}
+		c.queue.remove(call)
+		c.lastID++
+		call.id = c.lastID
+		c.sent[call.id] = call
+		batch = call.req.AppendFrame(batch, call.id, c.hello.Shards)
+	}
+	return batch
+}
+
+// read delivers replies, and returns why it cannot go on.
+func (c *conn) read() error {
+	for {
+		h, payload, err := wire.ReadFrame(c.in)
+		switch {
+		case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+			return errors.New("the agent has closed the connection")
+		case err != nil:
+			return err
+		case h.Kind != wire.KindReply:
+			return wire.Damaged("its kind is %d, where a reply was due", h.Kind)
+		}
+		piece, err := wire.DecodeReply(payload)
+		if err == nil {
+			err = c.deliver(h.ID, &piece, len(payload))
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// deliver adds a piece of size bytes to the reply of a call.
+func (c *conn) deliver(id uint64, piece *wire.Reply, size int) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	call := c.sent[id]
+	if piece.Failure != nil {
+		c.deliverFailure(call, piece.Failure)
+		return nil
+	}
+	if call == nil {
+		return nil // the answer to a probe, or to an abandoned call
+	}
+	if piece.Body != call.req.ReplyBody() || piece.More && piece.Body != wire.BodyRows {
+		return wire.Damaged("the body %d does not fit request %d", piece.Body, id)
+	}
+	// A write has taken effect, which an error would hide. Its reply is one frame.
+	limit := c.pool.config.MaxResultBytes
+	if size > limit-call.replySize && !call.req.IsWrite() {
+		c.cancel(call, classified(ErrTooLarge,
+			"the result has more than %d bytes; read a longer prefix, or raise Config.MaxResultBytes", limit))
+		return nil
+	}
+	call.replySize += size
+	if len(call.reply.Rows) > 0 {
+		piece.Rows = append(call.reply.Rows, piece.Rows...)
+	}
+	call.reply = *piece
+	if !piece.More {
+		c.endSent(call, nil)
+	}
+	return nil
+}
+
+// deliverFailure ends a call, unless that is nil, and leaves an agent that
+// cannot serve. The caller holds c.mu.
+func (c *conn) deliverFailure(call *call, f *wire.Failure) {
+	isForAnother := f.Kind == wire.NotLeader || f.Kind == wire.NotMember
+	// An agent without a leader may be cut off from the others.
+	mustLeave := isForAnother || f.Kind == wire.ShuttingDown || f.Kind == wire.NoLeader
+	var err error = notDoneError{errors.New(f.Message)}
+	if call != nil {
+		if !isForAnother {
+			err = failureError(f, call.req.IsWrite())
+		}
+		c.endSent(call, err)
+	}
+	if mustLeave {
+		c.retireLocked(errors.New(f.Message))
+	}
+}
+
+// monitor closes the socket when the conn or the client is closed, or when the
+// agent is silent. A slow request and a paused agent look alike, so it sends a
+// status query, which a live agent answers at once.
+func (c *conn) monitor() {
+	// Not the stream: TLS would first write to an agent that may not read.
+	defer c.socket.Close()
+
+	// Counting ticks keeps a pause of this process from counting as silence.
+	const ticksPerTimeout, probeTicks, failTicks = 20, 2, 10
+	tick := min(c.pool.config.Timeout/ticksPerTimeout, keepAlive)
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	silentTicks, probedAt := 0, time.Now()
+	for {
+		select {
+		case <-ticker.C:
+		case <-c.closed:
+			return
+		case <-c.pool.ctx.Done():
+			c.fail(ErrClosed)
+			return
+		}
+		if c.hello.ClusterID != c.pool.hello.Load().ClusterID {
+			c.retire(errors.New("the cluster has been replaced"))
+		}
+		if c.heard.Swap(false) {
+			silentTicks = 0
+		} else if silentTicks > 0 || c.isAwaited() {
+			silentTicks++
+		}
+		if silentTicks == failTicks {
+			c.fail(fmt.Errorf("the agent has been silent for %v", failTicks*tick))
+		} else if silentTicks == probeTicks || time.Since(probedAt) >= keepAlive {
+			c.probe()
+			probedAt = time.Now()
+		}
+	}
+}
+
+// isAwaited reports whether any call waits for the agent.
+func (c *conn) isAwaited() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.sent) > 0 || c.queue.first != nil
+}
+
+func (c *conn) probe() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	status := wire.Request{Method: wire.Status}
+	c.control = status.AppendFrame(c.control, probeID, 1)
+	c.wakeWriter()
+}

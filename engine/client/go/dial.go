@@ -1,0 +1,179 @@
+package curia
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"curia/internal/wire"
+)
+
+const (
+	readBufferBytes   = 64 << 10
+	handshakeBytesMax = 1 << 20 // of the HTTP response and the Hello together
+	refusalBytesMax   = 512     // that an error quotes
+)
+
+// A target is one socket address of an agent.
+type target struct {
+	address         *address
+	network, socket string
+}
+
+func (t target) String() string { return t.address.String() }
+
+// resolve returns the targets of all addresses, and the failed lookups.
+func (p *pool) resolve() (targets []target, errs []error) {
+	for i := range p.addresses {
+		a := &p.addresses[i]
+		if a.socket != "" {
+			targets = append(targets, target{a, "unix", a.socket})
+			continue
+		}
+		ctx, cancel := context.WithTimeout(p.ctx, p.config.Timeout/time.Duration(len(p.addresses)))
+		ips, err := net.DefaultResolver.LookupHost(ctx, a.host())
+		cancel()
+		if err != nil {
+			// Not wrapped, because it may be the error of a context.
+			errs = append(errs, fmt.Errorf("%s: %v", a, err))
+		}
+		for _, ip := range ips {
+			targets = append(targets, target{a, "tcp", net.JoinHostPort(ip, a.port())})
+		}
+	}
+	return targets, errs
+}
+
+// dial opens a connection within the time limit. The caller must start it.
+func (p *pool) dial(t target, hello wire.ClientHello, limit time.Duration) (*conn, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, limit)
+	defer cancel()
+	socket, err := new(net.Dialer).DialContext(ctx, t.network, t.socket)
+	if err == nil {
+		c := newConn(p, t, socket)
+		stop := context.AfterFunc(ctx, func() { socket.Close() })
+		if err = c.handshake(hello); stop() && err == nil {
+			return c, nil
+		}
+		socket.Close()
+	}
+	if ctx.Err() != nil {
+		// Not the context's error, which a caller would take for that of its own.
+		err = fmt.Errorf("no answer within %v", limit)
+	}
+	return nil, err
+}
+
+// handshake starts TLS, switches to the native protocol and exchanges Hellos.
+func (c *conn) handshake(hello wire.ClientHello) error {
+	if a := c.target.address; a.url.Scheme == "https" {
+		config := cmp.Or(c.pool.config.TLS.Clone(), new(tls.Config))
+		config.ServerName = cmp.Or(config.ServerName, a.host())
+		config.NextProtos = []string{"http/1.1"}
+		c.stream = tls.Client(c.socket, config)
+	}
+	limited := &io.LimitedReader{R: notingReader{c.stream, &c.heard}, N: handshakeBytesMax}
+	c.in = bufio.NewReaderSize(limited, readBufferBytes)
+	if err := c.upgrade(); err != nil {
+		return err
+	}
+	err := c.greet(hello)
+	limited.N = math.MaxInt64
+	return err
+}
+
+func (c *conn) upgrade() error {
+	u := c.target.address.url
+	u.Path, u.RawPath = strings.TrimSuffix(u.Path, "/")+"/v1/native", ""
+	req := &http.Request{Method: http.MethodGet, URL: &u, Header: http.Header{
+		"Connection": {"Upgrade"},
+		"Upgrade":    {"curia-native"},
+		"User-Agent": {"curia-go"},
+	}}
+	if u.User != nil {
+		password, _ := u.User.Password()
+		req.SetBasicAuth(u.User.Username(), password)
+	}
+	if err := req.Write(c.stream); err != nil {
+		return err
+	}
+	resp, err := http.ReadResponse(c.in, req)
+	if err != nil {
+		return fmt.Errorf("no HTTP response (check the port, and whether it needs TLS): %w", err)
+	}
+	if resp.StatusCode == http.StatusSwitchingProtocols {
+		return nil
+	}
+	// The status is the error, so a body that breaks off changes nothing.
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, refusalBytesMax))
+	return &statusError{resp.StatusCode, strings.TrimSpace(string(body))}
+}
+
+func (c *conn) greet(hello wire.ClientHello) error {
+	if _, err := c.stream.Write(wire.AppendFrame(nil, wire.Header{Kind: wire.KindHello}, hello.Append)); err != nil {
+		return err
+	}
+	h, payload, err := wire.ReadFrame(c.in)
+	if err != nil {
+		return err
+	}
+	if h.Kind == wire.KindHello {
+		c.hello, err = wire.DecodeHello(payload)
+		return err
+	}
+	if reply, _ := wire.DecodeReply(payload); h.Kind == wire.KindReply && reply.Failure != nil {
+		return errors.New(reply.Failure.Message)
+	}
+	return wire.Damaged("the first frame is of the kind %d", h.Kind)
+}
+
+// A statusError is an HTTP response other than the switch of protocols.
+type statusError struct {
+	code int
+	body string
+}
+
+func (e *statusError) Error() string {
+	text := fmt.Sprintf("GET /v1/native: status %d: %q", e.code, e.body)
+	if e.code == http.StatusNotFound || e.code == http.StatusNotImplemented {
+		text += "; the agent and its servers must be curia 0.5 or later"
+	}
+	return text
+}
+
+// isRefusal reports whether dialling again would fail in the same way.
+func isRefusal(err error) bool {
+	if status := new(statusError); errors.As(err, &status) {
+		isTransient := status.code >= 500 || status.code == http.StatusTooManyRequests ||
+			status.code == http.StatusRequestTimeout
+		return !isTransient || status.code == http.StatusNotImplemented
+	}
+	if op := new(net.OpError); errors.As(err, &op) && op.Op == "remote error" {
+		return true // a TLS alert, such as for a missing certificate
+	}
+	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError))
+}
+
+// A notingReader sets a flag whenever bytes arrive, also within a long frame.
+type notingReader struct {
+	r     io.Reader
+	heard *atomic.Bool
+}
+
+func (r notingReader) Read(b []byte) (int, error) {
+	n, err := r.r.Read(b)
+	if n > 0 {
+		r.heard.Store(true)
+	}
+	return n, err
+}

@@ -1,0 +1,116 @@
+package curia
+
+import (
+	"context"
+	"strings"
+
+	"curia/internal/wire"
+)
+
+// An Entry is a key with its value.
+type Entry struct {
+	Key         string
+	Value       []byte
+	Flags       uint64 // stored beside the value; see [Op.WithFlags]
+	CreateIndex uint64 // of the write that created the key
+	ModifyIndex uint64 // of the last write that changed it
+	LockIndex   uint64 // how often a session has locked it
+	Session     string // the session that holds its lock, if any
+}
+
+func entries(rows []wire.Row) []Entry {
+	list := make([]Entry, len(rows))
+	for i, row := range rows {
+		list[i] = Entry(row)
+	}
+	return list
+}
+
+// Get reads a key. If the key does not exist, it returns the zero Entry and
+// [ErrNotFound].
+func (c *Client) Get(ctx context.Context, key string) (Entry, error) {
+	rows, err := c.read(ctx, wire.Get, key)
+	if err == nil && len(rows) == 0 {
+		err = ErrNotFound
+	}
+	if err != nil {
+		return Entry{}, callError("get", key, err)
+	}
+	return Entry(rows[0]), nil
+}
+
+// List reads the keys that begin with prefix, in their order. It leaves out
+// those that the token may not read. If the prefix spans shards, each shard is
+// read at a moment of its own.
+func (c *Client) List(ctx context.Context, prefix string) ([]Entry, error) {
+	rows, err := c.read(ctx, wire.List, prefix)
+	if err != nil {
+		return nil, callError("list", prefix, err)
+	}
+	return entries(rows), nil
+}
+
+func (c *Client) read(ctx context.Context, method wire.Method, key string) ([]wire.Row, error) {
+	if err := checkKey(key, method == wire.List); err != nil {
+		return nil, err
+	}
+	req := wire.Request{Method: method, Op: wire.Op{Key: key}, Mode: uint8(c.mode)}
+	res, err := c.do(ctx, &req, anyCluster)
+	return res.Rows, err
+}
+
+// Put writes a key, and sets its flags to 0. It does not retain value.
+func (c *Client) Put(ctx context.Context, key string, value []byte) error {
+	return callError("put", key, c.write(ctx, OpPut(key, value)))
+}
+
+// CAS is like [Client.Put], but fails with [ErrConflict] unless index is the
+// key's ModifyIndex. The index 0 requires that the key does not exist.
+func (c *Client) CAS(ctx context.Context, key string, value []byte, index uint64) error {
+	return callError("cas", key, c.write(ctx, OpCAS(key, value, index)))
+}
+
+// Delete removes a key. It succeeds if the key does not exist.
+func (c *Client) Delete(ctx context.Context, key string) error {
+	return callError("delete", key, c.write(ctx, OpDelete(key)))
+}
+
+// DeleteTree removes all keys that begin with prefix. The empty prefix matches
+// every key. If the prefix spans shards, the removal is atomic only within each.
+func (c *Client) DeleteTree(ctx context.Context, prefix string) error {
+	return callError("delete tree", prefix, c.write(ctx, OpDeleteTree(prefix)))
+}
+
+func (c *Client) write(ctx context.Context, op Op) error {
+	if err := op.check(); err != nil {
+		return err
+	}
+	res, err := c.do(ctx, &wire.Request{Method: wire.Write, Op: op.op}, c.clusterOf(op))
+	if err == nil && !res.OK {
+		return ErrConflict
+	}
+	return err
+}
+
+// clusterOf returns the cluster from which the indexes of ops must come, which
+// is the one that the client has last seen.
+func (c *Client) clusterOf(ops ...Op) *wire.ServerHello {
+	for i := range ops {
+		if ops[i].op.Index != 0 {
+			return c.pool.hello.Load()
+		}
+	}
+	return anyCluster
+}
+
+func checkKey(key string, isPrefix bool) error {
+	switch {
+	case key == "" && !isPrefix:
+		return classified(ErrRefused, "the key is empty")
+	case strings.HasPrefix(key, "/"):
+		return classified(ErrRefused, "the key begins with a slash, which Consul's clients drop; remove it")
+	case len(key) > wire.KeyBytesMax:
+		return classified(ErrTooLarge, "the key has %d bytes; the limit is %d", len(key), wire.KeyBytesMax)
+	}
+	return nil
+}
