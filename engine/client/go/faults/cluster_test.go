@@ -1,0 +1,176 @@
+package faults
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"curia"
+	"curia/internal/agenttest"
+)
+
+// The new cluster has other shards, and a key with an index of the old one.
+func TestReplacedCluster(t *testing.T) {
+	t.Parallel()
+	cluster := startCluster(t, 1)
+	ctx, client := testContext(t), dial(t, curia.Config{}, cluster...)
+	must(t, client.Put(ctx, "a/old", nil))
+	w := watch(t, client, "a/")
+	w.expect("state a/old")
+
+	cluster.Kill()
+	must(t, os.RemoveAll(cluster[0].Dir))
+	must(t, cluster.Start("-executors=2", "-shards=4"))
+	other := dial(t, curia.Config{}, cluster...)
+	written, err := other.Txn(ctx, curia.OpPut("a/new", nil))
+	must(t, err)
+	index := written[0].ModifyIndex
+
+	wantError(t, client.CAS(ctx, "a/new", []byte("1"), index), curia.ErrConflict)
+	w.expect("state a/new")
+	must(t, client.CAS(ctx, "a/new", []byte("1"), index))
+	w.expect("put a/new")
+}
+
+func TestRestore(t *testing.T) {
+	t.Parallel()
+	server := startCluster(t, 1)[0]
+	ctx, client := testContext(t), dial(t, curia.Config{}, server)
+	must(t, client.Put(ctx, "a/saved", nil))
+	var archive string
+	must(t, server.Request(http.MethodGet, "/v1/snapshot", "", &archive))
+	must(t, client.Put(ctx, "a/lost", nil))
+	w := watch(t, client, "a/")
+	w.expect("state a/lost a/saved")
+	must(t, server.Request(http.MethodPut, "/v1/snapshot", archive, nil))
+	w.expect("state a/saved")
+}
+
+func TestSlowWatch(t *testing.T) {
+	t.Parallel()
+	server := startCluster(t, 1, "-set=limits.watch_history_bytes=1048576")[0]
+	ctx, client := testContext(t), dial(t, curia.Config{}, server)
+	w := watch(t, client, "a/")
+	w.expect("state")
+	for i := range 100 {
+		must(t, client.Put(ctx, "a/key", fmt.Appendf(nil, "%30000d", i)))
+	}
+	w.expect("state a/key")
+}
+
+func TestRevokedToken(t *testing.T) {
+	t.Parallel()
+	server := startCluster(t, 1, withACLs...)[0]
+	var policy struct{ ID string }
+	setRules := func(path, rules string) {
+		must(t, server.Request(http.MethodPut, path, fmt.Sprintf(`{"Name":"app","Rules":%q}`, rules), &policy))
+	}
+	setRules("/v1/acl/policy", `key_prefix "app/mine" { policy = "write" }`)
+	var token struct{ AccessorID, SecretID string }
+	must(t, server.Request(http.MethodPut, "/v1/acl/token", `{"Policies":[{"Name":"app"}]}`, &token))
+	must(t, server.Request(http.MethodPut, "/v1/kv/app/hidden", "", nil))
+
+	ctx, client := testContext(t), dial(t, curia.Config{Token: token.SecretID}, server)
+	must(t, client.Put(ctx, "app/mine", nil))
+	wantError(t, client.Put(ctx, "app/hidden", nil), curia.ErrPermission)
+	wantError(t, dial(t, curia.Config{}, server).Put(ctx, "app/mine", nil), curia.ErrPermission)
+	w := watch(t, client, "app/")
+	w.expect("state app/mine")
+
+	setRules("/v1/acl/policy/"+policy.ID, `key_prefix "app/" { policy = "write" }`)
+	must(t, client.Put(ctx, "app/new", nil))
+	w.expect("state app/hidden app/mine app/new")
+
+	must(t, server.Request(http.MethodDelete, "/v1/acl/token/"+token.AccessorID, "", nil))
+	wantError(t, client.Put(ctx, "app/mine", nil), curia.ErrPermission)
+	_, err := client.Get(ctx, "app/mine")
+	wantError(t, err, curia.ErrPermission)
+	_, err, _ = w.next()
+	wantError(t, err, curia.ErrPermission)
+}
+
+func TestPrefixThatSpansShards(t *testing.T) {
+	t.Parallel()
+	ctx, client := testContext(t), dial(t, curia.Config{}, startCluster(t, 1, "-shards=4")...)
+	w := watch(t, client, "")
+	w.expect("state")
+	for _, prefix := range prefixes {
+		must(t, client.Put(ctx, prefix+"k", nil))
+	}
+	// A listing's index can rise without a change, which repeats a state.
+	for w.read() != "state a/k abc/k config/k service/k" {
+	}
+
+	_, err := client.Txn(ctx, curia.OpDelete("a/k"), curia.OpDelete("service/k"))
+	wantError(t, err, curia.ErrRefused)
+	_, err = client.Txn(ctx, curia.OpGet("service/k"), curia.OpList("service/"))
+	must(t, err)
+	must(t, client.DeleteTree(ctx, "a"))
+	if list, err := client.List(ctx, ""); len(list) != 2 || list[0].Key != "config/k" {
+		t.Errorf("got %+v, %v", list, err)
+	}
+	for w.read() != "state config/k service/k" {
+	}
+}
+
+func TestEnvironment(t *testing.T) {
+	// A short path, because that of a socket has at most 107 bytes.
+	dir, err := os.MkdirTemp("", "")
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	t.Chdir(dir)
+	for _, args := range []string{"ca create", "cert create -server", "cert create -cli"} {
+		if output, err := agenttest.Command(strings.Fields("tls " + args)...).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+	}
+	must(t, os.WriteFile("token", []byte(agenttest.ManagementToken+"\n"), 0o600))
+	must(t, os.Mkdir("authorities", 0o700))
+	must(t, os.Symlink("../consul-agent-ca.pem", "authorities/ca.pem"))
+	port, socket := agenttest.Port(), "unix://"+filepath.Join(dir, "socket")
+	startCluster(t, 1, append(withACLs, "-shards=2", "-hcl="+fmt.Sprintf(`
+		ports { https = %d }
+		addresses { http = "%s %s" }
+		tls { https {
+			ca_file = "consul-agent-ca.pem", verify_incoming = true
+			cert_file = "dc1-server-consul-0.pem", key_file = "dc1-server-consul-0-key.pem"
+		} }`, port, agenttest.Host, socket))...)
+
+	t.Setenv("CONSUL_HTTP_ADDR", fmt.Sprintf("https://%s:%d", agenttest.Host, port))
+	t.Setenv("CONSUL_HTTP_TOKEN_FILE", "token")
+	t.Setenv("CONSUL_CACERT", "consul-agent-ca.pem")
+	t.Setenv("CONSUL_CLIENT_CERT", "dc1-cli-consul-0.pem")
+	t.Setenv("CONSUL_CLIENT_KEY", "dc1-cli-consul-0-key.pem")
+	t.Setenv("CONSUL_TLS_SERVER_NAME", "server.dc1.consul")
+	type env = map[string]string
+	for name, test := range map[string]struct {
+		changes env
+		want    error
+	}{
+		"TLS":            {nil, nil},
+		"Unix socket":    {env{"CONSUL_HTTP_ADDR": socket}, nil},
+		"folder of CAs":  {env{"CONSUL_CACERT": "", "CONSUL_CAPATH": "authorities"}, nil},
+		"not verified":   {env{"CONSUL_CACERT": "", "CONSUL_HTTP_SSL_VERIFY": "false"}, nil},
+		"unknown CA":     {env{"CONSUL_CACERT": ""}, curia.ErrRefused},
+		"wrong name":     {env{"CONSUL_TLS_SERVER_NAME": "server.dc2.consul"}, curia.ErrRefused},
+		"no certificate": {env{"CONSUL_CLIENT_CERT": "", "CONSUL_CLIENT_KEY": ""}, curia.ErrRefused},
+		"no token":       {env{"CONSUL_HTTP_TOKEN_FILE": ""}, curia.ErrPermission},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for name, value := range test.changes {
+				t.Setenv(name, value)
+			}
+			config, err := curia.ConfigFromEnv()
+			must(t, err)
+			client, err := curia.Dial(t.Context(), config)
+			if err == nil {
+				defer client.Close()
+				err = client.Put(testContext(t), "a/key", make([]byte, 300_000))
+			}
+			wantError(t, err, test.want)
+		})
+	}
+}
