@@ -178,6 +178,11 @@ impl Lease {
         }
     }
 
+    /// The mean time in which a quorum answers a heartbeat, ns.
+    pub(crate) fn round_trip_ns(&self) -> u64 {
+        self.named_promise.round_trip_ns()
+    }
+
     /// The newest stamp that `server` has echoed in this term.
     pub(crate) fn echoed_ns(&self, server: ServerId) -> Option<u64> {
         self.clock.echoed_ns(server.0)

@@ -90,6 +90,11 @@ impl NamedPromise {
         self.promise_ns
     }
 
+    /// The mean time in which a quorum answers a heartbeat, ns.
+    pub(crate) fn round_trip_ns(&self) -> u64 {
+        self.round_trip_ns
+    }
+
     /// Names the promise in an append or a heartbeat.
     pub(crate) fn name_in(&self, message: &mut Message) {
         message.reject_hint = self.promise_ns;

@@ -6,9 +6,8 @@
 //! | default | under a valid lease, once the commit index of its arrival is applied, which is usually at once; without a lease like `consistent` |
 //! | consistent | once a quorum has echoed a stamp not older than the read, and the commit index of its arrival is applied |
 //!
-//! Waiting reads share heartbeat rounds: one round is in flight at a time, and the reads that arrive
-//! meanwhile share the next. No read is answered before an entry of the leader's own term is applied
-//! (Consul #2644).
+//! Waiting reads share heartbeat [`rounds`]: the reads that arrive during one round share the next. No read is answered
+//! before an entry of the leader's own term is applied (Consul #2644).
 //!
 //! An idle leader's lease lapses between heartbeats. A read in the second half of the lease starts a round, so
 //! that steady reads never wait for one.
@@ -24,7 +23,10 @@ mod cost;
 mod follower;
 mod index;
 mod min_index;
+mod overlap;
 mod ready;
+mod round_trip;
+mod rounds;
 
 use std::{
     cmp::Ordering,
@@ -52,8 +54,11 @@ use min_index::EarlyReads;
 #[cfg(test)]
 pub(crate) use min_index::MIN_INDEX_TIMEOUT_NS;
 #[cfg(test)]
+pub(crate) use overlap::EXCHANGES_IN_FLIGHT_MAX;
+#[cfg(test)]
 pub(crate) use ready::LONG_READS_QUEUED_MAX;
 pub(crate) use ready::ReadyReads;
+use rounds::HeartbeatRounds;
 use wire::{
     Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ServerId, ShardId, Wait,
     WatchFrom, WireError,
@@ -251,16 +256,12 @@ pub struct Reads {
     index_requests: IndexRequests,
     /// Reads cancelled since the last turn.
     gone: BTreeSet<Ticket>,
-    /// Stamp of the heartbeat round under way.
-    round_ns: Option<u64>,
+    rounds: HeartbeatRounds,
     /// Stamp of the last heartbeat, of a round or of a tick.
     heartbeat_ns: u64,
     /// A read has used the lease since the last [`Self::before_drain`].
     has_used_lease: bool,
 }
-
-/// How long a round may stay unconfirmed before another is sent, ns.
-const ROUND_RETRY_NS: u64 = 50_000_000;
 
 impl Reads {
     /// Handles a read: answers it now if allowed, refuses it if its mode needs a leader and this server is
@@ -457,6 +458,7 @@ impl Reads {
         effects: &mut Effects,
     ) {
         self.forget_gone();
+        self.rounds.next_ns = None;
         let has_reads = std::mem::take(&mut self.has_used_lease)
             || self.awaiting_quorum() > 0
             || !self.index_requests.is_empty();
@@ -469,24 +471,38 @@ impl Reads {
             return;
         }
         let ends_soon = |until_ns| replica.lease_ends_soon(now_ns, until_ns);
-        let is_over = |round| confirmation.is_echoed(round) || now_ns > round + ROUND_RETRY_NS;
         let needs_lease =
             !self.index_requests.is_empty() || confirmation.lease_until_ns.is_some_and(ends_soon);
         // A follower's request arrives with its response to a heartbeat, often before that of a quorum.
-        let mut is_needed =
-            needs_lease && is_over(self.heartbeat_ns) || self.index_requests.has_consistent();
+        let renews_lease = needs_lease && rounds::is_over(self.heartbeat_ns, now_ns, confirmation);
+        // The newest arrival that a round must confirm. Any round renews the lease.
+        let mut needed_for_ns = renews_lease
+            .then_some(0)
+            .max(self.index_requests.newest_consistent_ns());
         for waiting in &mut self.waiting {
             let newest = waiting.iter_mut().rev();
             for new in newest.take_while(|it| it.read_index.is_none()) {
                 new.read_index = Some(replica.commit());
             }
-            is_needed |= (waiting.back())
-                .is_some_and(|last| !confirmation.covers(last.asked.query.mode, last.arrived_ns));
+            if let Some(last) = waiting.back()
+                && !confirmation.covers(last.asked.query.mode, last.arrived_ns)
+            {
+                needed_for_ns = needed_for_ns.max(Some(last.arrived_ns));
+            }
         }
-        if is_needed && self.round_ns.is_none_or(is_over) {
-            self.round_ns = Some(now_ns);
+        let Some(needed_for_ns) = needed_for_ns else {
+            return;
+        };
+        let round_trip_ns = replica.quorum_round_trip_ns();
+        let rounds = &mut self.rounds;
+        if rounds.begin(now_ns, needed_for_ns, confirmation, round_trip_ns) {
             replica.confirm_leadership();
         }
+    }
+
+    /// When this leader begins its next heartbeat round unless an echo arrives first, ns.
+    pub fn next_round_ns(&self) -> Option<u64> {
+        self.rounds.next_ns
     }
 
     /// Once a turn, after the apply step: answers what may be answered.

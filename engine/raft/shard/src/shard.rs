@@ -220,9 +220,10 @@ impl Shard {
         self.follower_reads.stats()
     }
 
-    /// When this follower gives up its oldest reads, ns.
+    /// When waiting reads next need a turn, ns: to be given up, or to be confirmed.
     pub fn read_deadline_ns(&self) -> Option<u64> {
-        self.follower_reads.deadline_ns()
+        let next_round_ns = self.reads.next_round_ns();
+        next_round_ns.or_else(|| self.follower_reads.deadline_ns())
     }
 
     /// Blocking queries that wait here for a change.
@@ -368,6 +369,7 @@ impl Shard {
         match message {
             ReadIndex::Request(id, mode) => self.reads.take_index_request(now_ns, from, id, mode),
             ReadIndex::Answer(id, index) => {
+                self.follower_reads.time_answer(now_ns, id);
                 let age = &mut self.age;
                 (self.follower_reads).take_answer(from, id, index, &mut self.replica, age, effects);
             }

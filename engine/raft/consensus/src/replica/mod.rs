@@ -646,6 +646,12 @@ impl Replica {
         self.lease.ends_soon(now_ns, until_ns)
     }
 
+    /// The mean time in which a quorum has answered this server's heartbeats, ns.
+    #[doc(hidden)]
+    pub fn quorum_round_trip_ns(&self) -> u64 {
+        self.lease.round_trip_ns()
+    }
+
     /// The newest send stamp that a quorum has echoed in this term.
     pub fn quorum_stamp_ns(&self, now_ns: u64) -> Option<u64> {
         if !self.is_leader() {

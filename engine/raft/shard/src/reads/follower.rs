@@ -1,7 +1,8 @@
 //! Answers `default` and `consistent` reads on a follower (ReadIndex, Raft thesis §6.4).
 //!
 //! At the end of a turn the follower closes a group of reads, and asks the leader for its commit index. It answers
-//! the group once it has applied that index. Each mode has one request in flight, and later reads form the next group.
+//! the group once it has applied that index. Later reads form the next group, whose request waits for the answer to the
+//! last one unless the leader is [distant](super::overlap).
 //!
 //! If a group takes too long, its reads are refused with `NotLeader`, so that their callers forward them. From then on
 //! all reads of that mode are refused at once, until a group has completed in time.
@@ -20,15 +21,25 @@ use curia_fault::mutant;
 use curia_fsm::Feature;
 use wire::{Index, Query, QueryBody, ReadMode, ServerId};
 
-use super::{Asked, ReadContext, index::ReadIndexId, not_leader};
+use super::{
+    Asked, ReadContext, index::ReadIndexId, not_leader, overlap::next_exchange_ns,
+    round_trip::RoundTripEstimator,
+};
 use crate::{
     age::{StateAge, behind_ns_max},
     event::{Effects, Ticket},
 };
 
-/// Longest time from a group's request until its index is applied, ns. It allows for a log write, and for a few time
-/// slices of a busy machine.
+/// Longest time from a group's request until its index is applied, ns, beyond the round trips to a distant leader. It
+/// allows for a log write, and for a few time slices of a busy machine.
 pub const GROUP_WAIT_NS_MAX: u64 = 20_000_000;
+
+/// How long a group may take, ns: one round trip more than its mode needs, because the leader may first have to renew
+/// its lease or end a heartbeat round.
+fn group_wait_ns_max(mode: ReadMode, distance_ns: u64) -> u64 {
+    let round_trips = if mode == ReadMode::Consistent { 3 } else { 2 };
+    GROUP_WAIT_NS_MAX + round_trips * distance_ns
+}
 
 /// `RecordQuery::Archive`, encoded.
 const ARCHIVE: &[u8] = b"\xa7Archive";
@@ -68,7 +79,7 @@ struct Group {
     index: Option<Index>,
     asked_ns: u64,
     deadline_ns: u64,
-    /// It has taken more than [`GROUP_WAIT_NS_MAX`], and holds only blocking queries.
+    /// It has taken more than [`group_wait_ns_max`], and holds only blocking queries.
     is_late: bool,
 }
 
@@ -77,7 +88,7 @@ struct Group {
 struct Queue {
     /// The next group.
     open: Vec<Asked>,
-    /// Oldest first. Only the last may lack its index.
+    /// Oldest first. Those that lack their index are at the end, and have asked the same leader.
     closed: VecDeque<Group>,
     /// The last group was too slow.
     is_suspended: bool,
@@ -86,6 +97,23 @@ struct Queue {
 }
 
 impl Queue {
+    /// The groups that lack their index, newest first.
+    fn unanswered(&self) -> impl Iterator<Item = &Group> {
+        let newest_first = self.closed.iter().rev();
+        newest_first.take_while(|group| group.index.is_none())
+    }
+
+    /// When the open group may be closed, ns. `None` if it is empty, or must wait for an answer.
+    fn next_request_ns(&self, distance_ns: u64) -> Option<u64> {
+        if self.open.is_empty() {
+            return None;
+        }
+        match self.unanswered().next() {
+            Some(last) => next_exchange_ns(self.unanswered().count(), last.asked_ns, distance_ns),
+            None => Some(0),
+        }
+    }
+
     /// Refuses the reads that do not block, and returns their number.
     fn refuse_urgent(&mut self, replica: &Replica, effects: &mut Effects) -> u64 {
         let (failure, mut count) = (not_leader(replica), 0);
@@ -128,10 +156,13 @@ impl Queue {
         }
         self.is_suspended = true;
         let count = self.refuse_urgent(replica, effects);
+        let mut is_kept = false;
         self.closed.retain_mut(|group| {
             group.is_late = true;
             group.deadline_ns = group.asked_ns + behind_ns_max(replica.tick_ns());
-            !group.reads.is_empty()
+            // The leader may answer only a later group's request, so those groups stay too.
+            is_kept |= !group.reads.is_empty();
+            is_kept
         });
         count
     }
@@ -150,6 +181,7 @@ pub struct FollowerReads {
     spare: Vec<Asked>,
     /// Blocking queries that were cancelled since the last turn.
     gone: BTreeSet<Ticket>,
+    round_trip: RoundTripEstimator,
     stats: FollowerReadStats,
 }
 
@@ -161,6 +193,7 @@ impl FollowerReads {
             queues: Default::default(),
             spare: Vec::new(),
             gone: BTreeSet::new(),
+            round_trip: RoundTripEstimator::default(),
             stats: FollowerReadStats::default(),
         }
     }
@@ -199,34 +232,52 @@ impl FollowerReads {
         age: &mut StateAge,
         effects: &mut Effects,
     ) {
-        if id.process != self.last.process || id.number > self.last.number {
+        if !self.has_sent(id) {
             return;
         }
         if let Some(index) = index {
             age.note_answer(id.number, index);
         }
         for (queue, mode) in self.queues.iter_mut().zip(MODES) {
-            let is_asked = |group: &&mut Group| {
-                // A later request for the age may have replaced that of a `default` group at the leader.
-                let is_covered = group.number == id.number
-                    || mode == ReadMode::Default && group.number < id.number;
-                // A repeated answer must not replace the first.
-                is_covered && group.leader == from && group.index.is_none()
+            // An answer also counts for earlier requests, which the leader may have replaced. For `consistent` groups
+            // it must be the answer to a `consistent` request.
+            let is_asked = |group: &Group| {
+                group.leader == from
+                    && (group.number == id.number
+                        || mode == ReadMode::Default && group.number < id.number)
             };
-            let Some(group) = queue.closed.back_mut().filter(is_asked) else {
+            if !queue.unanswered().any(is_asked) {
+                continue;
+            }
+            let Some(index) = index else {
+                self.stats.forwarded += queue.refuse(replica, effects);
                 continue;
             };
-            match index {
-                Some(_) if mutant!(ReadIndexIgnored) => group.index = Some(Index(0)),
-                Some(index) => {
-                    group.index = Some(index);
-                    if mutant!(ReadIndexAsCommit) {
-                        replica.plant_commit(index);
-                    }
+            for group in &mut queue.closed {
+                // A repeated answer must not replace the first.
+                if group.number <= id.number && group.index.is_none() {
+                    group.index = Some(if mutant!(ReadIndexIgnored) {
+                        Index(0)
+                    } else {
+                        index
+                    });
                 }
-                None => self.stats.forwarded += queue.refuse(replica, effects),
+            }
+            if mutant!(ReadIndexAsCommit) {
+                replica.plant_commit(index);
             }
         }
+    }
+
+    /// Measures the round trip by an answer that has just arrived.
+    pub fn time_answer(&mut self, now_ns: u64, id: ReadIndexId) {
+        if self.has_sent(id) {
+            self.round_trip.note_answer(now_ns, id.number);
+        }
+    }
+
+    fn has_sent(&self, id: ReadIndexId) -> bool {
+        id.process == self.last.process && id.number <= self.last.number
     }
 
     /// Marks these blocking queries as cancelled.
@@ -267,11 +318,12 @@ impl FollowerReads {
         mut needs_sample: bool,
         mut send: impl FnMut(ReadIndexId, ReadMode),
     ) {
+        let distance_ns = self.round_trip.distance_ns();
         for (queue, mode) in self.queues.iter_mut().zip(MODES) {
             let wants_probe = std::mem::take(&mut queue.wants_probe) && queue.is_suspended;
             let probes = wants_probe && queue.closed.is_empty();
-            let is_answered = queue.closed.back().is_none_or(|it| it.index.is_some());
-            if probes || is_answered && !queue.open.is_empty() {
+            let due_ns = queue.next_request_ns(distance_ns);
+            if probes || due_ns.is_some_and(|due_ns| due_ns <= now_ns) {
                 self.last.number += 1;
                 queue.closed.push_back(Group {
                     reads: std::mem::replace(&mut queue.open, std::mem::take(&mut self.spare)),
@@ -279,15 +331,19 @@ impl FollowerReads {
                     number: self.last.number,
                     index: None,
                     asked_ns: now_ns,
-                    deadline_ns: now_ns + GROUP_WAIT_NS_MAX,
+                    deadline_ns: now_ns + group_wait_ns_max(mode, distance_ns),
                     is_late: false,
                 });
+                if mode == ReadMode::Default {
+                    self.round_trip.note_request(now_ns, self.last.number);
+                }
                 send(self.last, mode);
                 needs_sample = false;
             }
         }
         if needs_sample {
             self.last.number += 1;
+            self.round_trip.note_request(now_ns, self.last.number);
             send(self.last, ReadMode::Default);
         }
     }
@@ -342,10 +398,13 @@ impl FollowerReads {
         }
     }
 
-    /// When the next reads are given up, ns.
+    /// When the next reads are given up, or the next request leaves, ns.
     pub fn deadline_ns(&self) -> Option<u64> {
         let groups = self.queues.iter().flat_map(|queue| &queue.closed);
-        groups.map(|group| group.deadline_ns).min()
+        let distance_ns = self.round_trip.distance_ns();
+        let queues = self.queues.iter();
+        let requests = queues.filter_map(|queue| queue.next_request_ns(distance_ns));
+        groups.map(|group| group.deadline_ns).chain(requests).min()
     }
 
     /// Number of pending reads.

@@ -8,13 +8,14 @@
 //!   kind u8 (0 default, 1 consistent, 2 answer)   process u64 LE   number u64 LE   index u64 LE (0 for none)
 //! ```
 //!
-//! Invariant: the leader keeps at most one request for each member and mode.
+//! Invariant: for each member, the leader keeps at most one `default` request and
+//! [`EXCHANGES_IN_FLIGHT_MAX`] `consistent` ones.
 
 use bytes::{Buf, BufMut, Bytes};
 use curia_consensus::Replica;
 use wire::{Index, ReadMode, ServerId, ShardId, WireError};
 
-use super::Confirmation;
+use super::{Confirmation, overlap::EXCHANGES_IN_FLIGHT_MAX};
 use crate::event::{Effects, Transfer};
 
 /// Set on an Event between servers: the payload is a [`ReadIndex`].
@@ -93,13 +94,24 @@ impl IndexRequests {
         self.0.is_empty()
     }
 
-    pub(super) fn has_consistent(&self) -> bool {
-        self.0.iter().any(|it| it.mode == ReadMode::Consistent)
+    /// When the newest `consistent` request arrived, ns.
+    pub(super) fn newest_consistent_ns(&self) -> Option<u64> {
+        let is_consistent = |pending: &&Pending| pending.mode == ReadMode::Consistent;
+        Some(self.0.iter().rfind(is_consistent)?.arrived_ns)
     }
 
-    /// Takes a request. It replaces the sender's earlier one in that mode, which the sender no longer needs.
+    /// Takes a request. At the limit it replaces the sender's newest one in that mode, for which its answer counts too.
     pub(super) fn take(&mut self, now_ns: u64, from: ServerId, id: ReadIndexId, mode: ReadMode) {
-        self.0.retain(|it| (it.from, it.mode) != (from, mode));
+        let kept_max = match mode {
+            ReadMode::Consistent => EXCHANGES_IN_FLIGHT_MAX,
+            ReadMode::Default | ReadMode::Stale => 1,
+        };
+        let mut earlier = 0;
+        self.0.retain(|pending| {
+            let is_alike = pending.from == from && pending.mode == mode;
+            earlier += usize::from(is_alike);
+            !is_alike || earlier < kept_max
+        });
         self.0.push(Pending {
             from,
             id,
@@ -159,6 +171,21 @@ mod tests {
             assert_eq!(message.encode(), bytes);
             bytes.push(9);
             assert_eq!(ReadIndex::decode(&bytes).unwrap(), message);
+        }
+    }
+
+    #[test]
+    fn the_leader_keeps_the_oldest_requests_of_a_member_and_its_newest() {
+        for (mode, kept) in [
+            (ReadMode::Default, 1),
+            (ReadMode::Consistent, EXCHANGES_IN_FLIGHT_MAX as u64),
+        ] {
+            let mut requests = IndexRequests::default();
+            for number in 1..=100 {
+                requests.take(number, ServerId(2), ReadIndexId { number, ..ID }, mode);
+            }
+            let numbers = requests.0.iter().map(|pending| pending.id.number);
+            assert!(numbers.eq((1..kept).chain([100])), "{requests:?}");
         }
     }
 

@@ -10,6 +10,7 @@ mod apply;
 mod blocking;
 mod budget;
 mod costly_requests;
+mod distant_reads;
 mod follower_reads;
 mod full;
 mod memory;
@@ -108,6 +109,8 @@ struct World {
     loss_percent: u64,
     /// Whether messages and disk operations take a random time.
     has_delays: bool,
+    /// What every message takes besides.
+    distance_ns: u64,
     /// Whether a server was put back on a copy of its disks. Otherwise a fork fails the test.
     may_fork: bool,
     snapshot_threshold: u64,
@@ -170,6 +173,7 @@ impl World {
             leaders: BTreeMap::new(),
             loss_percent,
             has_delays: true,
+            distance_ns: 0,
             may_fork: false,
             snapshot_threshold,
             history_bytes: 64 << 10,
@@ -430,7 +434,7 @@ impl World {
 
     fn send(&mut self, from: usize, to: ServerId, parcel: Parcel) {
         if self.draw.below(100) >= self.loss_percent {
-            let when = self.now + self.delay(4);
+            let when = self.now + self.distance_ns + self.delay(4);
             self.wire.push((when, from, to.0 as usize - 1, parcel));
         }
     }
