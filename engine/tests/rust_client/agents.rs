@@ -210,3 +210,23 @@ fn a_service_stays_registered_until_its_guard_is_dropped() {
         assert!(registration.deregister().await.is_err());
     });
 }
+
+#[test]
+fn a_server_offers_lanes_unless_it_limits_the_connections_of_a_client() {
+    const PUTS: u32 = 200;
+    for limit in [0, 3] {
+        let limit_flag = format!("-set=limits.http_max_conns_per_client={limit}");
+        let group = Group::formed(1, &["-shards=4", "-executors=4", &limit_flag]);
+        let crossed = || group[0].metric("curia.crossing.calls");
+        run(async {
+            let client = connect_with(through(&group[0])).await;
+            let before = crossed();
+            for number in 0..PUTS {
+                client.put(format!("{number}/key"), "").await.unwrap();
+            }
+            if limit == 0 {
+                assert!(crossed() - before < f64::from(PUTS / 8));
+            }
+        });
+    }
+}

@@ -54,7 +54,7 @@ pub use handler::{
     admit::BeginAudit,
     audit::effect_of,
     native::{
-        NativeCaller, NativeService,
+        DetachedCaller, NativeCaller, NativeService,
         admit::{NativeAdmitted, NativePermit},
         request::{NativeContent, NativeRequest},
     },

@@ -38,7 +38,10 @@ use socket2::Socket;
 use crate::{
     beyond_limit,
     connection::socket::{Connection, LentConnection, Phase},
-    handler::context::Context,
+    handler::{
+        context::Context,
+        native::{DetachedCaller, NativeCaller},
+    },
     request::{
         body::Upload,
         plain::{Parser, PlainRequest},
@@ -139,6 +142,35 @@ impl<G: Gateway> HttpService<G> {
         let mut connection = Connection::new(stream, self.0.connections.clock());
         connection.relayed_for = client.map(Box::new);
         self.serve_accepted(self.counted(connection, Descriptor::Ordinary))
+    }
+
+    /// Serves a connection that was upgraded on another executor, under the limits and timeouts of this one. Beyond a
+    /// limit the connection is closed, because its client no longer reads HTTP.
+    pub async fn serve_detached(
+        &self,
+        detached: DetachedCaller,
+        serve: impl AsyncFnOnce(NativeCaller<G>),
+    ) -> Option<()> {
+        let context = Rc::clone(&self.0);
+        let stream = detached.socket.attach().ok()?;
+        let mut connection = Connection::new(stream, context.connections.clock());
+        connection.relayed_for = detached.relayed_for;
+        connection.unread(&detached.unread);
+        let Accepted(connection, descriptor, _) = self.counted(connection, Descriptor::Ordinary);
+        let _registered = context.connections.register(&connection)?;
+        if admit(&context, &connection, descriptor).is_err() {
+            self.count_refused_connection();
+            return None;
+        }
+        let _charge = Budget::process().charge(Kind::Connections, connection.memory_bytes());
+        connection.share.set_rank(Rank::Session);
+        connection.keep_client().ok()?;
+        serve(NativeCaller {
+            context,
+            connection,
+        })
+        .await;
+        Some(())
     }
 
     /// Tells a client that it has too many connections, and ends this one.

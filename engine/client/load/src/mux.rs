@@ -12,6 +12,7 @@
 use std::{
     io,
     net::SocketAddr,
+    ops::Range,
     time::{Duration, Instant},
 };
 
@@ -57,6 +58,8 @@ pub struct Mux<P: Sessions> {
 #[derive(Default)]
 struct Slot {
     request: Option<(Instant, Option<Ticket>)>,
+    /// The connection that has carried the request.
+    connection: usize,
 }
 
 /// State of one rung.
@@ -133,7 +136,8 @@ impl<P: Sessions> Mux<P> {
             .protocol
             .connections(slots)
             .max(self.targets.len())
-            .clamp(1, slots);
+            .clamp(1, slots)
+            .next_multiple_of(self.protocol.lanes());
         for gone in self.connections.drain(n.min(self.connections.len())..) {
             if let Some(mut stream) = gone.stream {
                 let _ = self.poll.registry().deregister(&mut stream);
@@ -253,41 +257,43 @@ impl<P: Sessions> Mux<P> {
         }
     }
 
-    fn send(&mut self, slot: usize, connection: usize, run: &mut Run<'_>) {
-        let slots = self.slots.len();
-        let connection = &mut self.connections[connection];
-        let Some(session) = connection.session.as_mut() else {
+    /// The connections that are lanes of one group with `connection`.
+    fn group_of(&self, connection: usize) -> Range<usize> {
+        let lanes = self.protocol.lanes();
+        let first = connection - connection % lanes;
+        first..first + lanes
+    }
+
+    /// Sends a slot's next request on the lane of its key. While that lane is not ready, the slot's `own` connection
+    /// takes it, since each serves all keys.
+    fn send(&mut self, slot: usize, own: usize, run: &mut Run<'_>) {
+        self.key.clear();
+        self.value.clear();
+        let chosen = match run.rung.op {
+            Op::Put => {
+                let slots = self.slots.len();
+                let ticket = run.keys.put(slot, slots, &mut self.key, &mut self.value);
+                ticket.map(Some)
+            }
+            Op::Get => run.keys.get(&mut self.key).map(|()| None),
+        };
+        let Some(ticket) = chosen else {
+            run.exhausted = true;
             return;
         };
-        self.key.clear();
-        let ticket = match run.rung.op {
-            Op::Put => {
-                self.value.clear();
-                let Some(ticket) = run.keys.put(slot, slots, &mut self.key, &mut self.value) else {
-                    run.exhausted = true;
-                    return;
-                };
-                let (slot, out) = (slot as u32, &mut connection.out);
-                match ticket.sequence {
-                    1 => session.create(slot, &self.key, &self.value, out),
-                    _ => session.put(slot, &self.key, &self.value, out),
-                }
-                Some(ticket)
+        let lane = self.group_of(own).start + self.protocol.lane_of(&self.key);
+        let is_ready = self.connections[lane].state == State::Ready;
+        let index = if is_ready { lane } else { own };
+        let Connection { session, out, .. } = &mut self.connections[index];
+        let session = session.as_mut().expect("a ready connection has a session");
+        match ticket {
+            Some(Ticket { sequence: 1, .. }) => {
+                session.create(slot as u32, &self.key, &self.value, out);
             }
-            Op::Get => {
-                if run.keys.get(&mut self.key).is_none() {
-                    run.exhausted = true;
-                    return;
-                }
-                session.get(
-                    slot as u32,
-                    &self.key,
-                    run.rung.consistency,
-                    &mut connection.out,
-                );
-                None
-            }
-        };
+            Some(_) => session.put(slot as u32, &self.key, &self.value, out),
+            None => session.get(slot as u32, &self.key, run.rung.consistency, out),
+        }
+        self.slots[slot].connection = index;
         let (now, due) = (Instant::now(), run.next_due());
         if let Some(due) = due {
             record(&mut run.outcome.lateness, now - due);
@@ -339,7 +345,7 @@ impl<P: Sessions> Mux<P> {
         now: Instant,
         run: &mut Run<'_>,
     ) {
-        let ours = slot < self.slots.len() && slot % self.connections.len() == i;
+        let ours = slot < self.slots.len() && self.slots[slot].connection == i;
         let Some((sent, ticket)) = ours.then(|| self.slots[slot].request.take()).flatten() else {
             run.outcome.failure("an answer to no request");
             return;
@@ -362,8 +368,12 @@ impl<P: Sessions> Mux<P> {
 
     fn broken(&mut self, i: usize, reason: &str, run: &mut Run<'_>) {
         let stride = self.connections.len();
-        for slot in (i..self.slots.len()).step_by(stride) {
-            if let Some((_, ticket)) = self.slots[slot].request.take() {
+        let slots = self.slots.len();
+        let group = self.group_of(i);
+        for slot in group.flat_map(|first| (first..slots).step_by(stride)) {
+            if self.slots[slot].connection == i
+                && let Some((_, ticket)) = self.slots[slot].request.take()
+            {
                 run.done += 1;
                 run.outstanding -= 1;
                 run.failed(reason, ticket);

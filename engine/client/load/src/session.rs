@@ -49,8 +49,19 @@ pub trait Sessions {
         self.session(host)
     }
 
-    /// How many connections carry `in_flight` requests; slot `i` uses connection `i` mod that.
+    /// How many connections carry `in_flight` requests; slot `i` uses connection `i` mod that, or another lane of its
+    /// group.
     fn connections(&self, in_flight: usize) -> usize;
+
+    /// The number of consecutive connections that form a group, in which the key chooses one.
+    fn lanes(&self) -> usize {
+        1
+    }
+
+    /// The connection for `key` within a group.
+    fn lane_of(&self, _key: &[u8]) -> usize {
+        0
+    }
 }
 
 /// One connection's state. Errors are final for the connection.

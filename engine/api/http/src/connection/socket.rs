@@ -252,6 +252,11 @@ impl Connection {
         self.stream().borrow_mut().detach().ok()
     }
 
+    /// Takes the bytes that were read from the socket, but not consumed.
+    pub(crate) fn take_unread(&self) -> Box<[u8]> {
+        self.kept.take().unwrap_or_default()
+    }
+
     /// Puts bytes back, so that the next read yields them again.
     pub(crate) fn unread(&self, bytes: &[u8]) {
         if !bytes.is_empty() {

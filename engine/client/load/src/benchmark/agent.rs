@@ -4,10 +4,11 @@ use std::{net::SocketAddr, sync::Arc};
 
 use bytes::BytesMut;
 use curia_tls::Connector;
-use wire::{Hello, texts};
+use wire::{Hello, shard_of, texts};
 
 use crate::{
-    Address, Consistency, Event, Frames, Load, Mux, Op, Result, Session, Sessions, Verdict,
+    Address, Consistency, Event, Frames, Load, Mux, Op, Result, Session, Sessions, ShardedFrames,
+    Verdict,
     frames::FrameSession,
     http::{Dialect, Http, KvDialect, Response, ResponseReader, kv::Head},
 };
@@ -39,7 +40,7 @@ pub struct Agent {
 impl Agent {
     /// The agent's Hello. Fails if the agent does not offer the native protocol.
     pub fn hello(self: &Arc<Self>) -> Result<Hello> {
-        let mut mux = self.mux(Upgrade(Arc::clone(self)))?;
+        let mut mux = self.mux(Upgrade::new(self, &Hello::default()))?;
         mux.connect(1)?;
         let hello = mux.first_session().and_then(|it| it.frames.server.clone());
         Ok(*hello.expect("a connection is ready only after the Hello"))
@@ -48,7 +49,7 @@ impl Agent {
     pub(super) fn load(self: &Arc<Self>, protocol: Protocol) -> Result<Box<dyn Load + Send>> {
         Ok(match protocol {
             Protocol::Http => Box::new(self.mux(Http(Arc::clone(self)))?),
-            Protocol::Native => Box::new(self.mux(Upgrade(Arc::clone(self)))?),
+            Protocol::Native => Box::new(self.mux(Upgrade::new(self, &self.hello()?))?),
         })
     }
 
@@ -85,21 +86,51 @@ impl Dialect for Arc<Agent> {
 }
 
 /// The native protocol after an upgrade. Its requests have the token of the upgrade request.
-struct Upgrade(Arc<Agent>);
+struct Upgrade {
+    agent: Arc<Agent>,
+    shards: u16,
+    /// The agent's executors that have shards; 1 if it offers no lanes.
+    lanes: u16,
+}
+
+impl Upgrade {
+    fn new(agent: &Arc<Agent>, hello: &Hello) -> Self {
+        Self {
+            agent: Arc::clone(agent),
+            shards: hello.shards.max(1),
+            lanes: hello.lanes.min(hello.shards).max(1),
+        }
+    }
+}
 
 impl Sessions for Upgrade {
     type Session = UpgradeSession;
 
     fn session(&self, host: SocketAddr) -> UpgradeSession {
+        self.numbered_session(host, 0)
+    }
+
+    fn numbered_session(&self, host: SocketAddr, number: usize) -> UpgradeSession {
         UpgradeSession {
-            agent: Arc::clone(&self.0),
+            agent: Arc::clone(&self.agent),
             response: Some(ResponseReader::default()),
-            frames: Frames.session(host),
+            frames: match self.lanes {
+                1 => Frames.session(host),
+                lanes => ShardedFrames(lanes).numbered_session(host, number),
+            },
         }
     }
 
     fn connections(&self, in_flight: usize) -> usize {
         Frames.connections(in_flight)
+    }
+
+    fn lanes(&self) -> usize {
+        self.lanes.into()
+    }
+
+    fn lane_of(&self, key: &[u8]) -> usize {
+        usize::from(shard_of(key, self.shards).0 % self.lanes)
     }
 }
 

@@ -43,7 +43,7 @@ use super::{
     dispatch::refuse,
     displaced::{self, Displaced},
     listener::{End, next},
-    upgrade::{ROUTE, charge, greet},
+    upgrade::{Opening, ROUTE, charge},
 };
 use crate::{
     reply::{forwarded::without_meta, native::complete_audit},
@@ -202,7 +202,8 @@ impl Carrier {
         token: Token,
     ) -> Result<(), End> {
         let (mut input, to_client) = (caller.input(), caller.write_buffer()?);
-        let (decoder, token) = greet(&mut input, &to_client, &opened.hello, token).await?;
+        let opening = Opening::read(&mut input).await?;
+        let (decoder, token) = opening.answer(&to_client, &opened.hello, token)?;
         let carrier = Rc::new(Self {
             address: caller.address(),
             caller,

@@ -94,8 +94,8 @@ pub trait CertificateIssuer {
 pub struct RpcListener {
     phase: RefCell<Rc<Phase>>,
     pub(super) greeter: Greeter,
-    channels: Rc<CoreChannels>,
-    fronts: Arc<Fronts>,
+    pub(super) channels: Rc<CoreChannels>,
+    pub(super) fronts: Arc<Fronts>,
     /// Only the first executor's are used. That of a peer holds a descriptor of its connection, to close it.
     slots: Arc<Slots<Socket>>,
     refusals: LogThrottle,

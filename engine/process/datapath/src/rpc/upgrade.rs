@@ -5,13 +5,15 @@
 //! client ── upgrade ──► client agent (carrier.rs) ── POST /link/native ───────► Dispatcher
 //! ```
 //!
+//! As at the server port, a client's Hello may name a *lane*. Its connection then moves to that executor.
+//!
 //! Invariant: the sender is a client, whatever its Hello claims. It learns nothing of the servers but the leader's address.
 
 use std::rc::{Rc, Weak};
 
 use curia_acl::ANONYMOUS_SECRET;
 use curia_budget::{Budget, Charge, Kind};
-use curia_http::{NativeCaller, NativeService};
+use curia_http::{DetachedCaller, NativeCaller, NativeService};
 use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
 use curia_runtime::{
     dial,
@@ -20,7 +22,7 @@ use curia_runtime::{
     write_buffer::WriteBuffer,
 };
 use futures_lite::{AsyncRead, StreamExt};
-use wire::{Failure, FailureKind, FrameDecoder, FrameKind, Hello, Role, Token, limits};
+use wire::{Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Role, Token, limits};
 
 use super::{
     carrier::Carrier,
@@ -60,17 +62,41 @@ fn accept(
 ) -> Result<LocalFuture<'static, ()>, Failure> {
     let stopping = || Failure::new(FailureKind::ShuttingDown, not_serving(&Phase::Stopping));
     let port = port.upgrade().ok_or_else(stopping)?;
-    let (hello, charge) = (port.serving_with_hello()?.1, charge()?);
+    let (_, mut hello) = port.serving_with_hello()?;
+    // Each lane would count against that limit, and a client that fits with one connection could exceed it.
+    if caller.limits().client_connections_max == usize::MAX {
+        hello.lanes = (port.greeter.hello)().lanes;
+    }
+    let charge = charge()?;
     Ok(Box::pin(async move {
-        let (_charge, address) = (charge, caller.address());
+        let address = caller.address();
         let served = async {
-            let (mut input, write_buffer) = (caller.input(), caller.write_buffer()?);
-            let (decoder, token) = greet(&mut input, &write_buffer, &hello, token).await?;
-            let dispatcher = Dispatcher::of_caller(write_buffer, token, caller);
-            port.serve_caller(input, decoder, dispatcher).await
+            let upgraded = Upgraded {
+                opening: Opening::read(&mut caller.input()).await?,
+                own: hello,
+                token,
+                _charge: charge,
+            };
+            let Some(executor) = port.other_executor_for(&upgraded) else {
+                return port.serve_upgraded(caller, upgraded).await;
+            };
+            if let Some(detached) = caller.detach() {
+                let resume = move |port: Rc<RpcListener>| port.spawn_detached(detached, upgraded);
+                port.channels.run_on(executor, resume);
+            }
+            Ok(())
         };
         port.log_end(address, served.await);
     }))
+}
+
+/// What a server knows of an upgraded connection before it sends its Hello.
+struct Upgraded {
+    opening: Opening,
+    own: Hello,
+    /// The token of the upgrade request.
+    token: Token,
+    _charge: Charge,
 }
 
 /// Draws one connection on the memory budget.
@@ -80,37 +106,54 @@ pub(super) fn charge() -> Result<Charge, Failure> {
     charge.ok_or_else(|| over_bounds("connections for the memory limit"))
 }
 
-/// Exchanges Hellos on an upgraded connection. Returns what has arrived since, and the token of the client's Hello, or
-/// else `token`.
-pub(super) async fn greet(
-    input: &mut (impl AsyncRead + Unpin),
-    write_buffer: &Rc<WriteBuffer>,
-    own: &Hello,
-    token: Token,
-) -> Result<(FrameDecoder, Token), End> {
-    pacing::set(Work::Native);
-    let mut decoder = decoder();
-    let first = timer::timeout(HELLO_TIMEOUT, next_limited(input, &mut decoder)).await;
-    let ended = || End::Io(std::io::ErrorKind::UnexpectedEof.into());
-    let first = first.ok_or(End::Late)??.ok_or_else(ended)?;
-    let theirs = (first.kind == FrameKind::Hello).then(|| Hello::decode(&first.payload));
-    let is_client = |it: &Hello| (it.role, it.protocol) == (Role::Client, limits::PROTOCOL_VERSION);
-    let Some(theirs) = theirs.transpose()?.filter(is_client) else {
-        let why = format!(
-            "an HTTP address takes only the Hello of a client with protocol version {}",
-            limits::PROTOCOL_VERSION
-        );
-        refuse(
-            write_buffer,
-            &first,
-            Failure::new(FailureKind::Forbidden, &*why),
-        );
-        write_buffer.flush();
-        return Err(End::Refused(why));
-    };
-    send_hello(write_buffer, own);
-    let brought = Some(theirs.token).filter(|it| !it.is_none());
-    Ok((decoder, brought.unwrap_or(token)))
+/// The first frame of an upgraded connection, and what has arrived after it.
+pub(super) struct Opening {
+    first: Frame,
+    /// `None` unless `first` is the Hello of a client that speaks this protocol version.
+    hello: Option<Hello>,
+    decoder: FrameDecoder,
+}
+
+impl Opening {
+    pub(super) async fn read(input: &mut (impl AsyncRead + Unpin)) -> Result<Self, End> {
+        pacing::set(Work::Native);
+        let mut decoder = decoder();
+        let first = timer::timeout(HELLO_TIMEOUT, next_limited(input, &mut decoder)).await;
+        let ended = || End::Io(std::io::ErrorKind::UnexpectedEof.into());
+        let first = first.ok_or(End::Late)??.ok_or_else(ended)?;
+        let hello = (first.kind == FrameKind::Hello).then(|| Hello::decode(&first.payload));
+        let hello = hello.transpose()?.filter(|hello| {
+            hello.role == Role::Client && hello.protocol == limits::PROTOCOL_VERSION
+        });
+        Ok(Self {
+            first,
+            hello,
+            decoder,
+        })
+    }
+
+    /// Sends the `own` Hello, or a refusal. Returns what has arrived since the client's Hello, and the token of that
+    /// Hello, or else `token`.
+    pub(super) fn answer(
+        self,
+        write_buffer: &Rc<WriteBuffer>,
+        own: &Hello,
+        token: Token,
+    ) -> Result<(FrameDecoder, Token), End> {
+        let Some(theirs) = self.hello else {
+            let why = format!(
+                "an HTTP address takes only the Hello of a client with protocol version {}",
+                limits::PROTOCOL_VERSION
+            );
+            let failure = Failure::new(FailureKind::Forbidden, &*why);
+            refuse(write_buffer, &self.first, failure);
+            write_buffer.flush();
+            return Err(End::Refused(why));
+        };
+        send_hello(write_buffer, own);
+        let brought = Some(theirs.token).filter(|token| !token.is_none());
+        Ok((self.decoder, brought.unwrap_or(token)))
+    }
 }
 
 /// A decoder that refuses a longer frame than a client may send at its header.
@@ -142,6 +185,43 @@ impl RpcListener {
             ..Hello::default()
         };
         Ok((serving, hello))
+    }
+
+    /// The executor of the lane that a client has named, unless it is this one or no lanes are offered.
+    fn other_executor_for(&self, upgraded: &Upgraded) -> Option<u16> {
+        let theirs = upgraded.opening.hello.as_ref()?;
+        let executor = self.fronts.for_lane(theirs.lane);
+        let has_lane = theirs.lanes != 0 && upgraded.own.lanes > 1;
+        (has_lane && executor != self.channels.index()).then_some(executor)
+    }
+
+    /// Starts the task of a connection that another executor has passed on.
+    fn spawn_detached(self: Rc<Self>, detached: DetachedCaller, upgraded: Upgraded) {
+        let Phase::Serving(serving) = &*self.phase() else {
+            return;
+        };
+        let service = serving.service.clone();
+        pacing::spawn(Work::Native, async move {
+            let serve = async |caller: Caller| {
+                let address = caller.address();
+                self.log_end(address, self.serve_upgraded(caller, upgraded).await);
+            };
+            service.serve_detached(detached, serve).await;
+        });
+    }
+
+    async fn serve_upgraded(&self, caller: Caller, upgraded: Upgraded) -> Result<(), End> {
+        let Upgraded {
+            opening,
+            own,
+            token,
+            _charge,
+        } = upgraded;
+        let input = caller.input();
+        let write_buffer = caller.write_buffer()?;
+        let (decoder, token) = opening.answer(&write_buffer, &own, token)?;
+        let dispatcher = Dispatcher::of_caller(write_buffer, token, caller);
+        self.serve_caller(input, decoder, dispatcher).await
     }
 
     async fn serve_caller(

@@ -18,7 +18,7 @@ use std::{
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, metrics::Meter};
 use curia_link::LocalFuture;
-use curia_runtime::write_buffer::WriteBuffer;
+use curia_runtime::{stream::Detached, write_buffer::WriteBuffer};
 use futures_lite::AsyncRead;
 use wire::{Failure, Token};
 
@@ -40,7 +40,26 @@ pub struct NativeCaller<G: Gateway> {
     pub(crate) connection: Rc<Connection>,
 }
 
+/// An upgraded connection on its way to [another executor](crate::HttpService::serve_detached).
+pub struct DetachedCaller {
+    pub(crate) socket: Detached,
+    pub(crate) unread: Box<[u8]>,
+    pub(crate) relayed_for: Option<Box<SocketAddr>>,
+}
+
 impl<G: Gateway> NativeCaller<G> {
+    /// Takes an upgraded connection for another executor; `None` if the process has no descriptor left.
+    ///
+    /// # Panics
+    /// If the connection has TLS and a [write half](Self::write_buffer).
+    pub fn detach(self) -> Option<DetachedCaller> {
+        Some(DetachedCaller {
+            socket: self.connection.detach()?,
+            unread: self.connection.take_unread(),
+            relayed_for: self.connection.relayed_for.clone(),
+        })
+    }
+
     /// Its address; `None` on a Unix socket.
     pub fn address(&self) -> Option<SocketAddr> {
         self.connection.address().ok().flatten()
