@@ -10,14 +10,13 @@ use std::{
 };
 
 use curia_registry::local::{Status, go_duration};
-use curia_runtime::{affinity, inherited, worker_thread::WorkerThread};
+use curia_runtime::{inherited, worker_thread::WorkerThread};
 use rustix::{
     io::{ioctl_fionread, retry_on_intr},
     process::{
         Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process,
         kill_process_group, pidfd_open, waitid, waitpid,
     },
-    thread::{CpuSet, sched_setaffinity},
 };
 
 use crate::{check_runner::CheckResult, spawn::spawn};
@@ -47,7 +46,6 @@ pub(crate) async fn run(args: &[String], output_bytes_max: usize, timeout_ns: u6
 }
 
 fn run_blocking(args: &[String], bytes_max: usize, timeout: Duration) -> io::Result<CheckResult> {
-    unpin();
     let (pipe, writer) = io::pipe()?;
     let child = spawn(&inherited::command_line(args), writer.into())?;
     let mut output = Tail::new(bytes_max);
@@ -72,15 +70,6 @@ fn run_blocking(args: &[String], bytes_max: usize, timeout: Duration) -> io::Res
             (Status::Critical, text)
         }
     })
-}
-
-/// Lets this thread and its children leave the processor that its executor may be pinned to.
-fn unpin() {
-    let mut all = CpuSet::new();
-    let given = affinity::given().iter().copied();
-    (given.filter(|cpu| *cpu < CpuSet::MAX_CPU)).for_each(|cpu| all.set(cpu));
-    // On failure the script shares the executor's processor.
-    let _ = sched_setaffinity(None, &all);
 }
 
 /// Reads output until the child exits (true) or the time is over (false). A process that the child leaves behind

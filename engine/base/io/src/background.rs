@@ -20,8 +20,8 @@ use std::{
 };
 
 use crate::{
-    Dir, FileDone, FileOp, LogDone, LogOp, event::Event, format_pace::FormatPace,
-    perform::perform_paced, snapshot_dir::SnapshotDir,
+    Dir, FileDone, FileOp, LogDone, LogOp, affinity::unpinned, event::Event,
+    format_pace::FormatPace, perform::perform_paced, snapshot_dir::SnapshotDir,
 };
 
 /// Most requests of each kind that may be queued. The log has one under way and snapshot work a few
@@ -108,12 +108,15 @@ impl Drop for BackgroundLane {
     }
 }
 
-/// Starts a named thread. The kernel's error alone, "Resource temporarily unavailable", would not tell what is lacking.
+/// Starts a named thread that is [not pinned](crate::affinity). The kernel's error alone, "Resource temporarily unavailable",
+/// would not tell what is lacking.
 ///
 /// # Errors
 /// At the limit of threads, with the remedy.
 pub fn spawn_thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    let spawned = thread::Builder::new().name(name.to_owned()).spawn(run);
+    let spawned = thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(unpinned(run));
     spawned.map_err(|error| {
         let text = format!(
             "cannot start a thread: {error}; raise the limit of threads (TasksMax, ulimit -u)"

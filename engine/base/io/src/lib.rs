@@ -10,6 +10,7 @@
 pub mod random;
 use std::{fmt, io};
 
+pub mod affinity;
 mod aligned;
 mod background;
 mod dir;

@@ -112,8 +112,7 @@ fn watched() -> MutexGuard<'static, Watched> {
 fn start_thread() -> io::Result<()> {
     let mut watched = watched();
     if !watched.has_thread {
-        let thread = thread::Builder::new().name("curia-watchdog".to_owned());
-        thread.spawn(wake_forever)?;
+        curia_io::spawn_thread("curia-watchdog", wake_forever)?;
         watched.has_thread = true;
     }
     Ok(())

@@ -15,11 +15,11 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use curia_io::Ring;
+use curia_io::{Ring, affinity};
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use rustix::{
     process::{Resource, Rlimit, getrlimit, setrlimit},
-    thread::{CpuSet, sched_getaffinity, sched_setaffinity},
+    thread::CpuSet,
 };
 
 use super::{MEMLOCK_BYTES_MIN, Options};
@@ -38,17 +38,12 @@ const RESERVE_DIVISOR: u64 = 16;
 
 /// Makes all rings that this thread's executor needs. After a failure the thread is not pinned.
 pub(crate) fn make(options: Options) -> io::Result<(LocalExecutor, Rc<Ring>)> {
-    let before = sched_getaffinity(None);
     // glommio would pin it too late to put our ring on the processor's NUMA node, and panics without
     // `/sys/devices/system`.
     if let Placement::Fixed(processor @ ..CpuSet::MAX_CPU) = options.placement {
-        let mut only = CpuSet::new();
-        only.set(processor);
-        sched_setaffinity(None, &only)?;
+        affinity::pin(processor)?;
     }
-    make_within_limit(options).inspect_err(|_| {
-        let _ = before.and_then(|before| sched_setaffinity(None, &before));
-    })
+    make_within_limit(options).inspect_err(|_| affinity::unpin())
 }
 
 fn make_within_limit(options: Options) -> io::Result<(LocalExecutor, Rc<Ring>)> {

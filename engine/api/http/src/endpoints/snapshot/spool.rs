@@ -21,7 +21,6 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::PathBuf,
     rc::Rc,
-    thread,
 };
 
 use bytes::Bytes;
@@ -29,8 +28,7 @@ use curia_archive::{ConvertError, GossipSessions, Held, Target, container, conta
 use curia_budget::{Budget, Kind};
 use curia_fsm::restore::piecewise::Rehearsal;
 use curia_io::large_files;
-use curia_runtime::{affinity, worker_thread::WorkerThread};
-use rustix::thread::{CpuSet, sched_setaffinity};
+use curia_runtime::worker_thread::WorkerThread;
 use wire::shard_of;
 
 use super::unpacking::read_rows;
@@ -55,8 +53,8 @@ impl ArchiveWorker {
     /// If the thread cannot be started.
     pub async fn open() -> io::Result<Self> {
         let workshop = Self(WorkerThread::new("curia-archive"));
-        // Failing to change affinity or priority is harmless.
-        let stand_back = || (unpin(), rustix::process::nice(NICE));
+        // Failing to change the priority is harmless.
+        let stand_back = || rustix::process::nice(NICE);
         let _ = workshop.run(stand_back).await?;
         Ok(workshop)
     }
@@ -88,16 +86,6 @@ impl ArchiveWorker {
         let (state, done) = done.await?;
         Ok((state, done?))
     }
-}
-
-/// Restores the process's CPU affinity, because a thread inherits that of a pinned executor.
-fn unpin() -> rustix::io::Result<()> {
-    let mut all = CpuSet::new();
-    let given = affinity::given().iter().copied();
-    given
-        .filter(|processor| *processor < CpuSet::MAX_CPU)
-        .for_each(|processor| all.set(processor));
-    sched_setaffinity(None, &all)
 }
 
 /// A disk's size and free space, bytes.
@@ -194,8 +182,8 @@ impl Drop for SpoolFile {
         if self.bytes > large_files::STEP_BYTES
             && let Ok(file) = self.file.try_clone()
         {
-            let thread = thread::Builder::new().name("curia-archive".into());
-            let _ = thread.spawn(move || large_files::shrink_removed(&file));
+            let shrink = move || drop(large_files::shrink_removed(&file));
+            let _ = curia_io::spawn_thread("curia-archive", shrink);
         }
     }
 }
@@ -408,7 +396,10 @@ pub fn read_on(file: &mut SpoolFile) -> io::Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use curia_runtime::executor::{Executor, Options, Placement};
+    use curia_runtime::{
+        affinity,
+        executor::{Executor, Options, Placement},
+    };
 
     use super::*;
 
