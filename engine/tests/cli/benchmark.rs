@@ -147,6 +147,66 @@ fn both_protocols_reach_all_shards_through_each_address_of_a_client_agent() {
     }
 }
 
+/// The growth of a metric for each put of a run.
+fn for_each_put(server: &Server, metric: &str, flags: &[&str]) -> f64 {
+    const KEYS: u32 = 5000;
+    let value = || {
+        let all = acl::get(server, "/v1/agent/metrics", ROOT).json();
+        let mut gauges = all["Gauges"].as_array().unwrap().iter();
+        gauges.find(|gauge| gauge["Name"] == metric).unwrap()["Value"]
+            .as_f64()
+            .unwrap()
+    };
+    let before = value();
+    let keys = format!("-keys={KEYS}");
+    let report = report(server, &[&[&keys, "-threads=1"], flags].concat());
+    let puts = f64::from(KEYS) + report["Succeeded"].as_f64().unwrap();
+    (value() - before) / puts
+}
+
+#[test]
+fn native_puts_reach_the_executor_of_their_shard_through_each_address_of_a_server() {
+    let mut group = Group::empty();
+    let ca = Authority::new(group.home(), "ca");
+    let own = ca.issue("-server");
+    let ip = group.ip(0);
+    let folder = socket_dir();
+    let socket = format!("unix://{}/http.sock", folder.path().display());
+    let mut config = curia_harness::acl::config(json!({"initial_management": ROOT}));
+    config["addresses"] = json!({"http": format!("{ip} {socket}")});
+    config["ports"] = json!({"https": 8501});
+    config["tls"] = json!({"https": {"cert_file": own.cert, "key_file": own.key}});
+    group.add(1, &["-shards=8", "-executors=4"]);
+    group.start_with(&config);
+    let server = &group[0];
+    curia_harness::acl::wait_for_root(server).unwrap();
+    let https = [
+        "-http-addr",
+        &format!("https://{ip}:8501"),
+        "-ca-file",
+        ca.file.to_str().unwrap(),
+        "-tls-server-name=server.dc1.consul",
+    ];
+    let native = ["-protocol=native", "-concurrency=256", "-token", ROOT];
+    for way in [&[][..], &["-http-addr", &socket], &https] {
+        // One lane on a wrong executor would be a quarter.
+        let crossed = for_each_put(server, "curia.crossing.calls", &[way, &native].concat());
+        assert!(crossed < 0.1, "{way:?}: {crossed}");
+    }
+}
+
+#[test]
+fn a_put_seldom_writes_to_counters_that_all_executors_share() {
+    let group = Group::formed(1, &["-shards=4", "-executors=4"]);
+    for flags in [
+        ["-protocol=native", "-concurrency=4096"],
+        ["-protocol=http", "-concurrency=64"],
+    ] {
+        let writes = for_each_put(&group[0], "curia.crossing.shared_writes", &flags);
+        assert!(writes > 0.0 && writes <= 0.1, "{flags:?}: {writes}");
+    }
+}
+
 #[test]
 fn a_token_for_one_folder_suffices_and_a_large_set_needs_visible_room() {
     let group = acl::guarded_with(1, json!({}), &["-set=limits.memory_mb=200"]);

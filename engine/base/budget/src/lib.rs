@@ -16,8 +16,10 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+mod credit;
 mod fair_queue;
 mod lru;
+pub mod shared_writes;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +29,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+pub use credit::Credit;
 pub use fair_queue::{ClientId, FairQueue, Place};
 pub use lru::{IDLE_MAX, Lru, OUTAGE_IDLE_MAX, RECENT_ENTRIES_MAX, SWEEP_INTERVAL};
 
@@ -293,6 +296,8 @@ impl Budget {
 
     /// Counts memory, whether or not there is room.
     pub fn charge(&self, kind: Kind, bytes: usize) -> Charge {
+        // The reference count changes now, and again when the charge is dropped.
+        shared_writes::count(2);
         let mut charge = Charge {
             budget: self.clone(),
             kind,
@@ -374,11 +379,12 @@ impl Charge {
         if bytes != self.bytes {
             let used = &self.budget.0.used[self.kind as usize];
             used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            shared_writes::count(1);
             self.bytes = bytes;
         }
     }
 
-    /// As [`Self::set`], for a figure that changes with each request. All executors share the counter, so it may count a
+    /// As [`Self::set`], for a figure that changes often. All executors share the counter, so it may count a
     /// little more than the figure, but never less.
     #[inline]
     pub fn follow(&mut self, bytes: usize) {

@@ -1,27 +1,52 @@
 //! Counts the bytes that the process has allocated, to show what the state and the budget have not counted.
 //!
-//! Each thread adds to the shared counters in steps, so an allocation costs a subtraction and a branch.
+//! Each thread adds to its counters in steps, so an allocation costs a subtraction and a branch. The counters are spread
+//! over many cache lines, because a few dozen requests use up a step.
 
 use std::{
     alloc::{GlobalAlloc, Layout},
-    cell::Cell,
-    sync::atomic::{AtomicIsize, Ordering::Relaxed},
+    cell::{Cell, OnceCell},
+    sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed},
 };
 
 /// The most by which one thread makes the live bytes too high, bytes.
 const CREDIT_BYTES_MAX: isize = 128 * 1024;
 
-/// All bytes that were allocated, and the credit of all threads.
-static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
-/// All bytes that were freed, but for the last step of each thread.
-static FREED: AtomicIsize = AtomicIsize::new(0);
+/// The counters of one thread, or of a few in a process that has started more than [`COUNTERS`] has.
+#[repr(align(128))]
+struct Counters {
+    /// All bytes that were allocated, and the credit.
+    allocated: AtomicIsize,
+    /// All bytes that were freed, but for the last step.
+    freed: AtomicIsize,
+}
 
-/// What a thread may allocate and free before it writes to the shared counters.
+static COUNTERS: [Counters; 256] = [const {
+    Counters {
+        allocated: AtomicIsize::new(0),
+        freed: AtomicIsize::new(0),
+    }
+}; 256];
+
+fn next_counters() -> &'static Counters {
+    static THREADS: AtomicUsize = AtomicUsize::new(0);
+    &COUNTERS[THREADS.fetch_add(1, Relaxed) % COUNTERS.len()]
+}
+
+fn sum(counter: fn(&Counters) -> &AtomicIsize) -> isize {
+    let values = COUNTERS
+        .iter()
+        .map(|counters| counter(counters).load(Relaxed));
+    values.fold(0, isize::wrapping_add)
+}
+
+/// What a thread may allocate and free before it writes to its counters.
 struct Credit {
     to_allocate: Cell<isize>,
     to_free: Cell<isize>,
     /// What each began with: 0 before the thread's first allocation, and while it ends.
     step_bytes: Cell<isize>,
+    counters: OnceCell<&'static Counters>,
 }
 
 /// Returns the credit of a thread that ends.
@@ -35,7 +60,12 @@ impl Drop for Exit {
 
 thread_local! {
     static CREDIT: Credit = const {
-        Credit { to_allocate: Cell::new(0), to_free: Cell::new(0), step_bytes: Cell::new(0) }
+        Credit {
+            to_allocate: Cell::new(0),
+            to_free: Cell::new(0),
+            step_bytes: Cell::new(0),
+            counters: OnceCell::new(),
+        }
     };
     // Apart from the credit, because a destructor adds a check to each access.
     static EXIT: Exit = const { Exit };
@@ -43,9 +73,11 @@ thread_local! {
 
 impl Credit {
     fn reset(&self, step_bytes: isize) {
-        ALLOCATED.fetch_add(step_bytes - self.to_allocate.replace(step_bytes), Relaxed);
+        let counters = self.counters.get_or_init(next_counters);
+        let allocated = step_bytes - self.to_allocate.replace(step_bytes);
+        counters.allocated.fetch_add(allocated, Relaxed);
         let freed = self.step_bytes.replace(step_bytes) - self.to_free.replace(step_bytes);
-        FREED.fetch_add(freed, Relaxed);
+        counters.freed.fetch_add(freed, Relaxed);
     }
 }
 
@@ -90,13 +122,14 @@ fn counted<T>(must_settle: bool, then: impl FnOnce() -> T) -> T {
 
 /// The requested sizes of all live blocks; 0 unless the global allocator is [`Counting`].
 pub fn allocated_bytes() -> u64 {
-    let freed = FREED.load(Relaxed);
-    ALLOCATED.load(Relaxed).wrapping_sub(freed).max(0) as u64
+    let freed = sum(|counters| &counters.freed);
+    let allocated = sum(|counters| &counters.allocated);
+    allocated.wrapping_sub(freed).max(0) as u64
 }
 
 /// The same for all blocks since the start, whether or not they were freed.
 pub fn total_allocated_bytes() -> u64 {
-    ALLOCATED.load(Relaxed) as u64
+    sum(|counters| &counters.allocated) as u64
 }
 
 /// An allocator whose blocks are counted. So is a failed allocation, which ends the process.

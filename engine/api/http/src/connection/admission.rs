@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_budget::{Budget, Charge, Kind};
+use curia_budget::{Budget, Charge, Credit, Kind};
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::metrics::{Figure, HttpFigures, Meter};
 
@@ -62,16 +62,16 @@ fn make_room(limit: Limit, rank: Rank, wanted: usize) -> bool {
 /// What one executor's requests draw on the memory budget.
 #[derive(Debug)]
 struct Charges {
-    bodies: RefCell<Charge>,
+    bodies: RefCell<Credit>,
     waiters: RefCell<Charge>,
 }
 
 impl Default for Charges {
     fn default() -> Self {
-        let charge = |kind| Budget::process().charge(kind, 0).into();
+        let budget = Budget::process();
         Self {
-            bodies: charge(Kind::Requests),
-            waiters: charge(Kind::Connections),
+            bodies: Credit::new(budget, Kind::Requests).into(),
+            waiters: budget.charge(Kind::Connections, 0).into(),
         }
     }
 }
@@ -166,9 +166,9 @@ impl Load {
             limits.body_bytes_in_flight_max,
         );
         // Short bodies together add at most the limit once more.
-        let mut charge = self.charges.bodies.borrow_mut();
+        let mut credit = self.charges.bodies.borrow_mut();
         if bytes > max / limits.requests_max.max(1)
-            && (total > max || !charge.try_follow(BODY_COPIES * total))
+            && (total > max || !credit.allows(BODY_COPIES * total))
             && !make_room(
                 Limit::RequestMemory,
                 Rank::Ordinary,
@@ -177,7 +177,7 @@ impl Load {
         {
             return Err(self.refuse("bytes in flight"));
         }
-        charge.follow(BODY_COPIES * total);
+        credit.follow(BODY_COPIES * total);
         self.body_bytes.set(total);
         Ok(())
     }

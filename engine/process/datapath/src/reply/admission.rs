@@ -7,22 +7,25 @@
 //!
 //! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
 //! At a limit of all clients, or of a peer that forwards for many, the [heaviest gives way](shares).
+//!
+//! Executors publish their requests to each other [in batches](SharedCount), so a limit of all clients is inexact.
 
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
 };
 
-use curia_budget::{Budget, Charge, Kind};
+use curia_budget::{Budget, Credit, Kind};
 use curia_runtime::{
     pacing::{self, Account},
     shares::{self, Holding, Limit, Owner, Rank, Use},
 };
 
+use super::shared_count::{SharedCount, Total, Usage};
+
+/// An executor publishes its requests in flight when they have changed by their limit divided by this.
+const BATCH_DIVISOR: usize = 256;
 /// The memory of a request beside its bytes: its task or call, and its place in the shard.
 const REQUEST_BYTES: usize = 768;
 /// What a blocking query adds if a task authorizes or forwards it, bytes.
@@ -57,25 +60,19 @@ impl Default for AdmissionLimits {
 struct Count {
     requests_max: usize,
     bytes_max: usize,
-    used: Used,
-    /// For all clients, or for a peer: the memory of those that this executor has admitted, and its charge.
-    memory: Option<RefCell<(usize, Charge)>>,
-    /// Whether half of a limit was used when that charge last changed. Only then does a request count for its client.
+    /// Those that this executor has admitted.
+    own: Cell<Usage>,
+    /// For all clients: those of the other executors.
+    shared: Option<SharedCount>,
+    /// For all clients, or for a peer: the memory of those that this executor has admitted, and its credit.
+    memory: Option<RefCell<(usize, Credit)>>,
+    /// Whether half of a limit was used when that credit last changed. Only then does a request count for its client.
     is_crowded: Cell<bool>,
-}
-
-/// Bits of a [`Used`] that count bytes. Those above count requests, so that both change in one operation.
-const BYTES_BITS: u32 = 40;
-
-#[derive(Debug)]
-enum Used {
-    Own(Cell<u64>),
-    Shared(Arc<AtomicU64>),
 }
 
 /// The requests in flight, and those that wait, of the native clients on all executors.
 #[derive(Clone, Debug, Default)]
-pub struct SharedCounts([Arc<AtomicU64>; 2]);
+pub struct SharedCounts([Total; 2]);
 
 #[derive(Debug)]
 struct Counts {
@@ -99,42 +96,44 @@ pub struct Permit {
 }
 
 impl Count {
-    /// The requests, and their bytes.
-    fn used(&self) -> (usize, usize) {
-        let used = match &self.used {
-            Used::Own(used) => used.get(),
-            Used::Shared(used) => used.load(Ordering::Relaxed),
-        };
-        (
-            (used >> BYTES_BITS) as usize,
-            (used % (1 << BYTES_BITS)) as usize,
-        )
+    fn used(&self) -> Usage {
+        match &self.shared {
+            Some(shared) => shared.with_others(self.own.get()),
+            None => self.own.get(),
+        }
     }
 
-    /// The limit that one more request of `bytes` would exceed. Concurrent executors may each exceed it by one request.
+    /// The limit that one more request of `bytes` would exceed.
     fn full(&self, bytes: usize) -> Option<Bound> {
-        let (requests, used_bytes) = self.used();
-        if requests >= self.requests_max {
+        let used = self.used();
+        if used.requests >= self.requests_max {
             Some(Bound::Requests)
-        } else if used_bytes + bytes > self.bytes_max {
+        } else if used.bytes + bytes > self.bytes_max {
             Some(Bound::Bytes)
-        } else if let Used::Own(_) = self.used {
+        } else if self.shared.is_none() {
             // A peer has admitted its requests by its own budget.
             None
         } else {
-            let (memory, charge) = &*self.memory.as_ref()?.borrow();
-            (memory + memory_of(bytes) > charge.bytes() && !charge.has_room())
-                .then_some(Bound::Bytes)
+            let (memory, credit) = &*self.memory.as_ref()?.borrow();
+            (!credit.allows(memory + memory_of(bytes))).then_some(Bound::Bytes)
         }
     }
 
     fn add(&self, bytes: usize) {
-        self.change((1 << BYTES_BITS) + bytes as u64);
+        let own = self.own.get();
+        self.set_own(Usage {
+            requests: own.requests + 1,
+            bytes: own.bytes + bytes,
+        });
         self.charge(memory_of(bytes) as isize);
     }
 
     fn remove(&self, bytes: usize) {
-        self.change(((1 << BYTES_BITS) + bytes as u64).wrapping_neg());
+        let own = self.own.get();
+        self.set_own(Usage {
+            requests: own.requests - 1,
+            bytes: own.bytes - bytes,
+        });
         self.charge(-(memory_of(bytes) as isize));
     }
 
@@ -143,13 +142,11 @@ impl Count {
         let Some(memory) = &self.memory else {
             return;
         };
-        let (memory, charge) = &mut *memory.borrow_mut();
-        let before = charge.bytes();
+        let (memory, credit) = &mut *memory.borrow_mut();
         *memory = memory.wrapping_add_signed(more_bytes);
-        charge.follow(*memory);
-        if charge.bytes() != before {
-            let (requests, bytes) = self.used();
-            let budget = charge.budget();
+        if credit.follow(*memory) {
+            let Usage { requests, bytes } = self.used();
+            let budget = credit.budget();
             let is_short =
                 budget.room_bytes(Kind::Requests) < budget.used_bytes(Kind::Requests) as isize;
             self.is_crowded
@@ -157,10 +154,10 @@ impl Count {
         }
     }
 
-    fn change(&self, by: u64) {
-        match &self.used {
-            Used::Own(used) => used.set(used.get().wrapping_add(by)),
-            Used::Shared(used) => _ = used.fetch_add(by, Ordering::Relaxed),
+    fn set_own(&self, own: Usage) {
+        self.own.set(own);
+        if let Some(shared) = &self.shared {
+            shared.follow(own);
         }
     }
 }
@@ -192,7 +189,7 @@ impl Counts {
         }
         if rank == Rank::Session
             && bytes <= RESERVED_REQUEST_BYTES_MAX
-            && count.used().0 < 2 * count.requests_max
+            && count.used().requests < 2 * count.requests_max
         {
             return true;
         }
@@ -234,33 +231,36 @@ impl Admission {
     }
 
     fn own(limits: AdmissionLimits, budget: Option<&Budget>) -> Self {
-        Self::counting(
-            limits,
-            [0, 0].map(|used| Used::Own(Cell::new(used))),
-            budget,
-        )
+        Self::counting(limits, [None, None], budget)
     }
 
     /// Admission control whose limits hold for all executors that have these `counts`.
     pub fn shared(limits: AdmissionLimits, counts: &SharedCounts) -> Self {
-        Self::counting(
-            limits,
-            counts.0.clone().map(Used::Shared),
-            Some(Budget::process()),
-        )
+        let [passing, waiting] = counts.0.clone();
+        let batch = Usage {
+            requests: limits.requests_max / BATCH_DIVISOR,
+            bytes: limits.bytes_max / BATCH_DIVISOR,
+        };
+        // Blocking queries last long, so their count changes seldom and can be exact.
+        let shared = [
+            SharedCount::new(passing, batch),
+            SharedCount::new(waiting, Usage::default()),
+        ];
+        Self::counting(limits, shared.map(Some), Some(Budget::process()))
     }
 
     fn counting(
         limits: AdmissionLimits,
-        [passing, waiting]: [Used; 2],
+        [passing, waiting]: [Option<SharedCount>; 2],
         budget: Option<&Budget>,
     ) -> Self {
-        let count = |requests_max, bytes_max, used, kind| Count {
+        let count = |requests_max, bytes_max, shared, kind| Count {
             requests_max,
             bytes_max,
             is_crowded: Cell::new(false),
-            memory: budget.map(|budget| (0, budget.charge(kind, 0)).into()),
-            used,
+            memory: budget.map(|budget| (0, Credit::new(budget, kind)).into()),
+            own: Cell::default(),
+            shared,
         };
         Self(Rc::new(Counts {
             passing: count(
@@ -298,12 +298,12 @@ impl Admission {
 
     /// Requests in flight, without those that wait for a change.
     pub fn requests(&self) -> usize {
-        self.0.passing.used().0
+        self.0.passing.used().requests
     }
 
     /// Blocking queries.
     pub fn waiters(&self) -> usize {
-        self.0.waiting.used().0
+        self.0.waiting.used().requests
     }
 
     /// Requests refused since the start.
@@ -400,7 +400,7 @@ impl Share {
     /// Whether the connection has half of the requests or bytes in flight that the limits allow.
     pub fn is_used_up(&self) -> bool {
         let count = &self.0.0.passing;
-        count.used().0 >= count.requests_max / 2 || count.used().1 >= count.bytes_max / 2
+        count.used().requests >= count.requests_max / 2 || count.used().bytes >= count.bytes_max / 2
     }
 }
 
@@ -409,7 +409,7 @@ impl Permits {
         own: Permit,
         shared: Option<Result<Permit, &'static str>>,
     ) -> Result<Self, &'static str> {
-        let requests = own.counts.passing.used().0 + own.counts.waiting.used().0;
+        let requests = own.counts.passing.used().requests + own.counts.waiting.used().requests;
         let is_reserved =
             requests <= RESERVED_REQUESTS_MAX && own.bytes <= RESERVED_REQUEST_BYTES_MAX;
         let shared = match shared {
@@ -503,6 +503,22 @@ mod tests {
         assert_eq!(renewals.map(|it| it.is_ok()), [true, true, false]);
         drop(held);
         assert_eq!(second.requests(), 0);
+    }
+
+    #[test]
+    fn an_executor_is_off_by_less_than_a_batch_for_each_other_one() {
+        let limits = AdmissionLimits::default();
+        let batch = limits.requests_max / BATCH_DIVISOR;
+        let counts = SharedCounts::default();
+        let [first, second] = [(); 2].map(|()| Admission::shared(limits, &counts));
+        let unseen = Vec::from_iter((1..batch).map(|_| first.enter(1).unwrap()));
+        let mut admitted = Vec::from_iter(std::iter::from_fn(|| second.enter(1).ok()));
+        assert_eq!(admitted.len(), limits.requests_max);
+        drop(unseen);
+        while admitted.pop().is_some() {
+            assert!(first.requests().abs_diff(admitted.len()) < batch);
+        }
+        assert_eq!(first.requests(), 0);
     }
 
     #[test]

@@ -5,3 +5,4 @@ pub mod forwarded;
 pub mod native;
 pub mod response;
 pub mod rows;
+mod shared_count;

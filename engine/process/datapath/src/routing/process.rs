@@ -88,6 +88,8 @@ impl Process {
         metrics.insert("curia.memory.uncounted_bytes".into(), allocated - counted);
         let total = curia_runtime::heap::total_allocated_bytes() as f64;
         metrics.insert("curia.memory.total_allocated_bytes".into(), total);
+        let shared_writes = curia_budget::shared_writes::total() as f64;
+        metrics.insert("curia.crossing.shared_writes".into(), shared_writes);
         metrics
     }
 }

@@ -9,7 +9,7 @@
 use std::{cell::Cell, sync::Arc};
 
 use arrayvec::ArrayVec;
-use curia_budget::{Charge, ClientId, Kind};
+use curia_budget::{ClientId, Credit, Kind};
 use curia_fsm::{Feature, Fsm, command::ClassifiedCommand, sessions::SessionVerb};
 use curia_membership::Memory;
 use wire::{Failure, FailureKind, Index, ServerId, ShardId, limits::MEMBERS_MAX};
@@ -124,7 +124,7 @@ pub(super) struct MemoryAdmission {
     /// See [`WINDOW_DIVISOR`].
     window_bytes: i64,
     /// For the entry cache, the watch history and the second copy.
-    charges: Option<[Charge; 3]>,
+    charges: Option<[Credit; 3]>,
     /// Whether the last measure found that views hold too much, and nobody has acted on it.
     holds_too_much: Cell<bool>,
 }
@@ -348,7 +348,7 @@ impl Shard {
     pub(crate) fn limit_memory(&mut self, server: Arc<ServerMemory>) {
         self.catalog_cache = curia_query::CatalogCache::new(server.budget());
         let kinds = [Kind::Log, Kind::History, Kind::SecondCopy];
-        self.admission.memory.charges = Some(kinds.map(|kind| server.budget().charge(kind, 0)));
+        self.admission.memory.charges = Some(kinds.map(|kind| Credit::new(server.budget(), kind)));
         self.admission.memory.server = Some(server);
         self.measure_memory();
     }
