@@ -8,6 +8,7 @@ mod overload;
 pub(super) mod production;
 mod responder;
 mod run;
+mod scaling;
 mod shards;
 pub(super) mod side;
 
@@ -59,6 +60,9 @@ enum Row {
     EightShards,
     /// HTTP put on three servers: eight shards against the baseline with one.
     ShardsHttp,
+    /// `curia benchmark` at the leader of three servers with eight executors: eight shards against one, also after
+    /// restarts.
+    Scaling,
     /// CPU time of three servers with 64 shards and no requests.
     IdleShards,
 }
@@ -68,9 +72,9 @@ enum Row {
 pub struct Options {
     #[command(flatten)]
     shared: Shared,
-    /// The baseline curia executable. In the first four rows it has one executor.
+    /// The baseline curia executable. In the first four rows it has one executor [default: the build under test].
     #[arg(long)]
-    baseline: PathBuf,
+    baseline: Option<PathBuf>,
     /// Only these rows [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Row>,
@@ -90,8 +94,10 @@ pub struct Options {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let baseline = curia_at("--baseline", &options.baseline)?;
+    let given = options.baseline.as_ref();
+    let given = given.map(|path| curia_at("--baseline", path)).transpose()?;
     let mut run = Run::new(&options.shared)?;
+    let baseline = given.clone().unwrap_or_else(|| run.curia.clone());
     run.report.setting("baseline", baseline.version());
     let curia = run.curia.clone();
     let rows = match &options.only[..] {
@@ -116,6 +122,7 @@ pub fn run(options: &Options) -> Result<()> {
             SERVERS,
             Protocol::Http,
         ),
+        Row::Scaling => scaling::measure(&mut run, given.as_ref()),
         Row::IdleShards => shards::idle(&mut run, &options.idle_executors),
     };
     // A row that fails does not cost the others their run.

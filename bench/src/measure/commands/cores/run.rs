@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Slices of each side, after one that warms it up.
-const ROUNDS: u32 = 4;
+pub(super) const ROUNDS: u32 = 4;
 /// Threads that the table of threads lists for each side.
 const THREADS_SHOWN: usize = 4;
 

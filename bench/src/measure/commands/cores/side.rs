@@ -22,7 +22,7 @@ use crate::{
 /// Timeout of a request that is not part of the load.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// Servers publish their metrics a few times a second.
-const METRICS_SETTLE: Duration = Duration::from_millis(250);
+pub(super) const METRICS_SETTLE: Duration = Duration::from_millis(250);
 /// Threads below this share of the busiest one's time are left out of the raw figures.
 const LISTED_SHARE_MIN: f64 = 0.01;
 
