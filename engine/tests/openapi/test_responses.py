@@ -17,6 +17,12 @@ from description import OPERATIONS, Json, events_of
 UNSEEN_FIELDS = {
     "AutopilotServer.NoVoteReason",  # a server with too little memory
     "Problem.Client",  # a saturated executor
+    # A hot shard, or a restart with more executors.
+    "ClusterStatus.Recommendations",
+    "Recommendation.Kind",
+    "Recommendation.Server",
+    "Recommendation.Message",
+    "Recommendation.Remedy",
     # A key server.
     "JwtConfig.JWKSURL",
     "JwtConfig.JWKSCACert",

@@ -5,3 +5,4 @@ mod logs;
 mod native_lanes;
 mod sessions;
 mod spanning;
+mod status;

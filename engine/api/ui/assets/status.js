@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { badge, mono, muted } from "./widgets.js";
 
-/** @import { Problem } from "./types.js" */
+/** @import { Problem, Recommendation } from "./types.js" */
 /** @import { Tone } from "./widgets.js" */
 
 /** @type {Record<string, [Tone, string]>} */
@@ -15,16 +15,26 @@ export const toneAndLabel = (verdict) => VERDICTS[verdict] ?? ["neutral", "Unkno
 /** @param {string} remedy has commands between backticks */
 const withCommands = (remedy) => remedy.split("`").map((part, at) => (at % 2 === 1 ? mono(part) : part));
 
-/** @param {Problem[]} problems */
-export function problemList(problems) {
-  const items = problems.map(({ Kind, Severity, Server, Message, Remedy }) =>
-    h(
-      "li",
-      {},
-      badge(...toneAndLabel(Severity)),
-      h("div", {}, h("p", {}, h("strong", {}, Server || "Cluster"), `: ${Message}`), muted(...withCommands(Remedy))),
-      h("span", { class: "mono muted wide" }, Kind),
-    ),
+/**
+ * @param {HTMLElement} label
+ * @param {Problem | Recommendation} finding
+ */
+const item = (label, { Kind, Server, Message, Remedy }) =>
+  h(
+    "li",
+    {},
+    label,
+    h("div", {}, h("p", {}, h("strong", {}, Server || "Cluster"), `: ${Message}`), muted(...withCommands(Remedy))),
+    h("span", { class: "mono muted wide" }, Kind),
   );
-  return items.length > 0 && h("ul", { class: "card problems", "aria-label": "Problems" }, items);
-}
+
+/** @type {(name: string, items: HTMLElement[]) => HTMLElement | false} */
+const list = (name, items) => items.length > 0 && h("ul", { class: "card problems", "aria-label": name }, items);
+
+/** @param {Problem[]} problems */
+export const problemList = (problems) =>
+  list("Problems", problems.map((problem) => item(badge(...toneAndLabel(problem.Severity)), problem)));
+
+/** @param {Recommendation[]} recommendations */
+export const recommendationList = (recommendations) =>
+  list("Recommendations", recommendations.map((found) => item(badge("info", "Recommendation"), found)));

@@ -183,7 +183,16 @@
  * @property {number | null} StateAgeMs
  */
 
-/** @typedef {{Verdict: string, Summary: string, Problems: Problem[], Servers: ServerStatus[]}} ClusterStatus */
+/** @typedef {{Kind: string, Server: string, Message: string, Remedy: string}} Recommendation */
+
+/**
+ * @typedef {object} ClusterStatus
+ * @property {string} Verdict
+ * @property {string} Summary
+ * @property {Problem[]} Problems
+ * @property {Recommendation[]} [Recommendations]
+ * @property {ServerStatus[]} Servers
+ */
 
 /**
  * @typedef {object} Resources

@@ -34,6 +34,33 @@ export function agentTests(world) {
     await shows(page, "main", "a/", "config/");
   });
 
+  it("shows the shards that each server leads, and a server with unused executors", async (test) => {
+    const server = await startAgent(test, "s1", ["-server", "-bootstrap", "-ui", "-shards=4"]);
+    await eventually(() => server.put("kv/a", "1"));
+    await server.kill();
+    server.start(["-executors=2"]);
+    await eventually(() => fetch(server.url));
+    const page = await openDashboard(test, world.browser, server, "", "");
+    await shows(page, "tbody tr", "s1", "Leader", "0–3", "Healthy");
+    await shows(page, "[aria-label=Recommendations] li", "s1: it runs 4 shards on 1 executor", "Replace this server");
+    await shows(page, "[aria-label=Status]", "Healthy", "1 recommendation");
+
+    // The leaders of a real cluster gather on one server, so the responses get a second one that leads two shards.
+    const amend = (route, change) =>
+      page.route(`**/v1/operator/${route}*`, async (intercepted) => {
+        const json = await (await fetch(intercepted.request().url())).json();
+        change(json);
+        await intercepted.fulfill({ json });
+      });
+    await amend("raft/activity", ({ Shards }) => [1, 3].forEach((shard) => (Shards[shard].Leader = "s2")));
+    await amend("autopilot/state", ({ Servers }) => {
+      Servers.s2 = { ...Object.values(Servers)[0], ID: "s2", Name: "s2", Status: "voter" };
+    });
+    await shows(page, "tbody tr", "s2", "Shard leader", "1, 3");
+    await shows(page, "tbody tr", "s1", "Leader", "0, 2");
+    await page.unrouteAll({ behavior: "wait" });
+  });
+
   it("shows a server's view on a client agent, and says when the servers are gone", async (test) => {
     const server = await startAgent(test, "only", ["-server", "-bootstrap"]);
     const flags = ["-ui", `-retry-join=${server.serverAddress}`, "-set=performance.rpc_hold_timeout=500ms"];

@@ -50,10 +50,11 @@ export class Server {
     ];
   }
 
-  start() {
+  /** Starts the process, with `more` after its own flags. */
+  start(more = []) {
     // A `-dev` server makes a temporary directory of its own, which a kill would leave behind.
     const env = { ...process.env, TMPDIR: this.dataDir };
-    const child = spawn(process.env.CURIA, this.#flags, { env, stdio: ["ignore", "pipe", "inherit"] });
+    const child = spawn(process.env.CURIA, [...this.#flags, ...more], { env, stdio: ["ignore", "pipe", "inherit"] });
     child.stdout.on("data", (text) => (this.log += text));
     children.push(child);
     this.#process = child;

@@ -8,7 +8,7 @@ import { byName, compact, duration, goDuration, integer, plural } from "../forma
 import { repeat } from "../live.js";
 import { Plot, SPAN_S_MAX } from "../plot.js";
 import { resourceTable } from "../resources.js";
-import { problemList, toneAndLabel } from "../status.js";
+import { problemList, recommendationList, toneAndLabel } from "../status.js";
 import { topTable } from "../top.js";
 import { href } from "../routes.js";
 import { badge, heading, icon, isDenied, link, mono, muted, needsNewerServers, readNotice } from "../widgets.js";
@@ -81,8 +81,8 @@ export function clusterPage(end) {
     patch(notices);
     patch(source, `Answered by ${activity.Node} · plots measured on ${activity.MeasuredOn}`);
     patch(tiles, statusTile(status), overview(activity, members));
-    patch(problems, problemList(status.Problems));
-    patch(servers, tableHeading("Servers"), serverTable(members.servers));
+    patch(problems, problemList(status.Problems), recommendationList(status.Recommendations ?? []));
+    patch(servers, tableHeading("Servers"), serverTable(members.servers, sample.shards));
     patch(shards, sample.shards.length > 1 && [tableHeading("Shards"), shardTable(sample, previous)]);
     previous = sample;
     for (const plot of plots) plot.show(points);
@@ -225,8 +225,32 @@ function lastContact({ role, health, lastIndex }) {
   return lastIndex ? goDuration(health.LastContact) : "not in this term";
 }
 
-/** @param {Server[]} servers */
-function serverTable(servers) {
+/**
+ * @param {number[]} shards ascending
+ * @returns {string} such as "0–3, 5"
+ */
+function shardRanges(shards) {
+  const firsts = shards.filter((shard) => !shards.includes(shard - 1));
+  const lasts = shards.filter((shard) => !shards.includes(shard + 1));
+  return firsts.map((first, at) => (first === lasts[at] ? first : `${first}–${lasts[at]}`)).join(", ");
+}
+
+/**
+ * @param {Server[]} servers
+ * @param {Shard[]} shards
+ */
+function serverTable(servers, shards) {
+  // A wiped server has the name of the voter that it replaces.
+  /** @type {(server: Server) => number[]} */
+  const led = ({ name, role }) =>
+    shards.filter(({ Leader }) => Leader === name && ["Leader", "Voter"].includes(role)).map(({ Shard }) => Shard);
+  /** @type {(server: Server) => Child} */
+  const roleCell = (server) => {
+    if (server.role === "Leader") return h("span", { class: "badge info" }, server.role);
+    return led(server).some((shard) => shard > 0) ? "Shard leader" : server.role;
+  };
+  /** @type {Column<Server>} */
+  const ledColumn = { title: "Leads shards", cell: (server) => shardRanges(led(server)) || muted("–") };
   const leaderIndex = servers.find(({ role, health }) => health && role === "Leader")?.lastIndex;
   /** @param {string | bigint | undefined} value */
   const known = (value) => (value === undefined ? muted("–") : integer(value));
@@ -235,7 +259,8 @@ function serverTable(servers) {
   /** @type {Column<Server>[]} */
   const columns = [
     { title: "Server", class: "name", cell: ({ name }) => link(href("nodes", name), name) },
-    { title: "Role", cell: ({ role }) => (role === "Leader" ? h("span", { class: "badge info" }, role) : role) },
+    { title: "Role", cell: roleCell },
+    ...(shards.length > 1 ? [ledColumn] : []),
     { title: "Health", cell: serverBadge },
     { title: "Address", class: "wide", cell: ({ address }) => mono(address) },
     { title: "Version", class: "wide", cell: ({ health, status }) => status?.Version || health?.CuriaVersion || "–" },

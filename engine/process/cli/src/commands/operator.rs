@@ -10,6 +10,7 @@ use crate::{
     format::{
         arguments::reject_arguments,
         output::{Format, columns, note, say, say_document, write_out},
+        shards::shard_ranges,
     },
 };
 
@@ -31,6 +32,22 @@ struct Server {
     voter: bool,
     #[serde(default)]
     last_index: u64,
+}
+
+/// The part of `/v1/operator/raft/activity` that names the shards' leaders.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Activity {
+    #[serde(default)]
+    shards: Vec<ShardLeader>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShardLeader {
+    shard: u16,
+    /// A node name; empty for none.
+    leader: String,
 }
 
 pub(crate) fn run(command: &RaftCommand) -> Result<(), CliError> {
@@ -71,7 +88,8 @@ fn transfer_leader(flags: &TransferLeader) -> Result<(), CliError> {
 
 fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
     let getting = "Error getting peers";
-    let body = Client::new(&flags.client)?
+    let client = Client::new(&flags.client)?;
+    let body = client
         .get("/v1/operator/raft/configuration", &[])
         .and_then(|reply| reply.success())
         .context(getting)?;
@@ -81,7 +99,13 @@ fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
     if flags.format.json()? {
         say_document(&body)?;
     } else {
-        write_out(table(&configuration).as_bytes())?;
+        let shards = shard_leaders(&client).unwrap_or_else(|CliError(why)| {
+            note(format!(
+                "Warning: only the leader of shard 0 is shown: {why}"
+            ));
+            Vec::new()
+        });
+        write_out(table(&configuration, &shards).as_bytes())?;
     }
     if configuration.servers.iter().any(|it| it.last_index == 0) {
         note(
@@ -92,8 +116,19 @@ fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Consul's columns, two spaces apart.
-fn table(configuration: &Configuration) -> String {
+/// The leader of each shard; empty if the agent has no route for them.
+fn shard_leaders(client: &Client) -> Result<Vec<ShardLeader>, CliError> {
+    let without_points = pair("after", &u32::MAX.to_string());
+    let reply = client.get("/v1/operator/raft/activity", &[without_points])?;
+    if reply.lacks_route() {
+        return Ok(Vec::new());
+    }
+    Ok(reply.json::<Activity>()?.shards)
+}
+
+/// Consul's columns, two spaces apart. Scripts read them, so `State` is that in shard 0, and a further column at the
+/// end has the leaders of several shards.
+fn table(configuration: &Configuration, shards: &[ShardLeader]) -> String {
     let heading = [
         "Node",
         "ID",
@@ -126,6 +161,16 @@ fn table(configuration: &Configuration) -> String {
             server.last_index.to_string(),
             trails,
         ]);
+    }
+    if shards.len() > 1 {
+        rows[0].push("Leads Shards".to_owned());
+        for (row, server) in rows[1..].iter_mut().zip(&configuration.servers) {
+            // A wiped server has the name of the voter that it replaces.
+            let led = shards
+                .iter()
+                .filter(|shard| server.voter && shard.leader == server.node);
+            row.push(shard_ranges(&Vec::from_iter(led.map(|shard| shard.shard))));
+        }
     }
     columns(&rows)
 }
@@ -221,11 +266,35 @@ mod tests {
         )
         .unwrap();
         assert_eq!(
-            table(&configuration),
+            table(&configuration, &[]),
             "Node        ID    Address         State     Voter  RaftProtocol  Commit Index  Trails Leader By\n\
              server-one  id-1  127.0.0.2:8300  leader    true   3             1167          -\n\
              s2          id-2  127.0.0.3:8300  follower  false  3             1166          1 commit\n\
              s3          id-3  127.0.0.4:8300  follower  true   3             1159          8 commits\n"
         );
+    }
+
+    #[test]
+    fn each_voter_has_the_shards_that_it_leads_in_the_last_column() {
+        let server = |(node, voter): (&str, bool)| Server {
+            id: String::new(),
+            node: node.to_owned(),
+            address: String::new(),
+            leader: node == "s1",
+            protocol_version: String::new(),
+            voter,
+            last_index: 1,
+        };
+        let servers = [("s1", true), ("s2", true), ("s2", false)]
+            .map(server)
+            .into();
+        let leaders = (0..).zip(["s1", "s2", "s2", "", "s1"]);
+        let shards = Vec::from_iter(leaders.map(|(shard, leader)| ShardLeader {
+            shard,
+            leader: leader.to_owned(),
+        }));
+        let table = table(&Configuration { servers }, &shards);
+        let last = table.lines().filter_map(|line| line.rsplit("  ").next());
+        assert_eq!(Vec::from_iter(last), ["Leads Shards", "0,4", "1-2", "-"]);
     }
 }

@@ -12,12 +12,15 @@ use crate::{
     format::{
         arguments::reject_arguments,
         output::{Format, columns, indented, say},
+        shards::shard_ranges,
     },
     logging::print_error,
 };
 
 /// The wait for the agent. A client agent and its server may each hold the request for 7 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// The position of the column that only a cluster with several shards has.
+const SHARDS_COLUMN: usize = 2;
 
 /// Shows whether the cluster is healthy, and each problem with its remedy.
 ///
@@ -29,6 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// checks that agent. It needs operator:read, and no leader.
 ///
 /// Exit code: 0 if healthy, 1 for a warning, 2 if critical, 3 if the status is unknown.
+/// A recommendation for several shards does not change it.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct StatusFlags {
@@ -129,7 +133,7 @@ fn text(status: &Status) -> String {
         lines.push(format!("Hold:   feature level {level}, by {servers}"));
         lines.extend(hold.waiting.iter().map(|it| format!("  Waiting: {it}")));
     }
-    if !status.problems.is_empty() {
+    if !status.problems.is_empty() || !status.recommendations.is_empty() {
         lines.push(String::new());
     }
     for problem in &status.problems {
@@ -141,6 +145,11 @@ fn text(status: &Status) -> String {
         );
         lines.push(format!("{}: {}", head.trim_end(), problem.message));
         lines.push(format!("  {}", problem.remedy));
+    }
+    for found in &status.recommendations {
+        let head = format!("recommendation {} {}", found.kind, found.server);
+        lines.push(format!("{}: {}", head.trim_end(), found.message));
+        lines.push(format!("  {}", found.remedy));
     }
     let mut text: String = lines
         .iter()
@@ -157,6 +166,9 @@ fn text(status: &Status) -> String {
             "Disk free",
         ];
         let mut rows = vec![heading.map(String::from).to_vec()];
+        if status.servers.iter().any(|row| row.shards_led.is_some()) {
+            rows[0].insert(SHARDS_COLUMN, "Leads shards".to_owned());
+        }
         rows.extend(status.servers.iter().map(row));
         text = text + "\n" + &columns(&rows);
     }
@@ -171,16 +183,40 @@ fn row(server: &ServerRow) -> Vec<String> {
             _ => bytes_text(used),
         });
     let role = if server.voter { "" } else { " (non-voter)" };
+    let state = match (&*server.state, server.shards_led.as_deref()) {
+        ("follower", Some([_, ..])) => "shard-leader",
+        (state, _) => state,
+    };
     let cells = [
         Some(escape_controls(&server.name)),
-        Some(escape_controls(&server.state) + role),
+        Some(escape_controls(state) + role),
         server.flush_ms.map(ms_text),
         server.round_trip_ms.map(ms_text),
         server.state_age_ms.map(|ms| ms_text(ms as f64)),
         memory,
         server.disk_free_bytes.map(bytes_text),
     ];
+    let mut cells = Vec::from(cells.map(|cell| cell.unwrap_or_else(|| "unknown".to_owned())));
+    if let Some(shards) = &server.shards_led {
+        cells.insert(SHARDS_COLUMN, shard_ranges(shards));
+    }
     cells
-        .map(|cell| cell.unwrap_or_else(|| "unknown".to_owned()))
-        .to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_follower_of_shard_0_that_leads_other_shards_is_a_shard_leader() {
+        let cells = |shards: &[u16]| {
+            let server = json!({"Name": "s2", "Address": "", "Voter": true, "State": "follower",
+                "Verdict": "healthy", "ShardsLed": shards});
+            row(&serde_json::from_value(server).unwrap())
+        };
+        assert_eq!(cells(&[1, 3])[..3], ["s2", "shard-leader", "1,3"]);
+        assert_eq!(cells(&[])[..3], ["s2", "follower", "-"]);
+    }
 }

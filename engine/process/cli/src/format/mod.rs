@@ -4,5 +4,6 @@ pub(crate) mod arguments;
 pub(crate) mod durations;
 pub(crate) mod go_json;
 pub(crate) mod output;
+pub(crate) mod shards;
 
 pub(crate) use curia_syntax::encoding;

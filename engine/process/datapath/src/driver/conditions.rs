@@ -19,6 +19,8 @@ pub(crate) struct Conditions {
     /// The number of the first change of sessions that another shard lacks.
     pub(crate) undelivered_session: Option<u64>,
     pub(crate) backups: Backups,
+    /// A counter of the applied changes of keys.
+    pub(crate) key_changes: u64,
 }
 
 impl Conditions {
@@ -31,6 +33,7 @@ impl Conditions {
             commit_wait_ns,
             undelivered_session: waiting.map(|it| it.delivered + 1),
             backups: backups(store.tables()).max(without_checks),
+            key_changes: shard.history().changes_total(),
         }
     }
 
@@ -39,6 +42,7 @@ impl Conditions {
             commit_wait_ns: self.commit_wait_ns.max(other.commit_wait_ns),
             undelivered_session: self.undelivered_session.or(other.undelivered_session),
             backups: self.backups.max(other.backups),
+            key_changes: self.key_changes + other.key_changes,
         }
     }
 

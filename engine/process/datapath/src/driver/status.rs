@@ -424,6 +424,13 @@ impl StatusCache {
             .fold(Conditions::default(), Conditions::combined)
     }
 
+    /// One shard's counter of the applied changes of keys.
+    pub(crate) fn key_changes(&self, shard: ShardId) -> u64 {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let conditions = shared.conditions.get(&shard);
+        conditions.map_or(0, |conditions| conditions.key_changes)
+    }
+
     /// The agent's recent measurements, on the first executor.
     pub(crate) fn recent(&self) -> RefMut<'_, Recent> {
         self.recent.borrow_mut()

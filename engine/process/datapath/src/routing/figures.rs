@@ -13,7 +13,7 @@ use curia_config::BootstrapMode;
 use curia_gateway::ClusterView;
 use curia_membership::{
     status::{
-        Figures, KnownLeader, Observation, Probe, Response, SAMPLE_INTERVAL, Sample,
+        Executors, Figures, KnownLeader, Observation, Probe, Response, SAMPLE_INTERVAL, Sample,
         quorum_round_trip_ms,
     },
     survey::Topic,
@@ -72,6 +72,9 @@ impl Router {
                 undelivered_session: conditions.undelivered_session,
                 backups: conditions.backups,
                 archives: meters.archives(),
+                key_changes: (0..self.shards())
+                    .map(|shard| cache.key_changes(ShardId(shard)))
+                    .collect(),
             });
             self.publish_gauges();
         }
@@ -144,6 +147,10 @@ impl Router {
             outdated: self.0.event_loop.directory().outdated(),
             feature_level: Some(cache.feature_level()),
             held_level: self.process().control().held_level(),
+            executors: Some(Executors {
+                total: self.0.event_loop.channels.count(),
+                with_shards: self.0.event_loop.logs(),
+            }),
             ..self.process().figures()
         }
     }

@@ -4,7 +4,7 @@ use curia_fault::planted;
 
 use super::{
     Figures, KnownLeader, Observation, Problem, ServerRow, Status, Verdict, agent_rules,
-    server_rules,
+    document::counted, server_rules,
 };
 use crate::view::quorum;
 
@@ -43,12 +43,17 @@ pub fn assess(answered_by: &str, members: &[Observation], shows_accessors: bool)
         voters_responding: Some(cluster.responding()),
         quorum: Some(cluster.quorum()),
         hold: cluster.hold(),
+        recommendations: cluster.recommendations(),
         servers,
         ..Status::of(problems)
     };
     // The dashboard, and the command lines of earlier releases, show only this.
     if let Some(hold) = &status.hold {
         status.summary += &format!("; feature level {} is held", hold.feature_level);
+    }
+    if !status.recommendations.is_empty() {
+        let count = status.recommendations.len() as u64;
+        status.summary += &format!("; {}", counted(count, "recommendation"));
     }
     let unsupported = members
         .iter()
@@ -167,6 +172,7 @@ impl<'a> Cluster<'a> {
             voter: member.is_voter,
             version: figures.map(|it| it.version.clone()),
             state: state.to_owned(),
+            shards_led: self.shards_led_by(member),
             verdict: problems
                 .iter()
                 .map(|it| it.severity)

@@ -36,7 +36,7 @@ impl Cluster<'_> {
     }
 
     /// The figures of the servers whose state is current. The leader's may be of an earlier release.
-    fn current_reports(&self) -> impl Iterator<Item = &Figures> {
+    pub(super) fn current_reports(&self) -> impl Iterator<Item = &Figures> {
         self.reports()
             .filter(|it| server_rules::behind(it).is_none())
     }

@@ -84,7 +84,7 @@ impl Verdict {
 pub struct Status {
     /// The severity of the worst problem.
     pub verdict: Verdict,
-    /// Counts the problems. Each remark on a hold or on missing figures follows after a semicolon.
+    /// Counts the problems. Each remark on a hold, on recommendations or on missing figures follows after a semicolon.
     pub summary: String,
     /// The server that has asked the others.
     pub answered_by: String,
@@ -104,6 +104,9 @@ pub struct Status {
     pub hold: Option<Hold>,
     /// The worst first.
     pub problems: Vec<Problem>,
+    /// They do not affect the verdict. From release 0.9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recommendations: Vec<Recommendation>,
     /// All members.
     pub servers: Vec<ServerRow>,
 }
@@ -122,6 +125,7 @@ impl Status {
             quorum: None,
             hold: None,
             problems: Vec::new(),
+            recommendations: Vec::new(),
             servers: Vec::new(),
         };
         status.add(problems);
@@ -213,6 +217,20 @@ impl Problem {
     }
 }
 
+/// A change that would raise the capacity of a cluster that works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Recommendation {
+    /// Names the rule, such as `hot-shard`.
+    pub kind: String,
+    /// The name of a server; empty for the whole cluster.
+    pub server: String,
+    /// What limits the capacity.
+    pub message: String,
+    /// What to do.
+    pub remedy: String,
+}
+
 /// A token at an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -240,6 +258,9 @@ pub struct ServerRow {
     pub version: Option<String>,
     /// In shard 0: `leader`, `follower`, `no-leader`, `unreachable` or `unknown`.
     pub state: String,
+    /// The shards that it leads; `None` if the cluster has only one, and before release 0.9.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards_led: Option<Vec<u16>>,
     /// The severity of its worst problem.
     pub verdict: Verdict,
     /// The duration of a durable write to its log.

@@ -176,6 +176,19 @@ pub struct Figures {
     pub held_level: Option<u32>,
     /// The address that it advertises, if its machine has had it and has lost it. From release 0.9.
     pub lost_address: Option<IpAddr>,
+    /// From release 0.9.
+    pub executors: Option<Executors>,
+    /// By shard: the recent rate at which it applies changes of keys. Empty just after its start, and before release 0.9.
+    pub key_changes_per_s: Vec<u64>,
+}
+
+/// The numbers of a server's executors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Executors {
+    /// All of them.
+    pub total: u16,
+    /// Those that have a log and shards.
+    pub with_shards: u16,
 }
 
 /// The recent samples in which commits were slow.

@@ -16,6 +16,7 @@ mod memory_rules;
 mod network_rules;
 mod recent;
 mod server_rules;
+mod shard_rules;
 mod stop;
 mod symptom_rules;
 #[cfg(test)]
@@ -24,10 +25,12 @@ mod tests;
 pub use agent_rules::{SILENCES_WINDOW, repeated_silence};
 pub use cluster::assess;
 pub use cluster_rules::{FAILOVERS_MAX, FAILOVERS_WINDOW, SNAPSHOT_LOCK_KEY};
-pub use document::{Client, Hold, Problem, ServerRow, Status, Verdict, bytes_text, ms_text};
+pub use document::{
+    Client, Hold, Problem, Recommendation, ServerRow, Status, Verdict, bytes_text, ms_text,
+};
 pub use figures::{
-    Certificate, ClientAgent, ClientRate, Figures, Flush, KnownLeader, Observation, Probes,
-    Refusals, Response, SlowCommits,
+    Certificate, ClientAgent, ClientRate, Executors, Figures, Flush, KnownLeader, Observation,
+    Probes, Refusals, Response, SlowCommits,
 };
 pub use memory_rules::MemoryUse;
 pub use network_rules::quorum_round_trip_ms;

@@ -20,6 +20,8 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const SAMPLES_MAX: usize = 10;
 /// The answered probes from which a round trip is reported. Load could delay all of fewer.
 const PROBES_MIN: usize = 5;
+/// The intervals from which a rate is reported. A short burst could fill most of fewer.
+pub(super) const RATE_INTERVALS_MIN: usize = 5;
 /// The delay beyond the fastest probe from which one is late. TCP retransmits a lost packet after 200 ms.
 pub(super) const LATE_PROBE_MS: f64 = 150.0;
 /// The samples for which backups may be [pending](Backups::Pending): 30 minutes.
@@ -97,6 +99,8 @@ pub struct Sample {
     pub backups: Backups,
     /// The snapshot archives made since the start.
     pub archives: u64,
+    /// By shard: a counter of the changes of keys. It may start again at 0.
+    pub key_changes: Vec<u64>,
 }
 
 /// A sample, with the highest mean durations since the one before.
@@ -202,6 +206,7 @@ impl Recent {
             without_archive_s: last.uptime_s - self.archived_at_s,
             servers_of_other_clusters: self.servers_of_other_clusters.clone(),
             lost_address: self.lost_address,
+            key_changes_per_s: self.key_changes_per_s(),
             ..Figures::default()
         }
     }
@@ -222,6 +227,23 @@ impl Recent {
             ms: slow.iter().sum::<f64>() / slow.len() as f64,
             seconds: seconds.max(self.slow_commit_samples as u64),
         })
+    }
+
+    /// The median of each shard's rates, which a burst does not move.
+    fn key_changes_per_s(&self) -> Vec<u64> {
+        let pairs = || self.samples().zip(self.samples().skip(1));
+        let median = |shard: usize| {
+            let mut changes = Vec::from_iter(pairs().filter_map(|(before, after)| {
+                let before = before.key_changes.get(shard)?;
+                Some(after.key_changes.get(shard)?.saturating_sub(*before))
+            }));
+            changes.sort_unstable();
+            (changes.len() >= RATE_INTERVALS_MIN)
+                .then(|| changes[(changes.len() - 1) / 2] / SAMPLE_INTERVAL.as_secs())
+        };
+        let last = self.samples().last();
+        let shards = 0..last.map_or(0, |sample| sample.key_changes.len());
+        Option::from_iter(shards.map(median)).unwrap_or_default()
     }
 
     fn probes(&self) -> BTreeMap<u64, Probes> {

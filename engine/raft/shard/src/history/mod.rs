@@ -180,6 +180,7 @@ pub struct History {
     older_half: Index,
     /// Every woken query that awaits re-evaluation was woken by this entry or a later one.
     woken_by: Index,
+    changes_total: u64,
 }
 
 impl History {
@@ -197,6 +198,7 @@ impl History {
             replaced_rows: ReplacedRows::default(),
             older_half: Index(0),
             woken_by: Index(0),
+            changes_total: 0,
         }
     }
 
@@ -238,6 +240,11 @@ impl History {
         self.changes.len()
     }
 
+    /// How many changes of keys this history was given, also if it is disabled.
+    pub fn changes_total(&self) -> u64 {
+        self.changes_total
+    }
+
     /// Whether no change is kept.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
@@ -270,6 +277,8 @@ impl History {
     /// switch to a restored state clears the history.
     pub fn record(&mut self, index: Index, changes: &[Change]) {
         if !self.is_on() {
+            let is_of_key = |change: &&Change| matches!(change, Change::Kvs(_));
+            self.changes_total += changes.iter().filter(is_of_key).count() as u64;
             return;
         }
         let last = self.changes.back().map_or(self.begin, |kept| kept.at);
@@ -281,6 +290,7 @@ impl History {
         for change in changes {
             if let Change::Kvs(change) = change {
                 position += 1;
+                self.changes_total += 1;
                 let kept = Kept::of(Cursor { index, position }, change);
                 self.bytes += kept.bytes();
                 if self.replaced_rows.allowance > 0

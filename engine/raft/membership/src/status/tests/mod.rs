@@ -6,6 +6,7 @@ mod hold;
 mod may_stop;
 mod memory;
 mod samples;
+mod shards;
 
 use super::{
     agent_rules::*, cluster_rules::*, memory_rules::MEMORY_LOW_PERCENT, network_rules::*,
