@@ -81,6 +81,8 @@ pub(super) const SYSTEM_METADATA: u8 = 31;
 pub(super) const KIND_SERVICE_NAME: u8 = 34;
 /// From here on they are of Consul's enterprise edition.
 pub(super) const ENTERPRISE: u8 = 64;
+pub(super) const NAMESPACE: u8 = 65;
+pub(super) const PARTITION: u8 = 69;
 
 /// The name of a kind of rows.
 pub(super) fn kind_name(kind: u8) -> Option<&'static str> {

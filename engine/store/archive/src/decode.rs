@@ -41,6 +41,10 @@ impl<'s> Decoder<'s> {
             | consul::ACL_ROLE => self.0.value::<WithBytes>(&name)?.0,
             consul::CONFIG_ENTRY => config_entry(&self.0.value::<ByteBuf>(&name)?)
                 .map_err(|error| ArchiveError(format!("{name} row of the snapshot: {error}")))?,
+            consul::CHUNKING_STATE => {
+                let chunks = self.0.value_unless_too_long::<Json>(&name)?;
+                chunks.map_or(Value::Null, |chunks| chunks.0)
+            }
             _ => self.0.value::<Json>(&name)?.0,
         };
         Ok(Some((name, fields)))

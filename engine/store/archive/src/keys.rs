@@ -4,7 +4,7 @@
 
 use std::io::{BufReader, Read};
 
-use super::{ArchiveError, consul, read::Rows};
+use super::{ArchiveError, consul, enterprise, read::Rows};
 
 /// A key as an archive has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,18 +39,15 @@ impl<'s> Keys<'s> {
     /// The next key; `None` after the last row of any kind.
     pub fn next_key(&mut self) -> Result<Option<ArchivedKey>, ArchiveError> {
         while let Some(kind) = self.rows.next_kind()? {
-            // The keys of an archive with namespaces cannot be told apart.
-            let Some(name) = consul::kind_name(kind).filter(|_| kind < consul::ENTERPRISE) else {
+            if kind >= consul::ENTERPRISE {
+                enterprise::read_row(kind, &mut self.rows)?;
+                continue;
+            }
+            let Some(name) = consul::kind_name(kind) else {
                 return Err(ArchiveError(format!("Unrecognized msg type {kind}")));
             };
             match kind {
                 consul::KVS => return self.key(name).map(Some),
-                // Together they may exceed the limit of a row.
-                consul::COORDINATES => {
-                    for _ in 0..self.rows.length(name)? {
-                        self.rows.skip(name)?;
-                    }
-                }
                 _ => self.rows.skip(name)?,
             }
         }

@@ -19,6 +19,7 @@ mod consul;
 pub mod container;
 mod convert;
 pub mod decode;
+mod enterprise;
 mod export;
 pub mod inspect;
 pub mod keys;
@@ -26,6 +27,7 @@ mod losses;
 mod merge;
 mod read;
 mod shapes;
+mod skip;
 #[cfg(test)]
 mod tests;
 mod values;

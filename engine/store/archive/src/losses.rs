@@ -29,6 +29,7 @@ pub fn is_routine(kind: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Loss {
     UnparsedPolicy,
+    ScopedRules,
     TemplatedPolicies(&'static str),
     InvalidTemplate(&'static str),
     LegacyToken,
@@ -56,6 +57,10 @@ impl fmt::Display for Loss {
             ),
             Self::UnparsedPolicy => (
                 "ACL policies that cannot be parsed, whose tokens are denied until they are updated",
+                "",
+            ),
+            Self::ScopedRules => (
+                "rules in a namespace or partition block neither grant nor deny; move them out of it in the ACL policies that mention one",
                 "",
             ),
             Self::TemplatedPolicies(kind) => (
@@ -101,6 +106,12 @@ impl fmt::Display for Loss {
     }
 }
 
+impl Loss {
+    fn is_routine(self) -> bool {
+        matches!(self, Self::Unsupported(kind) if is_routine(kind))
+    }
+}
+
 fn note((loss, count): (&Loss, &u64)) -> String {
     format!("{loss} ({count})")
 }
@@ -141,9 +152,14 @@ impl Losses {
     /// The notes on [routine](is_routine) rows.
     pub(super) fn routine_notes(&self) -> Vec<String> {
         let all = self.counts.iter();
-        all.filter(|(loss, _)| matches!(loss, Loss::Unsupported(kind) if is_routine(kind)))
+        all.filter(|(loss, _)| loss.is_routine())
             .map(note)
             .collect()
+    }
+
+    /// Forgets the [routine](is_routine) rows, which are no loss unless a service uses the mesh.
+    pub(super) fn forget_routine(&mut self) {
+        self.counts.retain(|loss, _| !loss.is_routine());
     }
 
     pub(super) fn notes(&self) -> Vec<String> {

@@ -46,7 +46,7 @@ use curia_state::{
 };
 use curia_syntax::durations::parse_duration;
 use rmp_serde::Deserializer;
-use serde::{Deserialize, de::IgnoredAny};
+use serde::Deserialize;
 use serde_json::Value;
 use wire::{Index, KvRowRef, limits};
 use xxhash_rust::xxh3::xxh3_128;
@@ -57,8 +57,9 @@ use super::{
         check_of, fits, node_identities, policy_links, service_identities, service_of,
         templated_policies,
     },
+    enterprise,
     losses::{GossipSessions, Loss, Losses},
-    shapes,
+    shapes, skip,
     values::Counted,
 };
 
@@ -258,10 +259,8 @@ pub fn convert_for(
                 .into());
             }
             consul::ENTERPRISE.. => {
-                return Err(ArchiveError(format!(
-                    "msg type <{kind}> is a Consul Enterprise log entry. Consul CE cannot restore it"
-                ))
-                .into());
+                enterprise::read_row(kind, &mut rows)?;
+                found.is_from_enterprise = true;
             }
             kind if consul::kind_name(kind).is_none() => {
                 return Err(ArchiveError(format!("Unrecognized msg type {kind}")).into());
@@ -272,6 +271,9 @@ pub fn convert_for(
             }
         }
         found.check_length(&mut may_hold)?;
+    }
+    if !found.uses_mesh {
+        found.losses.forget_routine();
     }
     for row in found.records.into_values() {
         records.write_all(&row)?;
@@ -300,7 +302,7 @@ pub(super) struct Rows<R> {
     from: R,
     /// Bytes so far.
     read: u64,
-    /// Receives the bytes that are read, if it is set.
+    /// Receives the bytes that are read, if it is set. It is dropped when it would exceed [`ROW_BYTES_MAX`].
     copy: Option<Vec<u8>>,
 }
 
@@ -308,6 +310,8 @@ impl<R: Read> Read for Rows<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(buf)?;
         self.read += read as u64;
+        self.copy
+            .take_if(|copy| (copy.len() + read) as u64 > ROW_BYTES_MAX);
         if let Some(copy) = &mut self.copy {
             copy.extend_from_slice(&buf[..read]);
         }
@@ -375,8 +379,21 @@ impl<R: Read> Rows<R> {
         rmp::decode::read_array_len(self).map_err(|error| wrong_at(name, at, error))
     }
 
+    /// Skips the next value, whatever its size.
     pub(super) fn skip(&mut self, name: &str) -> Result<(), ArchiveError> {
-        self.value::<IgnoredAny>(name).map(drop)
+        let at = self.read;
+        skip::value(self).map_err(|error| wrong_at(name, at, error))
+    }
+
+    /// The next value; `None` if it exceeds [`ROW_BYTES_MAX`], and was skipped.
+    pub(super) fn value_unless_too_long<T: for<'de> Deserialize<'de>>(
+        &mut self,
+        name: &str,
+    ) -> Result<Option<T>, ArchiveError> {
+        self.copy = Some(Vec::new());
+        self.skip(name)?;
+        let value = |bytes: Vec<u8>| Rows::new(&bytes[..]).value(name);
+        self.copy.take().map(value).transpose()
     }
 
     fn raw(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
@@ -406,6 +423,9 @@ struct Found {
     target: Target,
     last_index: u64,
     is_from_consul: bool,
+    is_from_enterprise: bool,
+    /// Whether a service is a proxy or gateway of the mesh, or native to it.
+    uses_mesh: bool,
     /// Records as they are staged, by table and primary key.
     records: BTreeMap<(u16, Vec<u8>), Vec<u8>>,
     /// Length of all of them as they are staged.
@@ -593,6 +613,7 @@ impl Found {
     }
 
     fn service(&mut self, node: &str, mut given: consul::Service) -> Result<(), String> {
+        self.uses_mesh |= !given.kind.is_empty() || given.connect["Native"] == true;
         if self.is_skipped::<Nodes>(&[node]) {
             self.losses.add(Loss::Dependent("services"));
             return Ok(());
@@ -810,6 +831,8 @@ impl Found {
     }
 
     fn policy(&mut self, given: consul::Policy) -> Result<(), String> {
+        let is_scoped = self.is_from_enterprise && enterprise::has_scoped_rules(&given);
+        self.losses.add_if(is_scoped, Loss::ScopedRules);
         if let Err(why) = Rules::parse_stored(&given.rules) {
             self.losses.unparsed_policy(&given.name, why.to_string());
         }

@@ -6,10 +6,12 @@
 
 use std::time::UNIX_EPOCH;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
+use curia_definitions::config_entry::{complete_intentions, is_unset, remove_internal_fields};
 use curia_state::records::JsonText;
 use curia_syntax::durations::{parse_duration, print_duration};
 use serde::{Serialize, Serializer, ser::SerializeMap};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::consul;
 
@@ -31,6 +33,8 @@ const DURATIONS: [&str; 11] = [
 const TIMES: [&str; 3] = ["LastTransitionTime", "LegacyCreateTime", "LegacyUpdateTime"];
 /// What is in these is the user's.
 const FREE: [&str; 6] = ["Add", "Arguments", "Config", "LegacyMeta", "Meta", "Set"];
+/// The one field of Go's type `[]byte`, below the `JSONWebKeySet` of a `jwt-provider`. JSON has it in Base64.
+const INLINE_BYTES: &str = "/Remote/JWKSCluster/TLSCertificates/TrustedCA/InlineBytes";
 
 fn each_duration(value: &mut Value, convert: fn(&Value) -> Option<Value>) {
     match value {
@@ -59,6 +63,60 @@ pub(super) fn to_go(text: &JsonText) -> Value {
         text.as_str().and_then(parse_duration).map(Value::from)
     });
     value
+}
+
+/// A config entry as Go's structure of it.
+pub(super) fn entry_to_go(kind: &str, body: &JsonText) -> Value {
+    let mut entry = to_go(body);
+    if let Value::Object(fields) = &mut entry {
+        // Release 0.8 has stored intentions as they were written.
+        complete_intentions(kind, fields);
+        if let Some(text) = inline_bytes(fields)
+            && let Ok(bytes) = STANDARD.decode(&*text)
+            && let Ok(decoded) = String::from_utf8(bytes)
+        {
+            *text = decoded;
+        }
+    }
+    entry
+}
+
+fn inline_bytes(entry: &mut Map<String, Value>) -> Option<&mut String> {
+    match entry.get_mut("JSONWebKeySet")?.pointer_mut(INLINE_BYTES)? {
+        Value::String(text) => Some(text),
+        _ => None,
+    }
+}
+
+/// A `bound-api-gateway` entry. The keys of its `Services` are names in JSON, and structures in Go.
+pub(super) struct BoundGateway<'v>(pub(super) &'v Value);
+
+impl Serialize for BoundGateway<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        struct Services<'v>(&'v Map<String, Value>);
+
+        impl Serialize for Services<'_> {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let services = self.0.iter();
+                serializer
+                    .collect_map(services.map(|(name, routes)| (json!({"Name": name}), routes)))
+            }
+        }
+
+        let Value::Object(fields) = self.0 else {
+            return self.0.serialize(serializer);
+        };
+        let mut map = serializer.serialize_map(Some(fields.len()))?;
+        for (name, field) in fields {
+            match field {
+                Value::Object(services) if name == "Services" => {
+                    map.serialize_entry(name, &Services(services))?;
+                }
+                _ => map.serialize_entry(name, field)?,
+            }
+        }
+        map.end()
+    }
 }
 
 /// Go's structure with its times as bytes, which JSON has not. What cannot be read as a time is none: Consul would
@@ -101,7 +159,7 @@ pub(super) fn from_go(mut value: Value) -> Result<JsonText, String> {
     whole_numbers(&mut value);
     match value {
         Value::Object(mut fields) => {
-            fields.retain(|_, field| !says_nothing(field));
+            fields.retain(|_, field| !is_unset(field));
             text_of(fields)
         }
         _ => Ok(JsonText::NONE),
@@ -114,7 +172,12 @@ pub(super) fn entry_from_go(
     kind: &str,
     mut fields: Map<String, Value>,
 ) -> Result<JsonText, String> {
+    remove_internal_fields(kind, &mut fields);
     fields.retain(|_, field| !is_empty(field));
+    complete_intentions(kind, &mut fields);
+    if let Some(text) = inline_bytes(&mut fields) {
+        *text = STANDARD.encode(&*text);
+    }
     match kind {
         "service-resolver" => print(&mut fields, ["ConnectTimeout", "RequestTimeout"]),
         "service-router" => {
@@ -176,28 +239,16 @@ fn whole_numbers(value: &mut Value) {
     }
 }
 
+/// Like [`is_unset`], but an object with any field says something.
 fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.is_empty(),
-        Value::Bool(true) => false,
-    }
-}
-
-fn says_nothing(value: &Value) -> bool {
-    match value {
-        Value::Object(fields) => fields.values().all(says_nothing),
-        value => is_empty(value),
-    }
+    value
+        .as_object()
+        .map_or_else(|| is_unset(value), Map::is_empty)
 }
 
 #[cfg(test)]
 mod tests {
     use curia_definitions::config_entry::samples::one_of_each_kind;
-    use serde_json::json;
 
     use super::*;
 
@@ -244,7 +295,7 @@ mod tests {
     #[test]
     fn entries_of_every_kind_go_there_and_back() {
         for entry in one_of_each_kind() {
-            let there = to_go(&entry.body);
+            let there = entry_to_go(&entry.kind, &entry.body);
             let is_text = there.to_string().contains("1m30s");
             assert!(!is_text, "a duration that is no number: {there}");
             let Value::Object(fields) = there else {

@@ -1,5 +1,6 @@
 //! Tests of snapshot archives: the state survives a round trip, and damaged archives are rejected.
 
+mod current_consul;
 mod indexes;
 mod memory;
 mod migration;
@@ -668,10 +669,10 @@ fn rows_that_cannot_be_kept_are_refused_by_name() {
     };
     assert_eq!(read(b""), Ok(Vec::new()));
     assert_eq!(
-        read(b"\x0e\x80\x0e\x80\x0f\x80"),
+        read(b"\x26\x80\x26\x80\x23\x80"),
         Ok(vec![
-            left_out("ConnectCAConfig (1)"),
-            left_out("ConnectCAProviderState (2)")
+            left_out("Peering (1)"),
+            left_out("PeeringTrustBundle (2)")
         ])
     );
     says(b"\x04\x80", "tokens from before Consul 1.4");

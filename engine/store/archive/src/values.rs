@@ -180,6 +180,11 @@ impl<'de> de::Visitor<'de> for AnyValue {
         Ok(Json(number.into()))
     }
 
+    // Widening would turn 66.67 into 66.66999816894531. Go prints the shortest decimal that gives the same `float32`.
+    fn visit_f32<E: de::Error>(self, number: f32) -> Result<Json, E> {
+        self.visit_f64(number.to_string().parse().map_err(E::custom)?)
+    }
+
     fn visit_f64<E>(self, number: f64) -> Result<Json, E> {
         Ok(Json(number.into()))
     }
@@ -209,9 +214,22 @@ impl<'de> de::Visitor<'de> for AnyValue {
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut fields: A) -> Result<Json, A::Error> {
         let mut all = Map::new();
-        while let Some((name, Json(field))) = fields.next_entry::<String, _>()? {
-            all.insert(name, field);
+        while let Some((Json(key), Json(field))) = fields.next_entry()? {
+            all.insert(key_text(key), field);
         }
         Ok(Json(Value::Object(all)))
+    }
+}
+
+/// The key of a Go map as text. It may be an integer, or a structure, such as the name of a service.
+fn key_text(key: Value) -> String {
+    if let Value::String(text) = key {
+        return text;
+    }
+    let is_plain =
+        |(name, value): (&String, &Value)| name == "Name" || *value == "" || *value == "default";
+    match (key["Name"].as_str(), key.as_object()) {
+        (Some(name), Some(fields)) if fields.iter().all(is_plain) => name.to_owned(),
+        _ => key.to_string(),
     }
 }

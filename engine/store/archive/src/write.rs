@@ -448,7 +448,7 @@ fn entry(held: &ConfigEntry) -> ByteBuf {
     struct Request<T> {
         entry: T,
     }
-    let body = shapes::to_go(&held.body);
+    let body = shapes::entry_to_go(&held.kind, &held.body);
     let body = indexed(body, held.create_index, held.modify_index);
     let mut out = Vec::new();
     pack(&held.kind, &mut out);
@@ -456,6 +456,9 @@ fn entry(held: &ConfigEntry) -> ByteBuf {
         let mut bytes = Vec::new();
         pack(&Timed(&body), &mut bytes);
         let entry = ByteBuf::from(bytes);
+        pack(&Request { entry }, &mut out);
+    } else if held.kind == "bound-api-gateway" {
+        let entry = shapes::BoundGateway(&body);
         pack(&Request { entry }, &mut out);
     } else {
         let entry = Timed(&body);

@@ -75,8 +75,8 @@ fn what_a_restore_leaves_out_is_reported_in_headers() {
         warnings.map(|(_, value)| value.clone()).collect()
     };
     assert!(warnings(archive()).is_empty());
-    let skipped = "skipped snapshot rows that curia does not support: FederationState (1)";
-    assert_eq!(warnings(archive_of(30, &json!({}))), [skipped]);
+    let skipped = "skipped snapshot rows that curia does not support: Peering (1)";
+    assert_eq!(warnings(archive_of(35, &json!({}))), [skipped]);
 
     let id = "11111111-2222-3333-4444-555555555555";
     let policy = json!({"ID": id, "Name": "b\u{fc}ro\r\nX: \u{1b}", "Rules": "x"});

@@ -9,6 +9,8 @@
 //! `kinds` lists all kinds and their fields. The leader task that creates the entries of
 //! `config_entries.bootstrap` is in `engine/process/server/src/leader/config_entries.rs`.
 
+mod intentions;
+mod internal;
 mod kinds;
 pub mod samples;
 
@@ -18,6 +20,8 @@ use curia_syntax::{
     go_compat::{duration_error, parse_bool, parse_int, quote},
     suggest::nearest,
 };
+pub use intentions::complete_intentions;
+pub use internal::{is_unset, remove_internal_fields};
 pub use kinds::kind;
 use kinds::{Field, Holds};
 use serde_json::{Map, Number, Value};
@@ -74,6 +78,7 @@ pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
     };
     fields.insert("Kind".to_owned(), kind.clone().into());
     fields.insert("Name".to_owned(), name.into());
+    complete_intentions(&kind, &mut fields);
     let body = Value::Object(fields).to_string();
     // What became a list of itself lies a level deeper, and may be too deep to be read again.
     if let Err(error) = serde_json::from_str::<Value>(&body) {

@@ -24,9 +24,11 @@ fn example(holds: Holds, spelt: fn(&str) -> String) -> Value {
 }
 
 fn examples(known: &[Field], spelt: fn(&str) -> String) -> Map<String, Value> {
-    let fields = known
-        .iter()
-        .map(|(name, holds)| (spelt(name), example(*holds, spelt)));
+    let fields = known.iter().map(|(name, holds)| match *name {
+        // The only text that must be Base64.
+        "InlineBytes" => (spelt(name), json!("YWJj")),
+        _ => (spelt(name), example(*holds, spelt)),
+    });
     fields.filter(|(_, value)| !value.is_null()).collect()
 }
 

@@ -32,7 +32,9 @@ fn snake(name: &str) -> String {
 fn every_kind_is_served_the_same_whichever_names_it_was_written_with() {
     for kind in KINDS {
         let entry = |spelt: fn(&str) -> String| Value::Object(written(kind, spelt));
-        let as_json = entry(str::to_owned);
+        let mut as_json = written(kind, str::to_owned);
+        complete_intentions(kind.name, &mut as_json);
+        let as_json = Value::Object(as_json);
         assert_eq!(
             read_json(entry(snake)),
             Ok(as_json.clone()),
