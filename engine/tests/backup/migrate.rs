@@ -2,6 +2,7 @@
 
 mod interrupts;
 mod ports;
+mod registrations;
 
 use std::{
     fs,
@@ -476,6 +477,11 @@ fn the_check_names_what_stands_in_the_way() {
     let old = fleet.old[0].http();
     old.document("PUT", "/v1/catalog/register", &proxy).unwrap();
     lock(&fleet.old[0], "at-server");
+    let disk = br#"{"Name": "disk", "TTL": "1h"}"#;
+    old.put("/v1/agent/check/register", disk).unwrap();
+    wait_until(&fleet.old[0], "/v1/health/state/critical", |all| {
+        all[0]["CheckID"] == "disk"
+    });
     let checks = fleet.old.home().join("consul/checks");
     let udp = json!({"Check": {"CheckID": "u", "Name": "u"}, "ChkType": {"UDP": "h:1", "Interval": 1_000_000_000}});
     fs::create_dir(&checks).unwrap();
@@ -485,6 +491,7 @@ fn the_check_names_what_stands_in_the_way() {
         r#""app" is not ready: curia cannot take 1"#,
         "service mesh is in use",
         "would get a second holder",
+        r#"end with it: ["disk", "#,
         "-timeout must be from",
     ] {
         assert!(text.contains(why), "{why}: {text}");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::{
     Attempt, Phase, Report,
     obstacles::{self, Client, Status},
+    registrations::Lists,
 };
 
 /// How long a rehearsal waits for the answers of the standbys.
@@ -47,6 +48,8 @@ pub struct Rehearsal {
     pub obstacles: Vec<String>,
     /// The answers of the standbys.
     pub standbys: Vec<Report>,
+    /// The services and checks that they have listed.
+    pub lists: Lists,
     /// How long requests would have been held.
     pub pause: Duration,
 }
@@ -101,28 +104,43 @@ const INTERRUPTED: &str = "the attempt has ended early: it timed out, a standby 
 
 /// Tries every step of a switch without holding a request or changing the state.
 pub fn rehearse(clusters: &mut impl Clusters) -> Result<Rehearsal, String> {
-    let number = open(clusters, true, REHEARSAL_TIMEOUT)?;
-    let rehearsal = try_steps(clusters, number);
-    // The next attempt replaces a rehearsal that is still open.
-    let _ = clusters.abort(number);
-    rehearsal
+    let mut lists = Lists::default();
+    loop {
+        let number = open(clusters, true, REHEARSAL_TIMEOUT)?;
+        let rehearsal = try_steps(clusters, number, &mut lists);
+        // The next attempt replaces a rehearsal that is still open.
+        let _ = clusters.abort(number);
+        if let Some(rehearsal) = rehearsal? {
+            return Ok(rehearsal);
+        }
+    }
 }
 
-fn try_steps(clusters: &mut impl Clusters, number: u64) -> Result<Rehearsal, String> {
+/// `None` if the standbys must first be asked for further parts of their lists.
+fn try_steps(
+    clusters: &mut impl Clusters,
+    number: u64,
+    lists: &mut Lists,
+) -> Result<Option<Rehearsal>, String> {
     let begun = clusters.now();
-    let status = answers(clusters, number, begun + ROLL_CALL_TIMEOUT)?;
+    let mut status = answers(clusters, number, begun + ROLL_CALL_TIMEOUT)?;
     if !is_open(&status, number) {
         return Err(INTERRUPTED.to_owned());
     }
+    lists.take(number, &mut status.standbys);
     let mut obstacles = obstacles::of_standbys(number, &status, &clusters.clients()?);
+    if obstacles.is_empty() && lists.awaits_more(&status.standbys) {
+        return Ok(None);
+    }
     clusters.show_progress("Rehearsing the copy");
     let copied = clusters.save().and_then(|()| clusters.restore(number));
     obstacles.extend(copied.err());
-    Ok(Rehearsal {
+    Ok(Some(Rehearsal {
         obstacles,
         standbys: status.standbys,
+        lists: std::mem::take(lists),
         pause: clusters.now() - begun,
-    })
+    }))
 }
 
 /// Holds the fleet's requests, copies the state and decides.

@@ -12,7 +12,7 @@ use std::{
 use curia_syntax::durations::parse_duration;
 use serde_json::Value;
 
-use crate::names::named;
+use crate::{names::named, registrations::Item};
 
 const KEYS: &str = "keys";
 const NODES: &str = "nodes";
@@ -76,6 +76,10 @@ pub struct Inventory {
     tombstones: BTreeMap<String, u64>,
     /// The nodes of Consul's agents, which write their own addresses and metadata.
     agents: Nodes,
+    /// The services and checks of each node, with their create indexes.
+    items: BTreeMap<String, BTreeMap<Item, u64>>,
+    /// The sessions that depend on the checks of each node, by the checks' IDs in lower case.
+    dependents: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     /// The proxies, gateways and native services of a mesh.
     mesh: BTreeSet<String>,
 }
@@ -119,8 +123,25 @@ impl Inventory {
                 ttl: ttl_ns.filter(|ns| *ns > 0).map(Duration::from_nanos),
                 deletes: row["Behavior"] == "delete",
             };
+            self.add_dependent(&session.node, row);
             self.sessions.insert(text(row, "ID").to_owned(), session);
         }
+    }
+
+    fn add_dependent(&mut self, node: &str, session: &Value) {
+        // Consul before 1.7 has only `Checks`.
+        let lists = ["NodeChecks", "ServiceChecks", "Checks"].map(|name| session[name].as_array());
+        let of_node = self.dependents.entry(node.to_owned()).or_default();
+        for check in lists.into_iter().flatten().flatten() {
+            let id = check.as_str().unwrap_or_else(|| text(check, "ID"));
+            let sessions = of_node.entry(id.to_lowercase()).or_default();
+            sessions.push(text(session, "ID").to_owned());
+        }
+    }
+
+    fn add_item(&mut self, node: &str, item: Item, row: &Value) {
+        let of_node = self.items.entry(node.to_lowercase()).or_default();
+        of_node.insert(item, row["CreateIndex"].as_u64().unwrap_or_default());
     }
 
     /// Rows with the same name count as one.
@@ -145,6 +166,7 @@ impl Inventory {
         }
         let stored = if check.is_object() {
             let name = format!("{node}/{}", text(check, "CheckID"));
+            self.add_item(node, Item::Check(text(check, "CheckID").to_owned()), check);
             self.put("checks", &name, check)
         } else if service.is_object() {
             let name = format!("{node}/{}", text(service, "ID"));
@@ -154,6 +176,7 @@ impl Inventory {
             if service["EnableTagOverride"] == true {
                 self.put(TAGS, &name, &service["Tags"]);
             }
+            self.add_item(node, Item::Service(text(service, "ID").to_owned()), service);
             self.put("services", &name, service)
         } else {
             self.put(NODES, node, row)
@@ -164,6 +187,28 @@ impl Inventory {
     /// All sessions.
     pub fn sessions(&self) -> impl Iterator<Item = &Session> {
         self.sessions.values()
+    }
+
+    /// The services and checks of a node that were created up to an index, without `serfHealth`.
+    pub(crate) fn items(&self, node: &str, up_to: u64) -> impl Iterator<Item = &Item> {
+        let all = self.items.get(node).into_iter().flatten();
+        all.filter_map(move |(item, created)| (*created <= up_to).then_some(item))
+    }
+
+    /// The IDs of the sessions that depend on a check among these items of a node.
+    pub(crate) fn dependent_sessions(&self, node: &str, items: &[&Item]) -> BTreeSet<&str> {
+        let sessions = items.iter().filter_map(|item| match item {
+            Item::Check(id) => self.dependents.get(node)?.get(&id.to_lowercase()),
+            Item::Service(_) => None,
+        });
+        sessions.flatten().map(String::as_str).collect()
+    }
+
+    /// The keys that these sessions hold.
+    pub(crate) fn keys_held_by(&self, sessions: &BTreeSet<&str>) -> Vec<&String> {
+        let keys = self.rows.get(KEYS).into_iter().flatten();
+        let held = keys.filter(|(_, row)| sessions.contains(&*row.session));
+        held.map(|(key, _)| key).collect()
     }
 
     /// Refuses a mesh that is in use.

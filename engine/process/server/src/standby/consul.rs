@@ -1,13 +1,19 @@
 //! What a standby takes from the machine's Consul client: its data directory, and its answers.
 
-use std::{collections::BTreeSet, error::Error, path::Path, time::Duration};
+use std::{collections::BTreeSet, error::Error, fs, path::Path, time::Duration};
 
 use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
 use curia_config::{
     AgentConfig, HttpAddress,
     acl::{AclOptions, AclTokens, Secret},
+    options::ScriptChecks,
 };
-use curia_registry::{consul_dir::Imported, tokens::Tokens};
+use curia_migration::registrations::Item;
+use curia_registry::{
+    consul_dir::{Imported, at},
+    local::{Origin, Place, script_refusal},
+    tokens::Tokens,
+};
 use curia_runtime::{read_capability, timer};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Either, Full, Limited};
@@ -57,6 +63,34 @@ pub(super) fn import(from: &Path, to: &Path, renewed_until: Duration) -> Result<
     Ok(imported)
 }
 
+/// Refuses the script checks among the imported `checks` in `dir` if the agent would not run them, because they would turn
+/// critical and end their sessions. Blocks.
+pub(super) fn admit_scripts(
+    dir: &Path,
+    checks: &BTreeSet<String>,
+    enabled: ScriptChecks,
+) -> Result<(), String> {
+    if script_refusal(enabled, Origin::Client).is_none() {
+        return Ok(());
+    }
+    let mut scripts = Vec::new();
+    for id in checks {
+        let file = dir.join(Place::Check(id.clone()).path());
+        let stored = fs::read(&file).map_err(at(&file))?;
+        let stored: Value = serde_json::from_slice(&stored).unwrap_or_default();
+        if stored["Check"]["Args"].is_array() {
+            scripts.push(id);
+        }
+    }
+    if scripts.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "set enable_script_checks = true and restart the standby, or deregister these script checks, which would \
+         turn critical: {scripts:?}"
+    ))
+}
+
 /// The tokens that the agent will have after the switch. Blocks.
 pub(super) fn tokens(from: &Path, acl: AclOptions) -> Result<AclTokens, String> {
     let (tokens, mut imported) = (Tokens::of(acl.tokens), Imported::default());
@@ -76,6 +110,17 @@ pub(super) fn agent_token(tokens: &AclTokens) -> &str {
     token.map_or(ANONYMOUS_SECRET, Secret::expose)
 }
 
+/// The services and checks that the agent will have after the switch.
+pub(super) fn items(config: &AgentConfig, imported: &Imported) -> BTreeSet<Item> {
+    let services = config.services.iter().map(|service| &service.id);
+    let of_services = config.services.iter().flat_map(|service| &service.checks);
+    let checks = of_services.chain(&config.checks).map(|check| &check.id);
+    let services = services.chain(&imported.services).cloned();
+    let checks = checks.chain(&imported.checks).cloned();
+    let services = services.map(Item::Service);
+    services.chain(checks.map(Item::Check)).collect()
+}
+
 /// Consul's client, and the agent that is to replace it.
 pub(super) struct Client<'c> {
     pub(super) config: &'c AgentConfig,
@@ -84,7 +129,8 @@ pub(super) struct Client<'c> {
 }
 
 impl Client<'_> {
-    /// Runs `import`, and checks that the agent would have the tokens, services and checks of Consul's client.
+    /// Runs `import`, and checks that the agent would have the tokens, services and node checks of Consul's client.
+    /// That includes those which the catalog lacks; the command compares the catalog's.
     pub(super) async fn compare(
         &self,
         import: impl Future<Output = Result<Imported, String>>,
@@ -107,19 +153,12 @@ impl Client<'_> {
     ) -> Result<Imported, String> {
         // What comes or goes during the import is in only one of the two lists.
         let (before, imported) = (self.registrations().await?, import.await?);
-        let (after, config) = (self.registrations().await?, self.config);
-        let services = config
-            .services
-            .iter()
-            .map(|it| &it.id)
-            .chain(&imported.services);
-        let checks = config
-            .checks
-            .iter()
-            .map(|it| &it.id)
-            .chain(&imported.checks);
-        let known = BTreeSet::from_iter(services.chain(checks));
-        let missing = Vec::from_iter(before.intersection(&after).filter(|id| !known.contains(id)));
+        let after = self.registrations().await?;
+        let known = items(self.config, &imported);
+        let missing = before
+            .intersection(&after)
+            .filter(|item| !known.contains(*item));
+        let missing = Vec::from_iter(missing.map(|(Item::Service(id) | Item::Check(id))| id));
         match missing.is_empty() {
             true => Ok(imported),
             false => Err(format!(
@@ -179,15 +218,19 @@ impl Client<'_> {
         Ok(found)
     }
 
-    /// The ids of the services, and of the node's own checks, that the agent token or the default token may read.
-    async fn registrations(&self) -> Result<BTreeSet<String>, String> {
+    /// The services, and the node's own checks, that the agent token or the default token may read.
+    async fn registrations(&self) -> Result<BTreeSet<Item>, String> {
         let mut ids = BTreeSet::new();
-        for route in ["/v1/agent/services", "/v1/agent/checks"] {
+        let service: fn(String) -> Item = Item::Service;
+        for (route, item) in [
+            ("/v1/agent/services", service),
+            ("/v1/agent/checks", Item::Check),
+        ] {
             for token in [agent_token(&self.tokens), ""] {
                 let all = self.ask(route, token, None).await?.1;
                 let all = all.as_object().into_iter().flatten();
                 let own = all.filter(|(_, it)| it["ServiceID"].as_str().is_none_or(str::is_empty));
-                ids.extend(own.map(|(id, _)| id.clone()));
+                ids.extend(own.map(|(id, _)| item(id.clone())));
             }
         }
         Ok(ids)

@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeSet,
     fs, io,
     path::PathBuf,
     rc::Rc,
@@ -21,7 +22,7 @@ use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
 use curia_membership::Directory;
 use curia_migration::{
-    Attempt, Report,
+    Attempt, Report, registrations,
     standby::{PASSES_RENEWALS, RECORD_FILE, Record, Stand, Standby, Step},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
@@ -312,6 +313,7 @@ impl Control {
 
     async fn examine(&self, attempt: &Attempt) -> Result<Report, String> {
         let config = self.config();
+        let mut problem = String::new();
         let imported = if attempt.is_rehearsal {
             let (address, tokens) = (self.options().http, self.agent_tokens().await?);
             let client = consul::Client {
@@ -319,7 +321,10 @@ impl Control {
                 address,
                 tokens,
             };
-            client.compare(self.import(unix_time())).await?
+            let imported = client.compare(self.import(unix_time())).await?;
+            self.admit_scripts(imported.checks.clone()).await?;
+            problem = registrations::list(consul::items(&config, &imported), attempt.number);
+            imported
         } else {
             log::info!(target: TARGET, "holding requests: attempt={}", attempt.number);
             self.renewed_until.set(unix_time());
@@ -329,9 +334,19 @@ impl Control {
         let configured_id = config.node_id.map(|id| id.to_string());
         Ok(Report {
             node_id: configured_id.or(imported.node_id()).unwrap_or_default(),
+            problem,
             shortest_ttl_ms: PASSES_RENEWALS,
             ..Report::default()
         })
+    }
+
+    async fn admit_scripts(&self, checks: BTreeSet<String>) -> Result<(), String> {
+        let dir = self.data_dir.clone();
+        let enabled = self.config().outputs.scripts;
+        let admitted = self
+            .files
+            .run(move || consul::admit_scripts(&dir, &checks, enabled));
+        admitted.await.map_err(|error| error.to_string())?
     }
 
     async fn drain(&self, attempt: &Attempt) -> Result<(), String> {

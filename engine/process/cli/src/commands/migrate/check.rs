@@ -48,6 +48,7 @@ fn examine(both: &mut Both, flags: &CheckFlags, found: &mut Vec<String>) -> Resu
     warn(both.consul.warnings(has_fence)?);
 
     both.show_progress("Asking the standbys");
+    let listed_after = both.consul.log()?.commit_index;
     let rehearsal = command::rehearse(both)?;
     let is_timed = rehearsal.obstacles.is_empty();
     found.extend(rehearsal.obstacles);
@@ -67,6 +68,10 @@ fn examine(both: &mut Both, flags: &CheckFlags, found: &mut Vec<String>) -> Resu
         None => Inventory::default(),
     };
     found.extend(copy.mesh_obstacle());
+    let lists = rehearsal.lists;
+    let compared = lists.compare(&rehearsal.standbys, &copy, listed_after);
+    found.extend(compared.obstacles);
+    warn(compared.warnings);
     // A client without a standby has an obstacle of its own.
     let clients = both.clients()?.into_iter();
     let clients = Nodes::from_iter(clients.map(|it| it.node.to_lowercase()));

@@ -165,12 +165,19 @@ impl Consul {
         for server in servers {
             let name = text(&server["Name"]);
             let node: Value = self.get(&path_of("/v1/catalog/node", &name))?;
-            let mut services = node["Services"].as_object().into_iter().flatten();
-            if services.any(|(id, _)| id != "consul")
-                || sessions.iter().any(|it| it["Node"] == name)
-            {
+            let services = node["Services"].as_object().into_iter().flatten();
+            let services = services.map(|(id, _)| id.clone());
+            let checks = self.list(&path_of("/v1/health/node", &name))?;
+            let checks = checks.iter().map(|check| text(&check["CheckID"]));
+            let own_sessions = sessions.iter().filter(|session| session["Node"] == name);
+            let mut ending = Vec::from_iter(services.filter(|id| id != "consul"));
+            ending.extend(checks.filter(|id| id != "serfHealth"));
+            ending.extend(own_sessions.map(|session| text(&session["ID"])));
+            if !ending.is_empty() {
                 warnings.push(format!(
-                    "applications use Consul's server {name:?}, which has no standby; move them to a client agent"
+                    "applications use Consul's server {name:?}, which has no standby; move them to a client agent, \
+                     because these services, checks and sessions end with it: {}",
+                    named(ending)
                 ));
             }
         }
