@@ -12,7 +12,7 @@ step format cargo fmt --all -- --check
 step format-model cargo fmt --manifest-path bench/lease-model/Cargo.toml -- --check
 # These have a `$` in single quotes on purpose.
 quoting=(scripts/conformance scripts/lib/need)
-mapfile -t shell_scripts < <(git ls-files -z .ci scripts \
+mapfile -t shell_scripts < <(git ls-files -z .ci scripts bench/src/harness/remote \
   | xargs -0 awk 'FNR == 1 && /^#!.*[ \/](ba)?sh$|^# shellcheck shell=/ { print FILENAME }' \
   | grep -vxF "$(printf '%s\n' "${quoting[@]}")")
 step shellcheck shellcheck -x "${shell_scripts[@]}"

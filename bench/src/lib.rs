@@ -1,6 +1,6 @@
 //! The library behind `curia-bench`, which measures curia's performance and verifies its guarantees.
 //!
-//! Measurements use real server processes on loopback addresses, data on a real disk, and
+//! Measurements use real server processes on loopback addresses or other hosts, data on a real disk, and
 //! load from one lightweight thread. Every figure comes from its source: latency from the client's
 //! clock into HdrHistograms, CPU time from the kernel's process clocks, flushes from the disk's own
 //! counter, and bytes from the log writer.
@@ -12,12 +12,14 @@
 //! | [`harness::guard`] | cleanup of child processes and scratch directories |
 //! | [`harness::http`] | a minimal HTTP/1.1 client: one parser, one-shot requests |
 //! | [`harness::cluster`] | starts, kills and restarts the server processes of one product |
+//! | [`harness::remote`] | processes on other machines, through `ssh` |
 //! | [`harness::report`] | tables, histograms and files under `perf-reports/` |
 //! | [`harness::command`] | options and progress display that subcommands share |
 //! | [`measure::load`] | keys, values, the ledger of acknowledged writes, and the load generators |
 //! | [`measure::discovery`] | a generated catalog, and readers of its large answers |
 //! | [`measure::floor`] | the hardware limit, with no engine code |
 //! | [`measure::counters`], [`measure::slice`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
+//! | [`measure::pauses`] | the times in which a machine runs nothing |
 //! | [`measure::runner`] | the loop that alternates between subjects, and its medians |
 //! | [`measure::start`] | the common start of a generator's threads |
 //! | [`measure::plot`] | SVG plots of stored reports |

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use bench::{
-    harness::{guard, process},
+    harness::{guard, process, remote},
     measure::floor,
 };
 use clap::{Parser, Subcommand};
@@ -24,6 +24,8 @@ struct Cli {
 enum Mode {
     /// Measure: commit latency, cost and fault tolerance for each cluster size.
     CommitLatency(bench::measure::commands::latency::Options),
+    /// Measure: commit latency and throughput on your own machines, over ssh.
+    Hosts(bench::measure::commands::hosts::Options),
     /// Measure: the lowest commit latency this host allows, with no engine code.
     Floor(bench::measure::commands::floor::Options),
     /// Measure: curia against etcd, Consul, ZooKeeper or NATS, alternating under the same load.
@@ -95,6 +97,9 @@ enum Mode {
     /// Measure: one server of the floor; started by `floor`.
     #[command(hide = true)]
     FloorServer(floor::ServerOptions),
+    /// Measure: starts and observes the processes on one host; started by `hosts`.
+    #[command(hide = true)]
+    HostHelper(remote::HelperOptions),
     /// Measure: one process of simulated client agents; started by `clients`.
     #[command(hide = true)]
     ClientsGenerator(bench::measure::commands::clients::generator::Options),
@@ -114,6 +119,7 @@ fn main() -> ExitCode {
     }
     let result = match &mode {
         Mode::CommitLatency(options) => bench::measure::commands::latency::run(options),
+        Mode::Hosts(options) => bench::measure::commands::hosts::run(options),
         Mode::Floor(options) => bench::measure::commands::floor::run(options),
         Mode::Compare(options) => bench::measure::commands::compare::run(options),
         Mode::Discovery(options) => bench::measure::commands::discovery::run(options),
@@ -150,6 +156,7 @@ fn main() -> ExitCode {
         Mode::Simulate(options) => bench::verify::commands::simulate::run(options),
         Mode::Mutants(options) => bench::verify::commands::mutants::run(options),
         Mode::WithoutIoUring(options) => bench::verify::commands::without_io_uring::run(options),
+        Mode::HostHelper(options) => remote::serve(options),
         Mode::FloorServer(options) => floor::serve(options),
         Mode::ClientsGenerator(options) => {
             bench::measure::commands::clients::generator::run(options)

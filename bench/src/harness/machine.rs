@@ -31,6 +31,14 @@ pub struct Machine {
 impl Machine {
     /// Looks around.
     pub fn describe(volume: &Volume) -> Self {
+        Self {
+            commit: commit(),
+            ..Self::hardware(volume.describe())
+        }
+    }
+
+    /// The same without a commit, for a machine that has no working tree.
+    pub fn hardware(data_on: String) -> Self {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
@@ -41,8 +49,8 @@ impl Machine {
             kernel: format!("Linux {}", release.trim()),
             virtualised: cpuinfo_field(&cpuinfo, "flags")
                 .is_some_and(|flags| flags.split(' ').any(|f| f == "hypervisor")),
-            data_on: volume.describe(),
-            commit: commit(),
+            data_on,
+            commit: String::new(),
         }
     }
 }

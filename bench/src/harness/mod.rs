@@ -6,6 +6,7 @@ pub mod http;
 pub mod machine;
 pub mod process;
 pub mod quorum;
+pub mod remote;
 pub mod report;
 pub mod volume;
 

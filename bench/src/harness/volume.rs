@@ -5,14 +5,14 @@
 //! device (partitions do not count flushes).
 
 use std::{
-    fs,
-    os::unix::fs::MetadataExt,
+    fs, io,
+    os::{fd::AsRawFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
     thread::sleep,
     time::Duration,
 };
 
-use curia_harness::{PATIENCE, poll, tool};
+use curia_harness::{PATIENCE, poll};
 
 use crate::{Context, Error, Result};
 
@@ -95,8 +95,8 @@ impl Volume {
     /// Writes out what the file system of `dir` has deferred, and waits until the disk is idle. Without the disk's
     /// counters it only pauses.
     pub fn wait_idle(&self, dir: &Path) -> Result<()> {
-        let dir = dir.display().to_string();
-        tool("sync", &["-f", &dir]).context(|| format!("sync the file system of {dir}"))?;
+        sync_file_system(dir).context(|| format!("sync the file system of {}", dir.display()))?;
+        let dir = dir.display();
         poll(PATIENCE, || {
             let earlier = self.sample().unwrap_or_default();
             sleep(IDLE_WINDOW);
@@ -115,6 +115,27 @@ impl Volume {
             Some(device) => format!("{} on {device}", self.filesystem),
             None => format!("{}, no block device of its own", self.filesystem),
         }
+    }
+
+    /// The same, with the disk's model and the mode of its cache where the kernel names them.
+    pub fn describe_with_model(&self) -> String {
+        let attribute = |name| {
+            let text = fs::read_to_string(format!("/sys/block/{}/{name}", self.device.as_ref()?));
+            Some(format!(", {}", text.ok()?.trim()))
+        };
+        let details = ["device/model", "queue/write_cache"]
+            .into_iter()
+            .filter_map(attribute);
+        self.describe() + &details.collect::<String>()
+    }
+}
+
+fn sync_file_system(dir: &Path) -> io::Result<()> {
+    let dir = fs::File::open(dir)?;
+    // SAFETY: a plain system call on an open descriptor.
+    match unsafe { libc::syncfs(dir.as_raw_fd()) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
     }
 }
 

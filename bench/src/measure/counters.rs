@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Result,
@@ -42,6 +42,19 @@ struct Counters {
     disk: Option<DiskSample>,
 }
 
+/// A measurement that has begun, for a load that another machine generates.
+pub struct Reading {
+    meter: Meter,
+    before: Counters,
+}
+
+impl Reading {
+    /// The costs since the beginning.
+    pub fn end(self) -> Result<Cost> {
+        Ok(self.meter.read()?.since(&self.before))
+    }
+}
+
 /// The term and the sums of all servers' metrics at one moment. `None` where a server does not say.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Metrics {
@@ -53,7 +66,7 @@ pub struct Metrics {
 }
 
 /// The costs of a slice. `None`: this was not measured.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Cost {
     /// CPU time of all servers, nanoseconds.
     pub cpu_ns: u64,
@@ -124,6 +137,14 @@ impl Meter {
         Ok(Slice { outcome, cost })
     }
 
+    /// Begins to count.
+    pub fn begin(self) -> Result<Reading> {
+        Ok(Reading {
+            before: self.read()?,
+            meter: self,
+        })
+    }
+
     fn read(&self) -> Result<Counters> {
         let mut counters = Counters::default();
         counters.disk = self.volume.as_ref().and_then(Volume::sample);
@@ -158,8 +179,7 @@ impl Metrics {
             elections: Some(0),
         };
         for position in cluster.running() {
-            let metrics =
-                curia::metrics(&cluster.nodes()[position], METRICS_MAX).unwrap_or_default();
+            let metrics = cluster.metrics(position, METRICS_MAX).unwrap_or_default();
             let add = |total: &mut Option<u64>, name: &str| {
                 *total = total.zip(metrics.get(name)).map(|(a, b)| a + b as u64);
             };

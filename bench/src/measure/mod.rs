@@ -8,6 +8,7 @@ pub mod fleet;
 pub mod floor;
 pub mod host;
 pub mod load;
+pub mod pauses;
 pub mod plot;
 pub mod runner;
 pub mod slice;

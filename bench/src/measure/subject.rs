@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        cluster::{Cluster, Product, curia, etcd},
+        cluster::{Cluster, Product, curia, etcd, secured::SERVER_NAME},
         http,
         volume::Volume,
     },
@@ -91,7 +91,8 @@ pub struct Subject {
     protocol: Protocol,
     load: Box<dyn Load>,
     ledger: Ledger,
-    volume: Volume,
+    /// What the data is stored on, if that is on this machine.
+    volume: Option<Volume>,
     /// A directory on that volume, if its disk is measured.
     measured_dir: Option<PathBuf>,
 }
@@ -125,12 +126,20 @@ impl Subject {
 
     /// The same for a cluster whose servers have been started.
     pub fn of(
-        mut cluster: Cluster,
+        cluster: Cluster,
         protocol: Protocol,
         ledger: Ledger,
         place: &Place<'_>,
     ) -> Result<Self> {
-        let volume = Volume::of(place.data_dir)?;
+        Ok(Self {
+            volume: Some(Volume::of(place.data_dir)?),
+            measured_dir: place.measures_disk.then(|| place.data_dir.to_owned()),
+            ..Self::without_disk(cluster, protocol, ledger)?
+        })
+    }
+
+    /// The same for a cluster whose disks are not on this machine.
+    pub fn without_disk(mut cluster: Cluster, protocol: Protocol, ledger: Ledger) -> Result<Self> {
         cluster.wait_ready()?;
         let load = new_load(&cluster, protocol)?;
         let mut subject = Self {
@@ -138,8 +147,8 @@ impl Subject {
             protocol,
             load,
             ledger,
-            volume,
-            measured_dir: place.measures_disk.then(|| place.data_dir.to_owned()),
+            volume: None,
+            measured_dir: None,
         };
         subject.aim_at_leader()?;
         Ok(subject)
@@ -202,14 +211,16 @@ impl Subject {
 
     /// Waits until no cluster formats segments or writes a snapshot, and the data of earlier ones is discarded.
     pub fn wait_for_idle_disk(&self) -> Result<()> {
-        self.measured_dir
-            .as_ref()
-            .map_or(Ok(()), |dir| self.volume.wait_idle(dir))
+        let measured = self.volume.as_ref().zip(self.measured_dir.as_ref());
+        measured.map_or(Ok(()), |(volume, dir)| volume.wait_idle(dir))
     }
 
     /// Runs one slice, with the costs that the kernel, the disk and the servers' metrics show.
     pub fn measure(&mut self, rung: &Rung, watch: &mut dyn Watch) -> Result<Slice> {
-        let meter = Meter::of(self.cluster.pids()).with_disk(&self.volume);
+        let mut meter = Meter::of(self.cluster.pids());
+        if let Some(volume) = &self.volume {
+            meter = meter.with_disk(volume);
+        }
         let before = Metrics::of(&self.cluster);
         let mut slice = self.measure_with(&meter, rung, watch)?;
         Metrics::of(&self.cluster).record_since(&before, &mut slice.cost);
@@ -306,7 +317,7 @@ impl Subject {
 
     fn check(&mut self, through: usize, consistency: Consistency) -> Result<u64> {
         let address = self.cluster.http_addresses()[through];
-        let mut read = reader(self.cluster.product(), address, consistency)?;
+        let mut read = reader(&self.cluster, through, consistency)?;
         let keys: Vec<u32> = self.ledger.keys_to_find().collect();
         for keys in keys.chunks(CHECK_AT_ONCE) {
             let mut names = vec![Vec::new(); keys.len()];
@@ -362,22 +373,23 @@ impl Place<'_> {
 }
 
 fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
-    let at = |port| cluster.nodes().iter().map(|node| node.at(port)).collect();
     let http = cluster.http_addresses();
     Ok(match (cluster.product(), protocol) {
-        (Product::Curia(_), Protocol::Native) => generator(Frames, at(curia::SERVER_PORT))?,
+        (Product::Curia(_), Protocol::Native) => {
+            generator(cluster, Frames, cluster.server_addresses())?
+        }
         (Product::Curia(_) | Product::Consul(_), Protocol::Http) => {
-            generator(Http(curia::KvDialect), http)?
+            generator(cluster, Http(curia::KvDialect), http)?
         }
         (Product::Consul(_), Protocol::Native) => {
             return Err(Error::Usage(
                 "Consul can be measured only over HTTP: pass --peer-protocol http".into(),
             ));
         }
-        (Product::Etcd(_), Protocol::Native) => generator(Grpc(KvCalls), at(etcd::CLIENT_PORT))?,
-        (Product::Etcd(_), Protocol::Http) => generator(Http(etcd::GatewayDialect), http)?,
-        (Product::Nats(_), Protocol::Native) => generator(Nats, http)?,
-        (Product::ZooKeeper(_), Protocol::Native) => generator(ZooKeeper, http)?,
+        (Product::Etcd(_), Protocol::Native) => generator(cluster, Grpc(KvCalls), http)?,
+        (Product::Etcd(_), Protocol::Http) => generator(cluster, Http(etcd::GatewayDialect), http)?,
+        (Product::Nats(_), Protocol::Native) => generator(cluster, Nats, http)?,
+        (Product::ZooKeeper(_), Protocol::Native) => generator(cluster, ZooKeeper, http)?,
         (product @ (Product::Nats(_) | Product::ZooKeeper(_)), Protocol::Http) => {
             return Err(Error::Usage(format!(
                 "{} has no HTTP API for keys: pass --peer-protocol native",
@@ -387,21 +399,29 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
     })
 }
 
-/// An open loop counts latency from when a request was due, so the generator must wake on time.
-fn generator(
+/// A load generator for these addresses of `cluster`.
+pub fn generator(
+    cluster: &Cluster,
     protocol: impl Sessions + 'static,
     addresses: Vec<SocketAddr>,
 ) -> Result<Box<dyn Load>> {
-    Ok(Box::new(Mux::new(protocol, addresses)?.with_exact_timer()))
+    // An open loop counts latency from when a request was due, so the generator must wake on time.
+    let mut mux = Mux::new(protocol, addresses)?.with_exact_timer();
+    if let Some(secured) = cluster.secured() {
+        mux = mux.with_tls(secured.credentials.connector.clone(), SERVER_NAME);
+    }
+    Ok(Box::new(mux))
 }
 
 /// Reads the values of some keys together; `None` for a key that does not exist.
 type Read = Box<dyn FnMut(&[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>>>;
 
-fn reader(product: &Product, host: SocketAddr, consistency: Consistency) -> Result<Read> {
-    Ok(match product {
-        Product::Curia(_) | Product::Consul(_) => http_reader(false, host, consistency)?,
-        Product::Etcd(_) => http_reader(true, host, consistency)?,
+fn reader(cluster: &Cluster, position: usize, consistency: Consistency) -> Result<Read> {
+    let host = cluster.http_addresses()[position];
+    let connect = || cluster.connect(position, CHECK_TIMEOUT);
+    Ok(match cluster.product() {
+        Product::Curia(_) | Product::Consul(_) => http_reader(false, connect()?, consistency),
+        Product::Etcd(_) => http_reader(true, connect()?, consistency),
         Product::Nats(_) => {
             let mut reader = Reader::open(host, Nats.session(host), CHECK_TIMEOUT)?;
             Box::new(move |keys| reader.get(keys, consistency))
@@ -413,8 +433,8 @@ fn reader(product: &Product, host: SocketAddr, consistency: Consistency) -> Resu
     })
 }
 
-fn http_reader(is_etcd: bool, host: SocketAddr, consistency: Consistency) -> Result<Read> {
-    let mut connection = http::Connection::open(host, CHECK_TIMEOUT)?;
+fn http_reader(is_etcd: bool, mut connection: http::Connection, consistency: Consistency) -> Read {
+    let host = connection.address();
     let mode = match consistency {
         Consistency::Default => "",
         Consistency::Consistent => "&consistent",
@@ -429,7 +449,7 @@ fn http_reader(is_etcd: bool, host: SocketAddr, consistency: Consistency) -> Res
             String::from_utf8_lossy(&answer.body)
         ))),
     };
-    Ok(Box::new(move |keys| {
+    Box::new(move |keys| {
         let mut requests = BytesMut::new();
         for key in keys {
             if is_etcd {
@@ -441,5 +461,5 @@ fn http_reader(is_etcd: bool, host: SocketAddr, consistency: Consistency) -> Res
         }
         let answers = connection.exchange_many(&requests, keys.len())?;
         answers.into_iter().map(value).collect()
-    }))
+    })
 }

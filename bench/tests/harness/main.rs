@@ -6,6 +6,7 @@
 
 mod cgroups;
 mod fake;
+mod hosts;
 
 use std::{
     fs,

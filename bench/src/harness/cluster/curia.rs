@@ -8,7 +8,7 @@ pub use curia_harness::{HTTP_PORT, SERVER_PORT};
 pub use curia_load::http::KvDialect;
 use serde_json::Value;
 
-use super::{Node, Status};
+use super::{Cluster, Node, Status};
 use crate::{Error, Result, harness::http};
 
 /// Flags that a server gets besides its addresses and its data directory.
@@ -55,16 +55,19 @@ impl fmt::Display for Flags {
     }
 }
 
-/// Asks `/v1/status/*`.
-pub fn status(node: &Node, nodes: &[Node], timeout: Duration) -> Result<Status> {
-    let host = node.at(HTTP_PORT);
-    let leader = json(host, "/v1/status/leader", timeout)?;
-    let peers = json(host, "/v1/status/peers", timeout)?;
+/// Asks `/v1/status/*` of the server at `position`.
+pub(super) fn status(cluster: &Cluster, position: usize, timeout: Duration) -> Result<Status> {
+    let mut connection = cluster.connect(position, timeout)?;
+    let leader = json(&mut connection, "GET", "/v1/status/leader")?;
+    let peers = json(&mut connection, "GET", "/v1/status/peers")?;
     let leader: Option<SocketAddr> = leader.as_str().and_then(|text| text.parse().ok());
+    let addresses = cluster.server_addresses();
     Ok(Status {
-        leader: nodes.iter().position(|n| Some(n.at(SERVER_PORT)) == leader),
+        leader: addresses
+            .iter()
+            .position(|address| Some(*address) == leader),
         members: peers.as_array().map(Vec::len),
-        term: metrics(node, timeout)
+        term: metrics_over(&mut connection)
             .ok()
             .and_then(|m| m.get("curia.raft.term"))
             .map(|term| term as u64),
@@ -91,11 +94,18 @@ pub fn metrics(node: &Node, timeout: Duration) -> Result<Metrics> {
 
 /// The same of the server at this HTTP address.
 pub fn metrics_at(host: SocketAddr, timeout: Duration) -> Result<Metrics> {
-    json(host, "/v1/agent/metrics", timeout).map(Metrics)
+    metrics_over(&mut http::Connection::open(host, timeout)?)
 }
 
-fn json(host: SocketAddr, path: &str, timeout: Duration) -> Result<Value> {
-    let response = http::fetch(host, &http::get(path, host), timeout)?;
+/// The same over an open connection.
+pub fn metrics_over(connection: &mut http::Connection) -> Result<Metrics> {
+    json(connection, "GET", "/v1/agent/metrics").map(Metrics)
+}
+
+/// Sends a request without a body, and returns the response's document. Any status but 200 is an error.
+pub fn json(connection: &mut http::Connection, method: &str, path: &str) -> Result<Value> {
+    let host = connection.address();
+    let response = connection.exchange(&http::request(method, path, host, b""))?;
     if response.status != 200 {
         let body = String::from_utf8_lossy(&response.body).into_owned();
         return Err(Error::Server(format!(

@@ -1,6 +1,6 @@
-//! Runs a cluster of one product on one machine: starts, kills and restarts its servers.
+//! Runs a cluster of one product on one machine or on several: starts, kills and restarts its servers.
 //!
-//! Each server is a real process with its own loopback address, its own data directory on the
+//! On one machine, each server is a real process with its own loopback address, its own data directory on the
 //! measured disk, and its output in a file there. Ports are the same on every address, so a run
 //! picks an address block of its own instead of guessing free ports.
 
@@ -11,6 +11,8 @@ pub mod etcd;
 pub mod nats;
 pub mod operator;
 pub mod pki;
+pub mod secured;
+mod server;
 mod usage;
 pub mod zookeeper;
 
@@ -19,13 +21,23 @@ use std::{
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     path::{Path, PathBuf},
     process::Command,
+    sync::Arc,
     time::Duration,
 };
 
-use curia_harness::{Agent, agent::agreed_leader, flags, poll};
+use curia_harness::{Agent, flags, poll};
 pub use curia_harness::{PATIENCE as READY_MAX, network::own_network};
+use secured::{Credentials, SERVER_NAME, Secured};
+use server::Server;
 
-use crate::{Context, Error, Result, harness::guard::Scratch};
+use crate::{
+    Context, Error, Result,
+    harness::{
+        guard::Scratch,
+        http,
+        remote::{Host, RemoteProcess},
+    },
+};
 
 /// Timeout of one probe.
 const PROBE_MAX: Duration = Duration::from_secs(2);
@@ -174,15 +186,6 @@ impl Product {
         }
         Ok(())
     }
-
-    fn status(&self, node: &Node, nodes: &[Node]) -> Result<Status> {
-        match self {
-            Self::Curia(_) | Self::Consul(_) => curia::status(node, nodes, PROBE_MAX),
-            Self::Etcd(_) => etcd::status(node, nodes, PROBE_MAX),
-            Self::Nats(_) => nats::status(node, nodes, PROBE_MAX),
-            Self::ZooKeeper(_) => zookeeper::status(node, nodes, PROBE_MAX),
-        }
-    }
 }
 
 /// Reads `--network 127.5.6`.
@@ -200,12 +203,20 @@ pub fn parse_network(text: &str) -> std::result::Result<[u8; 3], String> {
 pub struct Cluster {
     product: Product,
     nodes: Vec<Node>,
-    agents: Vec<Agent>,
+    servers: Vec<Server>,
     /// How many of the first servers formed the cluster; later ones join these.
     founders: usize,
     flags: curia::Flags,
     arguments: Vec<String>,
-    scratch: Scratch,
+    location: Location,
+}
+
+/// Where the servers of a cluster run.
+enum Location {
+    /// On this machine, with their data in this directory.
+    Local(Scratch),
+    /// On other hosts.
+    Remote(Secured),
 }
 
 impl Cluster {
@@ -245,19 +256,58 @@ impl Cluster {
         let mut cluster = Self {
             product,
             nodes: Vec::new(),
-            agents: Vec::new(),
+            servers: Vec::new(),
             founders: servers,
             flags: curia::Flags::default(),
             arguments: Vec::new(),
-            scratch,
+            location: Location::Local(scratch),
         };
         let [a, b, c] = network;
         (1..=servers).for_each(|host| cluster.add_place(Ipv4Addr::new(a, b, c, host as u8)));
         Ok(cluster)
     }
 
+    /// A cluster of curia with one server on each of `hosts`, which are not started. Only holders of `credentials`
+    /// can connect to it. It cannot grow, and its servers take no signals.
+    pub fn on_hosts(product: Product, hosts: &[Arc<Host>], credentials: Credentials) -> Self {
+        let node = |(position, host): (usize, &Arc<Host>)| Node {
+            position,
+            ip: host.ip,
+            data_dir: "data".into(),
+            token: None,
+        };
+        let server = |host| Server::Remote {
+            host: Arc::clone(host),
+            process: None,
+        };
+        Self {
+            product,
+            nodes: hosts.iter().enumerate().map(node).collect(),
+            servers: hosts.iter().map(server).collect(),
+            founders: hosts.len(),
+            flags: curia::Flags::default(),
+            arguments: Vec::new(),
+            location: Location::Remote(Secured {
+                credentials,
+                ports: hosts[0].ports,
+            }),
+        }
+    }
+
+    /// The protection of a cluster on other hosts.
+    pub fn secured(&self) -> Option<&Secured> {
+        match &self.location {
+            Location::Local(_) => None,
+            Location::Remote(secured) => Some(secured),
+        }
+    }
+
     fn add_place(&mut self, ip: Ipv4Addr) {
-        let (position, home) = (self.nodes.len(), self.scratch.path());
+        let Location::Local(scratch) = &self.location else {
+            panic!("only a local cluster grows");
+        };
+        let position = self.nodes.len();
+        let home = scratch.path();
         let node = Node {
             position,
             ip,
@@ -271,7 +321,7 @@ impl Cluster {
             ip.into(),
             Vec::new(),
         );
-        self.agents.push(agent);
+        self.servers.push(Server::Local(agent));
         self.nodes.push(node);
     }
 
@@ -307,45 +357,69 @@ impl Cluster {
 
     /// Starts one server on the data that its place has; no effect if it runs.
     pub fn start_server(&mut self, position: usize) -> Result<()> {
-        let (node, agent) = (&self.nodes[position], &mut self.agents[position]);
-        fs::create_dir_all(&node.data_dir)
-            .context(|| format!("create {}", node.data_dir.display()))?;
-        (self.product).prepare(agent, node, &self.nodes[..self.founders], &self.flags)?;
-        agent.flags.extend_from_slice(&self.arguments);
-        agent.start()
+        let node = &self.nodes[position];
+        let founders = &self.nodes[..self.founders];
+        match (&mut self.servers[position], &self.location) {
+            (Server::Local(agent), _) => {
+                fs::create_dir_all(&node.data_dir)
+                    .context(|| format!("create {}", node.data_dir.display()))?;
+                self.product.prepare(agent, node, founders, &self.flags)?;
+                agent.flags.extend_from_slice(&self.arguments);
+                agent.start()
+            }
+            (
+                Server::Remote {
+                    host,
+                    process: process @ None,
+                },
+                Location::Remote(secured),
+            ) => {
+                let mut launch = secured.launch(node, founders, &self.flags);
+                launch.arguments.extend_from_slice(&self.arguments);
+                *process = Some(RemoteProcess::start(host, launch)?);
+                Ok(())
+            }
+            (Server::Remote { .. }, _) => Ok(()),
+        }
     }
 
     /// `kill -9` of one server; no effect if it does not run. Returns once its addresses are free.
     pub fn kill(&mut self, position: usize) {
-        self.agents[position].kill();
+        self.servers[position].kill();
     }
 
     /// Sends a signal to a server; no effect if it does not run.
     pub fn signal(&self, position: usize, signal: i32) {
-        self.agents[position].signal(signal);
+        let agent = self.servers[position].local();
+        agent
+            .expect("only a local server takes signals")
+            .signal(signal);
     }
 
     /// Sends SIGTERM to a server, and waits until it has exited.
     pub fn terminate(&mut self, position: usize) -> Result<()> {
         self.check_alive()?;
-        self.agents[position].signal(libc::SIGTERM);
+        self.signal(position, libc::SIGTERM);
         self.wait_exit(position)
     }
 
     /// Waits until a server that was told to stop has exited.
     pub fn wait_exit(&mut self, position: usize) -> Result<()> {
-        let exit = self.agents[position].wait_for_exit();
+        let Server::Local(agent) = &mut self.servers[position] else {
+            panic!("only a local server is told to stop");
+        };
+        let exit = agent.wait_for_exit();
         exit.map(drop).map_err(|why| self.failure(&why.to_string()))
     }
 
-    /// Process id of a running server.
+    /// Process id of a server that runs on this machine.
     pub fn pid(&self, position: usize) -> Option<i32> {
-        self.agents[position].pid()
+        self.servers[position].local()?.pid()
     }
 
     /// Everything that a server has written to its standard output and error.
     pub fn output(&self, position: usize) -> String {
-        self.agents[position].log_text()
+        self.servers[position].output()
     }
 
     /// Which product this is.
@@ -360,24 +434,57 @@ impl Cluster {
 
     /// Positions of the servers that were started and not killed.
     pub fn running(&self) -> Vec<usize> {
-        let started = |p: &usize| self.agents[*p].is_running();
+        let started = |p: &usize| self.servers[*p].is_running();
         (0..self.nodes.len()).filter(started).collect()
     }
 
-    /// Process ids of the running servers.
+    /// Process ids of the servers that run on this machine.
     pub fn pids(&self) -> Vec<i32> {
-        self.agents.iter().filter_map(Agent::pid).collect()
+        (0..self.servers.len())
+            .filter_map(|position| self.pid(position))
+            .collect()
     }
 
     /// HTTP addresses of all places.
     pub fn http_addresses(&self) -> Vec<SocketAddr> {
-        let port = self.product.http_port();
+        let port = self
+            .secured()
+            .map_or(self.product.http_port(), |secured| secured.ports.https);
         self.nodes.iter().map(|node| node.at(port)).collect()
+    }
+
+    /// The addresses of curia's server port at all places.
+    pub fn server_addresses(&self) -> Vec<SocketAddr> {
+        let port = self
+            .secured()
+            .map_or(curia::SERVER_PORT, |secured| secured.ports.server);
+        self.nodes.iter().map(|node| node.at(port)).collect()
+    }
+
+    /// A connection to the HTTP API of one server.
+    pub fn connect(&self, position: usize, timeout: Duration) -> Result<http::Connection> {
+        let connection = http::Connection::open(self.http_addresses()[position], timeout)?;
+        let Some(secured) = self.secured() else {
+            return Ok(connection);
+        };
+        let session = secured.credentials.connector.connect(SERVER_NAME);
+        Ok(connection.with_tls(session.map_err(Error::Server)?))
+    }
+
+    /// The metrics of one server of curia.
+    pub fn metrics(&self, position: usize, timeout: Duration) -> Result<curia::Metrics> {
+        curia::metrics_over(&mut self.connect(position, timeout)?)
     }
 
     /// What one server says now.
     pub fn status(&self, position: usize) -> Result<Status> {
-        self.product.status(&self.nodes[position], &self.nodes)
+        let node = &self.nodes[position];
+        match self.product {
+            Product::Curia(_) | Product::Consul(_) => curia::status(self, position, PROBE_MAX),
+            Product::Etcd(_) => etcd::status(node, &self.nodes, PROBE_MAX),
+            Product::Nats(_) => nats::status(node, &self.nodes, PROBE_MAX),
+            Product::ZooKeeper(_) => zookeeper::status(node, &self.nodes, PROBE_MAX),
+        }
     }
 
     /// The highest raft term that any running server reports.
@@ -400,24 +507,32 @@ impl Cluster {
     }
 
     fn agreed_leader(&self) -> Result<usize> {
-        agreed_leader(&self.agents, |position, agent| {
+        let running = self.running();
+        let mut named = Vec::new();
+        for &position in &running {
             let status = self.status(position)?;
             let is_whole = status.members.is_none_or(|n| n == self.nodes.len());
+            let name = self.nodes[position].name();
             let leader = status.leader.filter(|_| is_whole);
-            let leader = leader.map(|leader| self.agents[leader].ip);
-            leader.ok_or_else(|| Error::Server(format!("{} says {status:?}", agent.name)))
+            named.push(leader.ok_or_else(|| Error::Server(format!("{name} says {status:?}")))?);
+        }
+        let is_named_by_all = |position: &usize| named.iter().all(|leader| leader == position);
+        running.into_iter().find(is_named_by_all).ok_or_else(|| {
+            Error::Server(format!(
+                "the running servers name leaders at the positions {named:?}"
+            ))
         })
     }
 
     /// `Err` with its log if a server that should run has ended.
     pub fn check_alive(&mut self) -> Result<()> {
-        self.agents.iter_mut().try_for_each(Agent::check_alive)
+        self.servers.iter_mut().try_for_each(Server::check_alive)
     }
 
     /// An error with the last lines that each server wrote.
     pub fn failure(&self, what: &str) -> Error {
         let (product, servers) = (self.product.name(), self.nodes.len());
-        let logs = Vec::from_iter(self.agents.iter().map(|agent| agent.log_tail(8))).join("\n");
+        let logs = Vec::from_iter(self.servers.iter().map(|server| server.log_tail(8))).join("\n");
         Error::Server(format!("{product} with {servers} servers: {what}\n{logs}"))
     }
 }

@@ -8,7 +8,7 @@ mod api;
 
 use std::{
     fmt::Write as _,
-    io::{Read, Write},
+    io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
 };
@@ -16,6 +16,7 @@ use std::{
 pub use api::{Api, document};
 use bytes::BytesMut;
 pub use curia_load::http::{BodyCounter, Malformed, Response, ResponseReader, Summary};
+use curia_tls::Session;
 
 use crate::{Context, Error, Result};
 
@@ -30,6 +31,7 @@ pub fn fetch(address: SocketAddr, request: &[u8], timeout: Duration) -> Result<R
 pub struct Connection {
     address: SocketAddr,
     stream: TcpStream,
+    tls: Option<Box<Session>>,
     reader: ResponseReader,
 }
 
@@ -47,8 +49,38 @@ impl Connection {
         Ok(Self {
             address,
             stream,
+            tls: None,
             reader: ResponseReader::default(),
         })
+    }
+
+    /// Speaks TLS in this new session. Call it before the first request.
+    #[must_use]
+    pub fn with_tls(self, session: Box<Session>) -> Self {
+        let tls = Some(session);
+        Self { tls, ..self }
+    }
+
+    /// The address of the other side.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else {
+            return self.stream.write_all(bytes);
+        };
+        while !bytes.is_empty() {
+            bytes = &bytes[tls.write(&mut self.stream, bytes)?..];
+        }
+        tls.flush(&mut self.stream)
+    }
+
+    fn receive(&mut self) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => tls.read(&mut self.stream, self.reader.space()),
+            None => self.stream.read(self.reader.space()),
+        }
     }
 
     /// Sends one request and waits for its answer. After an error the connection is of no use.
@@ -61,8 +93,7 @@ impl Connection {
     /// come in the same order.
     pub fn exchange_many(&mut self, requests: &[u8], count: usize) -> Result<Vec<Response>> {
         let address = self.address;
-        self.stream
-            .write_all(requests)
+        self.send(requests)
             .context(|| format!("send a request to {address}"))?;
         let mut answers = Vec::with_capacity(count);
         loop {
@@ -77,8 +108,7 @@ impl Connection {
                 }
             }
             let n = self
-                .stream
-                .read(self.reader.space())
+                .receive()
                 .context(|| format!("wait for an answer from {address}"))?;
             if n == 0 {
                 return Err(Error::Server(format!(

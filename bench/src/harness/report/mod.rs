@@ -51,6 +51,8 @@ pub struct Report {
     settings: BTreeMap<&'static str, String>,
     rows: Vec<Value>,
     histograms: Vec<(String, Histogram<u64>)>,
+    /// The file name and the SVG document of each plot.
+    plots: Vec<(&'static str, String)>,
 }
 
 impl Report {
@@ -67,12 +69,23 @@ impl Report {
             settings: BTreeMap::new(),
             rows: Vec::new(),
             histograms: Vec::new(),
+            plots: Vec::new(),
         }
     }
 
     /// Says what the figures are, instead of latencies of requests to servers.
     pub fn about(&mut self, about: &'static str) {
         self.about = about;
+    }
+
+    /// Shows these arguments as the command, instead of this process's own.
+    pub fn command(&mut self, arguments: impl Iterator<Item = String>) {
+        self.command = command_line(arguments);
+    }
+
+    /// Adds a plot, which is written beside the report and shown in it.
+    pub fn plot(&mut self, file_name: &'static str, svg: String) {
+        self.plots.push((file_name, svg));
     }
 
     /// Adds a table; it is printed as well.
@@ -107,6 +120,19 @@ impl Report {
         self.histograms.push((tag.into(), histogram.clone()));
     }
 
+    /// The content of `raw.json`.
+    pub fn json(&self) -> Value {
+        json!({
+            "kind": self.kind,
+            "command": self.command,
+            "machine": self.machine,
+            "started": humantime::format_rfc3339_seconds(self.started).to_string(),
+            "notes": self.notes,
+            "settings": self.settings,
+            "rows": self.rows,
+        })
+    }
+
     /// Writes all files below `root` and returns their folder.
     pub fn write(&self, root: &Path) -> Result<PathBuf> {
         let dir = self.new_dir(root)?;
@@ -115,17 +141,11 @@ impl Report {
             fs::write(&path, text).context(|| format!("write {}", path.display()))
         };
         put(file("report.md"), self.markdown())?;
-        let raw = json!({
-            "kind": self.kind,
-            "command": self.command,
-            "machine": self.machine,
-            "started": humantime::format_rfc3339_seconds(self.started).to_string(),
-            "notes": self.notes,
-            "settings": self.settings,
-            "rows": self.rows,
-        });
-        let text = serde_json::to_string_pretty(&raw).expect("plain data");
+        let text = serde_json::to_string_pretty(&self.json()).expect("plain data");
         put(file("raw.json"), text + "\n")?;
+        for (name, svg) in &self.plots {
+            put(file(name), svg.clone())?;
+        }
         if !self.histograms.is_empty() {
             let path = file("histograms.hlog");
             write_histograms(&path, self.started, &self.histograms)?;
@@ -180,6 +200,9 @@ impl Report {
         for table in &self.tables {
             out += "\n";
             out += &table.render();
+        }
+        for (name, _) in &self.plots {
+            out += &format!("\n![{name}]({name})\n");
         }
         if !self.notes.is_empty() {
             out += "\nNotes\n\n";

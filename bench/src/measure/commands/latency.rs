@@ -13,7 +13,7 @@ use super::{prove, prove::Proof};
 use crate::{
     Result,
     harness::{
-        cluster::{Product, curia},
+        cluster::Product,
         command::{
             Common, CuriaFlags, LadderOptions, Measured, Progress, ShapeOptions, Site, Sizes,
         },
@@ -35,7 +35,7 @@ use crate::{
 /// Requests in flight while the log is driven into recycled segments.
 const CONDITION_IN_FLIGHT: usize = 256;
 /// Floor rounds for each turn.
-const FLOOR_ROUNDS: u64 = 500;
+pub(super) const FLOOR_ROUNDS: u64 = 500;
 
 /// Options of the subcommand.
 #[derive(Args, Debug)]
@@ -88,7 +88,12 @@ pub fn run(options: &Options) -> Result<()> {
         let mut subject =
             Subject::start_with(product.clone(), flags, protocol, servers, shape, &place)?;
         subject.fill(&mut progress)?;
-        condition(options, servers, &mut subject, &mut progress, &mut report)?;
+        condition(
+            options.condition_seconds,
+            &mut subject,
+            &mut progress,
+            &mut report,
+        )?;
         for &protocol in &options.protocol {
             subject.switch(protocol)?;
             for row in climb(
@@ -219,12 +224,7 @@ fn beside_floor(
     subject: &mut Subject,
     progress: &mut Progress,
 ) -> Result<[Vec<Slice>; 2]> {
-    let shape = options.shape.shape();
-    let message_bytes = shape.key_bytes + shape.value_bytes + 64;
-    let load = FloorLoad {
-        write_bytes: (message_bytes + 128).next_multiple_of(4096),
-        message_bytes,
-    };
+    let load = FloorLoad::of_put(options.shape.shape());
     let mut floor = Floor::start(servers, site.network(), site.data_dir(), load)?;
     floor.measure(FLOOR_ROUNDS / 5, true, &site.volume)?;
     let rung = options.ladder.slice(1, options.ladder.rounds);
@@ -239,15 +239,15 @@ fn beside_floor(
 
 /// Writes until the log's new segments are recycled ones: until a second of writing adds no
 /// zero-fill. Without the metric there is nothing to go by, and nothing is done.
-fn condition(
-    options: &Options,
-    servers: usize,
+pub(super) fn condition(
+    seconds_max: f64,
     subject: &mut Subject,
     progress: &mut Progress,
     report: &mut Report,
 ) -> Result<()> {
+    let servers = subject.cluster().nodes().len();
     let started = Instant::now();
-    let limit = Duration::from_secs_f64(options.condition_seconds.clamp(0.0, 3600.0));
+    let limit = Duration::from_secs_f64(seconds_max.clamp(0.0, 3600.0));
     let mut filled = zero_fill(subject);
     if filled.is_none() || limit.is_zero() {
         return Ok(());
@@ -283,7 +283,7 @@ fn zero_fill(subject: &mut Subject) -> Option<u64> {
         return None;
     }
     let each = cluster.running().into_iter().map(|position| {
-        let metrics = curia::metrics(&cluster.nodes()[position], Duration::from_secs(2)).ok()?;
+        let metrics = cluster.metrics(position, Duration::from_secs(2)).ok()?;
         metrics
             .get("curia.log.zero_fill_bytes")
             .map(|bytes| bytes as u64)

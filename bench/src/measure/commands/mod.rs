@@ -9,6 +9,7 @@ pub mod dns;
 pub mod failover;
 pub mod fleet;
 pub mod floor;
+pub mod hosts;
 pub mod latency;
 pub mod logins;
 pub mod membership;

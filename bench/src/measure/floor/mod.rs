@@ -15,12 +15,15 @@ mod message;
 mod server;
 
 use std::{
+    io::Write,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream},
     path::Path,
     process::{Command, Stdio},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use curia_tls::cluster_key::ClusterKey;
 use hdrhistogram::{Histogram, serialization::Deserializer};
 use message::{Kind, Message};
 pub use server::{ServerOptions, serve};
@@ -29,9 +32,14 @@ use crate::{
     Context, Error, Result,
     harness::{
         guard::{ChildGuard, Scratch},
+        remote::{Host, RemoteProcess, protocol::Launch},
         volume::Volume,
     },
-    measure::{counters::Meter, load::Outcome, slice::Slice},
+    measure::{
+        counters::Meter,
+        load::{DRAIN_MAX, Outcome, Shape},
+        slice::Slice,
+    },
 };
 
 /// Port that floor servers listen on, on their own loopback addresses.
@@ -50,13 +58,25 @@ pub struct Load {
     pub message_bytes: usize,
 }
 
+impl Load {
+    /// The round that stands for one put of `shape`.
+    pub fn of_put(shape: Shape) -> Self {
+        let message_bytes = shape.key_bytes + shape.value_bytes + 64;
+        Self {
+            write_bytes: (message_bytes + 128).next_multiple_of(4096),
+            message_bytes,
+        }
+    }
+}
+
 /// Running floor servers and the connection of their one client.
 pub struct Floor {
     client: TcpStream,
     load: Load,
     round: u64,
     servers: Vec<ChildGuard>,
-    _scratch: Scratch,
+    _scratch: Option<Scratch>,
+    _remote_servers: Vec<RemoteProcess>,
 }
 
 impl Floor {
@@ -69,38 +89,74 @@ impl Floor {
         // Followers first; the leader connects to them before it listens.
         for i in (0..servers).rev() {
             let mut command = Command::new(&own);
+            let file = scratch.path().join(i.to_string());
             command
-                .arg(SERVER_COMMAND)
-                .arg(format!("--listen={}", addresses[i]))
-                .arg(format!(
-                    "--file={}",
-                    scratch.path().join(i.to_string()).display()
-                ))
-                .arg(format!("--write-bytes={}", load.write_bytes))
+                .args(arguments(&addresses, i, &file, load))
                 .stdin(Stdio::null())
                 .stdout(Stdio::null());
-            if i == 0 {
-                for follower in &addresses[1..] {
-                    command.arg(format!("--follower={follower}"));
-                }
-            }
             let child =
                 ChildGuard::spawn(&mut command).context(|| "start a floor server".into())?;
             children.push(child);
         }
-        let client = connect(addresses[0], &mut children)?;
+        let client = connect(addresses[0], || {
+            match children.iter_mut().find_map(ChildGuard::ended) {
+                None => Ok(()),
+                Some(status) => Err(Error::Environment(format!(
+                    "a floor server ended at its start with {status}; its reason is above"
+                ))),
+            }
+        })?;
         Ok(Self {
             client,
             load,
             round: 0,
             servers: children,
-            _scratch: scratch,
+            _scratch: Some(scratch),
+            _remote_servers: Vec::new(),
+        })
+    }
+
+    /// Starts a process on each of `hosts`, of which the first leads, and waits until they are connected.
+    pub fn on_hosts(hosts: &[Arc<Host>], load: Load) -> Result<Self> {
+        let addresses = Vec::from_iter(hosts.iter().map(|host| host.at(host.ports.floor)));
+        let key = ClusterKey::generate();
+        let mut servers = Vec::new();
+        for (position, host) in hosts.iter().enumerate() {
+            let launch = Launch {
+                name: "floor".into(),
+                program: "curia-bench".into(),
+                arguments: arguments(&addresses, position, Path::new("file"), load),
+                environment: vec![(server::KEY_VARIABLE.into(), key.clone())],
+                files: Vec::new(),
+                addresses: vec![addresses[position]],
+            };
+            servers.push(RemoteProcess::start(host, launch)?);
+        }
+        let mut client = connect(addresses[0], || {
+            servers.iter().try_for_each(RemoteProcess::check_alive)
+        })?;
+        client
+            .set_read_timeout(Some(DRAIN_MAX))
+            .and_then(|()| client.write_all(key.as_bytes()))
+            .context(|| "floor: send the key".into())?;
+        Ok(Self {
+            client,
+            load,
+            round: 0,
+            servers: Vec::new(),
+            _scratch: None,
+            _remote_servers: servers,
         })
     }
 
     /// Runs `rounds` rounds as one slice, with or without the client's hop.
     pub fn measure(&mut self, rounds: u64, hop: bool, volume: &Volume) -> Result<Slice> {
-        Meter::of(self.pids()).with_disk(volume).measure(|| {
+        self.measure_with(&Meter::of(self.pids()).with_disk(volume), rounds, hop)
+    }
+
+    /// The same with the costs that `meter` counts.
+    pub fn measure_with(&mut self, meter: &Meter, rounds: u64, hop: bool) -> Result<Slice> {
+        meter.measure(|| {
             let mut outcome = Outcome::default();
             match hop {
                 true => self.with_client(rounds, &mut outcome.latency)?,
@@ -155,10 +211,28 @@ fn address(network: [u8; 3], server: usize) -> SocketAddr {
     SocketAddrV4::new(Ipv4Addr::new(a, b, c, 201 + server as u8), PORT).into()
 }
 
-fn connect(leader: SocketAddr, children: &mut [ChildGuard]) -> Result<TcpStream> {
+/// The command line of the server at `position` of `addresses`. The first is the leader.
+fn arguments(addresses: &[SocketAddr], position: usize, file: &Path, load: Load) -> Vec<String> {
+    let mut arguments = vec![
+        SERVER_COMMAND.into(),
+        format!("--listen={}", addresses[position]),
+        format!("--file={}", file.display()),
+        format!("--write-bytes={}", load.write_bytes),
+    ];
+    if position == 0 {
+        arguments.extend(
+            addresses[1..]
+                .iter()
+                .map(|follower| format!("--follower={follower}")),
+        );
+    }
+    arguments
+}
+
+fn connect(leader: SocketAddr, mut check_alive: impl FnMut() -> Result<()>) -> Result<TcpStream> {
     let deadline = Instant::now() + START_MAX;
     loop {
-        match TcpStream::connect(leader) {
+        match TcpStream::connect_timeout(&leader, DRAIN_MAX) {
             Ok(stream) => {
                 stream
                     .set_nodelay(true)
@@ -170,11 +244,7 @@ fn connect(leader: SocketAddr, children: &mut [ChildGuard]) -> Result<TcpStream>
             }
             Err(_) => std::thread::sleep(Duration::from_millis(10)),
         }
-        if let Some(status) = children.iter_mut().find_map(ChildGuard::ended) {
-            return Err(Error::Environment(format!(
-                "a floor server ended at its start with {status}; its reason is above"
-            )));
-        }
+        check_alive()?;
     }
 }
 

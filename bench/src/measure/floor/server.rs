@@ -24,6 +24,10 @@ use super::{
 };
 use crate::{Context, Error, Result, harness::quorum::quorum};
 
+/// The variable with the key that a connection must begin with. It keeps strangers from a floor on real addresses.
+pub(super) const KEY_VARIABLE: &str = "CURIA_BENCH_FLOOR_KEY";
+const KEY_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Arguments of the hidden subcommand.
 #[derive(Args, Debug)]
 pub struct ServerOptions {
@@ -40,9 +44,10 @@ pub struct ServerOptions {
 /// Serves one connection to its end. With followers this is the leader.
 pub fn serve(options: &ServerOptions) -> Result<()> {
     let device = Device::create(&options.file, options.write_bytes)?;
+    let key = std::env::var(KEY_VARIABLE).unwrap_or_default();
     let mut followers = Vec::new();
     for address in &options.follower {
-        followers.push(Follower::connect(*address, options.listen)?);
+        followers.push(Follower::connect(*address, options.listen, &key)?);
     }
     let listener = TcpListener::bind(options.listen).context(|| {
         format!(
@@ -50,7 +55,7 @@ pub fn serve(options: &ServerOptions) -> Result<()> {
             options.listen
         )
     })?;
-    let (stream, _) = listener.accept().context(|| "accept".into())?;
+    let stream = accept(listener, &key)?;
     stream
         .set_nodelay(true)
         .context(|| "set TCP_NODELAY".into())?;
@@ -64,6 +69,21 @@ pub fn serve(options: &ServerOptions) -> Result<()> {
     leader.run(stream)
 }
 
+/// The first connection that begins with `key`. The port is closed afterwards.
+fn accept(listener: TcpListener, key: &str) -> Result<TcpStream> {
+    loop {
+        let (mut stream, _) = listener.accept().context(|| "accept".into())?;
+        let mut presented = vec![0; key.len()];
+        let read = stream
+            .set_read_timeout(Some(KEY_WAIT_MAX))
+            .and_then(|()| stream.read_exact(&mut presented))
+            .and_then(|()| stream.set_read_timeout(None));
+        if read.is_ok() && presented == key.as_bytes() {
+            return Ok(stream);
+        }
+    }
+}
+
 struct Follower {
     stream: TcpStream,
     durable: u64,
@@ -71,9 +91,9 @@ struct Follower {
 }
 
 impl Follower {
-    fn connect(address: SocketAddr, from: SocketAddr) -> Result<Self> {
+    fn connect(address: SocketAddr, from: SocketAddr, key: &str) -> Result<Self> {
         let deadline = Instant::now() + Duration::from_secs(60);
-        let stream = loop {
+        let mut stream = loop {
             match TcpStream::connect(address) {
                 Ok(stream) => break stream,
                 Err(e) if Instant::now() > deadline => {
@@ -85,6 +105,9 @@ impl Follower {
         stream
             .set_nodelay(true)
             .context(|| "set TCP_NODELAY".into())?;
+        stream
+            .write_all(key.as_bytes())
+            .context(|| "floor: send the key".into())?;
         Ok(Self {
             stream,
             durable: 0,
@@ -241,4 +264,21 @@ fn whole_message(bytes: &[u8]) -> Result<Option<(Message, usize)>> {
     let (message, length) = Message::parse(header)?;
     let end = HEADER_BYTES + length;
     Ok((bytes.len() >= end).then_some((message, end)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_connection_with_the_key_is_served() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let [_wrong, right] = ["yek", "key"].map(|key| {
+            let mut stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            stream.write_all(key.as_bytes()).unwrap();
+            stream
+        });
+        let served = accept(listener, "key").unwrap();
+        assert_eq!(served.peer_addr().unwrap(), right.local_addr().unwrap());
+    }
 }

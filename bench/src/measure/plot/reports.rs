@@ -16,7 +16,11 @@ use super::{
     axis::Axis,
     chart::{Chart, Panel, Series},
 };
-use crate::{Context, Error, Result, harness::machine::Machine, measure::commands::workloads};
+use crate::{
+    Context, Error, Result,
+    harness::machine::Machine,
+    measure::commands::{hosts, workloads},
+};
 
 /// The levels of requests in flight that the latency plot shows.
 const LATENCY_IN_FLIGHT: [usize; 2] = [1, 256];
@@ -33,6 +37,8 @@ const P999: Percentile = ("p99.9", |row| row.p999_ns);
 /// One `raw.json`.
 #[derive(Debug, Deserialize)]
 pub struct Stored {
+    #[serde(default)]
+    kind: String,
     machine: Machine,
     started: String,
     #[serde(default)]
@@ -75,6 +81,10 @@ impl Stored {
 
     fn name(&self, subject: &str) -> String {
         let (product, protocol) = subject.split_once(' ').unwrap_or((subject, ""));
+        // A report of `hosts` adds the number of shards.
+        if let Some((protocol, shards)) = protocol.split_once(' ') {
+            return format!("{}, {shards}", self.name(&format!("{product} {protocol}")));
+        }
         let protocol = match (product, protocol) {
             ("etcd", "native") => "gRPC",
             (_, "http") => "HTTP",
@@ -87,6 +97,11 @@ impl Stored {
         }
     }
 
+    /// Whether the servers ran on other machines than the one that the report's head describes.
+    fn has_hosts(&self) -> bool {
+        self.kind == hosts::KIND
+    }
+
     fn origin(&self) -> String {
         let Machine {
             commit,
@@ -96,6 +111,9 @@ impl Stored {
             ..
         } = &self.machine;
         let day = self.started.split('T').next().unwrap_or_default();
+        if self.has_hosts() {
+            return format!("Commit {commit}, {day}. The report describes the hosts.");
+        }
         format!("Commit {commit}, {day}. {cores} × {cpu}, {kernel}.")
     }
 }
@@ -173,7 +191,11 @@ pub fn latency(reports: &[Stored]) -> Option<Chart> {
         title: "Latency of a durable write by cluster size".into(),
         panels: panels.into_values().collect(),
         footer: vec![
-            "All servers and the load generator share one machine. Closed loop.".into(),
+            if reports[0].has_hosts() {
+                "Each server has its own host. Mutual TLS, closed loop.".into()
+            } else {
+                "All servers and the load generator share one machine. Closed loop.".into()
+            },
             reports[0].origin(),
         ],
     })
@@ -181,7 +203,11 @@ pub fn latency(reports: &[Stored]) -> Option<Chart> {
 
 /// Latency against throughput, from reports of `compare`; `None` if none has two levels on three servers.
 pub fn throughput(reports: &[Stored]) -> Option<Chart> {
-    let lines = lines(reports, |row| row.servers == THROUGHPUT_SERVERS);
+    throughput_on(reports, THROUGHPUT_SERVERS)
+}
+
+fn throughput_on(reports: &[Stored], servers: usize) -> Option<Chart> {
+    let lines = lines(reports, |row| row.servers == servers);
     if lines.is_empty() {
         return None;
     }
@@ -202,19 +228,66 @@ pub fn throughput(reports: &[Stored]) -> Option<Chart> {
     let levels: BTreeSet<usize> = all().map(|row| row.in_flight).collect();
     Some(Chart {
         title: format!(
-            "Durable writes on {THROUGHPUT_SERVERS} servers: latency against throughput"
+            "Durable writes on {servers} server{}: latency against throughput",
+            if servers == 1 { "" } else { "s" }
         ),
         panels: [P50, P99].map(panel).into(),
         footer: vec![
             format!(
                 "Lower and further right is better. Points are labelled with their requests in flight, {} \
-                 to {}. Servers and load share one machine.",
+                 to {}. {}",
                 levels.first()?,
-                levels.last()?
+                levels.last()?,
+                if reports[0].has_hosts() {
+                    ""
+                } else {
+                    "Servers and load share one machine."
+                }
             ),
             reports[0].origin(),
         ],
     })
+}
+
+/// The rate by cluster size at the most requests in flight; `None` without two sizes.
+fn rate(reports: &[Stored], in_flight: usize) -> Option<Chart> {
+    let lines = lines(reports, |row| row.in_flight == in_flight);
+    let all = || lines.values().flatten();
+    let sizes =
+        Vec::from_iter((1..=all().map(|row| row.servers).max()?).map(|size| size.to_string()));
+    Some(Chart {
+        title: "Durable writes per second by cluster size".into(),
+        panels: vec![Panel {
+            title: format!("{in_flight} in flight"),
+            x: Axis::named("servers", &sizes),
+            y: Axis::logarithmic("writes per second (log scale)", all().map(|row| row.rate)),
+            series: Vec::from_iter(lines.iter().map(|(name, rows)| Series {
+                name: name.clone(),
+                points: Vec::from_iter(rows.iter().map(|row| (row.servers as f64 - 1.0, row.rate))),
+                labels: Vec::new(),
+            })),
+        }],
+        footer: vec![reports[0].origin()],
+    })
+}
+
+/// The file name and the chart of each plot that a report of `hosts` has enough rows for.
+pub fn of_hosts(report: Stored) -> Vec<(&'static str, Chart)> {
+    let rows = Vec::from_iter(report.writes().into_values().flatten());
+    let most = |figure: fn(&Row) -> usize| rows.iter().map(figure).max().unwrap_or(0);
+    let reports = [report];
+    let plots = [
+        ("latency.svg", latency(&reports)),
+        ("rate.svg", rate(&reports, most(|row| row.in_flight))),
+        (
+            "throughput.svg",
+            throughput_on(&reports, most(|row| row.servers)),
+        ),
+    ];
+    plots
+        .into_iter()
+        .filter_map(|(name, chart)| Some((name, chart?)))
+        .collect()
 }
 
 /// The peers' CPU time by workload, from the newest report of `workloads` that has a peer.
