@@ -3712,8 +3712,8 @@ components:
       enum: [passing, warning, critical]
     CheckDefinition:
       description: >-
-        A check for the agent to run. Give `TTL` or `AliasService`, or else `Interval` with one of `HTTP`, `TCP`, `GRPC`
-        and `Args`.
+        A check for the agent to run. Give `TTL`, `AliasService` or `AliasNode`, or else `Interval` with one of `HTTP`,
+        `TCP`, `UDP`, `GRPC`, `H2PING` and `Args`.
       type: object
       properties:
         Name: {type: string, description: 'Required, except within a service.'}
@@ -3726,7 +3726,12 @@ components:
         TTL:
           $ref: '#/components/schemas/Duration'
           description: The check turns critical unless the application updates it within this time.
-        AliasService: {type: string, description: The check mirrors the health of the agent's instance with this ID.}
+        AliasService: {type: string, description: The check mirrors the health of the instance with this ID.}
+        AliasNode:
+          type: string
+          description: >-
+            The name of that instance's node, if it is not the agent's. Without `AliasService`, the check mirrors the
+            health of this node.
         Interval: {$ref: '#/components/schemas/Duration', description: 'The time between runs, at least `1s`.'}
         Timeout: {$ref: '#/components/schemas/Duration', description: The longest time for a run.}
         HTTP: {type: string, description: 'A URL. A status of 2xx passes, 429 warns, and any other is critical.'}
@@ -3738,6 +3743,9 @@ components:
         TCPUseTLS: {type: boolean}
         GRPC: {type: string, description: "`HOST:PORT` or `HOST:PORT/SERVICE` for gRPC's health protocol."}
         GRPCUseTLS: {type: boolean}
+        UDP: {type: string, description: '`HOST:PORT` that must not refuse an empty datagram.'}
+        H2PING: {type: string, description: '`HOST:PORT` that must acknowledge an HTTP/2 PING.'}
+        H2PingUseTLS: {type: boolean, description: The default is `true`.}
         TLSServerName: {type: string}
         TLSSkipVerify: {type: boolean}
         Args:

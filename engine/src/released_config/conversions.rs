@@ -8,6 +8,12 @@ use serde_json::Value;
 
 use super::definitions::{CheckDefinition, CheckKind, CheckStatus, ServiceDefinition};
 
+/// The released `CheckKind` has no UDP and H2PING checks. They are `Tcp` checks with these prefixes before the address.
+const UDP_PREFIX: &str = "udp://";
+const H2PING_PREFIX: &str = "h2ping://";
+/// Stands between the service's id and the node in the released `Alias`, which has no field for a node.
+const ALIAS_NODE_SEPARATOR: char = '\0';
+
 /// Parses the `service` block at the position `at`.
 pub fn parse_service(block: &Value, at: &str) -> Parsed<ServiceDefinition> {
     map_parsed(own::parse_service(block, at), released_service)
@@ -87,22 +93,30 @@ pub(super) fn released_service(service: own::ServiceDefinition) -> ServiceDefini
 pub(super) fn released_check(check: own::CheckDefinition) -> CheckDefinition {
     let interval = Duration::from_nanos(check.interval_ns);
     let timeout = Duration::from_nanos(check.timeout_ns);
+    let tcp_kind = |address: String, tls: Option<own::TlsOptions>| {
+        let use_tls = tls.is_some();
+        let tls = tls.unwrap_or_default();
+        CheckKind::Tcp {
+            address,
+            use_tls,
+            tls_skip_verify: tls.skip_verify,
+            tls_server_name: tls.server_name,
+            interval,
+            timeout,
+        }
+    };
     let kind = match check.kind {
         own::CheckKind::Ttl { ttl_ns } => CheckKind::Ttl {
             ttl: Duration::from_nanos(ttl_ns),
         },
         own::CheckKind::Alias { service_id } => CheckKind::Alias { service_id },
-        own::CheckKind::Tcp(tcp) => {
-            let use_tls = tcp.tls.is_some();
-            let tls = tcp.tls.unwrap_or_default();
-            CheckKind::Tcp {
-                address: tcp.address,
-                use_tls,
-                tls_skip_verify: tls.skip_verify,
-                tls_server_name: tls.server_name,
-                interval,
-                timeout,
-            }
+        own::CheckKind::RemoteAlias(target) => CheckKind::Alias {
+            service_id: format!("{}{ALIAS_NODE_SEPARATOR}{}", target.service_id, target.node),
+        },
+        own::CheckKind::Tcp(tcp) => tcp_kind(tcp.address, tcp.tls),
+        own::CheckKind::Udp { address } => tcp_kind(format!("{UDP_PREFIX}{address}"), None),
+        own::CheckKind::H2Ping(ping) => {
+            tcp_kind(format!("{H2PING_PREFIX}{}", ping.address), ping.tls)
         }
         own::CheckKind::Script { args } => CheckKind::Script {
             args,
@@ -234,7 +248,13 @@ fn own_kind(kind: CheckKind) -> own::CheckKind {
     };
     match kind {
         CheckKind::Ttl { ttl } => own::CheckKind::Ttl { ttl_ns: nanos(ttl) },
-        CheckKind::Alias { service_id } => own::CheckKind::Alias { service_id },
+        CheckKind::Alias { service_id } => match service_id.rsplit_once(ALIAS_NODE_SEPARATOR) {
+            Some((service_id, node)) => own::CheckKind::RemoteAlias(Box::new(own::AliasTarget {
+                node: node.to_owned(),
+                service_id: service_id.to_owned(),
+            })),
+            None => own::CheckKind::Alias { service_id },
+        },
         CheckKind::Script { args, .. } => own::CheckKind::Script { args },
         CheckKind::Tcp {
             address,
@@ -242,10 +262,10 @@ fn own_kind(kind: CheckKind) -> own::CheckKind {
             tls_skip_verify,
             tls_server_name,
             ..
-        } => own::CheckKind::Tcp(Box::new(own::TcpCheck {
+        } => own_tcp_kind(
             address,
-            tls: use_tls.then(|| tls(tls_server_name, tls_skip_verify)),
-        })),
+            use_tls.then(|| tls(tls_server_name, tls_skip_verify)),
+        ),
         CheckKind::Grpc {
             target,
             use_tls,
@@ -276,6 +296,19 @@ fn own_kind(kind: CheckKind) -> own::CheckKind {
     }
 }
 
+/// The TCP, UDP or H2PING check that a released `Tcp` stands for.
+fn own_tcp_kind(address: String, tls: Option<own::TlsOptions>) -> own::CheckKind {
+    if let Some(address) = address.strip_prefix(UDP_PREFIX) {
+        let address = address.to_owned();
+        own::CheckKind::Udp { address }
+    } else if let Some(address) = address.strip_prefix(H2PING_PREFIX) {
+        let address = address.to_owned();
+        own::CheckKind::H2Ping(Box::new(own::TcpCheck { address, tls }))
+    } else {
+        own::CheckKind::Tcp(Box::new(own::TcpCheck { address, tls }))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use curia_registry::configured::Configured;
@@ -300,6 +333,11 @@ mod tests {
                 {"alias_service": "db", "id": "alias", "notes": "n", "status": "warning"},
                 {"args": ["test", "-e", "a b"], "interval": "5s", "timeout": "1s", "output_max_size": 9},
                 {"grpc": "a:1/b", "grpc_use_tls": true, "tls_server_name": "c", "interval": "5s"},
+                {"udp": "a:53", "interval": "5s", "timeout": "1s"},
+                {"h2ping": "a:1", "tls_server_name": "c", "interval": "5s"},
+                {"h2ping": "a:1", "h2ping_use_tls": false, "interval": "5s"},
+                {"alias_node": "n", "alias_service": "db"},
+                {"alias_node": "n"},
             ],
         })
     }

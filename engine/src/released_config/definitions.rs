@@ -120,7 +120,7 @@ pub enum CheckKind {
     },
     /// It is as another service of this server is.
     Alias {
-        /// `alias_service`: that service's id.
+        /// `alias_service`: that service's id. With `alias_node`, a NUL character and the node follow it.
         service_id: String,
     },
     /// It runs a program: exit status 0 is passing, 1 warning, anything else critical.
@@ -147,7 +147,7 @@ pub enum CheckKind {
         /// `timeout`; 0 where none was given, which is 10 s.
         timeout: Duration,
     },
-    /// It connects by TCP.
+    /// It connects by TCP. A UDP or H2PING check has `udp://` or `h2ping://` before its address.
     Tcp {
         /// `tcp`: `host:port`.
         address: String,

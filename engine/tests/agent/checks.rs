@@ -17,7 +17,7 @@ use crate::{
     tls_support::certified,
 };
 
-fn register(server: &Server, name: &str, mut definition: Value) -> (u16, String) {
+pub(super) fn register(server: &Server, name: &str, mut definition: Value) -> (u16, String) {
     definition["Name"] = json!(name);
     definition["Interval"] = json!("1s");
     let answer = server.put_any("/v1/agent/check/register", definition.to_string());
@@ -25,7 +25,7 @@ fn register(server: &Server, name: &str, mut definition: Value) -> (u16, String)
 }
 
 /// Waits until a check has this status and an output that starts with `start`. Returns the output.
-fn wait_for_result(server: &Server, name: &str, status: &str, start: &str) -> String {
+pub(super) fn wait_for_result(server: &Server, name: &str, status: &str, start: &str) -> String {
     wait_for(name, || {
         let all = server.http().get("/v1/agent/checks");
         let found = &all.map_err(|why| format!("{why:?}"))?.json()[name];

@@ -159,6 +159,8 @@ fn an_agent_takes_over_the_registrations_and_tokens_in_consuls_directory() {
     );
     let (is_done, said) = import("-skip-invalid", &to);
     assert!(is_done && said.contains("services=1 checks=2"), "{said}");
+    let warning = "counts as healthy unless another one fails";
+    assert!(said.contains(warning) && refusal.contains(warning));
     assert!(import("-skip-invalid", &to).1.contains("is not empty"));
     let tokens = curia_registry::tokens::Tokens::open(&to, Default::default(), true)
         .unwrap()

@@ -137,7 +137,7 @@ pub(crate) async fn http(
 impl Reach {
     /// Connects; the error is worded as Go's.
     pub(crate) async fn connect(&self, host: &str, port: &str) -> Result<Stream, String> {
-        let addresses = self.names.resolve(host, port).await?;
+        let addresses = self.names.resolve("tcp", host, port).await?;
         let connected = connect_any(addresses).await;
         connected.unwrap_or_else(|| Err(format!("dial tcp: lookup {host}: no such host")))
     }
@@ -202,7 +202,8 @@ async fn connect_one(address: SocketAddr) -> Result<Stream, String> {
     }
 }
 
-fn cause_of(error: &DialError) -> String {
+/// The text of a system error as Go words it.
+pub(crate) fn cause_of(error: &impl ToString) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     text.to_lowercase()

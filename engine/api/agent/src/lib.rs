@@ -10,6 +10,8 @@
 //!   check_log     log lines about changes of status
 //!   check_runner  one run of an HTTP or TCP check
 //!   grpc_check    one run of a gRPC check
+//!   h2ping_check  one run of an H2PING check
+//!   udp_check     one run of a UDP check
 //!   script_check  one run of a script check
 //!   spawn         starts a script with no signal blocked
 //!   check_request the request of an HTTP check, and its redirects
@@ -17,6 +19,7 @@
 //!   resolver      host name lookups for checks
 //!   slots         limits concurrent runs and lookups
 //!   tls           TLS for checks
+//! remote_aliases  follows the nodes that alias checks name, with blocking queries
 //! anti_entropy    decides when to sync the catalog
 //! sync            computes the commands of a sync
 //! ```
@@ -35,6 +38,8 @@ mod check_runner;
 mod client_io;
 mod disk;
 mod grpc_check;
+mod h2ping_check;
+pub mod remote_aliases;
 mod resolver;
 mod script_check;
 pub mod service;
@@ -42,3 +47,4 @@ mod slots;
 mod spawn;
 pub mod sync;
 mod tls;
+mod udp_check;

@@ -20,7 +20,8 @@ use crate::slots::Slots;
 const IDLE_THREADS_MAX: usize = 4;
 
 /// Ports that are known without `/etc/services`, which containers often lack.
-const COMMON_SERVICES: &str = "ftp 21/tcp\nssh 22/tcp\nsmtp 25/tcp\nhttp 80/tcp\nhttps 443/tcp";
+const COMMON_SERVICES: &str =
+    "ftp 21/tcp\nssh 22/tcp\nsmtp 25/tcp\nhttp 80/tcp\nhttps 443/tcp\ndomain 53/udp";
 
 /// Resolves a host; may block.
 type Resolve = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
@@ -47,15 +48,17 @@ impl Resolver {
         })
     }
 
-    /// Addresses of a host, which is this machine if empty. The port is a number or a name.
+    /// Addresses of a host, which is this machine if empty. The port is a number, or a name for `protocol`,
+    /// which is `tcp` or `udp`.
     pub(crate) async fn resolve(
         self: &Rc<Self>,
+        protocol: &str,
         host: &str,
         port: &str,
     ) -> Result<Vec<SocketAddr>, String> {
         let port = match port.parse() {
             Ok(port) => port,
-            Err(_) => self.port(port).await?,
+            Err(_) => self.port(protocol, port).await?,
         };
         if host.is_empty() {
             return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
@@ -63,7 +66,8 @@ impl Resolver {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![(ip, port).into()]);
         }
-        let mut found = self.look_up(host, resolve_host).await?;
+        let found = self.look_up(host, resolve_host).await;
+        let mut found = found.map_err(|why| format!("dial {protocol}: {why}"))?;
         found.iter_mut().for_each(|address| address.set_port(port));
         Ok(found)
     }
@@ -85,7 +89,7 @@ impl Resolver {
             let run = async move {
                 let name = host.clone();
                 let found = resolver.on_thread(move || resolve(&name, 0)).await;
-                let found = found.map_err(|error| format!("dial tcp: lookup {host}: {error}"));
+                let found = found.map_err(|error| format!("lookup {host}: {error}"));
                 resolver.lookups.borrow_mut().remove(&host);
                 lookup.found.get_or_init(|| found);
                 lookup.ended.notify_all();
@@ -100,12 +104,12 @@ impl Resolver {
         }
     }
 
-    async fn port(&self, name: &str) -> Result<u16, String> {
+    async fn port(&self, protocol: &str, name: &str) -> Result<u16, String> {
         let read = || std::fs::read_to_string("/etc/services");
         let services = self.on_thread(read).await;
-        port_named(&services.unwrap_or_default(), name)
-            .or_else(|| port_named(COMMON_SERVICES, name))
-            .ok_or_else(|| format!("dial tcp: lookup tcp/{name}: unknown port"))
+        port_named(&services.unwrap_or_default(), protocol, name)
+            .or_else(|| port_named(COMMON_SERVICES, protocol, name))
+            .ok_or_else(|| format!("dial {protocol}: lookup {protocol}/{name}: unknown port"))
     }
 
     async fn on_thread<T: Send + 'static>(
@@ -123,12 +127,17 @@ impl Resolver {
     }
 }
 
-/// The TCP port of a name or alias in a text of the format services(5).
-fn port_named(services: &str, name: &str) -> Option<u16> {
+/// The port of a name or alias in a text of the format services(5).
+fn port_named(services: &str, protocol: &str, name: &str) -> Option<u16> {
     services.lines().find_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();
         let official = words.next()?;
-        let port = words.next()?.strip_suffix("/tcp")?.parse().ok()?;
+        let port = words
+            .next()?
+            .strip_suffix(protocol)?
+            .strip_suffix('/')?
+            .parse()
+            .ok()?;
         let named = words
             .chain([official])
             .any(|word| word.eq_ignore_ascii_case(name));
@@ -143,11 +152,12 @@ mod tests {
     #[test]
     fn ports_are_found_by_name_or_alias() {
         let services = "# ports\nntp 123/udp\nhttp\t80/tcp www # web\n";
-        assert_eq!(port_named(services, "HTTP"), Some(80));
-        assert_eq!(port_named(services, "www"), Some(80));
-        assert_eq!(port_named(services, "ntp"), None);
-        assert_eq!(port_named(services, "web"), None);
-        assert_eq!(port_named(COMMON_SERVICES, "ssh"), Some(22));
+        assert_eq!(port_named(services, "tcp", "HTTP"), Some(80));
+        assert_eq!(port_named(services, "tcp", "www"), Some(80));
+        assert_eq!(port_named(services, "tcp", "ntp"), None);
+        assert_eq!(port_named(services, "udp", "ntp"), Some(123));
+        assert_eq!(port_named(services, "tcp", "web"), None);
+        assert_eq!(port_named(COMMON_SERVICES, "tcp", "ssh"), Some(22));
     }
 
     #[test]

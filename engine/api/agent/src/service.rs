@@ -38,12 +38,13 @@ use crate::{
     check_log::{self, CheckLog},
     check_runner,
     check_runner::{CheckResult, Reach},
-    disk, grpc_check,
+    disk, grpc_check, h2ping_check,
     resolver::Resolver,
     script_check,
     slots::Slots,
     sync::OwnNode,
     tls::Trust,
+    udp_check,
 };
 
 /// Longest wait for the files of a registration. Their write goes on.
@@ -84,6 +85,8 @@ pub struct Agent {
     pub(crate) changed: Signal,
     /// Ends the pause after a failed sync.
     pub(crate) retry: Signal,
+    /// Signalled when the remote aliases or their tokens may have changed.
+    pub(crate) aliases_changed: Signal,
     seen_version: Cell<u64>,
     /// The version of the registrations that is synced; `u64::MAX` while syncs fail or none runs.
     synced_version: Cell<u64>,
@@ -160,6 +163,7 @@ impl Agent {
             status_files: Signal::default(),
             changed: Signal::default(),
             retry: Signal::default(),
+            aliases_changed: Signal::default(),
             seen_version: Cell::new(0),
             synced_version: Cell::new(u64::MAX),
             synced: Notifier::default(),
@@ -206,6 +210,7 @@ impl Agent {
         self.own.borrow_mut().set_meta(meta);
         self.resync.set(true);
         self.with_local(|local| configure(local, all));
+        self.aliases_changed.notify();
         self.changed.notify();
         self.after_change();
         self.after_sync().await;
@@ -214,6 +219,24 @@ impl Agent {
     /// Borrows the registrations for one call.
     pub(crate) fn with_local<T>(&self, look: impl FnOnce(&mut Local) -> T) -> T {
         look(&mut self.local.borrow_mut())
+    }
+
+    /// Changes the results of checks, and wakes the tasks that publish and persist them.
+    pub(crate) fn record_results(self: &Rc<Self>, record: impl FnOnce(&mut Local)) {
+        self.with_local(record);
+        if self.local.borrow().is_dirty() {
+            self.after_change();
+            self.status_files.notify();
+        }
+    }
+
+    /// The token with which a check that was registered with `token` reads the catalog; empty for the anonymous one.
+    pub(crate) fn token_for_reads(&self, token: &str) -> String {
+        if !token.is_empty() && !self.tokens.must_stay_local(token) {
+            return token.to_owned();
+        }
+        let default = self.tokens.now().default;
+        default.map_or_else(String::new, |token| token.expose().to_owned())
     }
 
     /// Records the synced version; `None` after a failed sync.
@@ -317,6 +340,7 @@ impl Agent {
                 // Retries the syncs that the old token was refused for.
                 agent.resync.set(true);
                 agent.changed.notify();
+                agent.aliases_changed.notify();
             }
             log::info!(target: "agent", "Updated agent's ACL token: token={}", kind.name());
             AgentReply::Done
@@ -377,6 +401,7 @@ impl Agent {
         let generations = self.local.borrow().generations();
         if self.seen_generations.replace(generations) != generations {
             self.start_runs();
+            self.aliases_changed.notify();
         }
     }
 
@@ -525,11 +550,7 @@ impl Agent {
             let Some(check) = current() else { return };
             let (status, output) = self.run_once(&check).await;
             drop(permit);
-            self.with_local(|local| local.observe(now_ms(), &id, generation, status, output));
-            if self.local.borrow().is_dirty() {
-                self.after_change();
-                self.status_files.notify();
-            }
+            self.record_results(|local| local.observe(now_ms(), &id, generation, status, output));
         }
     }
 
@@ -544,6 +565,8 @@ impl Agent {
             }
             CheckKind::Tcp(tcp) => check_runner::tcp(&self.reach, tcp, timeout).await,
             CheckKind::Grpc(grpc) => grpc_check::run(&self.reach, grpc, timeout).await,
+            CheckKind::Udp { address } => udp_check::run(&self.reach, address, timeout).await,
+            CheckKind::H2Ping(ping) => h2ping_check::run(&self.reach, ping, timeout).await,
             CheckKind::Script { args } => match script_refusal(scripts, check.origin) {
                 Some(why) => (Status::Critical, why.to_owned()),
                 None => script_check::run(args, bytes_max, definition.timeout_ns).await,

@@ -6,19 +6,22 @@
 mod default_mode;
 mod kv;
 
-use std::{future::ready, rc::Rc};
+use std::{
+    future::{pending, ready},
+    rc::Rc,
+};
 
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::Gateway;
 use curia_link::{
-    Handler, LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture, ROUTES_PREFIX, RequestBody,
-    X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
+    Handler, LinkBody, LinkCall, LinkPeer, LinkRequest, LinkRoutes, LocalFuture, ROUTES_PREFIX,
+    RequestBody, X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
 };
 use curia_runtime::{
     pacing::{self, Work},
     stream::Stream,
 };
-use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, request::Parts};
 
 use crate::{
     auth,
@@ -43,6 +46,27 @@ impl<G: Gateway> HttpService<G> {
         curia_link::serve(stream, closed, handler, kv_handler)
     }
 
+    /// Answers a `GET` that this agent makes for itself: a server as if it came over a link, and a client agent through
+    /// its server. It never ends once the agent stops, so that a stop is not taken for a failure of the cluster.
+    pub fn read_for_agent(
+        &self,
+        request: LinkRequest,
+    ) -> LocalFuture<'static, Result<Response<LinkBody>, String>> {
+        let context = Rc::clone(&self.0);
+        Box::pin(async move {
+            let response = match context.upstream.get() {
+                Some(servers) => curia_link::exchange(&*servers.links, &request, context.info.hold)
+                    .await
+                    .map_err(|error| error.to_string()),
+                None => read_here(&context, request).await,
+            };
+            if context.stopping.has_begun() {
+                pending::<()>().await;
+            }
+            response
+        })
+    }
+
     /// The caller of the native requests that `peer` carries for a client.
     pub fn native_caller_of(&self, peer: &LinkPeer) -> NativeCaller<G> {
         NativeCaller {
@@ -50,6 +74,30 @@ impl<G: Gateway> HttpService<G> {
             connection: connection_of(&self.0, peer, None),
         }
     }
+}
+
+/// Answers a `GET` of this server's own agent.
+async fn read_here<G: Gateway>(
+    context: &Rc<Context<G>>,
+    request: LinkRequest,
+) -> Result<Response<LinkBody>, String> {
+    let head = Request::get(request.target)
+        .version(Version::HTTP_2)
+        .body(());
+    let (mut parts, ()) = head.map_err(|error| error.to_string())?.into_parts();
+    parts.headers = request.headers;
+    ensure_token(&mut parts);
+    let origin = LinkOrigin {
+        address: None,
+        is_authenticated: true,
+        accepts_replayed: true,
+        node: None,
+        body_timeout: context.limits().body_timeout,
+    };
+    let connection = Rc::new(Connection::of_link(origin, context.connections.clock()));
+    let mut body = Upload::sized(bytes::Bytes::new(), 0);
+    let response = respond(context, &connection, &parts, &mut body).await;
+    Ok(response.map(LinkBody::of))
 }
 
 /// Begins to answer a request. Each case has a future of its own, so that it holds only what it needs.

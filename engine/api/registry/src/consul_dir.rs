@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     local::{
         CheckDefinition, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE, ServiceDefinition, Status,
+        check_document,
     },
     tokens::{self, TokenKind},
 };
@@ -202,15 +203,25 @@ impl Imported {
         if let Some(args) = set_fields(kind, "ScriptArgs").remove("ScriptArgs") {
             check["Args"] = args;
         }
-        if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
+        // Its default is true, so `false` must not be left out.
+        check["H2PingUseTLS"] = kind["H2PingUseTLS"].clone();
+        let document = if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
             check["Type"] = "maintenance".into();
+            json!({"Check": check})
         } else {
-            CheckDefinition::from_value(&check).map_err(|why| format!("check {id:?}: {why}"))?;
+            let definition = CheckDefinition::from_value(&check).map_err(|why| {
+                let judged = match text(row, "ServiceID") {
+                    "" => "the node".to_owned(),
+                    service => format!("service {service:?}"),
+                };
+                format!("check {id:?}: {why}; without this check, {judged} counts as healthy unless another one fails")
+            })?;
             self.polled
                 .extend(check["TTL"].is_null().then(|| id.clone()));
-        }
+            check_document(&definition)
+        };
         text(row, "Node").clone_into(&mut self.node);
-        self.put(&Place::Check(id.clone()), json!({"Check": check}));
+        self.put(&Place::Check(id.clone()), document);
         self.checks.insert(id);
         Ok(())
     }

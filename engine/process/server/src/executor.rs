@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_agent::{anti_entropy::AntiEntropy, service::Agent, sync::OwnNode};
+use curia_agent::{anti_entropy::AntiEntropy, remote_aliases, service::Agent, sync::OwnNode};
 use curia_cluster::{bootstrap::Own, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, Changes, changes::InForce};
 use curia_consensus::Configuration;
@@ -378,6 +378,9 @@ impl Executor {
             self.service.sync_authorizer(),
         );
         curia_runtime::spawn_local(anti_entropy.run()).detach();
+        let service = self.service.clone();
+        let read = Box::new(move |request| service.read_for_agent(request));
+        curia_runtime::spawn_local(remote_aliases::follow(Rc::clone(&agent), read)).detach();
         self.calls.settle(agent);
     }
 

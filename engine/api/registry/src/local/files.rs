@@ -16,6 +16,9 @@
 //! in `engine/api/registry/golden/agent`. A later format has another version number, and the error for such a
 //! file names it.
 //!
+//! Release 0.8 drops a UDP, H2PING or remote alias check, which would make its service healthy. So the file of such a
+//! check has its definition in `"Definition"`, and in `"Check"` a TTL check that stays critical.
+//!
 //! Only registrations by clients are persisted. Configuration files are applied at each start, before these
 //! files are read, so what clients added to a configured service (a check, maintenance, a status) finds that
 //! service. If both define the same id, the configuration wins and the file is deleted. A file that belongs
@@ -144,7 +147,7 @@ impl Local {
             Place::Check(id) => {
                 let check = self.checks.get(id)?;
                 let kept = check.origin == Origin::Client;
-                kept.then(|| json!({"Version": VERSION, "Check": stored_check(&check.definition)}))?
+                kept.then(|| check_document(&check.definition))?
             }
             Place::Status(id) => {
                 let check = self.checks.get(id)?;
@@ -225,7 +228,7 @@ impl Local {
     }
 
     fn load_check(&mut self, document: &Value, now_ms: u64) -> Result<Option<Place>, FileError> {
-        let check = &document["Check"];
+        let check = document.get("Definition").unwrap_or(&document["Check"]);
         let kind = check["Type"].as_str();
         let check = match kind == Some(CheckKind::Maintenance.name()) {
             true => maintenance_from(check)?,
@@ -281,6 +284,37 @@ impl Local {
         }
         self.set_status(now_ms, id, found.0, found.1);
         Ok(Some(place))
+    }
+}
+
+/// The contents of a check's file.
+pub(crate) fn check_document(check: &CheckDefinition) -> Value {
+    let mut document = json!({"Version": VERSION, "Check": stored_check(check)});
+    if matches!(
+        check.kind,
+        CheckKind::Udp { .. } | CheckKind::H2Ping(_) | CheckKind::RemoteAlias(_)
+    ) {
+        document["Definition"] = document["Check"].take();
+        document["Check"] = stored_check(&critical_substitute(check));
+    }
+    document
+}
+
+/// What release 0.8 registers in place of a check that it cannot run.
+fn critical_substitute(check: &CheckDefinition) -> CheckDefinition {
+    CheckDefinition {
+        notes: format!(
+            "This {} check needs curia 0.9 or later, and stays critical here. Upgrade the agent, or replace the check.",
+            check.kind.name()
+        ),
+        status: Status::Critical,
+        // The shortest TTL also ends a stored or reported status at once.
+        kind: CheckKind::Ttl { ttl_ns: 1 },
+        interval_ns: 0,
+        timeout_ns: 0,
+        // The service must still be registered after the next upgrade.
+        deregister_after_ns: 0,
+        ..check.clone()
     }
 }
 

@@ -373,6 +373,10 @@ impl Local {
 
     pub(super) fn drop_check(&mut self, id: &str) {
         if let Some(check) = self.remove_check(id) {
+            if matches!(check.definition.kind, CheckKind::RemoteAlias(_)) {
+                // So that the agent ends its blocking query.
+                self.generations += 1;
+            }
             self.timers.set(id, check.deadline_ms, None);
             self.touch(Place::Check(id.to_owned()));
             self.dirty.insert(Place::Status(id.to_owned()));

@@ -37,7 +37,7 @@ pub(crate) struct ImportAgent {
     /// The agent's node name, if node_id is in Consul's configuration; by default the host name
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Leaves out what curia cannot register, instead of writing nothing
+    /// Leaves out what curia cannot register, instead of writing nothing. A service without its check counts as healthy
     #[arg(long)]
     skip_invalid: bool,
     #[command(flatten)]
@@ -60,6 +60,11 @@ fn import(flags: &ImportAgent) -> Result<(), String> {
     }
     for why in &imported.invalid {
         note(format_args!("Warning: left out {why}"));
+    }
+    if !imported.invalid.is_empty() {
+        note(format_args!(
+            "Warning: a service without its check counts as healthy; register another check for each one that was left out"
+        ));
     }
     if let Err(CliError(why)) = take_statuses(&mut imported, flags) {
         note(format_args!(

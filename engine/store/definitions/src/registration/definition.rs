@@ -110,6 +110,13 @@ pub enum CheckKind {
     Tcp(Box<TcpCheck>),
     /// It calls gRPC's health service.
     Grpc(Box<GrpcCheck>),
+    /// It sends a datagram.
+    Udp {
+        /// `host:port`.
+        address: String,
+    },
+    /// It connects by TCP, and sends an HTTP/2 PING frame.
+    H2Ping(Box<TcpCheck>),
     /// It runs a program.
     Script {
         /// The program and its arguments; not empty.
@@ -120,6 +127,8 @@ pub enum CheckKind {
         /// Id of that service; empty for the node alone.
         service_id: String,
     },
+    /// It follows a node or an instance in the catalog.
+    RemoteAlias(Box<AliasTarget>),
     /// It stands for maintenance and stays critical.
     Maintenance,
 }
@@ -132,19 +141,30 @@ impl CheckKind {
             Self::Http(_) => "http",
             Self::Tcp(_) => "tcp",
             Self::Grpc(_) => "grpc",
+            Self::Udp { .. } => "udp",
+            Self::H2Ping(_) => "h2ping",
             Self::Script { .. } => "script",
-            Self::Alias { .. } => "alias",
+            Self::Alias { .. } | Self::RemoteAlias(_) => "alias",
             Self::Maintenance => "maintenance",
         }
     }
 }
 
-/// The connection of a TCP check.
+/// The node or instance that an alias check with `AliasNode` follows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AliasTarget {
+    /// The node's name; not empty.
+    pub node: String,
+    /// The id of an instance on that node; empty for the node alone.
+    pub service_id: String,
+}
+
+/// The connection of a TCP or H2PING check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TcpCheck {
     /// `host:port`.
     pub address: String,
-    /// With TLS on it (`TCPUseTLS`).
+    /// With TLS on it (`TCPUseTLS`, `H2PingUseTLS`).
     pub tls: Option<TlsOptions>,
 }
 

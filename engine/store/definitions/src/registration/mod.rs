@@ -19,8 +19,8 @@ mod status;
 pub mod target;
 
 pub use definition::{
-    CheckDefinition, CheckKind, GrpcCheck, HttpCheck, ServiceDefinition, TcpCheck, TlsOptions,
-    Weights,
+    AliasTarget, CheckDefinition, CheckKind, GrpcCheck, HttpCheck, ServiceDefinition, TcpCheck,
+    TlsOptions, Weights,
 };
 pub use error::{AgentError, DecodeError};
 pub use limits::{CHECK_OUTPUT_BYTES, ID_BYTES_MAX, OUTPUT_BYTES_MAX, TAGS_BYTES_MAX, TAGS_MAX};

@@ -89,6 +89,18 @@ fn check_without_id(check: &CheckDefinition) -> Value {
                 write_tls(&mut document, tls);
             }
         }
+        CheckKind::Udp { address } => document["UDP"] = json!(address),
+        CheckKind::H2Ping(check) => {
+            document["H2PING"] = json!(check.address);
+            document["H2PingUseTLS"] = json!(check.tls.is_some());
+            if let Some(tls) = &check.tls {
+                write_tls(&mut document, tls);
+            }
+        }
+        CheckKind::RemoteAlias(target) => {
+            document["AliasNode"] = json!(target.node);
+            document["AliasService"] = json!(target.service_id);
+        }
         CheckKind::Script { args } => document["Args"] = json!(args),
         CheckKind::Alias { service_id } => document["AliasService"] = json!(service_id),
         CheckKind::Maintenance => {}

@@ -84,7 +84,7 @@ fn services_are_refused_in_consuls_words() {
         ),
         (
             json!({"Name": "a", "Check": {"script": "true", "Interval": "1s"}}),
-            "Invalid check: shell script checks are not supported: this agent runs TTL, HTTP, TCP, gRPC, alias and Args checks",
+            "Invalid check: shell script checks are not supported: this agent runs TTL, HTTP, TCP, UDP, gRPC, H2PING, alias and Args checks",
         ),
         (
             json!({"Name": "a", "Connect": {"SidecarService": {}}}),
@@ -133,7 +133,7 @@ fn checks_are_refused_in_consuls_words() {
         ),
         (
             json!({"Name": "a", "GRPC": "x:1", "Args": ["true"], "Interval": "1s"}),
-            "Invalid check: a check has only one of HTTP, TCP, GRPC and Args",
+            "Invalid check: a check has only one of HTTP, TCP, UDP, GRPC, H2PING and Args",
         ),
         (
             json!({"Name": "a", "TTL": "1s", "FailuresBeforeWarning": 2, "FailuresBeforeCritical": 1}),

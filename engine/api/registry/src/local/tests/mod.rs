@@ -1,6 +1,7 @@
 //! Tests of registrations against a simple model across restarts, of golden files and of error texts.
 
 mod definitions;
+mod newer_kinds;
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 

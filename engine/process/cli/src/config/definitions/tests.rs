@@ -155,8 +155,8 @@ fn every_mistake_names_its_place() {
             "service.checks[1]: another check of this service has the id \"x\"",
         ),
         (
-            json!({"service": {"name": "a", "check": {"udp": "a:1", "interval": "1s", "ttl": "1s"}}}),
-            "service.check.udp: curia runs ttl, http, tcp, grpc, args and alias_service checks and no others: \
+            json!({"service": {"name": "a", "check": {"os_service": "a", "interval": "1s", "ttl": "1s"}}}),
+            "service.check.os_service: curia runs ttl, http, tcp, udp, grpc, h2ping, args and alias checks and no others: \
              remove the check, or run it externally and report the result to a ttl check",
         ),
         (
@@ -165,7 +165,7 @@ fn every_mistake_names_its_place() {
         ),
         (
             json!({"check": {"name": "a"}}),
-            "check: TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp, grpc, args and alias_service",
+            "check: TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp, udp, grpc, h2ping, args and alias_service",
         ),
         (
             json!({"check": {"name": "a", "ttl": "10"}}),
@@ -181,7 +181,7 @@ fn every_mistake_names_its_place() {
         ),
         (
             json!({"check": {"name": "a", "tcp": "a:1"}}),
-            "check: Interval must be > 0 for HTTP, TCP, gRPC or script checks",
+            "check: Interval must be > 0 for HTTP, TCP, UDP, gRPC, H2PING or script checks",
         ),
         (
             json!({"check": {"name": "a", "tcp": "a", "interval": "1s"}}),
@@ -193,7 +193,7 @@ fn every_mistake_names_its_place() {
         ),
         (
             json!({"check": {"name": "a", "http": "http://a", "tcp": "a:1", "interval": "1s"}}),
-            "check: a check has exactly one type: give one of ttl, http, tcp, grpc, args and alias_service",
+            "check: a check has exactly one type: give one of ttl, http, tcp, udp, grpc, h2ping, args and alias_service",
         ),
         (
             json!({"check": {"name": "a", "ttl": "1s", "failures_before_warning": 2, "failures_before_critical": 1}}),

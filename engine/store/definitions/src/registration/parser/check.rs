@@ -9,8 +9,8 @@ use http::{HeaderName, HeaderValue, Method};
 use crate::{
     fields::{Fields, is_unset},
     registration::{
-        CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, GrpcCheck, HttpCheck, OUTPUT_BYTES_MAX,
-        Status, TcpCheck, Thresholds, TlsOptions,
+        AliasTarget, CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, GrpcCheck, HttpCheck,
+        OUTPUT_BYTES_MAX, Status, TcpCheck, Thresholds, TlsOptions,
         limits::check_name,
         target::{CheckUrl, UrlError, has_port, redacted},
     },
@@ -22,23 +22,21 @@ const INTERVAL_NS_MIN: u64 = 1_000_000_000;
 /// Services are taken out for being critical no sooner than this, as in Consul.
 const DEREGISTER_NS_MIN: u64 = 60_000_000_000;
 
-/// Fields of a check that mean nothing here, and get a warning in a file. The first does mean something to a
-/// gRPC check.
+/// Fields of a check that mean nothing here, and get a warning in a file. A gRPC check reads the first, and an
+/// H2PING check the last.
 const IGNORED: [&str; 5] = [
     "grpc_use_tls",
     "shell",
-    "h2ping_use_tls",
     "namespace",
     "partition",
+    "h2ping_use_tls",
 ];
 
 /// Types of checks that are not run here, by the fields that ask for them.
-const UNSUPPORTED: [(&str, &str); 6] = [
+const UNSUPPORTED: [(&str, &str); 4] = [
     ("script", "shell script"),
     ("docker_container_id", "docker"),
     ("shell", "shell script"),
-    ("h2ping", "H2PING"),
-    ("udp", "UDP"),
     ("os_service", "OS service"),
 ];
 
@@ -105,9 +103,9 @@ fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
     };
     if let Some((name, kind)) = UNSUPPORTED.into_iter().find(|(name, _)| is_set(*name)) {
         let why = format!(
-            "{kind} checks are not supported: this agent runs TTL, HTTP, TCP, gRPC, alias and Args checks"
+            "{kind} checks are not supported: this agent runs TTL, HTTP, TCP, UDP, gRPC, H2PING, alias and Args checks"
         );
-        let in_file = "curia runs ttl, http, tcp, grpc, args and alias_service checks and no others: \
+        let in_file = "curia runs ttl, http, tcp, udp, grpc, h2ping, args and alias checks and no others: \
                        remove the check, or run it externally and report the result to a ttl check";
         fields.refuse_field(name, &invalid(&why), in_file);
         return None;
@@ -130,6 +128,7 @@ fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
     };
     fields.close(match kind {
         Some((CheckKind::Grpc(_), _)) => &IGNORED[1..],
+        Some((CheckKind::H2Ping(_), _)) => &IGNORED[..IGNORED.len() - 1],
         _ => &IGNORED,
     });
     let (kind, interval_ns) = kind?;
@@ -176,16 +175,17 @@ fn thresholds(fields: &Fields<'_>) -> Thresholds {
 /// What the check does, and its interval in nanoseconds. The rules are those of Consul's `CheckType.Validate`.
 fn kind(fields: &Fields<'_>) -> Option<(CheckKind, u64)> {
     const NOT_BOTH: &str = "Interval and TTL cannot both be specified";
-    const ONE_TYPE: &str =
-        "a check has exactly one type: give one of ttl, http, tcp, grpc, args and alias_service";
-    const ALIAS_NODE: &str =
-        "AliasNode is not supported: a check is an alias of a service of its own agent";
+    const ONE_TYPE: &str = "a check has exactly one type: give one of ttl, http, tcp, udp, grpc, h2ping, args and alias_service";
     let errors = fields.error_count();
     let (ttl_ns, interval_ns) = (fields.duration_ns("ttl"), fields.duration_ns("interval"));
     let (service_id, alias_node) = (fields.text("alias_service"), fields.text("alias_node"));
     let (address, tcp_tls) = (fields.text("tcp"), fields.flag("tcp_use_tls"));
     let target = fields.text("grpc");
     let grpc_tls = !target.is_empty() && fields.flag("grpc_use_tls");
+    let udp_address = text_if_set(fields, "udp");
+    let h2_address = text_if_set(fields, "h2ping");
+    // Unlike the other kinds, H2PING uses TLS by default.
+    let h2_tls = !h2_address.is_empty() && fields.optional_flag("h2ping_use_tls").unwrap_or(true);
     let (args, script_args) = (fields.texts("args"), fields.texts("script_args"));
     let args = if args.is_empty() { script_args } else { args };
     let request = request(fields);
@@ -194,24 +194,41 @@ fn kind(fields: &Fields<'_>) -> Option<(CheckKind, u64)> {
     }
     let (http, tcp) = (!request.url.is_empty(), !address.is_empty());
     let (grpc, script) = (!target.is_empty(), !args.is_empty());
-    let periodic = [http, tcp, grpc, script].iter().filter(|is| **is).count();
+    let udp = !udp_address.is_empty();
+    let h2ping = !h2_address.is_empty();
+    let kinds = [http, tcp, udp, grpc, h2ping, script];
+    let periodic = kinds.iter().filter(|is| **is).count();
     let alias = !service_id.is_empty() || !alias_node.is_empty();
     let (in_request, in_file) = match (periodic > 0, alias) {
         _ if interval_ns > 0 && ttl_ns > 0 => (NOT_BOTH, NOT_BOTH),
         (true, _) if interval_ns == 0 => (
             "Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks",
-            "Interval must be > 0 for HTTP, TCP, gRPC or script checks",
+            "Interval must be > 0 for HTTP, TCP, UDP, gRPC, H2PING or script checks",
         ),
         (true, true) => ("Interval cannot be set for Alias checks", ONE_TYPE),
         (true, false) if http && tcp => ("a check has one of HTTP and TCP, not both", ONE_TYPE),
-        (true, false) if periodic > 1 => {
-            ("a check has only one of HTTP, TCP, GRPC and Args", ONE_TYPE)
-        }
+        (true, false) if periodic > 1 => (
+            "a check has only one of HTTP, TCP, UDP, GRPC, H2PING and Args",
+            ONE_TYPE,
+        ),
         (true, false) => {
             let kind = if http {
                 http_kind(request, fields)
             } else if tcp {
-                tcp_kind(address, tcp_tls.then_some(request.tls), fields)
+                require_port("TCP", &address, fields);
+                let tls = tcp_tls.then_some(request.tls);
+                CheckKind::Tcp(Box::new(TcpCheck { address, tls }))
+            } else if udp {
+                require_port("UDP", &udp_address, fields);
+                CheckKind::Udp {
+                    address: udp_address,
+                }
+            } else if h2ping {
+                require_port("H2PING", &h2_address, fields);
+                CheckKind::H2Ping(Box::new(TcpCheck {
+                    address: h2_address,
+                    tls: h2_tls.then_some(request.tls),
+                }))
             } else if grpc {
                 grpc_kind(target, grpc_tls.then_some(request.tls), fields)
             } else {
@@ -220,11 +237,18 @@ fn kind(fields: &Fields<'_>) -> Option<(CheckKind, u64)> {
             return Some((kind, interval_ns.max(INTERVAL_NS_MIN)));
         }
         (false, true) if ttl_ns > 0 => ("TTL must be not be set for Alias checks", ONE_TYPE),
-        (false, true) if !alias_node.is_empty() => (ALIAS_NODE, ALIAS_NODE),
+        (false, true) if !alias_node.is_empty() => {
+            limit_name(fields, "AliasNode", &alias_node);
+            let target = AliasTarget {
+                node: alias_node,
+                service_id,
+            };
+            return Some((CheckKind::RemoteAlias(Box::new(target)), 0));
+        }
         (false, true) => return Some((CheckKind::Alias { service_id }, 0)),
         (false, false) if ttl_ns == 0 => (
             "TTL must be > 0 for TTL checks",
-            "TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp, grpc, args and alias_service",
+            "TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp, udp, grpc, h2ping, args and alias_service",
         ),
         (false, false) => return Some((CheckKind::Ttl { ttl_ns }, 0)),
     };
@@ -251,15 +275,23 @@ fn request(fields: &Fields<'_>) -> HttpCheck {
     }
 }
 
-fn tcp_kind(address: String, tls: Option<TlsOptions>, fields: &Fields<'_>) -> CheckKind {
-    if !has_port(&address) {
-        let address = quote(&address);
+/// A string, which is also empty for `false`, `0` and `[]`: release 0.8 accepts those for a kind that it lacks.
+fn text_if_set(fields: &Fields<'_>, name: &'static str) -> String {
+    if fields.raw(name).is_none_or(is_unset) {
+        return String::new();
+    }
+    fields.text(name)
+}
+
+/// Refuses an address without a port. `field` is spelt as in a request.
+fn require_port(field: &str, address: &str, fields: &Fields<'_>) {
+    if !has_port(address) {
+        let address = quote(address);
         fields.refuse(
-            &invalid(&format!("TCP {address} is not host:port")),
-            &format!("tcp: {address} is not HOST:PORT"),
+            &invalid(&format!("{field} {address} is not host:port")),
+            &format!("{}: {address} is not HOST:PORT", field.to_lowercase()),
         );
     }
-    CheckKind::Tcp(Box::new(TcpCheck { address, tls }))
 }
 
 fn grpc_kind(target: String, tls: Option<TlsOptions>, fields: &Fields<'_>) -> CheckKind {

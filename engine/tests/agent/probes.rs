@@ -1,0 +1,163 @@
+//! Tests UDP and H2PING checks on real servers.
+
+use std::{
+    fs,
+    io::{self, Read, Write},
+    net::{SocketAddr, TcpListener, UdpSocket},
+    sync::Arc,
+    thread,
+};
+
+use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
+use serde_json::json;
+
+use super::checks::{register, wait_for_result};
+use crate::{
+    cluster::{acl::configured, group::Group},
+    tls_support::{certified, provider},
+};
+
+#[test]
+fn a_udp_check_fails_only_if_its_datagram_is_refused() {
+    let [answering, silent, closed] = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+    let [answers, waits, refuses] =
+        [&answering, &silent, &closed].map(|socket| socket.local_addr().unwrap());
+    // A connected socket keeps its port, and refuses the datagrams of all others.
+    closed.connect(waits).unwrap();
+    thread::spawn(move || {
+        while let Ok((_, peer)) = answering.recv_from(&mut [0]) {
+            answering.send_to(b"hello", peer).unwrap();
+        }
+    });
+    let in_file = json!({"name": "answers", "udp": answers, "interval": "1s", "timeout": "1h"});
+    let mut group = configured(1, &json!({ "check": in_file }));
+    let server = &group[0];
+    assert_eq!(
+        register(server, "waits", json!({"UDP": waits, "Timeout": "100ms"})).0,
+        200
+    );
+    assert_eq!(
+        register(
+            server,
+            "refuses",
+            json!({"UDP": refuses, "Status": "passing"})
+        )
+        .0,
+        200
+    );
+    wait_for_result(
+        server,
+        "answers",
+        "passing",
+        &format!("UDP connect {answers}: Success"),
+    );
+    wait_for_result(server, "waits", "passing", "UDP connect");
+    let output = wait_for_result(server, "refuses", "critical", "read udp 127.0.0.1:");
+    assert!(
+        output.ends_with(&format!("->{refuses}: read: connection refused")),
+        "{output}"
+    );
+
+    group[0].stop();
+    silent.connect(refuses).unwrap();
+    group[0].start();
+    wait_for_result(&group[0], "waits", "critical", "read udp");
+    assert_eq!(
+        group[0].document("/v1/agent/checks").unwrap()["waits"]["Type"],
+        "udp"
+    );
+}
+
+/// Sends its settings, and acknowledges each PING.
+fn serve_pings(mut stream: impl Read + Write) -> io::Result<()> {
+    let mut preface = [0; 24];
+    stream.read_exact(&mut preface)?;
+    if !preface.starts_with(b"PRI * HTTP/2.0") {
+        return Ok(());
+    }
+    stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])?;
+    loop {
+        let mut header = [0; 9];
+        stream.read_exact(&mut header)?;
+        let mut payload = vec![0; header[2].into()];
+        stream.read_exact(&mut payload)?;
+        if header[3] == 6 {
+            header[4] = 1;
+            stream.write_all(&[&header[..], &payload].concat())?;
+        }
+    }
+}
+
+fn ping_service(tls: Option<Arc<ServerConfig>>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let session = tls
+                .clone()
+                .map(|config| ServerConnection::new(config).unwrap());
+            thread::spawn(move || match session {
+                Some(session) => serve_pings(StreamOwned::new(session, socket)),
+                None => serve_pings(socket),
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn an_h2ping_check_passes_if_its_ping_is_acknowledged() {
+    let (authority, key, certificate) = certified("api.test");
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key.into())
+        .unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let secure = ping_service(Some(Arc::new(config)));
+    let plain = ping_service(None);
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut group = Group::new(1, &[]);
+    let roots = group.home().join("roots.pem");
+    fs::write(&roots, authority).unwrap();
+    let trust = ("SSL_CERT_FILE".into(), roots.display().to_string());
+    group[0].env.push(trust);
+    group.start_all();
+    group.wait_for_leader();
+    let server = &group[0];
+
+    let success = ("passing", "HTTP2 ping was successful");
+    let not_dialled = ("critical", "Failed to dial to 127.0.0.1:");
+    let cases = [
+        (json!({"H2PING": plain, "H2PingUseTLS": false}), success),
+        (
+            json!({"H2PING": secure, "TLSServerName": "api.test"}),
+            success,
+        ),
+        (json!({"H2PING": secure, "TLSSkipVerify": true}), success),
+        (
+            json!({"H2PING": secure, "TLSServerName": "other.test"}),
+            not_dialled,
+        ),
+        (json!({ "H2PING": plain }), not_dialled),
+        (
+            json!({"H2PING": server.http_address(), "H2PingUseTLS": false}),
+            ("critical", "HTTP2 ping failed: "),
+        ),
+        (
+            json!({"H2PING": silent.local_addr().unwrap(), "H2PingUseTLS": false, "Timeout": "100ms"}),
+            ("critical", "HTTP2 ping failed: context deadline exceeded"),
+        ),
+    ];
+    for (number, (definition, _)) in cases.iter().enumerate() {
+        assert_eq!(
+            register(server, &number.to_string(), definition.clone()).0,
+            200
+        );
+    }
+    for (number, (_, (status, output))) in cases.iter().enumerate() {
+        wait_for_result(server, &number.to_string(), status, output);
+    }
+}
