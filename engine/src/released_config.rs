@@ -205,7 +205,11 @@ macro_rules! convert_agent {
 }
 
 impl From<own::AgentConfig> for AgentConfig {
-    fn from(own: own::AgentConfig) -> Self {
+    fn from(mut own: own::AgentConfig) -> Self {
+        for (tag, address) in &own.advertised_by_version {
+            own.tagged_addresses
+                .insert((*tag).to_owned(), address.to_string());
+        }
         let security = convert!(own.security => SecurityOptions {
             https_addresses, settings, declines_key;
             audit: own.audit.map(AuditOptions::from)
@@ -243,6 +247,7 @@ impl From<AgentConfig> for own::AgentConfig {
         convert_agent!(released => Self {
             is_client: membership.is_client,
             is_advertise_derived: is_advertise_derived,
+            advertised_by_version: BTreeMap::new(),
             dev_data_dir: None,
             ignored_settings: Vec::new(),
             dns_chosen: dns_chosen,
@@ -266,7 +271,8 @@ impl From<AgentConfig> for own::AgentConfig {
             dns: released.http_rules.dns,
             http_rules: convert!(released.http_rules => own::http_rules::HttpRules {
                 response_headers, block_endpoints, allow_write_http_from, ui;
-                discovery_max_stale: None
+                discovery_max_stale: None, ui_path: None, header_bytes_max: None, ignores_cached: false,
+                refuses_coordinates: false
             }),
             services: released.services.into_iter().map(own_service).collect(),
             checks: released.checks.into_iter().map(own_check).collect(),

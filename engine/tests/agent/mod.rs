@@ -3,6 +3,7 @@
 mod check_log;
 mod checks;
 mod child_processes;
+mod consul_keys;
 mod journal;
 mod kernels;
 mod life_cycle;

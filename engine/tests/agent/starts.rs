@@ -439,14 +439,14 @@ fn validate_says_valid_or_all_that_is_wrong() {
     let good = write(
         dir.path(),
         "good.hcl",
-        "data_dir = \"/nonexistent\"\nserver = true\nbind_addr = \"127.0.0.1\"\nui_dir = \"x\"\nservice {\n  name = \"web\"\n}\n",
+        "data_dir = \"/nonexistent\"\nserver = true\nbind_addr = \"127.0.0.1\"\nlicense_path = \"x\"\nservice {\n  name = \"web\"\n}\n",
     );
     let good = good.to_str().unwrap();
     let (code, out, error) = code_and_output(&curia(&["validate", good]));
     assert_eq!((code, &*out), (Some(0), "Configuration is valid!\n"));
     assert_eq!(
         error,
-        format!("{good}: ui_dir: has no effect on a curia agent\n")
+        format!("{good}: license_path: has no effect on a curia agent\n")
     );
     let (code, out, error) = code_and_output(&curia(&["validate", "-quiet", good]));
     assert_eq!((code, &*out, &*error), (Some(0), "", ""));

@@ -73,6 +73,7 @@ impl AgentConfig {
             is_advertise_derived: _,
             wan_advertise,
             tagged_addresses,
+            advertised_by_version,
             http_addresses,
             unix_sockets,
             data_dir,
@@ -129,6 +130,10 @@ impl AgentConfig {
         changes.restart("ports.serf_lan", self.gossip_port != gossip_port);
         changes.restart("advertise_addr", self.server_advertise != server_advertise);
         changes.restart("advertise_addr_wan", self.wan_advertise != wan_advertise);
+        changes.restart(
+            "advertise_addr_ipv4, advertise_addr_ipv6, advertise_addr_wan_ipv4, advertise_addr_wan_ipv6",
+            self.advertised_by_version != advertised_by_version,
+        );
         changes.restart(
             "tagged_addresses",
             self.tagged_addresses != tagged_addresses,
@@ -190,8 +195,17 @@ impl AgentConfig {
         );
         self.raft = compaction;
         changes.applied("log_level", self.log_level != log_level);
-        // Those that are no keys of `limits`.
         let old = self.http;
+        let with_old_timeouts = HttpLimits {
+            header_timeout: old.header_timeout,
+            body_timeout: old.body_timeout,
+            write_timeout: old.write_timeout,
+            idle_timeout: old.idle_timeout,
+            ..http
+        };
+        changes.restart("http_config.*_timeout", http != with_old_timeouts);
+        let http = with_old_timeouts;
+        // Those that are no keys of `limits`.
         let others = HttpLimits {
             session_ttl_min: old.session_ttl_min,
             wait_ms_default: old.wait_ms_default,
@@ -208,8 +222,17 @@ impl AgentConfig {
             old.wait_ms_default != http.wait_ms_default,
         );
         changes.applied("max_query_time", old.wait_ms_max != http.wait_ms_max);
-        changes.applied("ui_config", self.http_rules.ui != http_rules.ui);
+        changes.applied(
+            "ui_config",
+            self.http_rules.ui != http_rules.ui || self.http_rules.ui_path != http_rules.ui_path,
+        );
         self.http_rules.ui = http_rules.ui;
+        self.http_rules.ui_path.clone_from(&http_rules.ui_path);
+        changes.applied(
+            "disable_coordinates",
+            self.http_rules.refuses_coordinates != http_rules.refuses_coordinates,
+        );
+        self.http_rules.refuses_coordinates = http_rules.refuses_coordinates;
         changes.applied(
             "discovery_max_stale",
             self.http_rules.discovery_max_stale != http_rules.discovery_max_stale,

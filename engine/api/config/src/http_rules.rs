@@ -4,7 +4,9 @@ use std::{net::IpAddr, time::Duration};
 
 use http::{HeaderName, HeaderValue, Method};
 
-/// `http_config`, `ui_config` and `discovery_max_stale`.
+use crate::http_limits::HEADER_BYTES_MAX;
+
+/// `http_config`, `ui_config`, `discovery_max_stale` and `disable_coordinates`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpRules {
     /// `response_headers`.
@@ -15,8 +17,28 @@ pub struct HttpRules {
     pub allow_write_http_from: Vec<Network>,
     /// `ui_config.enabled`: whether `/ui/` serves the dashboard.
     pub ui: bool,
+    /// `ui_config.content_path` without its outer slashes, if it is not `/ui/`.
+    pub ui_path: Option<String>,
+    /// The limit that `max_header_bytes` sets for the request line and headers, bytes.
+    pub header_bytes_max: Option<usize>,
+    /// `use_cache = false`: `?cached` has no effect.
+    pub ignores_cached: bool,
+    /// `disable_coordinates`: `/v1/coordinate/` answers `401`.
+    pub refuses_coordinates: bool,
     /// `discovery_max_stale`: the `?max_stale` of catalog and health reads that choose no mode; not 0.
     pub discovery_max_stale: Option<Duration>,
+}
+
+impl HttpRules {
+    /// Where the dashboard is served, without the outer slashes.
+    pub fn ui_path(&self) -> &str {
+        self.ui_path.as_deref().unwrap_or("ui")
+    }
+
+    /// Longest request line with its headers, bytes.
+    pub fn header_bytes_max(&self) -> usize {
+        self.header_bytes_max.unwrap_or(HEADER_BYTES_MAX)
+    }
 }
 
 /// Checks a request against `rules` before anything is parsed. The error is the text of a 403.

@@ -188,6 +188,8 @@ pub struct AgentConfig {
     pub wan_advertise: Option<IpAddr>,
     /// `tagged_addresses`: further ones that it shows, by their names.
     pub tagged_addresses: BTreeMap<String, String>,
+    /// `advertise_addr_ipv6` and the like, by the tagged address that each sets, such as `lan_ipv6`.
+    pub advertised_by_version: BTreeMap<&'static str, IpAddr>,
     /// `-client`, `-http-port`, `addresses.http`: where to listen for HTTP, each once; empty with
     /// `-http-port=-1` unless there is a socket of the file system.
     pub http_addresses: Vec<HttpAddress>,
@@ -285,7 +287,10 @@ impl AgentConfig {
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        Some(format!("{scheme}://{address}/ui/"))
+        Some(format!(
+            "{scheme}://{address}/{}/",
+            self.http_rules.ui_path()
+        ))
     }
 
     /// Whether there is a port for servers and native clients.

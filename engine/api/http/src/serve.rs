@@ -296,18 +296,22 @@ pub(crate) async fn reply_to<G: Gateway>(
     let begun = Instant::now();
     // An unread body would hide from a blocking query that its client has gone.
     let mut keeps_alive = parts.method != Method::GET || drain(body, connection).await;
-    let route = path::parse_target(&parts.method, &parts.uri);
+    let rules = context.rules.borrow().clone();
+    let mut route = path::parse_target(&parts.method, &parts.uri);
+    if let Some(ui_path) = &rules.ui_path {
+        route = ui::relocate(route, parts.uri.path(), ui_path);
+    }
     let class = Class::of(&parts.method, &route, parts.uri.query());
     pacing::set_account(Some(context.account_of_http(connection, parts)));
     pacing::enter(class.work).await;
-    let rules = context.rules.borrow().clone();
     let (mut reply, finished) = 'answered: {
         let served = routes::place_of(&route);
-        // Over a link, the agent that received the request has applied its own setting.
-        let stale = (rules
-            .discovery_max_stale
-            .filter(|_| connection.origin().is_none()))
-        .and_then(|limit| discovery::with_max_stale(parts, &route, limit));
+        // Over a link, the agent that received the request has applied its own settings.
+        let rewritten = if connection.origin().is_none() {
+            discovery::apply_rules(parts, &route, &rules)
+        } else {
+            None
+        };
         let request = {
             let incoming = Incoming {
                 form: Form::Http(parts),
@@ -322,7 +326,7 @@ pub(crate) async fn reply_to<G: Gateway>(
                 Ok(admitted) => Request {
                     context,
                     connection,
-                    parts: stale.as_deref().unwrap_or(parts),
+                    parts: rewritten.as_deref().unwrap_or(parts),
                     admitted,
                 },
                 Err(Refusal { error, finished }) => {
@@ -400,6 +404,13 @@ async fn answer<G: Gateway>(
     if let Some(reply) = not_allowed(method, allowed) {
         return Ok(reply);
     }
+    if matches!(route, Route::Family(Family::Coordinate, _))
+        && context.rules.borrow().refuses_coordinates
+        && request.connection.origin().is_none()
+    {
+        let why = "Coordinate support disabled";
+        return Err(HttpError::new(StatusCode::UNAUTHORIZED, why));
+    }
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
         && served.is_some_and(|at| ROUTES[at].methods.contains(method))
@@ -436,9 +447,9 @@ fn other_routes<'a, G: Gateway>(
         }
         Route::Fixed(endpoint) => Box::pin(fixed(request, body, endpoint)),
         route => Box::pin(std::future::ready(match route {
-            Route::Ui(rest) => ui::answer(context.rules.borrow().ui, &rest, &parts.headers),
+            Route::Ui(rest) => ui::answer(&context.rules.borrow(), &rest, &parts.headers),
             Route::Root if context.rules.borrow().ui && ui::is_from_browser(&parts.headers) => {
-                Ok(ui::redirect())
+                Ok(ui::redirect(context.rules.borrow().ui_path()))
             }
             route => other(&parts.method, route, &parts.uri),
         })),

@@ -360,6 +360,10 @@ impl Executor {
         let mut own = OwnNode::new(id, &config.node_name, &address, &config.datacenter);
         own.set_meta(&config.node_meta);
         own.set_addresses(config.wan_advertise, &config.tagged_addresses);
+        for (tag, address) in &config.advertised_by_version {
+            let tagged = &mut own.node.tagged_addresses;
+            tagged.insert((*tag).to_owned(), address.to_string());
+        }
         let router = self.router.clone();
         let broadcast_event = Box::new(move |event: &UserEvent| {
             let mut frame = dial::frame(FrameKind::Event, Bytes::new());

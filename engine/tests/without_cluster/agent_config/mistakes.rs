@@ -315,7 +315,7 @@ fn mistakes_in_files_name_file_and_key() {
 fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let dir = TempDir::new().unwrap();
     let text = r#"{
-        "ui_config": {"enabled": true, "content_path": "/consul/"},
+        "ui_config": {"enabled": true, "metrics_provider": "prometheus"},
         "telemetry": {"statsite_address": "127.0.0.1:8125"},
         "acl": {"enabled": false, "policy_ttl": "1s"},
         "verify_incoming": false,
@@ -328,7 +328,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
         "acl.policy_ttl",
         "connect",
         "telemetry.statsite_address",
-        "ui_config.content_path",
+        "ui_config.metrics_provider",
     ]
     .iter()
     .map(|key| format!("{path}: {key}: has no effect on a curia agent"))

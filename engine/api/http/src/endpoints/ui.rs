@@ -3,42 +3,74 @@
 //! They hold no data and need no token. Redirects are relative, so that a proxy may add a path prefix.
 
 use bytes::Bytes;
+use curia_config::http_rules::HttpRules;
 use curia_gateway::RowStream;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     error::HttpError,
+    request::path::Route,
     response::reply::{Content, Reply},
 };
 
-/// Answers a GET of `/ui` followed by `rest`, which is empty or begins with a slash.
+/// How the dashboard's script reaches the API from a path of one segment.
+const API_FROM_DASHBOARD: &str = "`../v1/";
+
+/// The route of `path` at an agent whose dashboard is at `/<ui_path>/` instead of `/ui/`.
+pub(crate) fn relocate<'p>(route: Route<'p>, path: &str, ui_path: &str) -> Route<'p> {
+    if !matches!(route, Route::Ui(_) | Route::Unknown { v1: false }) {
+        return route;
+    }
+    let rest = path
+        .strip_prefix('/')
+        .and_then(|path| path.strip_prefix(ui_path));
+    match rest {
+        Some(rest) if rest.is_empty() || rest.starts_with('/') => Route::Ui(rest.to_owned()),
+        _ => Route::Unknown { v1: false },
+    }
+}
+
+/// A file of the dashboard at `/<ui_path>/`, whose relative URL of the API must leave each segment of that path.
+fn contents(bytes: &'static [u8], ui_path: &str) -> Bytes {
+    let depth = ui_path.split('/').count();
+    match std::str::from_utf8(bytes) {
+        Ok(text) if depth > 1 => {
+            let api = format!("`{}v1/", "../".repeat(depth));
+            text.replace(API_FROM_DASHBOARD, &api).into()
+        }
+        _ => Bytes::from_static(bytes),
+    }
+}
+
+/// Answers a GET of the dashboard's path followed by `rest`, which is empty or begins with a slash.
 pub(crate) fn answer<R: RowStream>(
-    is_enabled: bool,
+    rules: &HttpRules,
     rest: &str,
     headers: &HeaderMap,
 ) -> Result<Reply<R>, HttpError> {
-    let not_found = |text: &'static str| HttpError::new(StatusCode::NOT_FOUND, text);
-    if !is_enabled {
-        return Err(not_found(
+    let ui_path = rules.ui_path();
+    if !rules.ui {
+        return Err(HttpError::new(
+            StatusCode::NOT_FOUND,
             "The dashboard is disabled on this agent: start it with -ui, or set ui_config.enabled = true \
              and reload\n",
         ));
     }
     let Some(path) = rest.strip_prefix('/') else {
-        return Ok(redirect());
+        return Ok(redirect(ui_path.rsplit('/').next().unwrap_or(ui_path)));
     };
-    let asset = curia_ui::asset(path)
-        .ok_or_else(|| not_found("The dashboard has no such file: open /ui/\n"))?;
+    let asset = curia_ui::asset(path).ok_or_else(|| {
+        let why = format!("The dashboard has no such file: open /{ui_path}/\n");
+        HttpError::new(StatusCode::NOT_FOUND, why)
+    })?;
+    let contents = contents(asset.bytes, ui_path);
     // Weak, because the body may be compressed.
-    let etag = HeaderValue::try_from(format!("W/\"{:016x}\"", xxh3_64(asset.bytes)))
+    let etag = HeaderValue::try_from(format!("W/\"{:016x}\"", xxh3_64(&contents)))
         .expect("hexadecimal digits are header text");
     let mut reply = match headers.get(header::IF_NONE_MATCH) == Some(&etag) {
         true => Reply::new(StatusCode::NOT_MODIFIED, Content::Empty),
-        false => Reply::new(
-            StatusCode::OK,
-            Content::Whole(Bytes::from_static(asset.bytes)),
-        ),
+        false => Reply::new(StatusCode::OK, Content::Whole(contents)),
     };
     for (name, value) in [
         (header::CONTENT_TYPE, asset.content_type),
@@ -62,8 +94,9 @@ pub(crate) fn is_from_browser(headers: &HeaderMap) -> bool {
     accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
 }
 
-/// Redirects `/` or `/ui` to the dashboard. Not permanently, because the dashboard may be disabled later.
-pub(crate) fn redirect<R: RowStream>() -> Reply<R> {
-    let location = HeaderValue::from_static("ui/");
+/// Redirects to the dashboard at the relative `path`. Not permanently, because the dashboard may be disabled later.
+pub(crate) fn redirect<R: RowStream>(path: &str) -> Reply<R> {
+    let location = HeaderValue::try_from(format!("{path}/"))
+        .expect("the configuration allows only ASCII words");
     Reply::new(StatusCode::FOUND, Content::Empty).header(header::LOCATION, location)
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_config::http_limits::HttpLimits;
+use curia_config::http_limits::{HEADER_BYTES_MAX, HttpLimits};
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{
     Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
@@ -66,6 +66,10 @@ const FORWARDED_HEADERS: [&str; 7] = [
     "x-consul-partition",
     "x-forwarded-for",
 ];
+
+/// Longest target with the forwarded headers, bytes. `http_config.max_header_bytes` can admit more, which would exceed
+/// the header list of a link, and could close it.
+const FORWARDED_HEAD_BYTES_MAX: usize = 3 * HEADER_BYTES_MAX;
 
 /// The servers to which requests are forwarded.
 pub(crate) struct Destination {
@@ -180,6 +184,20 @@ fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
     }
 }
 
+fn check_head_length(request: &LinkRequest) -> Result<(), HttpError> {
+    let header_bytes: usize = request.headers.values().map(HeaderValue::len).sum();
+    if request.target.len() + header_bytes <= FORWARDED_HEAD_BYTES_MAX {
+        return Ok(());
+    }
+    let why = format!(
+        "Request header too large to forward: its path, query, token and API headers may have {FORWARDED_HEAD_BYTES_MAX} bytes"
+    );
+    Err(HttpError::new(
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+        why,
+    ))
+}
+
 /// One forwarded request.
 struct Relay<'r> {
     info: &'r ServerInfo,
@@ -231,6 +249,7 @@ impl Relay<'_> {
         let params = Params::parse(parts.uri.query())?.within(&context.limits());
         let route = path::parse_target(&parts.method, &parts.uri);
         let mut request = self.request(parts, &params, &route);
+        check_head_length(&request)?;
 
         let kind = Kind::of(&route, request.is_read, &params, &context.limits());
         match kind {

@@ -1,10 +1,11 @@
-//! Applies `discovery_max_stale` to a read of the catalog or of health. Consul: `parseConsistency`.
+//! Applies `discovery_max_stale` and `http_config.use_cache` to a read. Consul: `parseConsistency`.
 //!
-//! The agent that receives the request adds `?max_stale` to it, so the limit also reaches the servers of a client
-//! agent and of another datacenter.
+//! The agent that receives the request adds `?max_stale` to it or removes `?cached`, so the setting also reaches the
+//! servers of a client agent and of another datacenter.
 
 use std::time::Duration;
 
+use curia_config::http_rules::HttpRules;
 use http::{Method, Uri, request::Parts};
 use wire::ReadMode;
 
@@ -13,12 +14,34 @@ use super::{
     path::{Family, Route},
 };
 
-/// The head with `?max_stale`; `None` if the request is no such read, chooses its own mode or is malformed.
-pub(crate) fn with_max_stale(
+/// The head as `rules` change it; `None` if they do not.
+#[inline]
+pub(crate) fn apply_rules(
     parts: &Parts,
     route: &Route<'_>,
-    max_stale: Duration,
+    rules: &HttpRules,
 ) -> Option<Box<Parts>> {
+    if rules.ignores_cached
+        && let Some(head) = without_cached(parts)
+    {
+        return Some(head);
+    }
+    with_max_stale(parts, route, rules.discovery_max_stale?)
+}
+
+/// The head without `?cached`; `None` if it has none or is malformed.
+fn without_cached(parts: &Parts) -> Option<Box<Parts>> {
+    let query = parts.uri.query()?;
+    let is_cached = |query: &str| Params::parse(Some(query)).is_ok_and(|params| params.cached);
+    if !is_cached(query) {
+        return None;
+    }
+    let kept: Vec<&str> = query.split('&').filter(|pair| !is_cached(pair)).collect();
+    with_target(parts, &format!("{}?{}", parts.uri.path(), kept.join("&")))
+}
+
+/// The head with `?max_stale`; `None` if the request is no such read, chooses its own mode or is malformed.
+fn with_max_stale(parts: &Parts, route: &Route<'_>, max_stale: Duration) -> Option<Box<Parts>> {
     if parts.method != Method::GET
         || !matches!(route, Route::Family(Family::Catalog | Family::Health, _))
     {
@@ -34,6 +57,10 @@ pub(crate) fn with_max_stale(
     // It comes first, so that it overrides a `max_stale` that is empty or 0.
     let mut target = format!("{}?max_stale={}ns", parts.uri.path(), max_stale.as_nanos());
     target.extend(parts.uri.query().into_iter().flat_map(|query| ["&", query]));
+    with_target(parts, &target)
+}
+
+fn with_target(parts: &Parts, target: &str) -> Option<Box<Parts>> {
     let mut uri = parts.uri.clone().into_parts();
     uri.path_and_query = Some(target.parse().ok()?);
     let mut head = Box::new(parts.clone());

@@ -214,6 +214,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
             .map("tagged_addresses")
             .map(|(tag, address)| (tag.clone(), address.value.clone()))
             .collect(),
+        advertised_by_version: super::by_ip_version::advertised(layer, &mut out.warnings),
         http_addresses,
         unix_sockets: out.or(unix_sockets(layer), Default::default()),
         data_dir: out.or(data_dir, DataDir::Temporary),
@@ -539,7 +540,7 @@ fn limits(layer: &Layer, out: &mut Findings) -> HttpLimits {
         wait_ms_default: wait_ms(layer, "default_query_time", WAIT_MS_DEFAULT, out),
         wait_ms_max: wait_ms(layer, "max_query_time", WAIT_MS_MAX, out),
         session_ttl_min: out.or(session_ttl_min(layer), SESSION_TTL_MIN),
-        ..HttpLimits::default()
+        ..super::http_options::timeouts(layer, &mut out.warnings)
     }
 }
 

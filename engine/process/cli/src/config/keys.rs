@@ -35,7 +35,7 @@ pub(super) enum Kind {
     Object,
     /// The old name of a key.
     Old(&'static str),
-    /// Consul's, and harmless without effect.
+    /// Consul's, without effect. No answer of a route that curia serves may depend on it.
     Ignored,
     /// Consul's, without effect, and reported by `curia status` where that matters.
     Unsupported(Missing),
@@ -43,15 +43,25 @@ pub(super) enum Kind {
     Protection,
 }
 
-/// A feature of Consul that protects a cluster, or keeps it available or monitored, and that curia lacks.
+/// A feature of Consul that changes answers, protects a cluster, or keeps it available or monitored, and that curia lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
     AddressFilter,
     AddressTranslation,
+    CheckServerName,
+    HostMetrics,
+    HostNodeId,
+    ManagedService,
     MeshGateways,
     MetricsSink,
+    Namespaces,
+    OwnDashboard,
+    OwnReconnectTimeout,
     Partitions,
     RateLimit,
+    RemoteExec,
+    Segments,
+    UnprintablePaths,
 }
 
 use Kind::{
@@ -118,6 +128,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("bind_addr", Text),
     ("advertise_addr", Text),
     ("advertise_addr_wan", Text),
+    ("advertise_addr_ipv4", Text),
+    ("advertise_addr_ipv6", Text),
+    ("advertise_addr_wan_ipv4", Text),
+    ("advertise_addr_wan_ipv6", Text),
     ("tagged_addresses", TextMap),
     ("client_addr", Text),
     ("addresses", Object),
@@ -196,17 +210,18 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("default_query_time", Duration),
     ("max_query_time", Duration),
     ("discovery_max_stale", Duration),
+    ("disable_coordinates", Flag),
     // HTTP.
     ("http_config", Object),
     ("http_config.allow_write_http_from", Texts),
     ("http_config.block_endpoints", Texts),
     ("http_config.response_headers", TextMap),
-    ("http_config.max_header_bytes", Ignored),
-    ("http_config.use_cache", Ignored),
-    ("http_config.idle_timeout", Ignored),
-    ("http_config.read_header_timeout", Ignored),
-    ("http_config.read_timeout", Ignored),
-    ("http_config.write_timeout", Ignored),
+    ("http_config.max_header_bytes", Number),
+    ("http_config.use_cache", Flag),
+    ("http_config.idle_timeout", Duration),
+    ("http_config.read_header_timeout", Duration),
+    ("http_config.read_timeout", Duration),
+    ("http_config.write_timeout", Duration),
     (
         "http_api_response_headers",
         Old("http_config.response_headers"),
@@ -214,15 +229,16 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     // The dashboard.
     ("ui_config", Object),
     ("ui_config.enabled", Flag),
-    ("ui_config.content_path", Ignored),
+    ("ui_config.content_path", Text),
     ("ui_config.dashboard_url_templates", Ignored),
-    ("ui_config.dir", Ignored),
+    ("ui_config.dir", Unsupported(Missing::OwnDashboard)),
     ("ui_config.hcp_enabled", Ignored),
     ("ui_config.metrics_provider", Ignored),
     ("ui_config.metrics_provider_files", Ignored),
     ("ui_config.metrics_provider_options_json", Ignored),
     ("ui_config.metrics_proxy", Ignored),
     ("ui", Old("ui_config.enabled")),
+    ("ui_content_path", Old("ui_config.content_path")),
     // DNS.
     ("domain", Text),
     ("alt_domain", Text),
@@ -238,7 +254,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("dns_config.max_stale", Duration),
     ("dns_config.node_ttl", Duration),
     ("dns_config.only_passing", Flag),
-    ("dns_config.prefer_namespace", Ignored),
+    (
+        "dns_config.prefer_namespace",
+        Unsupported(Missing::Namespaces),
+    ),
     ("dns_config.recursor_strategy", Text),
     ("dns_config.recursor_timeout", Duration),
     ("dns_config.service_ttl", TextMap),
@@ -276,7 +295,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("acl.enable_token_persistence", Flag),
     ("acl.enable_token_replication", Flag),
     ("acl.disabled_ttl", Ignored),
-    ("acl.msp_disable_bootstrap", Ignored),
+    (
+        "acl.msp_disable_bootstrap",
+        Unsupported(Missing::ManagedService),
+    ),
     ("acl.tokens", Object),
     ("acl.tokens.initial_management", Text),
     ("acl.tokens.master", Old("acl.tokens.initial_management")),
@@ -287,7 +309,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("acl.tokens.replication", Text),
     ("acl.tokens.config_file_service_registration", Text),
     ("acl.tokens.dns", Text),
-    ("acl.tokens.managed_service_provider", Ignored),
+    (
+        "acl.tokens.managed_service_provider",
+        Unsupported(Missing::ManagedService),
+    ),
     ("acl_datacenter", Text),
     ("acl_default_policy", Old("acl.default_policy")),
     ("acl_down_policy", Old("acl.down_policy")),
@@ -337,7 +362,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("telemetry.disable_per_tenancy_usage_metrics", Ignored),
     ("telemetry.dogstatsd_addr", Text),
     ("telemetry.dogstatsd_tags", Texts),
-    ("telemetry.enable_host_metrics", Ignored),
+    (
+        "telemetry.enable_host_metrics",
+        Unsupported(Missing::HostMetrics),
+    ),
     ("telemetry.retry_failed_connection", Ignored),
     ("telemetry.statsd_address", Text),
     (
@@ -400,12 +428,11 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("auto_encrypt.dns_san", Texts),
     ("auto_encrypt.ip_san", Texts),
     // What curia has not.
-    ("advertise_addr_ipv4", Ignored),
-    ("advertise_addr_ipv6", Ignored),
-    ("advertise_addr_wan_ipv4", Ignored),
-    ("advertise_addr_wan_ipv6", Ignored),
     ("advertise_addrs", Ignored),
-    ("advertise_reconnect_timeout", Ignored),
+    (
+        "advertise_reconnect_timeout",
+        Unsupported(Missing::OwnReconnectTimeout),
+    ),
     ("ae_interval", Ignored),
     ("atlas_acl_token", Ignored),
     ("atlas_endpoint", Ignored),
@@ -421,12 +448,14 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("consul", Ignored),
     ("default_intention_policy", Ignored),
     ("disable_anonymous_signature", Ignored),
-    ("disable_coordinates", Ignored),
-    ("disable_host_node_id", Ignored),
-    ("disable_http_unprintable_char_filter", Ignored),
+    ("disable_host_node_id", Unsupported(Missing::HostNodeId)),
+    (
+        "disable_http_unprintable_char_filter",
+        Unsupported(Missing::UnprintablePaths),
+    ),
     ("disable_keyring_file", Ignored),
     ("disable_kv_key_validation", Ignored),
-    ("disable_remote_exec", Ignored),
+    ("disable_remote_exec", Unsupported(Missing::RemoteExec)),
     ("disable_update_check", Ignored),
     ("enable_central_service_config", Ignored),
     ("enable_debug", Ignored),
@@ -454,10 +483,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("retry_max_wan", Ignored),
     ("revision", Ignored),
     ("rpc", Ignored),
-    ("segment", Ignored),
+    ("segment", Unsupported(Missing::Segments)),
     ("segment_limit", Ignored),
     ("segment_name_limit", Ignored),
-    ("segments", Ignored),
+    ("segments", Unsupported(Missing::Segments)),
     ("serf_lan", Ignored),
     (
         "serf_lan_allowed_cidrs",
@@ -470,7 +499,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
         Unsupported(Missing::AddressFilter),
     ),
     ("serf_wan_bind", Ignored),
-    ("server_name", Ignored),
+    ("server_name", Unsupported(Missing::CheckServerName)),
     ("server_rejoin_age_max", Ignored),
     ("snapshot_agent", Ignored),
     ("sync_coordinate_interval_min", Ignored),
@@ -480,8 +509,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
         "translate_wan_addrs",
         Unsupported(Missing::AddressTranslation),
     ),
-    ("ui_content_path", Ignored),
-    ("ui_dir", Ignored),
+    ("ui_dir", Unsupported(Missing::OwnDashboard)),
     ("use_streaming_backend", Ignored),
     ("version", Ignored),
     ("version_metadata", Ignored),
@@ -492,6 +520,17 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 /// Keys for which a value of the wrong type is a warning. Release 0.1 accepts any value for them, and its
 /// configuration files must keep working.
 pub(super) const LENIENT: &[&str] = &[
+    "advertise_addr_ipv4",
+    "advertise_addr_ipv6",
+    "advertise_addr_wan_ipv4",
+    "advertise_addr_wan_ipv6",
+    "disable_coordinates",
+    "http_config.idle_timeout",
+    "http_config.max_header_bytes",
+    "http_config.read_header_timeout",
+    "http_config.read_timeout",
+    "http_config.use_cache",
+    "http_config.write_timeout",
     "auto_reload_config",
     "discovery_max_stale",
     "enable_syslog",
@@ -515,6 +554,7 @@ pub(super) const LENIENT: &[&str] = &[
     "retry_join_wan",
     "skip_leave_on_interrupt",
     "ui_config",
+    "ui_config.content_path",
     "ui_config.enabled",
 ];
 
@@ -561,6 +601,13 @@ mod tests {
         for (key, kind) in KEYS {
             match kind {
                 Ignored => assert_eq!(reported(key, "7"), [""; 0], "{key}"),
+                Unsupported(Missing::HostNodeId | Missing::RemoteExec) => {
+                    assert_eq!(reported(key, "false"), [*key]);
+                    assert_eq!(reported(key, "true"), [""; 0], "{key}");
+                }
+                Unsupported(Missing::CheckServerName) => {
+                    assert_eq!(reported(key, "a"), [""; 0], "{key}");
+                }
                 Unsupported(_) => {
                     assert_eq!(reported(key, "7"), [*key]);
                     assert_eq!(reported(key, "false"), [""; 0], "{key}");

@@ -11,6 +11,8 @@
 //!   addresses      addresses to listen on and to join
 //!     templates      address templates
 //!     interfaces     this machine's addresses
+//!   by_ip_version  advertise_addr_ipv6, …
+//!   http_options   the dashboard's path, and the header limit and timeouts of HTTP
 //!   membership     read_replica, leave_on_terminate, …
 //!   options        acl, autopilot, telemetry, …
 //!   tokens         the text of ACL tokens
@@ -32,12 +34,14 @@
 
 pub(crate) mod addresses;
 mod audit;
+mod by_ip_version;
 mod check;
 mod definitions;
 mod dns;
 mod entries;
 pub(crate) mod flags;
 mod host;
+mod http_options;
 pub(crate) mod interfaces;
 mod join_programs;
 mod keys;

@@ -240,6 +240,12 @@ fn ui_enabled(layer: &Layer, out: &mut Findings) -> bool {
 pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
     let mut rules = HttpRules {
         ui: ui_enabled(layer, out),
+        ui_path: super::http_options::ui_path(layer, &mut out.warnings),
+        header_bytes_max: super::http_options::header_bytes_max(layer, &mut out.warnings),
+        ignores_cached: layer
+            .flag("http_config.use_cache")
+            .is_some_and(|flag| !flag.value),
+        refuses_coordinates: layer.is_on("disable_coordinates"),
         discovery_max_stale: (layer
             .number("discovery_max_stale")
             .filter(|it| it.value > 0))

@@ -14,7 +14,7 @@ pub(super) fn examine(layer: &Layer, config: &AgentConfig, warnings: &mut Warnin
     for (key, Sourced { value, origin }) in &layer.unsupported {
         let text = format!("{origin}: has no effect on a curia agent");
         match find(key) {
-            Some((_, Kind::Unsupported(missing))) if matters(missing, value, config) => {
+            Some((_, Kind::Unsupported(missing))) if matters(missing, value, layer, config) => {
                 warnings.ignore(key, text + remedy(missing));
             }
             _ => warnings.push(text),
@@ -22,15 +22,29 @@ pub(super) fn examine(layer: &Layer, config: &AgentConfig, warnings: &mut Warnin
     }
 }
 
-fn matters(missing: Missing, value: &Value, config: &AgentConfig) -> bool {
-    !off(value)
-        && match missing {
-            Missing::AddressFilter => config.has_open_server_port(),
-            Missing::RateLimit => value.as_f64().is_none_or(|rate| rate > 0.0),
-            Missing::Partitions => value != "default",
-            Missing::MeshGateways => !config.is_client,
-            Missing::AddressTranslation | Missing::MetricsSink => true,
-        }
+fn matters(missing: Missing, value: &Value, layer: &Layer, config: &AgentConfig) -> bool {
+    // A flag of the command line arrives as text.
+    let is_false = *value == false || value == "false";
+    match missing {
+        // These keys ask for their feature with `false`.
+        Missing::HostNodeId => is_false && config.node_id.is_none(),
+        Missing::RemoteExec => is_false,
+        _ if off(value) => false,
+        Missing::AddressFilter => config.has_open_server_port(),
+        Missing::CheckServerName => layer.is_on("enable_agent_tls_for_checks"),
+        Missing::RateLimit => value.as_f64().is_none_or(|rate| rate > 0.0),
+        Missing::Partitions => value != "default",
+        Missing::MeshGateways => !config.is_client,
+        Missing::OwnReconnectTimeout => value != "0s",
+        Missing::AddressTranslation
+        | Missing::HostMetrics
+        | Missing::ManagedService
+        | Missing::MetricsSink
+        | Missing::Namespaces
+        | Missing::OwnDashboard
+        | Missing::Segments
+        | Missing::UnprintablePaths => true,
+    }
 }
 
 fn remedy(missing: Missing) -> &'static str {
@@ -46,6 +60,26 @@ fn remedy(missing: Missing) -> &'static str {
         Missing::AddressTranslation => {
             ": register addresses that other datacenters can reach, and remove the key"
         }
+        Missing::CheckServerName => ": set tls_server_name in each check, and remove the key",
+        Missing::HostMetrics => ": monitor the machine with another tool, and remove the key",
+        Missing::HostNodeId => {
+            ", so a new data directory gets a new node ID: set node_id, or remove the key"
+        }
+        Missing::ManagedService => {
+            ": set acl.tokens.initial_management, create other tokens with `curia acl token create`, and remove the key"
+        }
+        Missing::Namespaces => {
+            ", so the label before the domain always names a datacenter: remove the key"
+        }
+        Missing::OwnDashboard => {
+            ": serve those files with a web server, or replace the key by ui_config.enabled"
+        }
+        Missing::OwnReconnectTimeout => ": replace it by reconnect_timeout on the servers",
+        Missing::RemoteExec => ", so `consul exec` runs nothing here: remove the key",
+        Missing::Segments => {
+            ", so every node is in the default segment: select nodes by node_meta, and remove the key"
+        }
+        Missing::UnprintablePaths => ": add ?unprintable to such requests, and remove the key",
         Missing::MetricsSink => "",
     }
 }
