@@ -17,7 +17,7 @@ type call struct {
 	replySize int // of the pieces so far, in bytes
 	err       error
 	hasEnded  bool
-	done      chan struct{} // gets one value when the call ends
+	done      chan struct{} // gets one value when the caller may go on
 
 	prev, next *call // in a callQueue
 }
@@ -33,15 +33,6 @@ func newCall(req *wire.Request) *call {
 func (c *call) recycle() {
 	*c = call{done: c.done}
 	freeCalls.Put(c)
-}
-
-// end passes the call back to its caller, which may recycle it at once.
-func (c *call) end(err error) {
-	if err != nil {
-		c.reply = wire.Reply{} // an error voids earlier pieces
-	}
-	c.err, c.hasEnded = err, true
-	c.done <- struct{}{}
 }
 
 // A callQueue is a list of calls, from which any one can be removed in

@@ -24,10 +24,6 @@ const (
 	// socket has not taken them.
 	batchBytesMax = 64 << 10
 
-	// keepAlive is well below the 5 minutes after which an agent closes a
-	// connection that sends nothing.
-	keepAlive = time.Minute
-
 	// probeID is the request ID of status queries. No call has it.
 	probeID = 1
 )
@@ -55,7 +51,8 @@ type conn struct {
 	mu            sync.Mutex
 	queue         callQueue
 	sent          map[uint64]*call
-	control       []byte // frames that belong to no call
+	ended         callQueue // calls whose callers are still to be woken
+	control       []byte    // frames that belong to no call
 	lastID        uint64
 	callsInFlight int
 	bytesInFlight int
@@ -117,18 +114,52 @@ func (c *conn) wakeWriter() {
 // abandon ends a call whose caller stops waiting, unless it has ended.
 func (c *conn) abandon(call *call, cause error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlockAndWake()
 	switch {
 	case call.hasEnded:
 	case call.id == 0:
 		c.queue.remove(call)
-		call.end(cause)
+		c.end(call, cause)
 		c.wakeWriter() // the next call may fit the limits
 	case call.req.IsWrite():
 		c.endSent(call, outcomeUnknown(cause))
 	default:
 		c.cancel(call, cause)
 	}
+}
+
+// end ends a call that is neither queued nor sent. The caller holds c.mu.
+func (c *conn) end(call *call, err error) {
+	if err != nil {
+		call.reply = wire.Reply{} // an error voids earlier pieces
+	}
+	call.err, call.hasEnded = err, true
+	c.ended.push(call)
+}
+
+// unlockAndWake lets the callers of ended calls go on. It unlocks c.mu first,
+// because most of them make their next call at once.
+func (c *conn) unlockAndWake() {
+	call := c.ended.first
+	c.ended = callQueue{}
+	c.mu.Unlock()
+	for call != nil {
+		next := call.next // the caller recycles the call
+		call.done <- struct{}{}
+		call = next
+	}
+}
+
+// Read refills c.in. It first wakes the callers of all replies so far, which
+// costs less than waking them one by one.
+func (c *conn) Read(b []byte) (int, error) {
+	c.mu.Lock()
+	c.unlockAndWake()
+	n, err := c.stream.Read(b)
+	if n > 0 {
+		c.heard.Store(true)
+	}
+	return n, err
 }
 
 // cancel ends a sent read, and tells the agent. The caller holds c.mu.
@@ -148,7 +179,7 @@ func (c *conn) endSent(call *call, err error) {
 			c.wakeWriter()
 		}
 	}
-	call.end(err)
+	c.end(call, err)
 	c.closeIfDrained()
 }
 
@@ -156,7 +187,7 @@ func (c *conn) endSent(call *call, err error) {
 // conn closes when those have ended.
 func (c *conn) retire(cause error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlockAndWake()
 	c.retireLocked(cause)
 }
 
@@ -169,7 +200,7 @@ func (c *conn) retireLocked(cause error) {
 	for c.queue.first != nil {
 		call := c.queue.first
 		c.queue.remove(call)
-		call.end(notDoneError{cause})
+		c.end(call, notDoneError{cause})
 	}
 	var err error = notDoneError{cause}
 	if errors.Is(cause, wire.ErrDamaged) {
@@ -196,7 +227,7 @@ func (c *conn) closeIfDrained() {
 // fail closes the conn, and ends all of its calls.
 func (c *conn) fail(cause error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlockAndWake()
 	c.retireLocked(cause)
 	err := outcomeUnknown(fmt.Errorf("%s: %w", c.target, cause))
 	for _, call := range c.sent {
@@ -336,7 +367,7 @@ func (c *conn) monitor() {
 
 	// Counting ticks keeps a pause of this process from counting as silence.
 	const ticksPerTimeout, probeTicks, failTicks = 20, 2, 10
-	tick := min(c.pool.config.Timeout/ticksPerTimeout, keepAlive)
+	tick := min(c.pool.config.Timeout/ticksPerTimeout, c.pool.keepAlive)
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	silentTicks, probedAt := 0, time.Now()
@@ -359,7 +390,7 @@ func (c *conn) monitor() {
 		}
 		if silentTicks == failTicks {
 			c.fail(fmt.Errorf("the agent has been silent for %v", failTicks*tick))
-		} else if silentTicks == probeTicks || time.Since(probedAt) >= keepAlive {
+		} else if silentTicks == probeTicks || time.Since(probedAt) >= c.pool.keepAlive {
 			c.probe()
 			probedAt = time.Now()
 		}

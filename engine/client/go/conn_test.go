@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -238,7 +239,8 @@ func TestDamagedReply(t *testing.T) {
 }
 
 func TestSilentAgent(t *testing.T) {
-	client, _, conn := dialMock(t, Config{Timeout: 2 * time.Second})
+	t.Parallel()
+	client, _, conn := dialMock(t, Config{Timeout: 4 * time.Second})
 	write := asyncPut(t.Context(), client, "a")
 	conn.expectRequest(put("a"))
 	// Together these take longer than the agent may be silent.
@@ -248,6 +250,40 @@ func TestSilentAgent(t *testing.T) {
 	conn.expect(wire.KindQuery)
 	checkError(t, write, ErrOutcomeUnknown)
 	conn.expectClose()
+}
+
+func TestIdleConnectionIsKeptAlive(t *testing.T) {
+	agent := newMockAgent(t)
+	p, err := newPool(Config{Addresses: []string{agent.URL}, Timeout: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.close()
+	p.keepAlive = time.Millisecond
+	if err := p.open(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	conn := agent.accept()
+	for range 20 {
+		conn.expectRequest(wire.Request{Method: wire.Status})
+	}
+}
+
+func TestOverlongHandshake(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Long", strings.Repeat("x", handshakeBytesMax))
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer server.Close()
+	p, err := newPool(Config{Addresses: []string{server.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.close()
+	targets, _ := p.resolve()
+	if _, err := p.dial(targets[0], wire.ClientHello{}, waitMax); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("got %v, want the end of the input", err)
+	}
 }
 
 func TestIndexOfAFormerCluster(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"curia/internal/wire"
@@ -82,7 +81,7 @@ func (c *conn) handshake(hello wire.ClientHello) error {
 		config.NextProtos = []string{"http/1.1"}
 		c.stream = tls.Client(c.socket, config)
 	}
-	limited := &io.LimitedReader{R: notingReader{c.stream, &c.heard}, N: handshakeBytesMax}
+	limited := &io.LimitedReader{R: c, N: handshakeBytesMax}
 	c.in = bufio.NewReaderSize(limited, readBufferBytes)
 	if err := c.upgrade(); err != nil {
 		return err
@@ -162,18 +161,4 @@ func isRefusal(err error) bool {
 		return true // a TLS alert, such as for a missing certificate
 	}
 	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError))
-}
-
-// A notingReader sets a flag whenever bytes arrive, also within a long frame.
-type notingReader struct {
-	r     io.Reader
-	heard *atomic.Bool
-}
-
-func (r notingReader) Read(b []byte) (int, error) {
-	n, err := r.r.Read(b)
-	if n > 0 {
-		r.heard.Store(true)
-	}
-	return n, err
 }

@@ -18,6 +18,7 @@ import (
 type pool struct {
 	config    Config
 	addresses []address
+	keepAlive time.Duration                    // between two status queries on an idle connection
 	lanes     []*lane                          // fixed by open
 	hello     atomic.Pointer[wire.ServerHello] // of the newest connection
 
@@ -32,7 +33,8 @@ func newPool(config Config) (*pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pool{config: config}
+	// An agent closes a connection that has sent nothing for 5 minutes.
+	p := &pool{config: config, keepAlive: time.Minute}
 	for _, text := range config.Addresses {
 		a, err := parseAddress(text, config.TLS != nil)
 		if err != nil {

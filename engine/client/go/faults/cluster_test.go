@@ -61,6 +61,13 @@ func TestSlowWatch(t *testing.T) {
 	w.expect("state a/key")
 }
 
+func TestWatchesTurnedOff(t *testing.T) {
+	t.Parallel()
+	client := dial(t, curia.Config{}, startCluster(t, 1, "-set=limits.watch_history_bytes=0")...)
+	_, err, _ := watch(t, client, "a/").next()
+	wantError(t, err, curia.ErrRefused)
+}
+
 func TestRevokedToken(t *testing.T) {
 	t.Parallel()
 	server := startCluster(t, 1, withACLs...)[0]
