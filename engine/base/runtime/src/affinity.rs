@@ -11,7 +11,7 @@
 use std::{fs, sync::OnceLock, thread::available_parallelism};
 
 use glommio::Placement;
-use rustix::thread::{CpuSet, sched_setaffinity};
+use rustix::thread::CpuSet;
 
 use crate::executor::Backend;
 
@@ -59,12 +59,10 @@ pub fn placement(executor: usize, floats: bool) -> Placement {
 pub fn pin(executor: usize) {
     let floats = Backend::current() == Backend::Epoll;
     let processor = pinned(executor, given(), floats, usable_cpus());
-    if let Some(processor) = processor.filter(|processor| *processor < CpuSet::MAX_CPU) {
-        let mut only = CpuSet::new();
-        only.set(processor);
-        if let Err(error) = sched_setaffinity(None, &only) {
-            log::warn!(target: "agent", "executor {executor} runs on any CPU, because CPU {processor} is refused: {error}");
-        }
+    if let Some(processor) = processor.filter(|processor| *processor < CpuSet::MAX_CPU)
+        && let Err(error) = curia_io::affinity::pin(processor)
+    {
+        log::warn!(target: "agent", "executor {executor} runs on any CPU, because CPU {processor} is refused: {error}");
     }
 }
 
