@@ -14,7 +14,7 @@ use crate::{
     Result,
     harness::{
         cluster::{
-            Cluster, Product, READY_MAX, curia,
+            Cluster, Product, READY_MAX,
             operator::ANSWER_MAX,
             secured::{Credentials, PROCESS_NAME},
         },
@@ -178,12 +178,12 @@ impl Deployment<'_> {
         Ok(())
     }
 
-    /// Has the leader of shard 0 lead all shards, sends to it from now on, and returns its position.
+    /// Waits until one server leads all shards, sends to it from now on, and returns its position.
     fn aim_at_leader_of_all(&mut self) -> Result<usize> {
         let deadline = Instant::now() + READY_MAX;
         loop {
             let leader = self.subject.aim_at_leader()?;
-            match self.gather_leaders(leader) {
+            match self.check_leads_all(leader) {
                 Ok(()) => return Ok(leader),
                 Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => thread::sleep(GATHER_INTERVAL),
@@ -191,18 +191,12 @@ impl Deployment<'_> {
         }
     }
 
-    /// Fails unless the server at `position` leads all shards, and then asks for their transfer to it.
-    fn gather_leaders(&mut self, position: usize) -> Result<()> {
+    fn check_leads_all(&mut self, position: usize) -> Result<()> {
         let cluster = self.subject.cluster();
-        let mut connection = cluster.connect(position, ANSWER_MAX)?;
-        let led = curia::metrics_over(&mut connection)?.get("curia.raft.shards_led");
-        if led == Some(self.shards.into()) {
+        let metrics = cluster.metrics(position, ANSWER_MAX)?;
+        if metrics.get("curia.raft.shards_led") == Some(self.shards.into()) {
             return Ok(());
         }
-        let own = curia::json(&mut connection, "GET", "/v1/agent/self")?;
-        let id = own["Config"]["NodeID"].as_str().unwrap_or_default();
-        let path = format!("/v1/operator/raft/transfer-leader?id={id}");
-        curia::json(&mut connection, "POST", &path)?;
         Err(cluster.failure("no server leads all shards"))
     }
 
