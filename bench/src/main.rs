@@ -64,6 +64,8 @@ enum Mode {
     Tls(bench::measure::commands::tls::Options),
     /// Measure: the memory and throughput cost of blocked queries.
     Waiters(bench::measure::commands::waiters::Options),
+    /// Measure: listings and gets between servers that are far apart. It needs root.
+    Distance(bench::measure::commands::distance::Options),
     /// Measure: the cost of idle client agents, how soon a dead one loses its locks, and a fleet's return from outages.
     Clients(bench::measure::commands::clients::Options),
     /// Measure: curia-client's puts against the glommio client's, and its lock against Consul's.
@@ -139,6 +141,7 @@ fn main() -> ExitCode {
         Mode::Curve(options) => bench::measure::commands::curve::run(options),
         Mode::Tls(options) => bench::measure::commands::tls::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
+        Mode::Distance(options) => bench::measure::commands::distance::run(options),
         Mode::Clients(options) => bench::measure::commands::clients::run(options),
         Mode::RustClient(options) => bench::measure::commands::rust_client::run(options),
         Mode::Application(options) => {

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod command;
+pub mod delay;
 pub mod http;
 pub mod machine;
 pub mod process;

@@ -5,6 +5,7 @@ pub mod compare;
 pub mod cores;
 pub mod curve;
 pub mod discovery;
+pub mod distance;
 pub mod dns;
 pub mod failover;
 pub mod fleet;
