@@ -4,7 +4,7 @@ use std::{env, process::Command};
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    println!("cargo::rustc-link-arg=-Wl,--wrap=memcpy,--wrap=memmove");
+    println!("cargo::rustc-link-arg-bins=-Wl,--wrap=memcpy,--wrap=memmove");
     let variable = |name| env::var(name).expect("cargo sets it");
     let rustc = Command::new(variable("RUSTC")).arg("--version").output();
     let version = rustc.expect("the compiler runs").stdout;

@@ -1,7 +1,8 @@
 //! Runs one benchmark in a child process under callgrind, and turns its counts into figures.
 
 use std::{
-    env, fs,
+    env, fs, io,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
@@ -17,15 +18,33 @@ const TUNABLES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x40000000\
     :glibc.cpu.x86_non_temporal_threshold=0x40000000\
     :glibc.cpu.x86_memset_non_temporal_threshold=0x40000000";
 
-/// The figures of a benchmark. Its profile stays in the folder of this program.
-pub fn run(name: &str) -> Result<Figures, String> {
-    let program = env::current_exe().map_err(|error| format!("this program's path: {error}"))?;
-    let profile = program.with_file_name(format!("{}.callgrind", name.replace('/', "-")));
-    let output = Command::new("valgrind")
+/// Callgrind, in an environment that is the same on every host.
+pub fn command() -> Command {
+    let mut command = Command::new("valgrind");
+    command
         .env_clear()
         .envs(env::var_os("PATH").map(|path| ("PATH", path)))
         .env("GLIBC_TUNABLES", TUNABLES)
-        .args(["--tool=callgrind", "--quiet", "--collect-atstart=no"])
+        .args(["--tool=callgrind", "--quiet", "--vgdb=no"]);
+    command
+}
+
+/// The message for a failure to start [`command`].
+pub fn not_started(error: io::Error) -> String {
+    format!("valgrind does not start: {error}; install valgrind")
+}
+
+/// Where the profile of a benchmark stays: beside this program.
+pub fn profile_path(program: &Path, name: &str) -> PathBuf {
+    program.with_file_name(format!("{}.callgrind", name.replace('/', "-")))
+}
+
+/// The figures of a benchmark.
+pub fn run(name: &str) -> Result<Figures, String> {
+    let program = env::current_exe().map_err(|error| format!("this program's path: {error}"))?;
+    let profile = profile_path(&program, name);
+    let output = command()
+        .arg("--collect-atstart=no")
         .args(STARTS_INSTRUMENTATION.then_some("--instr-atstart=no"))
         .args(TOGGLES.map(|symbol| format!("--toggle-collect={symbol}")))
         .arg(format!("--callgrind-out-file={}", profile.display()))
@@ -33,7 +52,7 @@ pub fn run(name: &str) -> Result<Figures, String> {
         .args(["--run", name])
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|error| format!("valgrind does not start: {error}; install valgrind"))?;
+        .map_err(not_started)?;
     let measured = serde_json::from_slice(&output.stdout).ok();
     let measured = measured
         .filter(|_| output.status.success())
@@ -41,12 +60,16 @@ pub fn run(name: &str) -> Result<Figures, String> {
             let (status, program) = (output.status, program.display());
             format!("{name} failed ({status}); `{program} --run {name}` runs it without valgrind")
         })?;
+    Ok(figures(read_instructions(&profile)?, measured))
+}
+
+/// The instructions that the profile in this file counts.
+pub fn read_instructions(profile: &Path) -> Result<u64, String> {
     let path = profile.display();
-    let text = fs::read_to_string(&profile).map_err(|error| format!("{path}: {error}"))?;
-    let instructions = instructions(&text).ok_or_else(|| {
+    let text = fs::read_to_string(profile).map_err(|error| format!("{path}: {error}"))?;
+    instructions(&text).ok_or_else(|| {
         format!("{path} counts no instructions; the program must not be stripped of its symbols")
-    })?;
-    Ok(figures(instructions, measured))
+    })
 }
 
 /// The total of a profile; `None` if nothing was collected.

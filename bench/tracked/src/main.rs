@@ -1,4 +1,4 @@
-//! Counts what fixed workloads cost the sans-io core, and compares the counts with a baseline.
+//! Counts what fixed workloads cost the sans-io core and a real server, and compares the counts with a baseline.
 //!
 //! Wall time varies too much between runs to fail a build on; these counts repeat. `scripts/track` builds
 //! and starts this program, and `docs/internals/tracking.md` describes the figures.
@@ -9,6 +9,7 @@ mod compare;
 mod counters;
 mod disk;
 mod seeds;
+mod server;
 mod workloads;
 
 use std::{collections::BTreeMap, process::ExitCode};
@@ -31,6 +32,12 @@ fn run_all() -> Result<Run, String> {
     for (name, benchmark) in workloads::AMPLIFICATION {
         eprintln!("{name}");
         let figure = baseline::figure(Counter::DiskBytes.name(), benchmark());
+        benchmarks.insert((*name).to_owned(), [figure].into());
+    }
+    for (name, benchmark) in server::ALL {
+        eprintln!("{name}");
+        let instructions = benchmark(name).map_err(|error| format!("{name}: {error}"))?;
+        let figure = baseline::figure(baseline::INSTRUCTIONS, instructions);
         benchmarks.insert((*name).to_owned(), [figure].into());
     }
     Ok(Run {
@@ -64,9 +71,14 @@ fn run_one(name: &str) -> Result<ExitCode, String> {
         println!("{}", benchmark());
         return Ok(ExitCode::SUCCESS);
     }
+    if let Some((_, benchmark)) = server::ALL.iter().find(|(known, _)| *known == name) {
+        println!("{}", benchmark(name)?);
+        return Ok(ExitCode::SUCCESS);
+    }
     let Some((_, benchmark)) = workloads::ALL.iter().find(|(known, _)| *known == name) else {
         let mut names: Vec<_> = workloads::ALL.iter().map(|(name, _)| *name).collect();
         names.extend(workloads::AMPLIFICATION.iter().map(|(name, _)| *name));
+        names.extend(server::ALL.iter().map(|(name, _)| *name));
         let names = names.join(", ");
         return Err(format!("there is no benchmark {name}; choose from {names}"));
     };
