@@ -91,7 +91,7 @@ fn a_change_wakes_those_whose_result_it_changes() {
         "app/b",
         "other?recurse",
         "app/a/x",
-        "app/a/?recurse",
+        "app/a/?keys",
         "app/?keys",
         "empty/?recurse",
         "app/?keys&separator=/",
@@ -146,7 +146,7 @@ fn deletes_wake_those_who_lose_something() {
     let deleted = Waiter::start(server, "d/a");
     let prefix = Waiter::start(server, "d/?keys");
     let folders = Waiter::start(server, "?keys&separator=/");
-    let sleeping = ["d/b/c", "d/b/?recurse", "e", "d/missing", "d/b/e?recurse"]
+    let sleeping = ["d/b/c", "d/b/?recurse", "e", "d/missing", "d/b/e?keys"]
         .map(|path| Waiter::start(server, path));
     wait_for_waiters(server, 8);
     server.delete_true("/v1/kv/d/a");

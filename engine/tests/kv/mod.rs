@@ -6,6 +6,7 @@ mod ended_sessions;
 mod history;
 pub mod listings;
 mod sessions;
+mod signals;
 mod txn;
 mod usage;
 mod watch;

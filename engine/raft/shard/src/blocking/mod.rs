@@ -4,6 +4,7 @@
 //! cancelled. Consul gives every node of its trees a channel and wakes all queries near a change. Here
 //! the applied changes are looked up among the parked queries, so a query wakes only if a row of its own
 //! result was added, removed or changed. That also holds for a query on a missing key or an empty prefix.
+//! Two kinds of query also return, later, for changes near their result ([`signals`]).
 //!
 //! ```text
 //!            change of key k ──► keys      { k }            one lookup
@@ -28,6 +29,7 @@
 
 #[cfg(debug_assertions)]
 mod recount;
+mod signals;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -45,7 +47,11 @@ use curia_state::{
     schema::{Change, RowChange},
     tree::View,
 };
-use wire::{Query, QueryBody, ReadMode, Wait};
+pub(crate) use signals::Topic;
+#[cfg(test)]
+pub(crate) use signals::{PAUSE_NS, SPREAD_NS};
+use signals::{RecentChanges, Signals};
+use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
 use crate::event::Ticket;
 
@@ -157,6 +163,8 @@ pub struct BlockingQueries {
     deadlines: BTreeSet<(u64, Ticket)>,
     woken: VecDeque<IntoIter<Ticket>>,
     woken_total: u64,
+    signals: Signals,
+    recent: RecentChanges,
     /// Number of the `waiters` whose mode is not `stale`.
     exact: usize,
 }
@@ -188,9 +196,10 @@ impl BlockingQueries {
         !self.woken.is_empty()
     }
 
-    /// Whether a query is woken, or its deadline has passed at `now_ns`.
+    /// Whether a query is woken or signalled, or its deadline has passed at `now_ns`.
     pub fn is_any_due(&self, now_ns: u64) -> bool {
         self.has_woken()
+            || self.signals.has_work(now_ns)
             || self
                 .deadlines
                 .first()
@@ -203,7 +212,8 @@ impl BlockingQueries {
         match change {
             Change::Kvs(RowChange::PrefixRemoved { .. }) => {
                 let places = [&self.keys, &self.prefixes, &self.folders];
-                by_length + places.iter().map(|it| it.order.len()).sum::<usize>()
+                let places: usize = places.iter().map(|it| it.order.len()).sum();
+                by_length + places + self.signals.segments()
             }
             Change::Kvs(_) => 1 + by_length,
             _ => 1,
@@ -243,6 +253,34 @@ impl BlockingQueries {
         let before = self.waiters.insert(ticket, parked);
         assert!(before.is_none(), "a ticket waits once");
         Ok(())
+    }
+
+    /// Lets a parked query also return for the changes of `topic`.
+    pub(crate) fn subscribe(&mut self, ticket: Ticket, topic: Topic, now_ns: u64) {
+        let seen = self.waiters[&ticket].query.wait.index;
+        self.signals.subscribe(ticket, topic, seen, now_ns);
+    }
+
+    /// Lets a subscriber return as if its topic had just changed.
+    pub(crate) fn signal(&mut self, ticket: Ticket, now_ns: u64) {
+        self.signals.schedule(ticket, now_ns);
+    }
+
+    /// Signals the subscribers that the entry at `index` affects. Call it also while no query is parked, for
+    /// [`Self::is_unchanged`].
+    #[inline]
+    pub(crate) fn record(&mut self, now_ns: u64, index: Index, changes: &[Change]) {
+        self.recent.record(now_ns, index, changes);
+        if !self.signals.is_empty() {
+            for change in changes {
+                self.signals.changed(index, change);
+            }
+        }
+    }
+
+    /// Whether a query with `topic` would have the result that its client got a moment ago, at `seen`.
+    pub(crate) fn is_unchanged(&self, topic: &Topic, seen: Index, now_ns: u64) -> bool {
+        self.recent.is_unchanged(topic, seen, now_ns)
     }
 
     /// Wakes the queries that `changes` affect. Call [`Self::applied`] after the run.
@@ -396,8 +434,14 @@ impl BlockingQueries {
         None
     }
 
-    /// Removes and returns the next query whose deadline has passed at `now_ns`.
+    /// Removes and returns the next query whose deadline has passed at `now_ns`. Each call also does one step of the
+    /// work on signalled queries, which may wake one.
     pub fn next_late(&mut self, now_ns: u64) -> Option<Waiter> {
+        if let Some(ticket) = self.signals.step(now_ns)
+            && self.unlist(ticket)
+        {
+            self.woken.push_back(vec![ticket].into_iter());
+        }
         let &(deadline_ns, ticket) = self.deadlines.first()?;
         if deadline_ns > now_ns {
             return None;
@@ -407,25 +451,35 @@ impl BlockingQueries {
 
     /// Removes a blocked query, whether it is parked or woken.
     pub fn take(&mut self, ticket: Ticket) -> Option<Waiter> {
-        let parked = self.forget(ticket)?;
+        self.unlist(ticket);
+        Some(self.forget(ticket)?.waiter(ticket))
+    }
+
+    /// Removes a query from the list of its key or prefix. Returns false if it is woken or unknown.
+    fn unlist(&mut self, ticket: Ticket) -> bool {
+        let Some(parked) = self.waiters.get(&ticket) else {
+            return false;
+        };
+        let at = parked.at;
         let (interest, key) = interest(&parked.query.body).expect("it was parked");
         let places = self.places(interest);
-        if let Some(place) = places.by_key.get_mut(&key[..]) {
-            let list = place.list(interest);
-            // The query may have been woken, and another may hold its position by now.
-            if list.get(parked.at) == Some(&ticket) {
-                list.swap_remove(parked.at);
-                let moved = list.get(parked.at).copied();
-                if place.is_empty() {
-                    places.leave(&key);
-                }
-                if let Some(moved) = moved {
-                    let moved = self.waiters.get_mut(&moved).expect("it is in its place");
-                    moved.at = parked.at;
-                }
-            }
+        let Some(place) = places.by_key.get_mut(&key[..]) else {
+            return false;
+        };
+        let list = place.list(interest);
+        // The query may have been woken, and another may hold its position by now.
+        if list.get(at) != Some(&ticket) {
+            return false;
         }
-        Some(parked.waiter(ticket))
+        list.swap_remove(at);
+        let moved = list.get(at).copied();
+        if place.is_empty() {
+            places.leave(&key);
+        }
+        if let Some(moved) = moved {
+            self.waiters.get_mut(&moved).expect("it is in its place").at = at;
+        }
+        true
     }
 
     /// Whether [`Self::needing_leader`] has any.
@@ -470,6 +524,7 @@ impl BlockingQueries {
         self.prefixes = Places::default();
         self.folders = Places::default();
         self.subjects = Places::default();
+        self.recent = RecentChanges::default();
         self.woken.clear();
         self.woken.push_back(tickets.into_iter());
     }
@@ -478,6 +533,7 @@ impl BlockingQueries {
     fn forget(&mut self, ticket: Ticket) -> Option<Parked> {
         let parked = self.waiters.remove(&ticket)?;
         self.deadlines.remove(&(parked.deadline_ns, ticket));
+        self.signals.unsubscribe(ticket);
         self.exact -= usize::from(parked.query.mode != ReadMode::Stale);
         give_back(&mut self.waiters);
         Some(parked)

@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 use curia_budget::{ClientId, FairQueue};
 use wire::Index;
 
-use super::{Asked, ReadContext, cost, settle};
+use super::{Asked, ReadContext, cost, is_outdated};
 use crate::{
-    blocking::BlockingQueries,
+    blocking::{BlockingQueries, Topic},
     event::{Effects, Proof, Ticket},
     work::WorkKind,
 };
@@ -187,4 +187,51 @@ impl ReadyReads {
         let all = all.flat_map(|mut queue| std::iter::from_fn(move || queue.pop()));
         all.map(|it| it.asked.ticket)
     }
+}
+
+/// As [`super::settle`], but a query with a [`Topic`] also subscribes to it while it waits.
+#[inline(always)]
+fn settle(
+    asked: Asked,
+    read_context: ReadContext<'_>,
+    proof: Proof,
+    blocking_queries: &mut BlockingQueries,
+    effects: &mut Effects,
+) -> u64 {
+    if asked.query.waits()
+        && let Some(topic) = topic_to_wait_for(&asked, read_context, proof, blocking_queries)
+    {
+        let (ticket, now_ns) = (asked.ticket, read_context.now_ns);
+        let has_risen = is_outdated(&asked, read_context);
+        let refused = asked.park(blocking_queries);
+        assert!(refused.is_none(), "a query with a topic can be parked");
+        blocking_queries.subscribe(ticket, topic, now_ns);
+        if has_risen {
+            blocking_queries.signal(ticket, now_ns);
+        }
+        return cost::PARK_UNITS;
+    }
+    super::settle(asked, read_context, proof, blocking_queries, effects)
+}
+
+/// The topic of a blocking query that is to be parked. A query that has just arrived is parked even if its index has
+/// risen, provided that its client got the same result a moment ago.
+fn topic_to_wait_for(
+    asked: &Asked,
+    read_context: ReadContext<'_>,
+    proof: Proof,
+    blocking_queries: &BlockingQueries,
+) -> Option<Topic> {
+    let tables = read_context.store.tables();
+    let topic = Topic::of(&asked.query.body, asked.record.as_deref(), tables)?;
+    let is_deposed = matches!(proof, Proof::Lease { .. } | Proof::Quorum(_))
+        && !read_context.replica.is_leader();
+    if is_deposed || asked.deadline_ns <= read_context.now_ns {
+        return None;
+    }
+    let seen = asked.query.wait.index;
+    let is_too_soon = !asked.was_parked
+        && seen <= read_context.applied
+        && blocking_queries.is_unchanged(&topic, seen, read_context.now_ns);
+    (is_too_soon || !is_outdated(asked, read_context)).then_some(topic)
 }

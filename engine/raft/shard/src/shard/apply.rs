@@ -154,6 +154,7 @@ impl Shard {
                 units.update(|units| units + lookups.sum::<usize>() / LOOKUPS_PER_UNIT);
                 blocking_queries.changed(changes);
             }
+            blocking_queries.record(now_ns, index, changes);
             history.record(index, changes);
             self.catalog_cache.changed(changes);
             self.acl_changes.record(changes);

@@ -19,6 +19,7 @@ mod progress;
 mod reads;
 mod repairing;
 mod script;
+mod signals;
 mod slow_disks;
 mod storage;
 mod watching;

@@ -3,7 +3,7 @@
 //! | query | index | wakes for |
 //! |---|---|---|
 //! | all nodes | `nodes` | any node |
-//! | names of services | `services`; with a filter or `node-meta` also `nodes` | tags and names of services; with a filter or `node-meta` any service or node |
+//! | names of services | `services`; with a filter or `node-meta` also `nodes` | tags and names of services (the shard also returns it, later, for any service); with a filter or `node-meta` any service or node |
 //! | a service's instances with their health | `service.<name>`; where there is none, `service_last_extinction`; else of the tables | that row |
 //! | the same without their health | the same | those instances and their nodes |
 //! | a node and its services | `node.<name>`; where there is none, `node_last_extinction`; else of the tables | that row |
@@ -63,6 +63,7 @@ pub(crate) use plan::{Order, Plan, Planned};
 pub use select::Narrow;
 pub(crate) use select::matches_tags;
 use serde::{Deserialize, Serialize};
+pub use subjects::keeps_names;
 pub(crate) use subjects::{
     everything, touched_check, touched_index, touched_node, touched_services,
 };

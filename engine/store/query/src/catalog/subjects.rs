@@ -106,7 +106,7 @@ pub(super) fn touched_connect(service: &Service, each: &mut dyn FnMut(Subject)) 
 }
 
 /// Whether a change keeps an instance with its name and tags.
-pub(super) fn keeps_names(change: &RowChange<RecordRow<Service>>) -> bool {
+pub fn keeps_names(change: &RowChange<RecordRow<Service>>) -> bool {
     match change {
         RowChange::Put {
             old: Some(old),
