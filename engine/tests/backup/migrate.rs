@@ -483,9 +483,9 @@ fn the_check_names_what_stands_in_the_way() {
         all[0]["CheckID"] == "disk"
     });
     let checks = fleet.old.home().join("consul/checks");
-    let udp = json!({"Check": {"CheckID": "u", "Name": "u"}, "ChkType": {"UDP": "h:1", "Interval": 1_000_000_000}});
+    let os_service = json!({"Check": {"CheckID": "u", "Name": "u"}, "ChkType": {"OSService": "s", "Interval": 1_000_000_000}});
     fs::create_dir(&checks).unwrap();
-    fs::write(checks.join("u"), udp.to_string()).unwrap();
+    fs::write(checks.join("u"), os_service.to_string()).unwrap();
     let (_, text) = fleet.migrate(&["switch", "-timeout=61s", "-allow-drops"]);
     for why in [
         r#""app" is not ready: curia cannot take 1"#,
