@@ -39,6 +39,20 @@ fn http_settings_apply_at_the_agent_that_receives_the_request() {
     wait_for_serf_health(&agent, "a", "passing");
     let server = &group[0];
 
+    let nodes = "/v1/catalog/nodes";
+    let with_header = |name: &str, bytes: usize| {
+        agent
+            .http()
+            .get_with(nodes, name, &"a".repeat(bytes))
+            .unwrap()
+    };
+    assert_eq!(with_header("Cookie", 100_000).status, 200);
+    let refusal = with_header("Cookie", 105_000);
+    assert!(refusal.status == 431 && refusal.text().contains("104096"));
+    assert_eq!(with_header("Accept", 47 << 10).status, 200);
+    let refusal = with_header("Accept", 48 << 10);
+    assert!(refusal.status == 431 && refusal.text().contains("to forward"));
+
     let cached = "/v1/health/service/consul?cached&passing";
     assert_ne!(server.get_ok(cached).header("x-cache"), "");
     assert_eq!(agent.get_ok(cached).header("x-cache"), "");

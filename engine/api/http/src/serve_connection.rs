@@ -350,7 +350,8 @@ async fn serve<G: Gateway>(
             yield_round().await;
         }
     };
-    Box::pin(end(&connection, error)).await;
+    let header_bytes_max = context.rules.borrow().header_bytes_max();
+    Box::pin(end(&connection, error, header_bytes_max)).await;
     None
 }
 
@@ -408,13 +409,14 @@ async fn serve_with_hyper<G: Gateway>(
     });
     // hyper's own limit is the same. Setting it would move two arrays to the heap for each request.
     const _: () = assert!(HEADERS_MAX == 100);
+    let header_bytes_max = context.rules.borrow().header_bytes_max();
     let mut served = http1::Builder::new()
         .title_case_headers(true)
         .auto_date_header(false)
         // A client that has sent its request may close its sending side and still get its response.
         .half_close(true)
-        .max_buf_size(BUFFER_BYTES_MAX)
-        .max_header_size(HEADER_BYTES_MAX)
+        .max_buf_size(header_bytes_max + (BUFFER_BYTES_MAX - HEADER_BYTES_MAX))
+        .max_header_size(header_bytes_max)
         .header_read_timeout(None)
         .serve_connection(io, service);
     let is_between_requests = || {
@@ -449,13 +451,13 @@ async fn refuse<G: Gateway>(context: &Context<G>, connection: &Connection, respo
 }
 
 /// Closes a connection, after a response if its last request was late or malformed.
-async fn end(connection: &Connection, error: Option<String>) {
+async fn end(connection: &Connection, error: Option<String>, header_bytes_max: usize) {
     if let Some(error) = &error {
         log::debug!(target: "agent.http", "connection ended: error={error}");
     }
     let response = match (connection.late_in(), connection.unreadable()) {
         (Some(Phase::Header), _) => LATE.into(),
-        (_, Some(status)) => malformed(status, &error.unwrap_or_default()),
+        (_, Some(status)) => malformed(status, &error.unwrap_or_default(), header_bytes_max),
         _ => String::new(),
     };
     if connection.send([response.as_bytes()]).await.is_ok() {
@@ -464,11 +466,11 @@ async fn end(connection: &Connection, error: Option<String>) {
 }
 
 /// The response to a request that hyper could not parse.
-fn malformed(status: u16, why: &str) -> String {
+fn malformed(status: u16, why: &str, header_bytes_max: usize) -> String {
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
     let text = match status {
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => format!(
-            "Request header too large: at most {HEADER_BYTES_MAX} bytes, request line included, and \
+            "Request header too large: at most {header_bytes_max} bytes, request line included, and \
              {HEADERS_MAX} headers"
         ),
         _ => format!("Malformed request: {why}"),
