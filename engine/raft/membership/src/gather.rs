@@ -52,33 +52,43 @@ impl Backoff {
     }
 }
 
-/// Decides whether a replica asks to lead its shard.
+/// Decides whether a replica asks to lead its shard. In shard 0 every replica may, and the numbers of logs decide.
 #[derive(Debug, Default)]
 pub struct Candidacy {
     leads_shard_0: bool,
     /// The replica's commit index at its previous report.
     reported_commit: u64,
+    /// Whether the replica leads, and is handing over for a reason that is no fault of this server.
+    is_transfer_planned: bool,
     backoff: Backoff,
 }
 
 impl Candidacy {
-    /// Records whether this server leads shard 0. Each period as that leader begins without a pause.
-    pub fn set_leads_shard_0(&mut self, leads: bool) {
+    /// Records whether this server leads shard 0. In the other shards, each period as that leader begins without a pause.
+    pub fn set_leads_shard_0(&mut self, shard: ShardId, leads: bool) {
         self.leads_shard_0 = leads;
-        self.backoff = Backoff::default();
+        if shard != ShardId(0) {
+            self.backoff = Backoff::default();
+        }
     }
 
-    /// Records that this server has lost the leadership of the replica's shard, perhaps because of its disk.
+    /// Records that the replica has told a successor to campaign. A planned transfer is an operator's or this module's.
+    pub fn handed_over(&mut self, is_planned: bool) {
+        self.is_transfer_planned = is_planned;
+    }
+
+    /// Records that the replica has lost its leadership. Unless that was planned, its disk or network may be the cause.
     pub fn deposed(&mut self) {
-        if self.leads_shard_0 {
+        if !std::mem::take(&mut self.is_transfer_planned) {
             self.backoff.begin_pause();
         }
     }
 
     /// Whether the next report asks for the leadership. A replica that is still replaying its log could not serve.
-    pub fn asks(&mut self, applied: u64, commit: u64) -> bool {
+    pub fn asks(&mut self, shard: ShardId, applied: u64, commit: u64) -> bool {
         let has_caught_up = applied >= std::mem::replace(&mut self.reported_commit, commit);
-        let asks = self.leads_shard_0 && has_caught_up && !self.backoff.is_paused();
+        let may_ask = shard == ShardId(0) || self.leads_shard_0;
+        let asks = may_ask && has_caught_up && !self.backoff.is_paused();
         self.backoff.count_check();
         asks
     }
@@ -108,9 +118,7 @@ impl GatherWatch {
 
     /// Records that the handover of the last [`Self::check`] has failed.
     pub fn failed(&mut self) {
-        if !self.backoff.is_paused() {
-            self.backoff.begin_pause();
-        }
+        self.backoff.begin_pause();
     }
 
     /// One check of the leader of `shard`. Returns the voter to hand over to, and the reason for the log.
@@ -119,16 +127,15 @@ impl GatherWatch {
         let leader = view.servers.iter().find(|server| server.member.leader)?;
         let needed_index = std::mem::replace(&mut self.checked_index, leader.last_index);
         let own_logs = view.logs(leader)?;
-        let ready = view
-            .voters()
-            .filter(|voter| voter.last_index >= needed_index && is_fit(view, voter));
+        let mut ready = view.voters().filter(|voter| {
+            voter.asks_to_lead && voter.last_index >= needed_index && is_fit(view, voter)
+        });
         let (to, why) = if shard == ShardId(0) {
             let larger = ready.filter(|voter| view.logs(voter) > Some(own_logs));
             let largest = larger.max_by_key(|voter| view.logs(voter))?;
             (largest.id(), "it has more logs than this server")
         } else {
-            let mut asking = ready.filter(|voter| voter.asks_to_lead);
-            let largest = asking.find(|voter| has_most_logs(view, voter))?;
+            let largest = ready.find(|voter| has_most_logs(view, voter))?;
             (largest.id(), "it leads shard 0")
         };
         if self.target.replace(to) == Some(to) {
@@ -141,10 +148,6 @@ impl GatherWatch {
             return None;
         }
         self.ready_checks = 0;
-        if shard == ShardId(0) {
-            // A successor that gives shard 0 back must not get it again at once.
-            self.backoff.begin_pause();
-        }
         Some((to, why))
     }
 }

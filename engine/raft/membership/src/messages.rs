@@ -113,7 +113,7 @@ pub struct Report {
     pub unreached: Option<Vec<u64>>,
     /// Whether the sender knows a leader; `None` up to release 0.7.
     pub has_leader: Option<bool>,
-    /// Whether the sender leads shard 0, and [asks](crate::gather) to lead this shard too; never up to release 0.8.
+    /// Whether the sender [asks](crate::gather) to lead this shard; never with one shard, or up to release 0.8.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub asks_to_lead: bool,
 }

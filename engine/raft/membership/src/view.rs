@@ -53,7 +53,7 @@ pub struct Server {
     pub had_slow_write: bool,
     /// With several shards: whether it does not reach a voter that the leader reaches.
     pub reaches_fewer: bool,
-    /// Whether it leads shard 0, and asks to lead this shard too.
+    /// Whether it [asks](crate::gather) to lead this shard.
     pub asks_to_lead: bool,
 }
 

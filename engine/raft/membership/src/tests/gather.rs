@@ -75,14 +75,15 @@ fn no_shard_goes_to_a_server_with_fewer_logs_than_another_voter() {
 #[rustfmt::skip]
 fn shard_0_goes_to_the_voter_with_the_most_logs() {
     table(&[
-        ("a leader logs=1; b logs=8; c logs=4", "b"),
-        ("a leader logs=1; b logs=8 silent; c logs=4", "c"),
-        ("a leader logs=1; b logs=8 reaches_fewer; c logs=1", "stays"),
-        ("a leader logs=1; b logs=8 nonvoter; c logs=1", "stays"),
-        ("a leader logs=8; b logs=16 asks; c logs=8", "stays"),
+        ("a leader logs=1; b logs=8 asks; c logs=4 asks", "b"),
+        ("a leader logs=1; b logs=8; c logs=4 asks", "c"),
+        ("a leader logs=1; b logs=8 asks silent; c logs=4 asks", "c"),
+        ("a leader logs=1; b logs=8 asks reaches_fewer; c logs=1 asks", "stays"),
+        ("a leader logs=1; b logs=8 asks nonvoter; c logs=1 asks", "stays"),
+        ("a leader logs=8; b logs=16 asks; c logs=8 asks", "stays"),
         ("a leader logs=1; b; c", "stays"),
     ], successor(0));
-    let single = view("a leader logs=1; b logs=8");
+    let single = view("a leader logs=1; b logs=8 asks");
     let mut watch = GatherWatch::default();
     assert!((0..100).all(|_| watch.check(ShardId(0), &single).is_none()));
 }
@@ -130,38 +131,43 @@ fn each_failed_move_doubles_the_pause_for_that_voter() {
 }
 
 #[test]
-fn shard_0_waits_longer_each_time_that_it_comes_back() {
-    let mut watch = GatherWatch::default();
-    let waits = [(); 3].map(|()| checks_until_handover(&mut watch, 0, "a leader logs=1; b logs=8"));
-    assert_eq!(
-        waits,
-        [READY_CHECKS_MIN, PAUSE_CHECKS_MIN, 2 * PAUSE_CHECKS_MIN]
-    );
+fn only_the_leader_of_shard_0_asks_for_another_shard_and_only_when_it_has_caught_up() {
+    let shard = ShardId(1);
+    let mut candidacy = Candidacy::default();
+    assert!(!candidacy.asks(shard, 0, 100));
+    candidacy.set_leads_shard_0(shard, true);
+    assert!(!candidacy.asks(shard, 99, 200));
+    assert!(candidacy.asks(shard, 200, 300));
+    candidacy.set_leads_shard_0(shard, false);
+    assert!(!candidacy.asks(shard, 300, 300));
 }
 
 #[test]
-fn only_the_leader_of_shard_0_asks_and_only_when_it_has_caught_up() {
-    let mut candidacy = Candidacy::default();
-    assert!(!candidacy.asks(0, 100));
-    candidacy.set_leads_shard_0(true);
-    assert!(!candidacy.asks(99, 200));
-    assert!(candidacy.asks(200, 300));
-    candidacy.set_leads_shard_0(false);
-    assert!(!candidacy.asks(300, 300));
+fn a_server_waits_longer_each_time_that_it_loses_a_shard_without_a_planned_transfer() {
+    for shard in [ShardId(0), ShardId(1)] {
+        let mut candidacy = Candidacy::default();
+        candidacy.set_leads_shard_0(shard, true);
+        let pauses = [Some(false), Some(true), None].map(|transfer| {
+            if let Some(is_planned) = transfer {
+                candidacy.handed_over(is_planned);
+            }
+            candidacy.deposed();
+            (0..10_000).find(|_| candidacy.asks(shard, 0, 0))
+        });
+        assert_eq!(
+            pauses,
+            [PAUSE_CHECKS_MIN, 0, 2 * PAUSE_CHECKS_MIN].map(Some)
+        );
+    }
 }
 
 #[test]
-fn the_leader_of_shard_0_waits_longer_each_time_that_it_loses_a_shard() {
-    let mut candidacy = Candidacy::default();
-    candidacy.set_leads_shard_0(true);
-    let pauses = [(); 2].map(|()| {
+fn a_change_of_the_role_in_shard_0_ends_the_pause_in_the_other_shards_only() {
+    let asks = [ShardId(0), ShardId(1)].map(|shard| {
+        let mut candidacy = Candidacy::default();
         candidacy.deposed();
-        (0..10_000).find(|_| candidacy.asks(0, 0))
+        candidacy.set_leads_shard_0(shard, true);
+        candidacy.asks(shard, 0, 0)
     });
-    assert_eq!(pauses, [Some(PAUSE_CHECKS_MIN), Some(2 * PAUSE_CHECKS_MIN)]);
-    candidacy.deposed();
-    candidacy.set_leads_shard_0(false);
-    candidacy.deposed();
-    candidacy.set_leads_shard_0(true);
-    assert!(candidacy.asks(0, 0));
+    assert_eq!(asks, [false, true]);
 }

@@ -54,7 +54,7 @@ pub(crate) struct Membership {
     disk_watch: DiskWatch,
     reach_watch: ReachWatch,
     pub(super) gather_watch: GatherWatch,
-    candidacy: Candidacy,
+    pub(super) candidacy: Candidacy,
     health: Option<(bool, usize)>,
     /// Reports since the start, while the first election of a recovery is pending.
     waited: u32,
@@ -137,8 +137,8 @@ impl Shard {
 
     /// Records whether this server leads shard 0, and should therefore lead this shard too.
     pub(crate) fn set_leads_shard_0(&mut self, leads: bool) {
-        let asks = leads && self.shard.0 != 0;
-        self.membership.candidacy.set_leads_shard_0(asks);
+        let candidacy = &mut self.membership.candidacy;
+        candidacy.set_leads_shard_0(self.shard, leads);
     }
 
     /// Takes the peer sets of the server's directory.
@@ -281,7 +281,11 @@ impl Shard {
         let ticks = std::mem::take(&mut self.membership.ticks);
         self.learn_known();
         let (applied, commit) = (self.replica.applied_index(), self.replica.commit());
-        self.membership.roster.asks_to_lead = self.membership.candidacy.asks(applied.0, commit.0);
+        self.membership.roster.asks_to_lead = self.replica.peer_set().shards > 1
+            && self
+                .membership
+                .candidacy
+                .asks(self.shard, applied.0, commit.0);
         self.membership.gather_watch.count_interval();
         self.report_to_all(effects);
         let passed_ns = ticks * self.replica.tick_ns();

@@ -148,6 +148,8 @@ impl Shard {
         let is_current = self.replica.term() == handover.term;
         if is_drained && is_due && is_current && self.replica.hand_over(handover.to) {
             handover.timeout_now_sent_ns = Some(now_ns);
+            let is_planned = handover.is_optional || !handover.requesters.is_empty();
+            self.membership.candidacy.handed_over(is_planned);
         }
     }
 

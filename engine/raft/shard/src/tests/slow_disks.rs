@@ -45,6 +45,40 @@ fn a_leader_stays_and_answers_reads_while_no_quorum_has_faster_disks() {
 }
 
 #[test]
+fn a_transfer_that_gathers_is_abandoned_for_a_slow_successor_and_repeated_after_a_pause() {
+    let mut world = World::with_shards(4, 3, 2, 0, u64::MAX);
+    world.steps(600);
+    let leads = |world: &World, at| world.shard(at).replica().is_leader();
+    let leader = (0..3).find(|at| leads(&world, *at)).unwrap();
+    let successor = (leader + 1) % 3;
+    for at in 0..3 {
+        let profile = curia_membership::Profile {
+            logs: Some(if at == successor { 2 } else { 1 }),
+            ..world.settings(at, false).membership.profile
+        };
+        world.nodes[at]
+            .events
+            .push(Event::Profile(Box::new(profile)));
+    }
+    let mut writes = Vec::new();
+    while !world.shard(leader).is_transferring() {
+        assert!(writes.len() < 1000, "no transfer begins");
+        writes.push(world.ask(leader, set("k", b"1")));
+        world.step();
+    }
+    writes.push(world.ask(leader, set("k", b"deferred")));
+    world.stall_disks(&[successor], 110);
+    assert!(!world.shard(leader).is_transferring());
+    for write in writes {
+        world.answer(write).unwrap();
+    }
+    world.steps(800);
+    assert!(leads(&world, leader));
+    world.steps(700);
+    assert!(leads(&world, successor));
+}
+
+#[test]
 fn a_completion_that_is_seen_late_is_not_held_against_the_disk() {
     let (mut world, leader) = World::led(4);
     // The next tick is that of a report.
