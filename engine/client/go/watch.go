@@ -15,6 +15,10 @@ import (
 // moves the cursor on, so a quiet watch stays within the server's history.
 const watchWaitMs = 60_000
 
+// damagedRepliesMax is how many damaged replies to one request end a watch.
+// Each of them breaks a connection that other calls share.
+const damagedRepliesMax = 3
+
 // An EventKind says what an [Event] reports.
 type EventKind uint8
 
@@ -67,11 +71,13 @@ type Event struct {
 // where it was. If the changes since then are no longer known, as after a
 // restore or a change of the token's permissions, it yields a new EventState.
 //
-// The sequence ends only with an error: that of ctx, [ErrClosed] or an
-// [ErrRefused]. Leaving the loop ends the watch too.
+// The sequence ends only with an error: that of ctx, [ErrClosed], an
+// [ErrRefused], or an [ErrUnavailable] if the agents keep sending damaged
+// replies. Leaving the loop ends the watch too.
 //
 // Changes in different shards have no order. So in a cluster of several
 // shards, a prefix without a slash yields only an EventState after changes.
+// Such a watch can take a minute to notice a change of the token's permissions.
 func (c *Client) Watch(ctx context.Context, prefix string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		w := watch{client: c, prefix: prefix}
@@ -116,18 +122,35 @@ func (w *watch) next(ctx context.Context) (events []Event, err error) {
 	default:
 		events, err = w.readChanges(ctx)
 	}
-	if errors.Is(err, errReplaced) {
-		w.cluster = nil
-	} else if !errors.Is(err, ErrUnavailable) {
+	if !errors.Is(err, errReplaced) {
 		return events, err
 	}
-	// The next request reports the end of ctx or of the client.
+	w.cluster = nil
+	w.pause(ctx)
+	return nil, nil
+}
+
+// do repeats a request while the cluster is unavailable. Starting a state again
+// instead would need three successes in a row, which a rate limit may never allow.
+func (w *watch) do(ctx context.Context, req *wire.Request, cluster *wire.ServerHello) (wire.Reply, error) {
+	for damaged := 0; ; w.pause(ctx) {
+		res, err := w.client.do(ctx, req, cluster)
+		if errors.Is(err, wire.ErrDamaged) {
+			damaged++
+		}
+		if !errors.Is(err, ErrUnavailable) || damaged == damagedRepliesMax {
+			return res, err
+		}
+	}
+}
+
+// pause delays the next request, which reports the end of ctx or of the client.
+func (w *watch) pause(ctx context.Context) {
 	select {
 	case <-time.After(w.backoff.next()):
 	case <-ctx.Done():
 	case <-w.client.pool.ctx.Done():
 	}
-	return nil, nil
 }
 
 func (w *watch) request(method wire.Method) *wire.Request {
@@ -139,7 +162,7 @@ func (w *watch) readState(ctx context.Context, cluster *wire.ServerHello) ([]Eve
 	var results [3]wire.Reply
 	for i, method := range [...]wire.Method{wire.WatchNow, wire.WatchRows, wire.WatchNow} {
 		var err error
-		if results[i], err = w.client.do(ctx, w.request(method), cluster); err != nil {
+		if results[i], err = w.do(ctx, w.request(method), cluster); err != nil {
 			return nil, err
 		}
 	}
@@ -155,7 +178,7 @@ func (w *watch) readChanges(ctx context.Context) ([]Event, error) {
 	req := w.request(wire.WatchCursor)
 	// The cursor decides when the query returns, but it waits only with an index.
 	req.Cursor, req.WaitIndex, req.WaitMs = w.cursor, 1, watchWaitMs
-	res, err := w.client.do(ctx, req, w.cluster)
+	res, err := w.do(ctx, req, w.cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +209,7 @@ func (w *watch) readListing(ctx context.Context, cluster *wire.ServerHello) ([]E
 	if w.cluster != nil {
 		req.WaitIndex, req.WaitMs = max(w.cursor.Index, 1), watchWaitMs
 	}
-	res, err := w.client.do(ctx, req, cluster)
+	res, err := w.do(ctx, req, cluster)
 	if err != nil {
 		return nil, err
 	}

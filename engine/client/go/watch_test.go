@@ -71,6 +71,39 @@ func TestWatchResumesInsideATransaction(t *testing.T) {
 	agent.accept().expectCursor(inside)
 }
 
+// Under a rate limit, three requests in a row may never pass.
+func TestWatchRepeatsOnlyTheFailedRequest(t *testing.T) {
+	client, _, conn := dialMock(t, Config{})
+	events := startWatch(t, client, "w/")
+	for _, method := range []wire.Method{wire.WatchNow, wire.WatchRows, wire.WatchNow} {
+		req, reply := wire.Request{Method: method, Op: wire.Op{Key: "w/"}}, rows("w/a")
+		if method == wire.WatchNow {
+			reply = changes(0, wire.Changes{Origin: 1})
+		}
+		conn.fail(conn.expectRequest(req), wire.Busy)
+		conn.reply(conn.expectRequest(req), reply)
+	}
+	checkEvent(t, events, "state w/a")
+}
+
+func TestWatchEndsAfterRepeatedDamage(t *testing.T) {
+	client, agent, conn := dialMock(t, Config{})
+	done := async(func() (last error) {
+		for _, err := range client.Watch(t.Context(), "w/") {
+			last = err
+		}
+		return last
+	})
+	conn.serveState(1, 1, "w/a")
+	for i := range damagedRepliesMax {
+		if i > 0 {
+			conn = agent.accept()
+		}
+		conn.reply(conn.expectCursor(wire.After(10)), written)
+	}
+	checkError(t, done, ErrUnavailable, wire.ErrDamaged)
+}
+
 func TestWatchStartsAgain(t *testing.T) {
 	void := []wire.Change{{Row: wire.Row{Key: "w/void"}}}
 	for name, reply := range map[string]wire.Reply{
