@@ -116,6 +116,41 @@ func TestTxn(t *testing.T) {
 	must(t, err)
 }
 
+func TestTxnConflicts(t *testing.T) {
+	ctx, client := setUp(t, curia.Config{})
+	// The server's messages quote the key, which must not decide the class.
+	const key = `t/Permission denied, index is stale" exists`
+	must(t, client.Put(ctx, key, nil))
+	for name, test := range map[string]struct {
+		op         curia.Op
+		isConflict bool
+	}{
+		"CAS of another index":   {curia.OpCAS(key, nil, 1), true},
+		"CAS of an existing key": {curia.OpCAS(key, nil, 0), true},
+		"CAS of a missing key":   {curia.OpCAS("t/none", nil, 1), true},
+		"check of another index": {curia.OpCheck(key, 1), true},
+		"check of the index 0":   {curia.OpCheck(key, 0), true},
+		"check of a missing key": {curia.OpCheck("t/none", 1), true},
+		"get of a missing key":   {curia.OpGet("t/none/" + key), false},
+		"check of a session":     {curia.OpCheckSession(key, "other"), false},
+	} {
+		_, err := client.Txn(ctx, test.op, curia.OpPut("t/other", nil))
+		wantError(t, err, curia.ErrRefused)
+		if errors.Is(err, curia.ErrConflict) != test.isConflict || errors.Is(err, curia.ErrPermission) {
+			t.Errorf("%s: the error %v has the wrong class", name, err)
+		}
+	}
+}
+
+// The server takes the empty ID for the session of a key that nobody has locked.
+func TestTxnRefusesAnEmptySession(t *testing.T) {
+	ctx, client := setUp(t, curia.Config{})
+	must(t, client.Put(ctx, "job/lock", nil))
+	_, err := client.Txn(ctx, curia.OpCheckSession("job/lock", ""), curia.OpPut("job/x", nil))
+	wantError(t, err, curia.ErrRefused)
+	wantKeys(ctx, t, client, "job/lock=")
+}
+
 func TestTxnChecksASessionFromHTTP(t *testing.T) {
 	ctx, client := setUp(t, curia.Config{})
 	var session struct{ ID string }

@@ -3,6 +3,7 @@ package curia
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"curia/internal/wire"
@@ -63,11 +64,17 @@ func (o Op) WithFlags(flags uint64) Op {
 }
 
 func (o *Op) check() error {
+	if o.op.Verb == wire.VerbCheckSession && o.op.Session == "" {
+		// The server would pass the check if nobody holds the lock.
+		return classified(ErrRefused, "the session ID is empty")
+	}
 	return checkKey(o.op.Key, o.op.Verb == wire.VerbGetTree || o.op.Verb == wire.VerbDeleteTree)
 }
 
 // A TxnError lists the operations that have failed a transaction. It is an
-// [ErrRefused]: nothing has changed.
+// [ErrRefused]: nothing has changed. It is also an [ErrConflict] if an [OpCAS]
+// or [OpCheck] has found another index, and an [ErrPermission] if the token
+// may not do an operation.
 type TxnError struct {
 	Failed []OpFailure
 }
@@ -87,6 +94,26 @@ func (e *TxnError) Error() string {
 }
 
 func (e *TxnError) Unwrap() error { return ErrRefused }
+
+// Is reports whether an operation has failed with target.
+func (e *TxnError) Is(target error) bool {
+	return slices.ContainsFunc(e.Failed, func(f OpFailure) bool { return f.class() == target })
+}
+
+// class goes by the message, because the protocol gives these failures no kind.
+// The messages are those of Consul's API. They quote a key in their middle.
+func (f OpFailure) class() error {
+	switch m := f.Message; {
+	case strings.HasPrefix(m, "Permission denied"):
+		return ErrPermission
+	case strings.HasSuffix(m, ", index is stale"),
+		strings.HasPrefix(m, "failed index check "),
+		strings.HasPrefix(m, "failed to check index,"),
+		strings.HasPrefix(m, "key ") && strings.HasSuffix(m, " exists"):
+		return ErrConflict
+	}
+	return ErrRefused
+}
 
 // Txn applies all of ops, or none. If operations fail, the error wraps a
 // [*TxnError]. With several shards, all keys must be in one. By default, a

@@ -83,6 +83,8 @@ func TestRevokedToken(t *testing.T) {
 	ctx, client := testContext(t), dial(t, curia.Config{Token: token.SecretID}, server)
 	must(t, client.Put(ctx, "app/mine", nil))
 	wantError(t, client.Put(ctx, "app/hidden", nil), curia.ErrPermission)
+	_, err := client.Txn(ctx, curia.OpPut("app/mine", nil), curia.OpPut("app/hidden", nil))
+	wantError(t, err, curia.ErrPermission)
 	wantError(t, dial(t, curia.Config{}, server).Put(ctx, "app/mine", nil), curia.ErrPermission)
 	w := watch(t, client, "app/")
 	w.expect("state app/mine")
@@ -93,7 +95,7 @@ func TestRevokedToken(t *testing.T) {
 
 	must(t, server.Request(http.MethodDelete, "/v1/acl/token/"+token.AccessorID, "", nil))
 	wantError(t, client.Put(ctx, "app/mine", nil), curia.ErrPermission)
-	_, err := client.Get(ctx, "app/mine")
+	_, err = client.Get(ctx, "app/mine")
 	wantError(t, err, curia.ErrPermission)
 	_, err, _ = w.next()
 	wantError(t, err, curia.ErrPermission)
