@@ -66,7 +66,7 @@ type Config struct {
 //	CONSUL_HTTP_SSL          if true, that address uses TLS
 //	CONSUL_HTTP_AUTH         USER:PASSWORD for a proxy
 //	CONSUL_HTTP_TOKEN_FILE   a file with the token
-//	CONSUL_HTTP_TOKEN        the token, if no file is named
+//	CONSUL_HTTP_TOKEN        the token, if no file has one
 //	CONSUL_CACERT            a file of CA certificates, in place of the system's
 //	CONSUL_CAPATH            a folder of such files, if no file is named
 //	CONSUL_CLIENT_CERT       a file with the client's certificate
@@ -109,16 +109,18 @@ func addressFromEnv() (string, error) {
 }
 
 func tokenFromEnv() (string, error) {
+	variable := strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN"))
 	path := os.Getenv("CONSUL_HTTP_TOKEN_FILE")
 	if path == "" {
-		return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
+		return variable, nil
 	}
 	token, err := os.ReadFile(path)
 	if err != nil {
 		// The path is left out, because it may be a token in the wrong variable.
 		return "", fmt.Errorf("CONSUL_HTTP_TOKEN_FILE: %w", errors.Unwrap(err))
 	}
-	return strings.TrimSpace(string(token)), nil
+	// As in consul/api, so that a program with both clients has one identity.
+	return cmp.Or(strings.TrimSpace(string(token)), variable), nil
 }
 
 // tlsFromEnv returns nil if no variable changes the defaults.

@@ -49,6 +49,12 @@ func TestTokenFromEnv(t *testing.T) {
 	if config, err := ConfigFromEnv(); config.Token != "file" {
 		t.Errorf("got %q, %v", config.Token, err)
 	}
+	if err := os.WriteFile(file, []byte("\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if config, err := ConfigFromEnv(); config.Token != "variable" {
+		t.Errorf("with an empty file, got %q, %v", config.Token, err)
+	}
 }
 
 // An error names the first variable, and no secret.

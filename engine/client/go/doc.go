@@ -9,8 +9,9 @@
 // # Keys
 //
 // A key has 1 to 8,192 bytes. It must not begin with a slash, because
-// Consul's clients could not name such a key. In a cluster of several shards,
-// a key's first path segment decides its shard.
+// Consul's clients could not name such a key. If they are to share a key, it
+// should be UTF-8 without control characters, "//", or a segment "." or "..".
+// In a cluster of several shards, a key's first path segment decides its shard.
 //
 // # Errors
 //
