@@ -3932,6 +3932,10 @@ components:
         Quorum: {type: [integer, 'null'], format: int64, description: The voters that a write needs.}
         Hold: {$ref: '#/components/schemas/Hold'}
         Problems: {type: array, items: {$ref: '#/components/schemas/Problem'}, description: The critical ones first.}
+        Recommendations:
+          type: array
+          items: {$ref: '#/components/schemas/Recommendation'}
+          description: Absent if there are none. They do not affect the verdict.
         Servers:
           type: array
           items: {$ref: '#/components/schemas/ServerStatus'}
@@ -3963,6 +3967,15 @@ components:
         Message: {type: string}
         Remedy: {type: string}
         Client: {$ref: '#/components/schemas/Client', description: Only for `heavy-client`.}
+    Recommendation:
+      description: A change that would raise the capacity of a cluster with several shards.
+      type: object
+      required: [Kind, Server, Message, Remedy]
+      properties:
+        Kind: {type: string, description: '`unused-executors` or `hot-shard`. Show an unknown one by its message.'}
+        Server: {type: string, description: Empty for the whole cluster.}
+        Message: {type: string}
+        Remedy: {type: string}
     ServerStatus:
       description: The condition of a server. A figure is `null` if it is unknown.
       type: object
@@ -3977,7 +3990,11 @@ components:
         State:
           type: string
           enum: [leader, follower, no-leader, unreachable, unknown]
-          description: '`unknown` if it responds, but its version lacks this report.'
+          description: 'Its state in shard 0; `unknown` if it responds, but its version lacks this report.'
+        ShardsLed:
+          type: array
+          items: {type: integer, format: int64}
+          description: The shards that it leads. Absent if the cluster has only one.
         Verdict: {type: string, enum: [healthy, warning, critical, unknown]}
         FlushMs: {type: [number, 'null'], description: The median time of a durable write to its log in the last 10 s.}
         RoundTripMs: {type: [number, 'null'], description: The network's delay to other servers.}
