@@ -373,7 +373,7 @@ impl Reads {
         let asked = Asked::from(waiter);
         if has_news(&asked, read_context) {
             self.take_again(asked, read_context, blocking_queries, effects);
-        } else if let Some(asked) = asked.park(blocking_queries) {
+        } else if let Some(asked) = ready::park_again(asked, read_context, blocking_queries) {
             self.take_again(asked, read_context, blocking_queries, effects);
         }
     }

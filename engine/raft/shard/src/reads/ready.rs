@@ -235,3 +235,18 @@ fn topic_to_wait_for(
         && blocking_queries.is_unchanged(&topic, seen, read_context.now_ns);
     (is_too_soon || !is_outdated(asked, read_context)).then_some(topic)
 }
+
+/// As [`Asked::park`], for a query that was woken for a change that its client has seen. It keeps its [`Topic`].
+pub(super) fn park_again(
+    asked: Asked,
+    read_context: ReadContext<'_>,
+    blocking_queries: &mut BlockingQueries,
+) -> Option<Asked> {
+    let (ticket, tables) = (asked.ticket, read_context.store.tables());
+    let topic = Topic::of(&asked.query.body, asked.record.as_deref(), tables);
+    let refused = asked.park(blocking_queries);
+    if let Some(topic) = topic {
+        blocking_queries.subscribe(ticket, topic, read_context.now_ns);
+    }
+    refused
+}

@@ -235,3 +235,22 @@ fn a_changed_result_or_an_old_index_is_answered_at_once() {
         assert!(world.is_answered(ticket), "{body:?}");
     }
 }
+
+/// A client brings such an index to a follower that lags.
+#[test]
+fn a_query_with_an_index_ahead_of_the_state_returns_for_the_first_change_after_it() {
+    let (mut world, leader) = World::led(6);
+    let ahead = world.written(leader, "k", b"1") + 20;
+    let ticket = world.ask_after(leader, &service_names(), ahead);
+    world.steps(50);
+    for port in [80, 81] {
+        world.commit_write(leader, register("web", port, "passing"));
+    }
+    for number in 0..20u8 {
+        world.written(leader, "k", &[number]);
+    }
+    world.steps(SIGNAL_STEPS);
+    assert!(!world.is_answered(ticket));
+    world.commit_write(leader, register("web", 82, "passing"));
+    assert!(world.answered_index(ticket) > ahead);
+}
