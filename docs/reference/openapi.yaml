@@ -4805,7 +4805,7 @@ components:
         NodeID: {type: string}
         Address: {type: string}
         Attempt: {type: integer, format: int64, description: The last attempt that it has answered.}
-        Problem: {type: string, description: Why it cannot take part; empty if it can.}
+        Problem: {type: string, description: 'Why it cannot take part; empty if it can. In a rehearsal, a ready standby lists digests of its services and checks here.'}
         ShortestTTLMs: {type: integer, format: int64, description: The shortest TTL of its checks; 0 for none.}
     MigrationStatus:
       description: The state of a migration.
