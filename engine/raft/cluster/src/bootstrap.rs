@@ -379,7 +379,7 @@ impl Promise {
         }
         if shards != own.shards {
             return refuse(format!(
-                "the proposal has -shards={shards}, but {name} was started with {}",
+                "the proposal has -shards={shards}, but {name} has {}: start all with the same -shards",
                 own.shards
             ));
         }
@@ -692,6 +692,20 @@ mod tests {
         let seen = seen(&[hello(2, 3), hello(3, 0)]);
         assert!(
             matches!(seen.decide(&own(1, 3), &[], 1), Step::Wait(why) if why.starts_with("found 2 of 3") && why.ends_with(": s3"))
+        );
+    }
+
+    #[test]
+    fn a_proposal_with_other_shards_is_refused_with_the_remedy() {
+        let sharded = Bootstrap {
+            shards: 8,
+            ..proposal(1, &[1, 2, 3])
+        };
+        let answer = Promise::default().answer_proposal(&own(2, 3), &sharded);
+        assert!(!answer.accepted);
+        assert_eq!(
+            answer.reason,
+            "the proposal has -shards=8, but s2 has 1: start all with the same -shards"
         );
     }
 
