@@ -105,7 +105,8 @@ pub(crate) async fn health<G: Gateway>(call: &mut Call<'_, G>, rest: &str) -> Ou
     ask(call, about).await
 }
 
-fn named(argument: &str, missing: &'static str) -> Result<String, HttpError> {
+/// The name in a path. An empty one is refused with the text `missing`.
+pub(super) fn named(argument: &str, missing: &'static str) -> Result<String, HttpError> {
     match argument {
         "" => Err(HttpError::bad(missing)),
         given => Ok(given.to_owned()),

@@ -422,7 +422,7 @@ async fn policies<G: Gateway>(
         return call.read(AclQuery::Policies.into()).await;
     }
     if let Some(name) = id.strip_prefix("name/") {
-        let name = name.to_owned();
+        let name = super::catalog::named(name, "Missing policy Name")?;
         return one(&mut call, AclQuery::PolicyByName { name }, missing).await;
     }
     if *method != Method::PUT {
@@ -471,7 +471,7 @@ async fn roles<G: Gateway>(
         return call.read(AclQuery::Roles { policy }.into()).await;
     }
     if let Some(name) = id.strip_prefix("name/") {
-        let name = name.to_owned();
+        let name = super::catalog::named(name, "Missing role Name")?;
         return one(&mut call, AclQuery::RoleByName { name }, missing).await;
     }
     if *method != Method::PUT {
