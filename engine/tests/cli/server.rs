@@ -290,9 +290,11 @@ fn a_config_entry_is_deleted_by_its_file() {
     for (text, kind, name) in [
         (web, "service-defaults", "web"),
         (r#"{"Kind": "mesh"}"#, "mesh", "mesh"),
+        (r#"{"Kind": "proxy-defaults"}"#, "proxy-defaults", "global"),
     ] {
         let list = ["config", "list", &format!("-kind={kind}")];
-        dev.run_with(text, &["config", "write", "-"]);
+        dev.run_with(text, &["config", "write", "-"])
+            .says(&format!("Config entry written: {kind}/{name}\n"));
         dev.run(&list).says(&format!("{name}\n"));
         dev.run_with(text, &delete)
             .says(&format!("Config entry deleted: {kind}/{name}\n"));

@@ -122,6 +122,29 @@ fn what_a_restore_leaves_out_is_printed() {
 }
 
 #[test]
+fn restored_config_entries_have_no_field_that_consuls_command_line_refuses() {
+    let dev = Dev::start();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/store/archive/golden/archive/consul-1.16.4.snap"
+    );
+    dev.run(&["snapshot", "restore", archive])
+        .says("Restored snapshot\n");
+    let shown = |kind: &str, name: &str| -> serde_json::Value {
+        let done = dev.run(&["config", "read", "-kind", kind, "-name", name]);
+        serde_json::from_str(&done.out).unwrap()
+    };
+    let mesh = shown("mesh", "mesh");
+    let gateway = shown("ingress-gateway", "ig");
+    let service = &gateway["Listeners"][0]["Services"][0];
+    assert_eq!(mesh["Kind"], "mesh");
+    assert_eq!(service["Name"], "web");
+    let refused = [mesh.get("Name"), mesh.get("Hash"), service.get("Meta")];
+    assert_eq!(refused, [None; 3]);
+    assert_eq!(service.get("MaxConnections"), None);
+}
+
+#[test]
 fn a_restore_reports_only_the_sessions_that_it_ends() {
     let dev = Dev::start();
     // Two nodes with a session each, in MessagePack. Only `dev` is a server.

@@ -66,6 +66,10 @@ impl ConfigQuery {
 fn shown(entry: &ConfigEntry) -> Value {
     let body = serde_json::from_str(entry.body.as_str());
     let mut shown: Map<String, Value> = body.unwrap_or_default();
+    if entry.kind == "mesh" {
+        // Consul's form of this kind has no name, and Consul refuses a write with one.
+        shown.remove("Name");
+    }
     shown.insert("CreateIndex".to_owned(), entry.create_index.into());
     shown.insert("ModifyIndex".to_owned(), entry.modify_index.into());
     Value::Object(shown)

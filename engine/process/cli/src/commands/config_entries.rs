@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use curia_definitions::config_entry::misspelt_field;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::document_file;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     error::{CliError, Context},
     format::{
         arguments::{only, reject_arguments},
-        output::{Format, indented, say, say_json},
+        output::{Format, say, say_json},
     },
 };
 
@@ -172,9 +172,19 @@ fn list(flags: &ConfigList) -> Result<(), CliError> {
         return say_json(&entries);
     }
     for entry in entries {
-        say(entry["Name"].as_str().unwrap_or_default())?;
+        let name = entry["Name"].as_str();
+        say(name.unwrap_or_else(|| default_name(&flags.kind)))?;
     }
     Ok(())
+}
+
+/// The name of an entry that shows none. It is empty for the kinds whose entries need a name.
+fn default_name(kind: &str) -> &'static str {
+    match kind {
+        "mesh" => "mesh",
+        "proxy-defaults" => "global",
+        _ => "",
+    }
 }
 
 fn path(kind: &str, name: &str) -> String {
@@ -185,14 +195,16 @@ fn read(flags: &ConfigRead) -> Result<(), CliError> {
     reject_arguments(&flags.args)?;
     given("kind", &flags.kind)?;
     given("name", &flags.name)?;
-    let body = Client::new(&flags.client)?
+    let mut entry: Map<String, Value> = Client::new(&flags.client)?
         .get(&path(&flags.kind, &flags.name), &[])
-        .and_then(|reply| reply.success())
+        .and_then(|reply| reply.json())
         .context(format_args!(
             "Error reading config entry {}/{}",
             flags.kind, flags.name
         ))?;
-    say(indented(&String::from_utf8_lossy(&body), "    "))
+    // A restored entry has Consul's hash, which `consul config read` omits and `consul config write` refuses.
+    entry.remove("Hash");
+    say_json(&entry)
 }
 
 /// Kind and name of an entry, whose spelling is made the API's.
@@ -210,10 +222,14 @@ fn identity(entry: &mut Value) -> Result<(String, String), CliError> {
         text
     };
     let (kind, name) = (take("Kind"), take("Name"));
-    match kind.is_empty() {
-        true => Err(CliError("the file has no Kind".into())),
-        false => Ok((kind, name)),
+    if kind.is_empty() {
+        return Err(CliError("the file has no Kind".into()));
     }
+    if name.is_empty() {
+        let name = default_name(&kind).to_owned();
+        return Ok((kind, name));
+    }
+    Ok((kind, name))
 }
 
 fn write(flags: &ConfigWrite) -> Result<(), CliError> {
@@ -263,8 +279,6 @@ fn entry_to_delete(flags: &ConfigDelete) -> Result<(String, String), CliError> {
     let failed = "Failed to decode config entry input";
     let mut entry = document_file::parse(&document_file::text(file)?).context(failed)?;
     match identity(&mut entry).context(failed)? {
-        // The only entry of this kind has a fixed name, which its file need not have.
-        (kind, _) if kind == "mesh" => Ok((kind.clone(), kind)),
         (_, name) if name.is_empty() => Err(CliError(format!("{failed}: the file has no Name"))),
         named => Ok(named),
     }

@@ -16,10 +16,27 @@ pub fn remove_internal_fields(kind: &str, entry: &mut Map<String, Value>) {
         // Consul's copy of `Config.protocol`.
         entry.remove("Protocol");
     }
+    if kind == "ingress-gateway" {
+        remove_from_ingress_services(entry);
+    }
     if let Ok(known) = kinds::kind(kind)
         && known.complete
     {
         remove_from_object(known.fields, entry);
+    }
+}
+
+/// Removes the unset fields of the listeners' services, as Consul's API does. Go's client would show a limit of 0 as
+/// one that was set, and Consul's command line refuses `Meta` there.
+fn remove_from_ingress_services(gateway: &mut Map<String, Value>) {
+    let listeners = gateway.get_mut("Listeners").and_then(Value::as_array_mut);
+    for listener in listeners.into_iter().flatten() {
+        let services = listener.get_mut("Services").and_then(Value::as_array_mut);
+        for service in services.into_iter().flatten() {
+            if let Value::Object(fields) = service {
+                fields.retain(|_, value| !value.is_null() && *value != 0);
+            }
+        }
     }
 }
 
