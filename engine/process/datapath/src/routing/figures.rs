@@ -14,7 +14,7 @@ use curia_gateway::ClusterView;
 use curia_membership::{
     status::{
         Executors, Figures, KnownLeader, Observation, Probe, Response, SAMPLE_INTERVAL, Sample,
-        quorum_round_trip_ms,
+        may_be_handing_over, quorum_round_trip_ms,
     },
     survey::Topic,
 };
@@ -28,6 +28,11 @@ use super::{
     survey::{Asked, SURVEY_TIMEOUT},
 };
 use crate::{driver::disk_space::FREE_BYTES_GAUGE, transport::link_limit};
+
+/// How often the members are observed again while a shard may be in a handover.
+const HANDOVER_RETRIES_MAX: usize = 3;
+/// The pause before that. A handover takes a few round trips and flushes.
+const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
 
 /// The age up to which an error of replication is current. One that lasts recurs within 30 s.
 const REPLICATION_ERROR_AGE_MAX: Duration = Duration::from_secs(40);
@@ -172,8 +177,19 @@ impl Router {
         (is_recent && status.last_success < Some(*at)).then(|| error.clone())
     }
 
-    /// An observation of each member.
+    /// An observation of each member. It waits out a leadership transfer, which would look like a shard without a leader.
     pub(super) async fn observe_members(&self) -> Vec<Observation> {
+        for _ in 0..HANDOVER_RETRIES_MAX {
+            let members = self.observe_members_once().await;
+            if !may_be_handing_over(&members) {
+                return members;
+            }
+            sleep(HANDOVER_PAUSE).await;
+        }
+        self.observe_members_once().await
+    }
+
+    async fn observe_members_once(&self) -> Vec<Observation> {
         let others = self.ask_others(Topic::Status, SURVEY_TIMEOUT).await;
         let others = others.into_iter().map(|it| Observation {
             id: it.server.raft_id.0,

@@ -64,6 +64,14 @@ pub fn assess(answered_by: &str, members: &[Observation], shows_accessors: bool)
     status
 }
 
+/// Whether a shard has no leader although all members respond, as for a moment in each leadership transfer.
+pub fn may_be_handing_over(members: &[Observation]) -> bool {
+    let leaders = Cluster::new("", members).leaders;
+    members.len() > 1
+        && members.iter().all(Observation::responds)
+        && leaders.iter().any(Option::is_none)
+}
+
 fn named_leader(figures: &Figures, shard: usize) -> Option<KnownLeader> {
     *figures.leaders.get(shard)?
 }

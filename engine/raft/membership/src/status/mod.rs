@@ -23,7 +23,7 @@ mod symptom_rules;
 mod tests;
 
 pub use agent_rules::{SILENCES_WINDOW, repeated_silence};
-pub use cluster::assess;
+pub use cluster::{assess, may_be_handing_over};
 pub use cluster_rules::{FAILOVERS_MAX, FAILOVERS_WINDOW, SNAPSHOT_LOCK_KEY};
 pub use document::{
     Client, Hold, Problem, Recommendation, ServerRow, Status, Verdict, bytes_text, ms_text,

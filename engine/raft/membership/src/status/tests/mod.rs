@@ -284,6 +284,16 @@ fn without_a_leader_each_server_has_its_own_state() {
 }
 
 #[test]
+fn only_a_shard_without_a_leader_among_responding_servers_may_be_in_a_handover() {
+    let mut members = cluster(3);
+    assert!(!super::may_be_handing_over(&members));
+    figures(&mut members[0]).leaders[1] = None;
+    assert!(super::may_be_handing_over(&members));
+    members[2].response = Response::Silent;
+    assert!(!super::may_be_handing_over(&members));
+}
+
+#[test]
 fn a_server_that_is_no_member_does_not_advise_outage_recovery() {
     let mut members = cluster(3);
     members[0].response = Response::Silent;
