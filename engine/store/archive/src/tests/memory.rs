@@ -19,7 +19,7 @@ use super::*;
 static ALLOCATOR: Counting = Counting;
 
 /// The first nodes of the trees of all tables and indexes, and the state machine's buffers.
-const FIXED_BYTES: isize = 96 << 10;
+const FIXED_BYTES: isize = 100 << 10;
 /// The same for the staged state of a restore, which also allocates the directory of the services' point index.
 const STAGED_BYTES: isize = FIXED_BYTES + (32 << 10);
 /// What a command that is never refused may add: the first nodes of some trees, and a lock-delay.
