@@ -8,7 +8,7 @@ use std::{
     env, fs,
     io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::BytesMut;
@@ -284,4 +284,30 @@ fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
             )
         });
     }
+}
+
+#[test]
+fn a_burst_on_one_connection_shares_a_flush() {
+    let mut group = Group::formed(1, &["-executors=1"]);
+    let server = &mut group[0];
+    server.put_until_true("/v1/kv/key", "");
+    let mut connections = Connection::open(Frames, server.server_address(), 1);
+    let connection = &mut connections[0];
+    curia_testing::eventually("it is greeted", || connection.is_answered(Op::Put));
+    // The server publishes its metrics a few times a second.
+    let flushes = |server: &Server| {
+        std::thread::sleep(Duration::from_millis(250));
+        server.metric("curia.log.batches")
+    };
+    wait_for("one flush", || {
+        let before = flushes(server);
+        server.pause();
+        connection.send(Op::Put, 192, before as usize);
+        server.signal(libc::SIGCONT);
+        curia_testing::eventually("it is answered", || connection.is_answered(Op::Put));
+        let flushed = flushes(server) - before;
+        check(flushed == 1.0, || {
+            format!("the burst took {flushed} flushes")
+        })
+    });
 }

@@ -240,15 +240,22 @@ impl EventLoop {
     /// Waits for events, and takes those of one turn. Returns whether more are queued; the caller must then yield.
     pub async fn gathered(&self, events: &mut Vec<Event>) -> bool {
         poll_fn(|cx| {
-            let mut mailbox = self.mailbox.borrow_mut();
-            if mailbox.is_empty() {
+            if self.mailbox.borrow().is_empty() {
                 *self.waker.borrow_mut() = Some(cx.waker().clone());
                 return Poll::Pending;
             }
-            self.ring.mark_busy();
-            Poll::Ready(mailbox.take(events))
+            Poll::Ready(())
         })
-        .await
+        .await;
+        // A connection's reader yields after a few dozen requests. A turn for each part would split what has arrived
+        // together into several appends, each with a flush on every server.
+        let mut seen = 0;
+        while self.mailbox.borrow().is_filling(&mut seen) {
+            self.ring.mark_busy();
+            yield_now().await;
+        }
+        self.ring.mark_busy();
+        self.mailbox.borrow_mut().take(events)
     }
 }
 

@@ -13,6 +13,8 @@ use curia_shard::{Event, crossing::weight};
 
 /// Most requests and cancellations in one turn, by their [`weight`]: at most 8 MiB of commands.
 pub const REQUESTS_MAX: usize = 2048;
+/// So many new requests in one round of the executor's tasks show that a reader has yielded within a burst.
+const BURST_REQUESTS_MIN: usize = 16;
 
 /// The events for the next turns.
 #[derive(Debug, Default)]
@@ -43,6 +45,12 @@ impl Mailbox {
                 self.next.push(event);
             }
         }
+    }
+
+    /// Whether the next turn should wait one round for the rest of a burst. `seen` keeps the count between calls.
+    pub fn is_filling(&self, seen: &mut usize) -> bool {
+        let added = self.asked - std::mem::replace(seen, self.asked);
+        added >= BURST_REQUESTS_MIN && self.asked < REQUESTS_MAX / 2
     }
 
     /// Whether no event is queued.
@@ -85,6 +93,22 @@ mod tests {
             shard: ShardId(0),
             tickets: vec![Ticket(number as u64)],
         }
+    }
+
+    #[test]
+    fn a_turn_waits_only_while_many_requests_arrive_and_up_to_a_limit() {
+        let rounds_waited = |arrivals: &[usize]| {
+            let mut mailbox = Mailbox::default();
+            let mut seen = 0;
+            let waits = arrivals.iter().take_while(|count| {
+                (0..**count).for_each(|number| mailbox.put(request(number)));
+                mailbox.is_filling(&mut seen)
+            });
+            waits.count()
+        };
+        assert_eq!(rounds_waited(&[1, 64]), 0);
+        assert_eq!(rounds_waited(&[64, 64, 3, 64]), 2);
+        assert_eq!(rounds_waited(&[64; 100]), REQUESTS_MAX / 2 / 64 - 1);
     }
 
     #[test]
