@@ -6,19 +6,21 @@
 //! ```text
 //!            ┌────────────── something is under way: let every task run ◄───────────┐
 //!            ▼                                                                      │
-//!   nothing left to run ── busy a moment ago? ─ yes ► sleep in the ring, ≤ LINGER ──┤ completions
+//!   nothing left to run ── busy a moment ago? ─ yes ► sleep in the ring, briefly ───┤ completions
 //!                                 │                                                 │
 //!                                 no (or nothing came) ► sleep in glommio ──────────┘ event, timer
 //! ```
 //!
 //! A sleep in the ring costs one system call, a sleep in glommio about ten. Events that only glommio sees
-//! (timers, connects) are late while a busy executor sleeps in the ring: by [`LINGER`], or at most by glommio's
+//! (timers, connects) are late while a busy executor sleeps in the ring: by the time that it lingers, or at most by glommio's
 //! preemption interval.
 //!
 //! On epoll the [fallback executor](crate::executor) takes glommio's place, and sleeps in the same ring.
 //!
 //! Invariant: the driver sleeps in the ring only after two rounds in which no task of this executor
 //! touched a socket, the log or a shard, or waited for its turn; and never sleeps anywhere with submissions unsent.
+
+mod linger;
 
 use std::{
     cell::RefCell,
@@ -40,17 +42,17 @@ use curia_io::{
     event::{Event, is_readable_within},
 };
 use glommio::io::BufferedFile;
+pub use linger::LINGER;
+use linger::Linger;
 
 use crate::{
+    clock::boottime_ns,
     executor::{self, Backend, fallback},
     notify::Signal,
     pacing::{self, FollowUps},
     spawn_local,
     timer::sleep,
 };
-
-/// How long a busy executor sleeps in its ring before it sleeps in glommio.
-pub const LINGER: Duration = Duration::from_millis(1);
 
 /// Rounds without activity after which nothing is left to run. One would do, if tasks did not wake
 /// tasks that touch nothing themselves.
@@ -166,11 +168,14 @@ struct Driver {
 impl Driver {
     async fn run(mut self) {
         self.ring.set_eventfd_suppressed(true);
+        let mut linger = Linger::default();
         loop {
+            let began_ns = boottime_ns();
             self.settle().await;
+            let timeout = linger.after_work(began_ns, boottime_ns());
             self.bell.asleep.store(true, Ordering::SeqCst);
             if !self.poll_bell() && !fallback::has_ready_tasks() {
-                match self.ring.wait(Some(LINGER)) {
+                match self.ring.wait(Some(timeout)) {
                     Ok(0) => sleep_until_busy(&self.ring).await,
                     Ok(_) => {}
                     Err(error) => {
