@@ -4,6 +4,9 @@
 
 use crate::{Keys, Ticket, append_decimal, xorshift};
 
+/// With fewer callers for each prefix, the prefixes would get unequal shares of them.
+const CALLERS_PER_PREFIX_MIN: usize = 8;
+
 /// The keys of a benchmark. Each is one of the prefixes, followed by a number.
 #[derive(Clone, Debug)]
 pub struct KeySet {
@@ -51,6 +54,18 @@ impl Chooser {
         (self.random >> 32) as u32
     }
 
+    /// A random key. With enough callers, each keeps to one prefix, as an application does.
+    fn key_to_overwrite(&mut self, slot: usize, slots: usize) -> u32 {
+        let prefixes = self.set.prefixes.len();
+        if slots < CALLERS_PER_PREFIX_MIN * prefixes || (self.set.count as usize) < prefixes {
+            return self.next_random() % self.set.count;
+        }
+        // Not `slot % prefixes`: executors get the connections in turn, and each would serve only one shard.
+        let first = (slot * prefixes / slots) as u32;
+        let keys = (self.set.count - first).div_ceil(prefixes as u32);
+        first + self.next_random() % keys * prefixes as u32
+    }
+
     fn append_key(&self, number: u32, out: &mut Vec<u8>) {
         let prefixes = &self.set.prefixes;
         out.extend_from_slice(prefixes[number as usize % prefixes.len()].as_bytes());
@@ -61,13 +76,13 @@ impl Chooser {
 impl Keys for Chooser {
     fn put(
         &mut self,
-        _: usize,
-        _: usize,
+        slot: usize,
+        slots: usize,
         key: &mut Vec<u8>,
         value: &mut Vec<u8>,
     ) -> Option<Ticket> {
         let number = match self.unwritten.is_empty() {
-            true => self.next_random() % self.set.count,
+            true => self.key_to_overwrite(slot, slots),
             false => self.unwritten.get(self.sent)?.0,
         };
         self.sent += 1;
@@ -105,6 +120,24 @@ mod tests {
         let ticket = chooser.put(0, 1, &mut key, &mut Vec::new())?;
         chooser.ended(ticket, is_acknowledged);
         Some(String::from_utf8(key).unwrap())
+    }
+
+    #[test]
+    fn with_many_callers_each_writes_all_keys_of_one_prefix() {
+        let set = KeySet {
+            prefixes: vec!["a/".into(), "b/".into()],
+            digits: 1,
+            count: 5,
+            value_bytes: 16,
+        };
+        let mut chooser = Chooser::new(set, 0, 1);
+        let mut keys = |slot, slots| {
+            let numbers = (0..100).map(|_| chooser.key_to_overwrite(slot, slots));
+            Vec::from_iter(BTreeSet::from_iter(numbers))
+        };
+        assert_eq!(keys(7, 16), [0, 2, 4]);
+        assert_eq!(keys(8, 16), [1, 3]);
+        assert_eq!(keys(8, 15), [0, 1, 2, 3, 4]);
     }
 
     #[test]
