@@ -22,9 +22,9 @@ const NS_PER_SECOND: i64 = 1_000_000_000;
 /// The first byte of the file; `None` in a process without one.
 static IS_STOPPED: LazyLock<Option<&AtomicU8>> = LazyLock::new(|| {
     let file = File::open(env::var_os("STOPPED_CLOCK_FILE")?).ok()?;
-    let (protection, flags) = (libc::PROT_READ, libc::MAP_SHARED);
+    let fd = file.as_raw_fd();
     // SAFETY: the kernel chooses the address of a new mapping.
-    let at = unsafe { libc::mmap(ptr::null_mut(), 1, protection, flags, file.as_raw_fd(), 0) };
+    let at = unsafe { libc::mmap(ptr::null_mut(), 1, libc::PROT_READ, libc::MAP_SHARED, fd, 0) };
     // SAFETY: the mapping is never removed, and a relaxed load of one byte needs no permission to write.
     (at != libc::MAP_FAILED).then(|| unsafe { AtomicU8::from_ptr(at.cast()) })
 });

@@ -303,7 +303,7 @@ fn a_burst_on_one_connection_shares_a_flush() {
         let before = flushes(server);
         server.pause();
         connection.send(Op::Put, 192, before as usize);
-        server.signal(libc::SIGCONT);
+        server.resume();
         curia_testing::eventually("it is answered", || connection.is_answered(Op::Put));
         let flushed = flushes(server) - before;
         check(flushed == 1.0, || {

@@ -81,9 +81,10 @@ impl Keys for Chooser {
         key: &mut Vec<u8>,
         value: &mut Vec<u8>,
     ) -> Option<Ticket> {
-        let number = match self.unwritten.is_empty() {
-            true => self.key_to_overwrite(slot, slots),
-            false => self.unwritten.get(self.sent)?.0,
+        let number = if self.unwritten.is_empty() {
+            self.key_to_overwrite(slot, slots)
+        } else {
+            self.unwritten.get(self.sent)?.0
         };
         self.sent += 1;
         // Each value differs from the last, because a write that changes nothing is cheaper.

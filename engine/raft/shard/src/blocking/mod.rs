@@ -212,7 +212,7 @@ impl BlockingQueries {
         match change {
             Change::Kvs(RowChange::PrefixRemoved { .. }) => {
                 let places = [&self.keys, &self.prefixes, &self.folders];
-                let places: usize = places.iter().map(|it| it.order.len()).sum();
+                let places: usize = places.iter().map(|kind| kind.order.len()).sum();
                 by_length + places + self.signals.segments()
             }
             Change::Kvs(_) => 1 + by_length,

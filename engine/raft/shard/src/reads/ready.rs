@@ -201,7 +201,8 @@ fn settle(
     if asked.query.waits()
         && let Some(topic) = topic_to_wait_for(&asked, read_context, proof, blocking_queries)
     {
-        let (ticket, now_ns) = (asked.ticket, read_context.now_ns);
+        let ticket = asked.ticket;
+        let now_ns = read_context.now_ns;
         let has_risen = is_outdated(&asked, read_context);
         let refused = asked.park(blocking_queries);
         assert!(refused.is_none(), "a query with a topic can be parked");
@@ -242,7 +243,8 @@ pub(super) fn park_again(
     read_context: ReadContext<'_>,
     blocking_queries: &mut BlockingQueries,
 ) -> Option<Asked> {
-    let (ticket, tables) = (asked.ticket, read_context.store.tables());
+    let ticket = asked.ticket;
+    let tables = read_context.store.tables();
     let topic = Topic::of(&asked.query.body, asked.record.as_deref(), tables);
     let refused = asked.park(blocking_queries);
     if let Some(topic) = topic {
