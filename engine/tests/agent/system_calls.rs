@@ -294,20 +294,19 @@ fn a_burst_on_one_connection_shares_a_flush() {
     let mut connections = Connection::open(Frames, server.server_address(), 1);
     let connection = &mut connections[0];
     curia_testing::eventually("it is greeted", || connection.is_answered(Op::Put));
-    // The server publishes its metrics a few times a second.
-    let flushes = |server: &Server| {
-        std::thread::sleep(Duration::from_millis(250));
-        server.metric("curia.log.batches")
-    };
-    wait_for("one flush", || {
-        let before = flushes(server);
+    let mut flushes_of = |requests: usize| {
+        let before = server.metric("curia.log.batches");
         server.pause();
-        connection.send(Op::Put, 192, before as usize);
+        connection.send(Op::Put, requests, before as usize);
         server.resume();
         curia_testing::eventually("it is answered", || connection.is_answered(Op::Put));
-        let flushed = flushes(server) - before;
-        check(flushed == 1.0, || {
-            format!("the burst took {flushed} flushes")
-        })
+        // The server records the commit, and publishes its metrics a few times a second.
+        std::thread::sleep(Duration::from_millis(300));
+        server.metric("curia.log.batches") - before
+    };
+    wait_for("no more flushes than for one request", || {
+        // After 62 requests, a reader that kept counting would yield two requests into the burst.
+        let [one, _, burst] = [1, 61, 130].map(&mut flushes_of);
+        check(burst == one, || format!("{burst} flushes, not {one}"))
     });
 }

@@ -1,7 +1,9 @@
 //! Serves a connection of the server port after its greetings, on the executor that it was given to.
 
 use std::{
+    future::poll_fn,
     net::SocketAddr,
+    pin::pin,
     rc::Rc,
     time::{Duration, Instant},
 };
@@ -189,7 +191,7 @@ impl RpcListener {
         dispatcher: &Dispatcher,
     ) -> Result<(), End> {
         let mut taken = 0;
-        while let Some(frame) = next_limited(stream, decoder).await? {
+        while let Some(frame) = next_of_burst(stream, decoder, &mut taken).await? {
             count_and_yield(&mut taken, &frame).await;
             dispatcher.pause_if_behind().await;
             if dispatcher.is_abandoned() {
@@ -250,6 +252,24 @@ fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> 
         },
     }
     Ok(())
+}
+
+/// The next frame. After a wait, the count of requests `taken` starts again. A burst's first part could otherwise be so
+/// short that the event loop does not wait for the rest.
+async fn next_of_burst(
+    stream: &mut (impl AsyncRead + Unpin),
+    decoder: &mut FrameDecoder,
+    taken: &mut usize,
+) -> Result<Option<Frame>, End> {
+    let mut next = pin!(next_limited(stream, decoder));
+    poll_fn(|cx| {
+        let polled = next.as_mut().poll(cx);
+        if polled.is_pending() {
+            *taken = 0;
+        }
+        polled
+    })
+    .await
 }
 
 /// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
