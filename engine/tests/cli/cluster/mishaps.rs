@@ -176,7 +176,9 @@ fn a_removed_server_that_is_a_member_stops_the_rotation_until_it_is_none() {
     ))
     .has(0, "Installed");
     let _removed = start_agent(&site.group, "s2", 1);
-    site.until(". prod/env; curia operator raft list-peers", "s2");
+    // The leader learns the mark of a new member's bundle a moment after the member.
+    let marks = "curia operator autopilot state -format=json | grep -c curia-cluster-tokens";
+    site.until(&format!(". prod/env; {marks}"), "2");
     site.run("curia cluster remove prod s2").has(0, &removal);
     site.finish().has(1, &removal);
     site.rotate("", "Step 1");
