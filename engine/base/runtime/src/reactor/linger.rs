@@ -23,7 +23,7 @@ pub(super) struct Linger {
 impl Linger {
     /// The length of the sleep after work from `began_ns` until `now_ns`.
     pub(super) fn after_work(&mut self, began_ns: u64, now_ns: u64) -> Duration {
-        let earned_ns = (now_ns - began_ns).min(LINGER_NS_MAX) * BUSY_SHARE_DIVISOR;
+        let earned_ns = (now_ns - began_ns) * BUSY_SHARE_DIVISOR;
         self.until_ns = (self.until_ns.max(began_ns) + earned_ns).min(now_ns + LINGER_NS_MAX);
         Duration::from_nanos(self.until_ns.saturating_sub(now_ns)).max(LINGER)
     }
