@@ -275,9 +275,12 @@ class Responses(unittest.TestCase):
             {"HTTP": f"http://{own}/", "Method": "GET", "Header": {"A": ["b"]}, "Body": "", "DisableRedirects": True},
             {"TCP": own, "TCPUseTLS": True, "TLSServerName": "s1", "TLSSkipVerify": True, "Timeout": "1s"},
             {"GRPC": own, "GRPCUseTLS": False, "OutputMaxSize": 100, "DeregisterCriticalServiceAfter": "1h"},
+            {"UDP": own},
+            {"H2PING": own, "H2PingUseTLS": False},
             {"Args": ["true"], "SuccessBeforePassing": 2, "FailuresBeforeWarning": 1, "FailuresBeforeCritical": 2},
         ]
-        for check in [it | {"Interval": "1h"} for it in checks] + [{"AliasService": "web", "ServiceID": "proxy"}]:
+        aliases: list[Json] = [{"AliasService": "web", "ServiceID": "proxy"}, {"AliasNode": "another"}]
+        for check in [it | {"Interval": "1h"} for it in checks] + aliases:
             server.put("/v1/agent/check/register", check | {"Name": "other", "Notes": "n"})
             self.assertEqual(server.get("/v1/agent/checks").keys(), {"up", "other"})
             server.put("/v1/agent/check/deregister/other")
