@@ -198,9 +198,22 @@ fn settle(
     blocking_queries: &mut BlockingQueries,
     effects: &mut Effects,
 ) -> u64 {
-    if asked.query.waits()
-        && let Some(topic) = topic_to_wait_for(&asked, read_context, proof, blocking_queries)
-    {
+    if asked.query.waits() {
+        return settle_blocking(asked, read_context, proof, blocking_queries, effects);
+    }
+    super::settle(asked, read_context, proof, blocking_queries, effects)
+}
+
+// Not inlined: the borrows of `asked` would cost every other read a copy of it.
+#[inline(never)]
+fn settle_blocking(
+    asked: Asked,
+    read_context: ReadContext<'_>,
+    proof: Proof,
+    blocking_queries: &mut BlockingQueries,
+    effects: &mut Effects,
+) -> u64 {
+    if let Some(topic) = topic_to_wait_for(&asked, read_context, proof, blocking_queries) {
         let ticket = asked.ticket;
         let now_ns = read_context.now_ns;
         let has_risen = is_outdated(&asked, read_context);
