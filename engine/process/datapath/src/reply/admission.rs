@@ -8,7 +8,7 @@
 //! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
 //! At a limit of all clients, or of a peer that forwards for many, the [heaviest gives way](shares).
 //!
-//! Executors publish their requests to each other [in batches](SharedCount), so a limit of all clients is inexact.
+//! Executors publish their requests to each other in batches (`SharedCount`), so a limit of all clients is inexact.
 
 use std::{
     cell::{Cell, RefCell},

@@ -4,7 +4,7 @@
 //! cancelled. Consul gives every node of its trees a channel and wakes all queries near a change. Here
 //! the applied changes are looked up among the parked queries, so a query wakes only if a row of its own
 //! result was added, removed or changed. That also holds for a query on a missing key or an empty prefix.
-//! Two kinds of query also return, later, for changes near their result ([`signals`]).
+//! Two kinds of query also return, later, for changes near their result (the module `signals`).
 //!
 //! ```text
 //!            change of key k ──► keys      { k }            one lookup
