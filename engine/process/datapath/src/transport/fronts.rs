@@ -84,9 +84,10 @@ impl Fronts {
 
     /// The first executor that is a front; all later ones are.
     fn first(&self) -> u16 {
-        match self.executors() >= EXECUTORS_PER_LOG_MIN * self.logs.get() {
-            true => self.logs.get(),
-            false => 0,
+        if self.executors() >= EXECUTORS_PER_LOG_MIN * self.logs.get() {
+            self.logs.get()
+        } else {
+            0
         }
     }
 
