@@ -155,8 +155,11 @@ fn a_throttled_transfer_resumes_after_a_restart_of_the_follower() {
     }
     let leader = group.wait_for_leader();
     let has_snapshot = |server: &Server| server.snapshots().iter().any(|it| it.ends_with(".image"));
-    wait_for("a snapshot", || {
-        check(has_snapshot(&group[leader]), String::new)
+    // The leader serves the entries from its log until the tick after the snapshot's checkpoint.
+    wait_for("the leader has compacted its log", || {
+        let cached = group[leader].metric("curia.raft.entry_cache_bytes");
+        let is_compacted = has_snapshot(&group[leader]) && cached < f64::from(1 << 20);
+        check(is_compacted, || format!("{cached} bytes are cached"))
     });
     group[behind].start();
     wait_for("a part of the snapshot has arrived", || {
