@@ -9,8 +9,8 @@ use curia_wire::{Failure, FailureKind, WireError};
 /// Why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The write may or may not have taken effect: it was sent, and no answer came. It is not resent. Read
-    /// before writing again, or write with `cas`.
+    /// The write may or may not have taken effect: it was sent, and no answer or an internal error came. It is not
+    /// resent. Read before writing again, or write with `cas`.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
     /// No answer in time. The request had no effect and may be retried.

@@ -350,6 +350,12 @@ impl<T> Session<T> {
                 self.drain(failure.leader);
                 Outcome::Again
             }
+            // Such an error can follow the commit, and unknown kinds are decoded as this one.
+            ReplyBody::Failed(failure)
+                if flight.is_write && failure.kind == FailureKind::Internal =>
+            {
+                Outcome::Failed(ClientError::OutcomeUnknown(failure.message))
+            }
             ReplyBody::Failed(failure) => Outcome::Failed(failure.into()),
             body => Outcome::Reply(Reply { body, ..reply }),
         };

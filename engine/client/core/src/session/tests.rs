@@ -500,6 +500,23 @@ fn an_answer_that_fails_half_way_fails() {
 }
 
 #[test]
+fn an_internal_error_leaves_the_outcome_of_a_write_unknown() {
+    let mut session = new();
+    let mut far = Far::default();
+    open(&mut session, Instant::now());
+    make::<true>(&mut session, 1);
+    send_all(&mut session, &mut far);
+    let why = "the leader's answer does not match the request";
+    let failure = Failure::new(FailureKind::Internal, why);
+    let failed = reply(ReplyBody::Failed(failure), false);
+    let outcome = Outcome::Failed(ClientError::OutcomeUnknown(why.into()));
+    assert_eq!(
+        answer(&mut session, far.open[0].0, &failed).unwrap(),
+        [(1, outcome)]
+    );
+}
+
+#[test]
 fn an_answer_over_its_bound_is_given_up() {
     let mut session = Session::new(&Hello::default(), 3 * 1024);
     let mut far = Far::default();
