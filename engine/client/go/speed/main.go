@@ -161,7 +161,7 @@ func run() error {
 	defer table.Flush()
 	fmt.Fprintf(table, "%s, %d cores, %d keys, values of %d bytes; CPU µs of the client + the servers, for one call\n",
 		runtime.Version(), runtime.NumCPU(), keyCount, valueBytes)
-	fmt.Fprintln(table, "call, goroutines\tnative\tconsul/api\tratio\trange\ttarget\tcalls/s\tlatency ratio")
+	fmt.Fprintln(table, "call, goroutines\tnative\tconsul/api\tratio\trange\ttarget\tcalls/s\tmean latency, µs")
 	for _, w := range workloads {
 		log.Printf("measuring %v", w)
 		all, err := b.compare(w)
@@ -169,10 +169,10 @@ func run() error {
 			return fmt.Errorf("%v: %w", w, err)
 		}
 		r := all[len(all)/2]
-		fmt.Fprintf(table, "%v\t%.1f + %.1f\t%.1f + %.1f\t%.3f\t%.3f to %.3f\t%v\t%.0f, %.0f\t%.2f\n",
+		fmt.Fprintf(table, "%v\t%.1f + %.1f\t%.1f + %.1f\t%.3f\t%.3f to %.3f\t%v\t%.0f, %.0f\t%.0f, %.0f\n",
 			w, r.native.client, r.native.servers, r.consul.client, r.consul.servers,
 			r.ratio(), all[0].ratio(), all[len(all)-1].ratio(), w.target,
-			r.native.perSecond, r.consul.perSecond, r.native.latency/r.consul.latency)
+			r.native.perSecond, r.consul.perSecond, r.native.latency, r.consul.latency)
 	}
 	return nil
 }
