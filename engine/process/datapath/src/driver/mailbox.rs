@@ -9,7 +9,8 @@
 
 use std::collections::VecDeque;
 
-use curia_shard::{Event, crossing::weight};
+use curia_shard::{Event, Request, crossing::weight};
+use wire::ReadMode;
 
 /// Most requests and cancellations in one turn, by their [`weight`]: at most 8 MiB of commands.
 pub const REQUESTS_MAX: usize = 2048;
@@ -22,6 +23,8 @@ pub struct Mailbox {
     next: Vec<Event>,
     /// Requests and cancellations within `next`.
     asked: usize,
+    /// Whether one of them needs a round trip to a quorum.
+    needs_quorum: bool,
     /// Requests and cancellations that do not fit into `next`.
     later: VecDeque<Event>,
 }
@@ -35,6 +38,17 @@ fn requests_in(event: &Event) -> Option<usize> {
     }
 }
 
+/// Whether an event is a write or a `consistent` read. Those of one turn share a round trip to a quorum.
+fn needs_quorum(event: &Event) -> bool {
+    match event {
+        Event::Request {
+            request: Request::Read(query),
+            ..
+        } => query.mode == ReadMode::Consistent,
+        event => matches!(event, Event::Request { .. }),
+    }
+}
+
 impl Mailbox {
     /// Queues an event.
     pub fn put(&mut self, event: Event) {
@@ -42,15 +56,18 @@ impl Mailbox {
             Some(_) if self.asked >= REQUESTS_MAX => self.later.push_back(event),
             requests => {
                 self.asked += requests.unwrap_or(0);
+                self.needs_quorum |= needs_quorum(&event);
                 self.next.push(event);
             }
         }
     }
 
     /// Whether the next turn should wait one round for the rest of a burst. `seen` keeps the count between calls.
+    ///
+    /// Other reads gain nothing from a larger turn, and their client would be idle while it waits for the first answer.
     pub fn is_filling(&self, seen: &mut usize) -> bool {
         let added = self.asked - std::mem::replace(seen, self.asked);
-        added >= BURST_REQUESTS_MIN && self.asked < REQUESTS_MAX / 2
+        self.needs_quorum && added >= BURST_REQUESTS_MIN && self.asked < REQUESTS_MAX / 2
     }
 
     /// Whether no event is queued.
@@ -61,12 +78,11 @@ impl Mailbox {
     /// Moves the next turn's events into `events`, which must be empty. Returns whether more are queued.
     pub fn take(&mut self, events: &mut Vec<Event>) -> bool {
         std::mem::swap(&mut self.next, events);
-        self.asked = 0;
+        (self.asked, self.needs_quorum) = (0, false);
         while self.asked < REQUESTS_MAX
             && let Some(event) = self.later.pop_front()
         {
-            self.asked += requests_in(&event).unwrap_or(0);
-            self.next.push(event);
+            self.put(event);
         }
         !self.next.is_empty()
     }
@@ -74,8 +90,8 @@ impl Mailbox {
 
 #[cfg(test)]
 mod tests {
-    use curia_shard::{Request, Ticket, crossing::BYTES_PER_REQUEST};
-    use wire::ShardId;
+    use curia_shard::{Ticket, crossing::BYTES_PER_REQUEST};
+    use wire::{Query, QueryBody, ShardId};
 
     use super::*;
 
@@ -109,6 +125,29 @@ mod tests {
         assert_eq!(rounds_waited(&[1, 64]), 0);
         assert_eq!(rounds_waited(&[64, 64, 3, 64]), 2);
         assert_eq!(rounds_waited(&[64; 100]), REQUESTS_MAX / 2 / 64 - 1);
+    }
+
+    #[test]
+    fn a_turn_waits_for_more_reads_only_if_they_are_consistent() {
+        let mut mailbox = Mailbox::default();
+        for mode in ReadMode::ALL {
+            for number in 0..64 {
+                mailbox.put(Event::Request {
+                    ticket: Ticket(number),
+                    client: Default::default(),
+                    shard: ShardId(0),
+                    request: Request::Read(Query {
+                        mode,
+                        min_index: Default::default(),
+                        wait: Default::default(),
+                        body: QueryBody::Status,
+                    }),
+                });
+            }
+            let waits = mailbox.is_filling(&mut 0);
+            assert_eq!(waits, mode == ReadMode::Consistent, "{mode:?}");
+            mailbox.take(&mut Vec::new());
+        }
     }
 
     #[test]
