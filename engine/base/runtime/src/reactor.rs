@@ -42,8 +42,7 @@ use curia_io::{
     event::{Event, is_readable_within},
 };
 use glommio::io::BufferedFile;
-pub use linger::LINGER;
-use linger::Linger;
+pub use linger::{LINGER, note_batch};
 
 use crate::{
     clock::boottime_ns,
@@ -168,11 +167,9 @@ struct Driver {
 impl Driver {
     async fn run(mut self) {
         self.ring.set_eventfd_suppressed(true);
-        let mut linger = Linger::default();
         loop {
-            let began_ns = boottime_ns();
             self.settle().await;
-            let timeout = linger.after_work(began_ns, boottime_ns());
+            let timeout = linger::timeout(boottime_ns());
             self.bell.asleep.store(true, Ordering::SeqCst);
             if !self.poll_bell() && !fallback::has_ready_tasks() {
                 match self.ring.wait(Some(timeout)) {

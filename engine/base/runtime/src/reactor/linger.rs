@@ -1,53 +1,55 @@
 //! Decides how long an executor sleeps in its ring before it counts as idle.
 //!
 //! Becoming idle is costly: the executor sleeps in glommio, and a leader sends its followers the commit index. Large
-//! batches can arrive several milliseconds apart, and each pause between them would cost that much. So an executor
-//! lingers in proportion to its recent work.
+//! batches of writes can arrive several milliseconds apart, and each pause between them would cost that much. So an
+//! executor lingers in proportion to its recent batches. Lone writes and other work do not count, because lingering
+//! delays the executor's timers and the watchers at the followers.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 /// The shortest sleep in the ring, which follows a lone request.
 pub const LINGER: Duration = Duration::from_millis(1);
 /// The longest one, ns. The timers of a busy executor are as late in any case.
 const LINGER_NS_MAX: u64 = 10_000_000;
-/// An executor that works for this fraction of the time does not become idle.
-const BUSY_SHARE_DIVISOR: u64 = 16;
+/// What each entry of a batch but the first adds, ns.
+const LINGER_NS_PER_ENTRY: u64 = 500_000;
 
-/// The recent work of one executor.
-#[derive(Debug, Default)]
-pub(super) struct Linger {
-    /// When the work so far no longer justifies lingering, ns.
-    until_ns: u64,
+thread_local! {
+    /// When this executor's batches so far no longer justify lingering, ns.
+    static UNTIL_NS: Cell<u64> = const { Cell::new(0) };
 }
 
-impl Linger {
-    /// The length of the sleep after work from `began_ns` until `now_ns`.
-    pub(super) fn after_work(&mut self, began_ns: u64, now_ns: u64) -> Duration {
-        let earned_ns = (now_ns - began_ns) * BUSY_SHARE_DIVISOR;
-        self.until_ns = (self.until_ns.max(began_ns) + earned_ns).min(now_ns + LINGER_NS_MAX);
-        Duration::from_nanos(self.until_ns.saturating_sub(now_ns)).max(LINGER)
-    }
+/// Records that this executor has appended so many entries in the turn at `now_ns`.
+pub fn note_batch(now_ns: u64, entries: u64) {
+    let added_ns = (entries.saturating_sub(1)).saturating_mul(LINGER_NS_PER_ENTRY);
+    let left_ns = UNTIL_NS.get().saturating_sub(now_ns);
+    UNTIL_NS.set(now_ns + left_ns.saturating_add(added_ns).min(LINGER_NS_MAX));
+}
+
+/// The length of a sleep that begins at `now_ns`.
+pub(super) fn timeout(now_ns: u64) -> Duration {
+    Duration::from_nanos(UNTIL_NS.get().saturating_sub(now_ns)).max(LINGER)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The sleep after 100 periods, each of which begins with so much work.
-    fn linger_after(work_us: u64, period_us: u64) -> Duration {
-        let mut linger = Linger::default();
-        let begins_ns = (1..=100).map(|period| period * period_us * 1000);
-        let sleeps =
-            begins_ns.map(|began_ns| linger.after_work(began_ns, began_ns + work_us * 1000));
-        sleeps.fold(Duration::ZERO, |_, last| last)
+    /// The sleep after 100 batches of so many entries, one in each period.
+    fn linger_after(entries: u64, period_us: u64) -> Duration {
+        UNTIL_NS.set(0);
+        (1..=100).for_each(|period| note_batch(period * period_us * 1000, entries));
+        timeout(100 * period_us * 1000)
     }
 
     #[test]
-    fn only_an_executor_with_much_work_lingers_long() {
+    fn only_large_or_frequent_batches_make_an_executor_linger_long() {
         let longest = Duration::from_nanos(LINGER_NS_MAX);
-        assert_eq!(linger_after(50, 1000), LINGER);
-        assert_eq!(linger_after(50, 1_000_000), LINGER);
-        assert_eq!(linger_after(500, 5000), longest);
-        assert_eq!(linger_after(1_000_000, 2_000_000), longest);
+        assert_eq!(linger_after(0, 100), LINGER);
+        assert_eq!(linger_after(1, 100), LINGER);
+        assert_eq!(linger_after(3, 5000), LINGER);
+        assert_eq!(linger_after(3, 500), longest);
+        assert_eq!(linger_after(u64::MAX, 1_000_000), longest);
+        assert_eq!(timeout(101 * 1_000_000_000), LINGER);
     }
 }

@@ -316,7 +316,7 @@ async fn turns(
         let turn = ShardTurn::begin();
         stopping |= events.iter().any(|event| matches!(event, Event::Shutdown));
         backpressure.before_turn(&mut core);
-        let now_ns = boottime_ns();
+        let (now_ns, entries_before) = (boottime_ns(), entry_count(&core));
         core.turn_with(now_ns, &mut events, &mut effects, |effects| {
             raft_frames.send(&event_loop.peers, effects);
             event_loop.peers.flush();
@@ -329,6 +329,8 @@ async fn turns(
             }
             break Err(why);
         }
+        let appended = entry_count(&core).saturating_sub(entries_before);
+        curia_runtime::reactor::note_batch(now_ns, appended);
         event_loop.publish_status(&core, &mut effects);
         event_loop
             .has_commit_to_broadcast
@@ -358,6 +360,12 @@ async fn turns(
     ticker.cancel().await;
     at_rest.cancel().await;
     result
+}
+
+/// The entries that were ever appended to the shards of `core`.
+fn entry_count(core: &Core) -> u64 {
+    let last_indexes = core.shards().map(|(_, it)| it.replica().last_index().0);
+    last_indexes.fold(0, u64::saturating_add)
 }
 
 async fn tick_forever(event_loop: Rc<EventLoop>, tick: Duration) {
