@@ -272,13 +272,13 @@ async fn next_of_burst(
     .await
 }
 
-/// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
+/// Counts a request before its dispatch. If [`FRAMES_AT_ONCE`] have preceded it, other connections are read first.
 pub(super) async fn count_and_yield(taken: &mut usize, frame: &Frame) {
-    *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
     if *taken >= FRAMES_AT_ONCE {
         *taken = 0;
         yield_now().await;
     }
+    *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
 }
 
 /// Answers a client's requests with the error for too many clients, and disconnects it. Until then, the connection
@@ -346,5 +346,30 @@ pub(super) async fn next_limited(
         }
         decoder.received(read);
         received += read;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_lite::future::{block_on, poll_once};
+    use wire::RequestId;
+
+    use super::*;
+
+    #[test]
+    fn a_full_burst_is_dispatched_before_other_connections_are_read() {
+        let frame = Frame {
+            kind: FrameKind::Query,
+            shard: ShardId(0),
+            request: RequestId(1),
+            flags: 0,
+            payload: Bytes::new(),
+            blob: Bytes::new(),
+        };
+        let mut taken = 0;
+        let first_yield = (0..=FRAMES_AT_ONCE)
+            .find(|_| block_on(poll_once(count_and_yield(&mut taken, &frame))).is_none());
+        assert_eq!(first_yield, Some(FRAMES_AT_ONCE));
     }
 }
