@@ -5,6 +5,8 @@ use std::{
     io::{Read, Write},
     os::{fd::AsRawFd, unix::process::CommandExt},
     process::{Child, Command},
+    thread,
+    time::Duration,
 };
 
 use curia_testing::{Tool, lacks, lacks_root, skip};
@@ -261,6 +263,24 @@ fn every_stop_of_the_holder_stops_the_job() {
     assert_eq!((status.code(), &*said), (Some(0), ""));
     assert!(dev.dir().join("terminated").exists());
     sessions(&dev, 0);
+}
+
+#[test]
+fn stops_of_the_holder_are_not_reported_as_one_stop_of_the_job() {
+    let dev = Dev::start();
+    let mut holder = start_sleeper(&dev, &[]);
+    let pids = sleeper_pids(&dev);
+    for _ in 0..5 {
+        holder.signal(libc::SIGSTOP);
+        wait_for_state(&pids, "T");
+        // The holder's search for stopped processes is then due, and can precede its SIGCONT.
+        thread::sleep(Duration::from_secs(1));
+        holder.signal(libc::SIGCONT);
+        wait_for_state(&pids, "S");
+    }
+    holder.signal(libc::SIGTERM);
+    let (status, said) = holder.wait();
+    assert_eq!((status.code(), &*said), (Some(0), ""));
 }
 
 /// A shell would continue this job together with `curia lock`, whose group it shares.

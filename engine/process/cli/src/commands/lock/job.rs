@@ -275,6 +275,8 @@ impl<'a> Job<'a> {
         } else if confirmation == Confirmation::Outdated {
             self.continue_if_held();
         } else if !self.is_lost {
+            // A search that finds the child stopped again has found another stop.
+            self.stopped = None;
             self.child.resume();
         }
     }
