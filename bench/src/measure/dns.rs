@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::{
     Context, Error, Result,
-    harness::{cluster::Cluster, http},
+    harness::{cluster::Cluster, http, socket::retry_interrupted},
     measure::{counters::Meter, load::Outcome, slice::Slice},
 };
 
@@ -165,7 +165,7 @@ impl Client {
     }
 
     fn receive(&mut self) -> Result<&[u8]> {
-        let length = self.socket.recv(&mut self.response);
+        let length = retry_interrupted(|| self.socket.recv(&mut self.response));
         Ok(&self.response[..length.context(|| "receive a response".into())?])
     }
 }

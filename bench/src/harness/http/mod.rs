@@ -18,6 +18,7 @@ use bytes::BytesMut;
 pub use curia_load::http::{BodyCounter, Malformed, Response, ResponseReader, Summary};
 use curia_tls::Session;
 
+use super::socket::retry_interrupted;
 use crate::{Context, Error, Result};
 
 /// A request on a connection of its own: for probes, metrics and verification, not for load.
@@ -77,10 +78,10 @@ impl Connection {
     }
 
     fn receive(&mut self) -> io::Result<usize> {
-        match &mut self.tls {
+        retry_interrupted(|| match &mut self.tls {
             Some(tls) => tls.read(&mut self.stream, self.reader.space()),
             None => self.stream.read(self.reader.space()),
-        }
+        })
     }
 
     /// Sends one request and waits for its answer. After an error the connection is of no use.
@@ -141,4 +142,35 @@ pub fn request(method: &str, path: &str, host: SocketAddr, body: &[u8]) -> Vec<u
     let mut out = BytesMut::with_capacity(128 + body.len());
     encode_request(method, path, host, body, &mut out);
     out.to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{net::TcpListener, os::unix::thread::JoinHandleExt, thread};
+
+    use curia_harness::PATIENCE;
+
+    use super::*;
+
+    #[test]
+    fn a_signal_does_not_end_the_wait_for_an_answer() {
+        extern "C" fn ignore(_: libc::c_int) {}
+        // SAFETY: the handler does nothing.
+        unsafe { libc::signal(libc::SIGUSR2, ignore as *const () as libc::sighandler_t) };
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let request = get("/", address);
+        let mut received = request.clone();
+        let client = thread::spawn(move || fetch(address, &request, PATIENCE));
+        let (mut stream, _) = listener.accept().unwrap();
+        stream.read_exact(&mut received).unwrap();
+        for _ in 0..10 {
+            // SAFETY: the thread has not been joined.
+            unsafe { libc::pthread_kill(client.as_pthread_t(), libc::SIGUSR2) };
+            thread::sleep(Duration::from_millis(10));
+        }
+        let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(answer).unwrap();
+        assert_eq!(client.join().unwrap().unwrap().status, 200);
+    }
 }

@@ -9,7 +9,7 @@ use std::{
 use bytes::BytesMut;
 
 use super::{Consistency, Event, Op, Session, Verdict};
-use crate::{Context, Error, Result};
+use crate::{Context, Error, Result, harness::socket::retry_interrupted};
 
 /// The reason of a read that has found no key.
 pub(super) const NO_SUCH_KEY: &str = "no such key";
@@ -90,7 +90,7 @@ impl<S: Keeps> Reader<S> {
                 return Ok(event);
             }
             let read = (self.stream.write_all(&self.out.split()))
-                .and_then(|()| self.stream.read(self.session.space()));
+                .and_then(|()| retry_interrupted(|| self.stream.read(self.session.space())));
             match read.context(|| format!("wait for an answer of {address}"))? {
                 0 => return Err(self.failure("it closed the connection")),
                 n => self.session.received(n),

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     Context, Result,
-    harness::process::raise_descriptor_limit,
+    harness::{process::raise_descriptor_limit, socket::retry_interrupted},
     measure::load::{
         Consistency, Dialect, Event, Grpc, Http, Op, Outcome, Session, Sessions, Verdict,
         received::Received,
@@ -146,7 +146,7 @@ impl Watcher {
                     ..
                 }) => return Ok(()),
                 Some(wrong) => return Err(io::Error::other(format!("{wrong:?}"))),
-                None => match self.socket.read(self.session.space())? {
+                None => match retry_interrupted(|| self.socket.read(self.session.space()))? {
                     0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                     bytes => self.session.received(bytes),
                 },
