@@ -121,7 +121,7 @@ impl World {
         self.verdict()
     }
 
-    /// Lets time pass until the cluster is well.
+    /// Lets time pass until the cluster is well, unless the faults have left it without a quorum.
     pub(super) fn settle(&mut self) -> Result<(), Broken> {
         let until_ns = self.now_ns + CALM_NS_MAX;
         let mut look_ns = 0;
@@ -141,7 +141,11 @@ impl World {
             } else if self.is_well() {
                 return Ok(());
             } else if self.now_ns > until_ns {
-                return Err(self.unwell());
+                if !self.lacks_quorum_after_suspension() {
+                    return Err(self.unwell());
+                }
+                self.counts.without_quorum = 1;
+                return Ok(());
             }
         }
     }
@@ -297,7 +301,8 @@ impl World {
         }
         let versions = &judged.versions;
         self.counts.reads += self.readers.verify(shard, history, versions)?;
-        for (at, server) in self.members() {
+        // Without a leader, the members do not converge.
+        for (at, server) in self.members().filter(|_| self.counts.without_quorum == 0) {
             let rows = server.rows(ShardId(shard));
             if let Some(difference) = indexed::difference(&judged.model, &rows) {
                 return Err(format!("shard {shard}: server {at}: {difference}"));
@@ -317,7 +322,8 @@ impl World {
             .map_err(|why| format!("locks: {why}"))?;
         let recorded = self.recorder.shard(shard);
         let decided = |ticket: curia_shard::Ticket| recorded.decided(ticket.0);
-        let calm_ns = self.calm_ns.filter(|_| self.plan.keeps_time());
+        let expires_sessions = self.plan.keeps_time() && self.counts.without_quorum == 0;
+        let calm_ns = self.calm_ns.filter(|_| expires_sessions);
         let held = self
             .tenure
             .verify(&lockers.history, &lockers.tickets, decided, calm_ns)?;
