@@ -160,8 +160,8 @@ impl World {
         let is_lost = |id| self.is_given_up(id) && self.servers[place_of(id)].core.is_none();
         self.chains.all_newest().any(|peers| {
             let is_reliable_non_voter =
-                |id| peers.member(id).is_some_and(|it| !it.voter) && !self.is_given_up(id);
-            let remaining = peers.voters().filter(|it| !is_lost(it.raft_id));
+                |id| peers.member(id).is_some_and(|member| !member.voter) && !self.is_given_up(id);
+            let remaining = peers.voters().filter(|voter| !is_lost(voter.raft_id));
             peers.superseded.iter().copied().any(is_reliable_non_voter)
                 && remaining.count() < quorum(peers.voters().count())
         })
