@@ -15,13 +15,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Install the compiler of rust-toolchain.toml
         run: rustup toolchain install --profile minimal && rustup component add clippy rustfmt
       # For SeaweedFS, the S3 server of the tests.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       # As root, the check installs the packages that it needs and injects network faults.

@@ -24,7 +24,7 @@ jobs:
       options: --security-opt seccomp=unconfined
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Install the compiler of rust-toolchain.toml
@@ -47,7 +47,7 @@ jobs:
         run: test "$(target/dist/curia version | head -n 1)" = "curia $GITHUB_REF_NAME"
       - name: Run a server from each package
         run: scripts/test-package target/dist/curia
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ matrix.runner }}
           path: packages
@@ -58,7 +58,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - name: Create the draft
