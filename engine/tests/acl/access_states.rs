@@ -1,6 +1,6 @@
 //! Tests what each caller may do in each state of a datacenter and of a client agent.
 //!
-//! The expected results are the table in `docs/internals/access-states.md`.
+//! The expected results are the table in `access_states.md`.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::cluster::{
     wait_for,
 };
 
-const PAGE: &str = include_str!("../../../docs/internals/access-states.md");
+const PAGE: &str = include_str!("access_states.md");
 /// The initial management token of a secondary datacenter that has one of its own.
 const OWN_ROOT: &str = "a1b2c3d4-0000-4000-8000-000000000002";
 const RULES: &str = r#"key_prefix "" { policy = "write" } node_prefix "" { policy = "write" }"#;

@@ -1,7 +1,7 @@
 //! The states of a datacenter and of a client agent that decide what a caller may do.
 //!
-//! `docs/internals/access-states.md` has the table of states and callers, and `engine/tests/acl/access_states.rs`
-//! tests it. Matches on [`AccessState`] have no wildcard, so a new state does not compile until each has a rule.
+//! `docs/internals/access-states.md` has the table of states, and `engine/tests/acl/access_states.rs`
+//! tests each. Matches on [`AccessState`] have no wildcard, so a new state does not compile until each has a rule.
 
 use curia_fsm::replication::{Kind, Source};
 use curia_query::wan::ReplicationState;
