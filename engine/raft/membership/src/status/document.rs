@@ -266,7 +266,7 @@ pub struct ServerRow {
     pub version: Option<String>,
     /// In shard 0: `leader`, `follower`, `no-leader`, `unreachable` or `unknown`.
     pub state: String,
-    /// The shards that it leads; `None` if the cluster has only one, and before release 0.9.
+    /// The shards that it leads; `None` if the cluster has only one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards_led: Option<Vec<u16>>,
     /// The severity of its worst problem.
